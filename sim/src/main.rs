@@ -7,12 +7,12 @@ use cli::seeds::{self, SeedCommand};
 use cli::{chaos, fuzz, suites};
 use sim::crash::{Extent, exhaust, lying_disk_is_noticed};
 use sim::gossip::print_table;
-use sim::runner::ledger::Line;
+use sim::runner::ledger::LedgerEntry;
 use std::process::ExitCode;
 use std::time::Instant;
 
 #[derive(Parser)]
-#[command(about = "Tries what henge must survive, from seeds")]
+#[command(category = "Tries what henge must survive, from seeds")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -27,13 +27,13 @@ enum Command {
     /// Measures gossip bandwidth, failure detection time and false positives.
     Gossip {
         /// Cluster sizes.
-        #[arg(long, value_delimiter = ',', default_values_t = sim::gossip::Extent::full().sizes)]
+        #[arg(long, value_delimiter = ',', default_values_t = sim::gossip::Experiment::full().sizes)]
         peers: Vec<usize>,
         /// Peer failures per cluster size.
-        #[arg(long, default_value_t = sim::gossip::Extent::full().deaths)]
+        #[arg(long, default_value_t = sim::gossip::Experiment::full().deaths)]
         deaths: usize,
         /// Peer-hours simulated for each false-positive measurement.
-        #[arg(long, default_value_t = sim::gossip::Extent::full().peer_hours)]
+        #[arg(long, default_value_t = sim::gossip::Experiment::full().peer_hours)]
         peer_hours: f64,
         /// The seed.
         #[arg(long, default_value_t = 1)]
@@ -71,15 +71,15 @@ struct CrashArguments {
 
 fn main() -> ExitCode {
     match Arguments::parse().command {
-        Command::Seeds(command) => seeds::obey(command),
+        Command::Seeds(command) => seeds::execute(command),
         Command::Crash(arguments) => crash(&arguments),
         Command::Night(arguments) => suites::night(&arguments),
         Command::Gate => suites::gate(),
-        Command::Fuzz(arguments) => fuzz::obey(arguments),
+        Command::Fuzz(arguments) => fuzz::execute(arguments),
         Command::Chaos(arguments) => chaos::chaos(arguments),
         Command::Soak(arguments) => chaos::soak(arguments),
         Command::Gossip { peers, deaths, peer_hours, seed } => {
-            print_table(&sim::gossip::Extent { sizes: peers, deaths, peer_hours }, seed);
+            print_table(&sim::gossip::Experiment { sizes: peers, deaths, peer_hours }, seed);
             ExitCode::SUCCESS
         }
     }
@@ -89,10 +89,10 @@ fn main() -> ExitCode {
 const CRASH_SLICES: [(u64, (u64, usize)); 5] = [(460, (4, 1)), (115, (1, 1)), (40, (1, 4)), (16, (1, 16)), (0, (1, 64))];
 
 fn crash(arguments: &CrashArguments) -> ExitCode {
-    let begin = Instant::now();
-    let mut line = Line::default();
+    let started = Instant::now();
+    let mut line = LedgerEntry::default();
     if !lying_disk_is_noticed() {
-        line.object(["the control failed: a disk that lies about its syncs was not noticed".to_string()]);
+        line.add_violations(["the control failed: a disk that lies about its syncs was not noticed".to_string()]);
     }
     let slice = |seconds: u64| CRASH_SLICES.iter().find(|(takes, _)| *takes <= seconds).map(|(_, slice)| *slice);
     let (histories, every) = arguments.seconds.and_then(slice).unwrap_or((arguments.histories, arguments.every.max(1)));
@@ -101,13 +101,13 @@ fn crash(arguments: &CrashArguments) -> ExitCode {
     let extent = Extent { histories, every_bit: every, every_byte: every, every_call, subsets_max, ..full };
     match exhaust(extent) {
         Ok(counts) => {
-            let seconds = begin.elapsed().as_secs_f64();
+            let seconds = started.elapsed().as_secs_f64();
             println!("{counts:#?}");
             println!("{} states in {seconds:.1} s: {:.0} a minute", counts.total(), counts.total() as f64 / seconds * 60.0);
             line.crash_states = counts.total();
         }
-        Err(violation) => line.object([violation.to_string()]),
+        Err(violation) => line.add_violations([violation.to_string()]),
     }
-    line.seconds = begin.elapsed().as_secs();
-    seeds::end(&line, &line.violated, arguments.json)
+    line.seconds = started.elapsed().as_secs();
+    seeds::finish(&line, &line.violated, arguments.json)
 }

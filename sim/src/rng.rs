@@ -5,18 +5,18 @@ use rand::{Rng, SeedableRng};
 
 /// One RNG stream.
 #[derive(Debug)]
-pub struct Dice(ChaCha8Rng);
+pub struct SimRng(ChaCha8Rng);
 
-impl Dice {
-    /// Stream number `concern` of `seed`.
-    pub fn of(seed: u64, concern: u64) -> Dice {
+impl SimRng {
+    /// Stream number `stream` of `seed`.
+    pub fn new(seed: u64, stream: u64) -> SimRng {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        rng.set_stream(concern);
-        Dice(rng)
+        rng.set_stream(stream);
+        SimRng(rng)
     }
 
     /// A uniform `u64`.
-    pub fn number(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
@@ -33,7 +33,7 @@ impl Dice {
     }
 
     /// A log-uniform number in `low..=high`. Requires `1 <= low <= high`.
-    pub fn spread(&mut self, low: u64, high: u64) -> u64 {
+    pub fn log_uniform(&mut self, low: u64, high: u64) -> u64 {
         let exponent = self.unit() * (high as f64 / low as f64).ln();
         ((low as f64 * exponent.exp()) as u64).clamp(low, high)
     }
@@ -82,17 +82,17 @@ mod tests {
 
     #[test]
     fn streams_are_distinct_and_reproducible() {
-        let draw = |concern| (0..4).map(|_| Dice::of(7, concern).number()).collect::<Vec<_>>();
+        let draw = |stream| (0..4).map(|_| SimRng::new(7, stream).next_u64()).collect::<Vec<_>>();
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1)[0], draw(2)[0]);
     }
 
     #[test]
     fn draws_keep_to_their_bounds() {
-        let mut dice = Dice::of(1, 1);
+        let mut rng = SimRng::new(1, 1);
         for _ in 0..1_000 {
-            assert!((3..=5).contains(&dice.between(3, 5)) && (10..=1_000).contains(&dice.spread(10, 1_000)));
-            assert!(dice.weighted(&[0, 2, 0, 1]) % 2 == 1);
+            assert!((3..=5).contains(&rng.between(3, 5)) && (10..=1_000).contains(&rng.log_uniform(10, 1_000)));
+            assert!(rng.weighted(&[0, 2, 0, 1]) % 2 == 1);
         }
     }
 }

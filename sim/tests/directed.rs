@@ -1,4 +1,4 @@
-//! Runs the directed scenarios without mutants. `cargo sim rules` checks that each one catches its mutant.
+//! Runs the directed scenarios without mutants. `cargo sim mutants` checks that each one catches its mutant.
 
 use sim::scenarios::directed::DIRECTED;
 

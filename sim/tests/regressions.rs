@@ -1,13 +1,13 @@
 //! Replays the regression seeds.
 
 use sim::runner::regressions;
-use sim::trace::filter::Telling;
+use sim::trace::filter::TraceFilter;
 
 #[test]
 fn regression_seeds_pass() {
     for regression in regressions::all() {
-        let report = regression.case.run(Telling::Nothing);
-        let objection = report.violations.first().map(|violation| regression.objection(&violation.to_string()));
-        assert_eq!(objection, None);
+        let report = regression.case.run(TraceFilter::Nothing);
+        let reason = report.violations.first().map(|violation| regression.failure_message(&violation.to_string()));
+        assert_eq!(reason, None);
     }
 }

@@ -1,38 +1,38 @@
 //! A small set of simulator seeds. `.ci/run` runs a thousand.
 
-use sim::plan::Plant;
+use sim::plan::EnvBug;
 use sim::runner::batch::run_seeds;
 use sim::runner::case::run;
 
 #[test]
 fn fifty_seeds_pass() {
-    let summary = run_seeds(0..50, 2, Plant::None, false, false);
-    assert!(summary.objections().is_empty(), "{:?}: {:#?}", summary.objections(), summary.failures);
-    assert!(summary.stats.conflicts > 0 && summary.stats.retried > 0 && summary.promises > 0, "too little was tried");
+    let summary = run_seeds(0..50, 2, EnvBug::None, false, false);
+    assert!(summary.failure_reasons().is_empty(), "{:?}: {:#?}", summary.failure_reasons(), summary.failures);
+    assert!(summary.stats.conflicts > 0 && summary.stats.retried > 0 && summary.tracked_dots > 0, "too little was tried");
     assert!(summary.stats.expiring > 0 && summary.stats.dropped > 0, "too little has expired");
 }
 
 #[test]
 fn runs_are_deterministic() {
     for seed in [1, 7] {
-        assert_eq!(run(seed, Plant::None, false).hash, run(seed, Plant::None, false).hash);
+        assert_eq!(run(seed, EnvBug::None, false).hash, run(seed, EnvBug::None, false).hash);
     }
 }
 
 #[test]
 fn injected_expiry_bugs_are_found() {
-    let found = |plant, words: &str| {
-        let seeds = run_seeds(0..20, 2, plant, false, false);
-        seeds.failures.values().flatten().any(|violation| violation.contains(words))
+    let found = |env_bug, description: &str| {
+        let seeds = run_seeds(0..20, 2, env_bug, false, false);
+        seeds.failures.values().flatten().any(|violation| violation.contains(description))
     };
-    assert!(found(Plant::NoExpiry, "oracle x") && found(Plant::ExpiryUncovers, "replaced"));
+    assert!(found(EnvBug::NoExpiry, "oracle x") && found(EnvBug::ExpiryUncovers, "replaced"));
 }
 
 #[test]
 fn every_injected_bug_is_found() {
-    for (name, plant) in Plant::ALL {
+    for (name, env_bug) in EnvBug::ALL {
         // Anti-entropy masks much of the damage, so some injected bugs need more seeds.
-        let is_found = |first: u64| !run_seeds(first..first + 40, 2, plant, false, true).failures.is_empty();
+        let is_found = |first: u64| !run_seeds(first..first + 40, 2, env_bug, false, true).failures.is_empty();
         assert!((0..400).step_by(40).any(is_found), "nothing was noticed of {name}");
     }
 }

@@ -91,17 +91,17 @@ fn sync(text: &str) -> Result<SyncMode, String> {
 
 /// Runs the scenario and reports its result.
 pub fn chaos(arguments: ChaosArguments) -> ExitCode {
-    let played = program(&arguments).and_then(|program| {
+    let outcome = program(&arguments).and_then(|program| {
         // Enter the namespace after the build, since cargo may need the network.
         if arguments.network != Network::Proxy {
             begin_anew_in_user_namespace();
         }
         match arguments.scenario.as_str() {
-            "halves" => play_halves(&arguments, &program),
-            _ => play_storm(&arguments, program),
+            "halves" => run_partition(&arguments, &program),
+            _ => run_nemesis(&arguments, program),
         }
     });
-    match played {
+    match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => {
@@ -143,23 +143,23 @@ fn runtime() -> Result<tokio::runtime::Runtime, String> {
 }
 
 /// Returns true if there were no violations or, with `--control`, if the bug was detected.
-fn play_storm(arguments: &ChaosArguments, program: Program) -> Result<bool, String> {
-    let lies = arguments.control.as_deref() == Some("lying-sync");
-    let program = if lies { program.with_lying_syncs() } else { program };
+fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, String> {
+    let skips_syncs = arguments.control.as_deref() == Some("lying-sync");
+    let program = if skips_syncs { program.with_lying_syncs() } else { program };
     let all = KINDS.map(|(_, kind)| kind);
     let wanted: &[Kind] = match arguments.faults.as_slice() {
-        [] if lies => &[Kind::Power],
+        [] if skips_syncs => &[Kind::Power],
         [] => &all,
         some => some,
     };
-    let drawn = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64 % 1_000_000);
+    let random_seed = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64 % 1_000_000);
     let (peers, replicas, partitions) = (usize::from(arguments.peers), arguments.replicas, arguments.partitions);
     let options = storm::Options {
         shape: Shape { peers, replicas, partitions, sync: arguments.sync, ..Shape::default() },
         time: Duration::from_secs_f64(arguments.minutes.max(0.0) * 60.0),
         faults: wanted.to_vec(),
-        seed: arguments.seed.unwrap_or_else(drawn),
-        only_blackouts: lies,
+        seed: arguments.seed.unwrap_or_else(random_seed),
+        only_blackouts: skips_syncs,
         network: arguments.network,
     };
     eprintln!("seed {}", options.seed);
@@ -210,7 +210,7 @@ fn show_progress(summary: &Summary, is_verbose: bool) {
 }
 
 /// Returns true if every run passed.
-fn play_halves(arguments: &ChaosArguments, program: &Program) -> Result<bool, String> {
+fn run_partition(arguments: &ChaosArguments, program: &Program) -> Result<bool, String> {
     let runtime = runtime()?;
     let namespaces = match arguments.network {
         Network::Proxy => Err("they are not to be (--network proxy)".to_string()),
@@ -223,25 +223,25 @@ fn play_halves(arguments: &ChaosArguments, program: &Program) -> Result<bool, St
     }
     let shape = Shape { in_namespaces: namespaces.is_ok(), ..Shape::default() };
     let mut failed = 0;
-    for turn in 1..=arguments.times {
+    for iteration in 1..=arguments.times {
         for cut in &arguments.cut {
-            let begin = Instant::now();
+            let started = Instant::now();
             let name = Cut::ALL.iter().find(|(_, known)| known == cut).map_or("", |(name, _)| *name);
             let report = runtime.block_on(halves::run_over(program, shape, *cut, arguments.keys));
-            let objections = report.as_ref().map_or_else(|reason| vec![reason.clone()], |report| report.objections.clone());
+            let failure_reasons = report.as_ref().map_or_else(|reason| vec![reason.clone()], |report| report.objections.clone());
             println!(
-                "{}: {} / {name}, run {turn} of {}, {} keys ({:.1} s)",
-                if objections.is_empty() { "holds" } else { "FAILED" },
+                "{}: {} / {name}, run {iteration} of {}, {} keys ({:.1} s)",
+                if failure_reasons.is_empty() { "holds" } else { "FAILED" },
                 arguments.scenario,
                 arguments.times,
                 arguments.keys,
-                begin.elapsed().as_secs_f64()
+                started.elapsed().as_secs_f64()
             );
             if let Ok(report) = &report {
                 println!("{report}");
             }
-            objections.iter().for_each(|objection| println!("  {objection}"));
-            failed += usize::from(!objections.is_empty());
+            failure_reasons.iter().for_each(|reason| println!("  {reason}"));
+            failed += usize::from(!failure_reasons.is_empty());
         }
     }
     if failed > 0 {

@@ -1,9 +1,9 @@
 //! The command `fuzz`.
 
-use super::seeds::{cores, end};
+use super::seeds::{cores, finish};
 use clap::Args;
 use sim::fuzz::{Extent, Report, Target, from_hex, fuzz, hex, judge, listen_to_panics, print, retry_line, shrink, targets};
-use sim::runner::ledger::Line;
+use sim::runner::ledger::LedgerEntry;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -40,29 +40,29 @@ fn target(name: &str) -> Result<Target, String> {
 }
 
 /// Runs the command.
-pub fn obey(arguments: FuzzArguments) -> ExitCode {
+pub fn execute(arguments: FuzzArguments) -> ExitCode {
     let chosen = arguments.target.map_or_else(targets::all, |target| vec![target]);
     if let (Some(input), [target]) = (&arguments.input, &chosen[..]) {
         return try_one(target, &from_hex(input));
     }
     let (runs, seed, jobs) = (arguments.runs, arguments.seed, arguments.jobs.unwrap_or_else(cores));
-    let (begin, shows_progress) = (Instant::now(), std::io::stderr().is_terminal());
-    let mut line = Line::default();
+    let (started, shows_progress) = (Instant::now(), std::io::stderr().is_terminal());
+    let mut line = LedgerEntry::default();
     for seed in seed.. {
         let reports = fuzz(&chosen, Extent { runs, seed, jobs, shows_progress });
         print(&reports);
         line.fuzz_runs += reports.iter().map(|report| report.runs).sum::<u64>();
-        line.object(chosen.iter().zip(&reports).filter_map(|(target, report)| told(target, report)));
-        if line.violations > 0 || arguments.seconds.is_none_or(|seconds| begin.elapsed().as_secs() >= seconds) {
+        line.add_violations(chosen.iter().zip(&reports).filter_map(|(target, report)| report_failure(target, report)));
+        if line.violations > 0 || arguments.seconds.is_none_or(|seconds| started.elapsed().as_secs() >= seconds) {
             break;
         }
     }
-    line.seconds = begin.elapsed().as_secs();
-    end(&line, &[], arguments.json)
+    line.seconds = started.elapsed().as_secs();
+    finish(&line, &[], arguments.json)
 }
 
 /// Prints the target's failure, if any, with a shrunk input.
-fn told(target: &Target, report: &Report) -> Option<String> {
+fn report_failure(target: &Target, report: &Report) -> Option<String> {
     let (input, failure) = report.failure.as_ref()?;
     println!("FAILED: {}: {failure}", target.name);
     let shortest = shrink(target, input, failure.law);

@@ -1,19 +1,19 @@
 //! `cargo sim mutants`: mutation testing. Each mutant in `henge::broken` breaks one rule of the store and must be detected by a
 //! random seed or a directed run; the report states which.
 //!
-//! Mutants exist only in builds with `--cfg henge_broken`. Any other build compiles that one (`sim::tooling::build`) and forwards the
-//! command to it. Each mutant runs in its own process, so that a failed assertion also counts as detection.
+//! Mutants exist only in builds with `--cfg henge_broken`. Any other build compiles that one (`sim::tooling::build`) and forwards
+//! the command to it. Each mutant runs in its own process, so that a failed assertion also counts as detection.
 
 use std::process::ExitCode;
 
-#[cfg(not(henge_broken))]
-pub use handed_on::{mutants, planted, replay_directed};
 #[cfg(henge_broken)]
-pub use here::{mutants, planted, replay_directed};
+pub use enabled::{mutants, replay_directed, with_mutant};
+#[cfg(not(henge_broken))]
+pub use forwarding::{mutants, replay_directed, with_mutant};
 
 /// Options of `mutants`.
 #[cfg_attr(not(henge_broken), expect(dead_code, reason = "the other build reads it, from the same command line"))]
-pub struct Extent {
+pub struct MutantOptions {
     /// Maximum seeds per mutant.
     pub seeds: u64,
     /// The mutants to run; all if empty.
@@ -29,30 +29,30 @@ pub struct Extent {
 }
 
 #[cfg(not(henge_broken))]
-mod handed_on {
-    use super::{ExitCode, Extent};
-    use sim::tooling::build::Built;
+mod forwarding {
+    use super::{ExitCode, MutantOptions};
+    use sim::tooling::build::Build;
 
-    pub fn mutants(_: &Extent) -> ExitCode {
-        hand_on()
+    pub fn mutants(_: &MutantOptions) -> ExitCode {
+        forward()
     }
 
     pub fn replay_directed(_: u64, _: &str) -> ExitCode {
-        hand_on()
+        forward()
     }
 
     /// Runs `work`, or forwards the command to the mutant build if a mutant is given.
-    pub fn planted(mutant: Option<&str>, work: impl FnOnce() -> ExitCode) -> ExitCode {
-        if mutant.is_some() { hand_on() } else { work() }
+    pub fn with_mutant(mutant: Option<&str>, work: impl FnOnce() -> ExitCode) -> ExitCode {
+        if mutant.is_some() { forward() } else { work() }
     }
 
     /// Reruns the command line in the mutant build.
-    fn hand_on() -> ExitCode {
-        let run = |built: Built| {
-            let mut cargo = built.cargo_with_bugs("run");
+    fn forward() -> ExitCode {
+        let run = |built: Build| {
+            let mut cargo = built.cargo_with_mutants("run");
             cargo.args(["--package", "sim", "--"]).args(std::env::args_os().skip(1)).status().map_err(|error| error.to_string())
         };
-        match Built::here().and_then(run) {
+        match Build::current().and_then(run) {
             Ok(status) if status.success() => ExitCode::SUCCESS,
             Ok(_) => ExitCode::FAILURE,
             Err(error) => {
@@ -64,14 +64,14 @@ mod handed_on {
 }
 
 #[cfg(henge_broken)]
-mod here {
-    use super::{ExitCode, Extent};
-    use crate::cli::seeds::{cores, end};
+mod enabled {
+    use super::{ExitCode, MutantOptions};
+    use crate::cli::seeds::{cores, finish};
     use henge::broken::{Rule, break_rule};
-    use sim::plan::Plant;
-    use sim::runner::batch::{name_the_seed_in_panics, run_seeds};
+    use sim::plan::EnvBug;
+    use sim::runner::batch::{install_panic_hook, run_seeds};
     use sim::runner::case::run;
-    use sim::runner::ledger::Line;
+    use sim::runner::ledger::LedgerEntry;
     use sim::scenarios::directed::DIRECTED;
     use std::process::Command;
     use std::time::Instant;
@@ -83,7 +83,7 @@ mod here {
     /// Exit code after a panic on the main thread.
     const PANICKED: i32 = 101;
     /// Violation messages are truncated to this many characters.
-    const WORDS_MAX: usize = 110;
+    const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because the first few dozen seeds detect them.
     const QUICK: [&str; 43] = [
@@ -134,23 +134,23 @@ mod here {
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;
 
-    pub fn mutants(extent: &Extent) -> ExitCode {
-        match &extent.only[..] {
-            [name] if !extent.json => one(name, extent.seeds),
-            _ => several(extent),
+    pub fn mutants(options: &MutantOptions) -> ExitCode {
+        match &options.only[..] {
+            [name] if !options.json => run_one(name, options.seeds),
+            _ => run_each(options),
         }
     }
 
     /// Runs `work` with the given mutant enabled.
-    pub fn planted(mutant: Option<&str>, work: impl FnOnce() -> ExitCode) -> ExitCode {
+    pub fn with_mutant(mutant: Option<&str>, work: impl FnOnce() -> ExitCode) -> ExitCode {
         let Some(name) = mutant else { return work() };
-        let Ok(rule) = named(name) else { return unknown(name) };
+        let Ok(rule) = parse_rule(name) else { return unknown(name) };
         break_rule(rule);
         work()
     }
 
     pub fn replay_directed(seed: u64, name: &str) -> ExitCode {
-        let Ok(rule) = named(name) else { return unknown(name) };
+        let Ok(rule) = parse_rule(name) else { return unknown(name) };
         break_rule(rule);
         let Some(directed) = DIRECTED.iter().find(|directed| Some(directed.rule) == rule) else {
             eprintln!("no directed run is for {name}");
@@ -161,7 +161,7 @@ mod here {
         if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    fn named(name: &str) -> Result<Option<Rule>, ()> {
+    fn parse_rule(name: &str) -> Result<Option<Rule>, ()> {
         match Rule::ALL.iter().find(|(known, ..)| *known == name) {
             Some((.., rule)) => Ok(Some(*rule)),
             None if name == "none" => Ok(None),
@@ -180,59 +180,59 @@ mod here {
     }
 
     /// Runs each mutant in its own process.
-    fn several(extent: &Extent) -> ExitCode {
+    fn run_each(options: &MutantOptions) -> ExitCode {
         let Ok(program) = std::env::current_exe() else {
             eprintln!("this program cannot be found");
             return ExitCode::FAILURE;
         };
-        let begin = Instant::now();
-        let chosen: Vec<&str> = match (&extent.only[..], extent.is_quick) {
+        let started = Instant::now();
+        let chosen: Vec<&str> = match (&options.only[..], options.is_quick) {
             ([], false) => Rule::ALL.iter().map(|(name, ..)| *name).collect(),
             ([], true) => QUICK.to_vec(),
             (only, _) => only.iter().map(String::as_str).filter(|name| *name != "none").collect(),
         };
-        let seeds = if extent.is_quick { QUICK_SEEDS } else { extent.seeds }.to_string();
-        let first = extent.first.checked_rem(chosen.len()).unwrap_or_default();
+        let seeds = if options.is_quick { QUICK_SEEDS } else { options.seeds }.to_string();
+        let first = options.first.checked_rem(chosen.len()).unwrap_or_default();
         let order = chosen[first..].iter().chain(&chosen[..first]).copied();
-        let mut line = Line::default();
+        let mut line = LedgerEntry::default();
         println!("| mutant | module | found by | seeds | seconds | in the words of the oracle |\n|---|---|---|---|---|---|");
         for name in std::iter::once("none").chain(order) {
-            if extent.seconds.is_some_and(|seconds| begin.elapsed().as_secs() >= seconds) {
+            if options.seconds.is_some_and(|seconds| started.elapsed().as_secs() >= seconds) {
                 break;
             }
             let output = Command::new(&program).args(["mutants", "--only", name, "--seeds", &seeds]).output();
             let Ok(output) = output else {
-                line.object([format!("a process for {name} cannot be started")]);
+                line.add_violations([format!("a process for {name} cannot be started")]);
                 break;
             };
             print!("{}", String::from_utf8_lossy(&output.stdout));
-            let told = String::from_utf8_lossy(&output.stderr);
-            let is_right = match output.status.code() {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let is_valid = match output.status.code() {
                 Some(0) => true,
                 // An assertion failed. A release build aborts and has no exit code.
                 None | Some(PANICKED) if name != "none" => {
-                    println!("{}", row_of_a_panic(name, &told));
+                    println!("{}", panic_row(name, &stderr));
                     true
                 }
                 _ => false,
             };
             line.planted_tried += u64::from(name != "none");
-            line.planted_found += u64::from(name != "none" && is_right);
-            if !is_right {
-                eprint!("{told}");
-                line.object([match name {
+            line.planted_found += u64::from(name != "none" && is_valid);
+            if !is_valid {
+                eprint!("{stderr}");
+                line.add_violations([match name {
                     "none" => "something was found where no bug is planted".to_string(),
                     name => format!("the mutant {name} was not found"),
                 }]);
             }
         }
-        line.seconds = begin.elapsed().as_secs();
+        line.seconds = started.elapsed().as_secs();
         println!("\n{} of {} mutants found", line.planted_found, line.planted_tried);
-        end(&line, &line.violated, extent.json)
+        finish(&line, &line.violated, options.json)
     }
 
-    fn row_of_a_panic(name: &str, told: &str) -> String {
-        let seed = told.lines().find_map(|line| line.strip_prefix("seed ")?.split(' ').next()?.parse::<u64>().ok());
+    fn panic_row(name: &str, stderr: &str) -> String {
+        let seed = stderr.lines().find_map(|line| line.strip_prefix("seed ")?.split(' ').next()?.parse::<u64>().ok());
         let module = module_of(name);
         match seed {
             Some(seed) => format!("| {name} | {module} | seed {seed} | {} | | an assertion fails |", seed + 1),
@@ -240,29 +240,32 @@ mod here {
         }
     }
 
-    fn one(name: &str, seeds: u64) -> ExitCode {
-        let Ok(rule) = named(name) else { return unknown(name) };
+    fn run_one(name: &str, seeds: u64) -> ExitCode {
+        let Ok(rule) = parse_rule(name) else { return unknown(name) };
         break_rule(rule);
-        name_the_seed_in_panics(Plant::None);
-        let Some(rule) = rule else { return keeping_all(seeds.min(CLEAN_SEEDS)) };
+        install_panic_hook(EnvBug::None);
+        let Some(rule) = rule else { return run_control(seeds.min(CLEAN_SEEDS)) };
         let module = module_of(name);
-        let begin = Instant::now();
-        let found = first_found(rule, seeds);
-        let seconds = begin.elapsed().as_secs_f64();
+        let started = Instant::now();
+        let found = first_detection(rule, seeds);
+        let seconds = started.elapsed().as_secs_f64();
         let mut is_found = found.is_some();
-        if let Some((seed, words)) = found {
-            println!("| {name} | {module} | seed {seed} | {} | {seconds:.1} | {} |", seed + 1, shortened(&words));
+        if let Some((seed, description)) = found {
+            println!("| {name} | {module} | seed {seed} | {} | {seconds:.1} | {} |", seed + 1, truncate(&description));
         }
         for directed in DIRECTED.iter().filter(|directed| directed.rule == rule) {
-            let begin = Instant::now();
+            let started = Instant::now();
             let violation = (0..DIRECTED_SEEDS).find_map(|seed| Some((seed, (directed.run)(seed, false).into_iter().next()?)));
-            let seconds = begin.elapsed().as_secs_f64();
+            let seconds = started.elapsed().as_secs_f64();
             let tried = if is_found { String::new() } else { format!("none of {seeds}") };
             match violation.filter(|(_, violation)| violation.oracle != "story") {
                 Some((seed, violation)) => {
                     is_found = true;
-                    let words = shortened(&violation.to_string());
-                    println!("| {name} | {module} | directed, seed {seed}: {} | {tried} | {seconds:.1} | {words} |", directed.name);
+                    let description = truncate(&violation.to_string());
+                    println!(
+                        "| {name} | {module} | directed, seed {seed}: {} | {tried} | {seconds:.1} | {description} |",
+                        directed.name
+                    );
                 }
                 None => {
                     println!("| {name} | {module} | NOT by its directed run: {} | {tried} | {seconds:.1} | |", directed.name);
@@ -277,13 +280,13 @@ mod here {
     }
 
     /// The first seed that detects the mutant, and its violation. Skips seeds that also fail without the mutant.
-    fn first_found(rule: Rule, seeds: u64) -> Option<(u64, String)> {
+    fn first_detection(rule: Rule, seeds: u64) -> Option<(u64, String)> {
         let mut first = 0;
         loop {
-            let summary = run_seeds(first..seeds, cores(), Plant::None, false, true);
+            let summary = run_seeds(first..seeds, cores(), EnvBug::None, false, true);
             let (seed, violations) = summary.failures.first_key_value()?;
             break_rule(None);
-            let is_clean = run(*seed, Plant::None, false).violations.is_empty();
+            let is_clean = run(*seed, EnvBug::None, false).violations.is_empty();
             break_rule(Some(rule));
             if is_clean {
                 return Some((*seed, violations[0].clone()));
@@ -294,27 +297,27 @@ mod here {
     }
 
     /// The control: seeds and directed runs must pass with no mutant enabled.
-    fn keeping_all(seeds: u64) -> ExitCode {
-        let begin = Instant::now();
-        let summary = run_seeds(0..seeds, cores(), Plant::None, false, true);
+    fn run_control(seeds: u64) -> ExitCode {
+        let started = Instant::now();
+        let summary = run_seeds(0..seeds, cores(), EnvBug::None, false, true);
         let in_directed = DIRECTED.iter().flat_map(|directed| {
             let violations = (0..DIRECTED_SEEDS).flat_map(|seed| (directed.run)(seed, false));
             violations.map(|violation| format!("{}: {violation}", directed.name))
         });
         let in_seeds = summary.failures.iter().map(|(seed, violations)| format!("seed {seed}: {}", violations[0]));
-        let wrong: Vec<String> = in_seeds.chain(in_directed).collect();
-        let words = wrong.first().map(|words| shortened(words)).unwrap_or_default();
-        let seconds = begin.elapsed().as_secs_f64();
-        let is_clean = wrong.is_empty();
-        println!("| none | | {} | {seeds} | {seconds:.1} | {words} |", if is_clean { "nothing is found" } else { "FOUND" });
+        let failures: Vec<String> = in_seeds.chain(in_directed).collect();
+        let description = failures.first().map(|description| truncate(description)).unwrap_or_default();
+        let seconds = started.elapsed().as_secs_f64();
+        let is_clean = failures.is_empty();
+        println!("| none | | {} | {seeds} | {seconds:.1} | {description} |", if is_clean { "nothing is found" } else { "FOUND" });
         if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    fn shortened(words: &str) -> String {
-        let words = words.replace('|', "/");
-        match words.char_indices().nth(WORDS_MAX) {
-            Some((end, _)) => format!("{}…", &words[..end]),
-            None => words,
+    fn truncate(description: &str) -> String {
+        let description = description.replace('|', "/");
+        match description.char_indices().nth(MESSAGE_MAX) {
+            Some((end, _)) => format!("{}…", &description[..end]),
+            None => description,
         }
     }
 }

@@ -1,15 +1,15 @@
 //! The commands that look at one seed: `replay` and `shrink`.
 
-use super::seeds::plant;
+use super::seeds::env_bug;
 use clap::Args;
 use sim::history::KeyId;
-use sim::plan::schedule::{Kind, Listed, Selection};
-use sim::plan::{Plan, Plant};
-use sim::runner::batch::{name_the_seed_in_panics, replay_line};
+use sim::plan::schedule::{Kind, OccurrenceList, Selection};
+use sim::plan::{EnvBug, Plan};
+use sim::runner::batch::{install_panic_hook, replay_line};
 use sim::runner::case::Case;
 use sim::runner::regressions;
 use sim::runner::shrink::{Limit, shrink};
-use sim::trace::filter::Telling;
+use sim::trace::filter::TraceFilter;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -20,13 +20,13 @@ pub struct CaseArguments {
     pub seed: u64,
     /// Injects only these faults, by kind or number, as in `crash:3,cut:1+4-6,loss`, or `none`. Clients can be selected too.
     #[arg(long)]
-    only: Option<Listed>,
+    only: Option<OccurrenceList>,
     /// Skips these faults.
     #[arg(long)]
-    without: Option<Listed>,
+    without: Option<OccurrenceList>,
     /// Injects this environment bug.
-    #[arg(long, value_parser = plant)]
-    plant: Option<Plant>,
+    #[arg(id = "plant", long = "plant", value_name = "PLANT", value_parser = env_bug)]
+    env_bug: Option<EnvBug>,
     /// Enables this mutant of the store.
     #[arg(long)]
     pub mutant: Option<String>,
@@ -36,11 +36,11 @@ impl CaseArguments {
     fn case(&self) -> Case {
         let only = self.only.clone().map(|listed| listed.0);
         let without = self.without.clone().map(|listed| listed.0).unwrap_or_default();
-        Case { selection: Selection { only, without }, ..Case::of(self.seed, self.plant.unwrap_or_default()) }
+        Case { selection: Selection { only, without }, ..Case::new(self.seed, self.env_bug.unwrap_or_default()) }
     }
 
     /// The `--mutant` option for a replay command, or an empty string.
-    fn planted(&self) -> String {
+    fn mutant_option(&self) -> String {
         self.mutant.as_ref().map(|name| format!(" --mutant {name}")).unwrap_or_default()
     }
 }
@@ -77,32 +77,32 @@ pub struct ShrinkArguments {
 /// Runs a case and prints its trace and any violations.
 pub fn replay(arguments: &ReplayArguments) -> ExitCode {
     let case = arguments.case.case();
-    name_the_seed_in_panics(case.plant);
-    let plan = Plan::draw(case.seed, case.plant);
-    let telling = match arguments.key {
-        Some(key) => Telling::of_key(KeyId(key)),
+    install_panic_hook(case.env_bug);
+    let plan = Plan::draw(case.seed, case.env_bug);
+    let filter = match arguments.key {
+        Some(key) => TraceFilter::of_key(KeyId(key)),
         None if arguments.everything => {
             println!("{plan:#?}");
-            Telling::All
+            TraceFilter::All
         }
         // Run silently first, to find the key worth tracing.
-        None => match case.run(Telling::Nothing).violations.first().and_then(|violation| violation.key()) {
-            Some(key) => Telling::of_key(key),
-            None => Telling::Conversation,
+        None => match case.run(TraceFilter::Nothing).violations.first().and_then(|violation| violation.key()) {
+            Some(key) => TraceFilter::of_key(key),
+            None => TraceFilter::Foreground,
         },
     };
     println!(
         "seed {}: {} peers, N = {}, {} partitions, {} clients, {} keys, sync {:?}",
         case.seed, plan.peers, plan.replicas, plan.partitions, plan.clients.count, plan.clients.keys, plan.sync
     );
-    let report = case.run(telling);
+    let report = case.run(filter);
     println!("\n{} events, fingerprint {:016x}", report.events, report.hash);
-    println!("{:.1} % of {} requests answered", report.share_answered() * 100.0, report.stats.asked);
+    println!("{:.1} % of {} requests answered", report.answered_fraction() * 100.0, report.stats.requests);
     println!(
         "\nwhat went wrong, but for messages ({} more):",
-        report.schedule.iter().filter(|it| is_of_messages(it.name.0)).count()
+        report.schedule.iter().filter(|it| is_minor_fault(it.name.0)).count()
     );
-    let kept = report.schedule.iter().filter(|occurrence| !is_of_messages(occurrence.name.0) || report.schedule.len() < 40);
+    let kept = report.schedule.iter().filter(|occurrence| !is_minor_fault(occurrence.name.0) || report.schedule.len() < 40);
     kept.filter(|occurrence| occurrence.name.0 != Kind::Client).for_each(|occurrence| println!("{occurrence}"));
     if !report.writes.is_empty() {
         println!("\nthe writes of that key, as the oracles know them:");
@@ -113,25 +113,25 @@ pub fn replay(arguments: &ReplayArguments) -> ExitCode {
     if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn is_of_messages(kind: Kind) -> bool {
+fn is_minor_fault(kind: Kind) -> bool {
     matches!(kind, Kind::Loss | Kind::Duplicate | Kind::LateDuplicate | Kind::SlowMessage | Kind::SlowDisk)
 }
 
 /// Shrinks a failing case and prints the result.
 pub fn shrink_one(arguments: &ShrinkArguments) -> ExitCode {
     let case = arguments.case.case();
-    name_the_seed_in_panics(case.plant);
+    install_panic_hook(case.env_bug);
     let limit = Limit { runs: arguments.runs, time: Duration::from_secs(arguments.seconds) };
-    if tell_shrunk(&case, limit, &arguments.case.planted()) {
+    if shrink_and_print(&case, limit, &arguments.case.mutant_option()) {
         return ExitCode::SUCCESS;
     }
     eprintln!("seed {} breaks no promise", case.seed);
     ExitCode::FAILURE
 }
 
-/// Shrinks a case and prints the result, appending `planted` to the replay command. Returns false if the case does not fail.
-pub fn tell_shrunk(case: &Case, limit: Limit, planted: &str) -> bool {
-    let begin = Instant::now();
+/// Shrinks a case and prints the result, appending `mutant_option` to the replay command. Returns false if the case does not fail.
+pub fn shrink_and_print(case: &Case, limit: Limit, mutant_option: &str) -> bool {
+    let started = Instant::now();
     let Some(shrunk) = shrink(case, limit) else { return false };
     let violation = &shrunk.report.violations[0];
     println!(
@@ -142,13 +142,13 @@ pub fn tell_shrunk(case: &Case, limit: Limit, planted: &str) -> bool {
         shrunk.faults().count(),
         shrunk.clients(),
         shrunk.runs,
-        begin.elapsed().as_secs_f64(),
-        if shrunk.is_cut_short { ", and then there was no more time" } else { "" }
+        started.elapsed().as_secs_f64(),
+        if shrunk.budget_exhausted { ", and then there was no more time" } else { "" }
     );
     shrunk.faults().for_each(|fault| println!("{fault}"));
     println!("{violation}");
-    println!("replay it with: {}{planted}", replay_line(&shrunk.case));
-    if case.plant == Plant::None && planted.is_empty() {
+    println!("replay it with: {}{mutant_option}", replay_line(&shrunk.case));
+    if case.env_bug == EnvBug::None && mutant_option.is_empty() {
         println!("keep it in sim/regressions.txt: {}", regressions::line(&shrunk.case, &violation.to_string()));
     }
     true

@@ -1,19 +1,19 @@
 //! The commands that run seeds: `run`, `regressions`, `repeat`, `scenarios`, `plants`.
 
-use super::mutants::{self, Extent};
-use super::replay::{ReplayArguments, ShrinkArguments, replay, shrink_one, tell_shrunk};
+use super::mutants::{self, MutantOptions};
+use super::replay::{ReplayArguments, ShrinkArguments, replay, shrink_and_print, shrink_one};
 use clap::{Args, Subcommand};
 use sim::oracle::Violation;
-use sim::plan::Plant;
-use sim::runner::batch::{Batch, name_the_seed_in_panics, replay_line, run_batch, run_seeds};
+use sim::plan::EnvBug;
+use sim::runner::batch::{Batch, install_panic_hook, replay_line, run_batch, run_seeds};
 use sim::runner::case::{Case, run};
-use sim::runner::ledger::{self, Line};
+use sim::runner::ledger::{self, LedgerEntry};
 use sim::runner::regressions;
 use sim::runner::shrink::Limit;
 use sim::runner::throughput;
 use sim::scenarios::SCENARIOS;
 use sim::tooling::progress::Progress;
-use sim::trace::filter::Telling;
+use sim::trace::filter::TraceFilter;
 use std::ops::Range;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
@@ -108,8 +108,8 @@ pub struct RunArguments {
     #[arg(long)]
     json: bool,
     /// Injects an environment bug that the oracles should detect.
-    #[arg(long, value_parser = plant)]
-    plant: Option<Plant>,
+    #[arg(id = "plant", long = "plant", value_name = "PLANT", value_parser = env_bug)]
+    env_bug: Option<EnvBug>,
 }
 
 pub fn seeds(text: &str) -> Result<Range<u64>, String> {
@@ -119,29 +119,33 @@ pub fn seeds(text: &str) -> Result<Range<u64>, String> {
     if first < end { Ok(first..end) } else { Err(format!("{first}..{end} are no seeds")) }
 }
 
-pub fn plant(name: &str) -> Result<Plant, String> {
-    let known = || Plant::ALL.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-    Plant::ALL.iter().find(|(known, _)| *known == name).map(|(_, plant)| *plant).ok_or_else(|| format!("there are {}", known()))
+pub fn env_bug(name: &str) -> Result<EnvBug, String> {
+    let known = || EnvBug::ALL.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+    EnvBug::ALL
+        .iter()
+        .find(|(known, _)| *known == name)
+        .map(|(_, env_bug)| *env_bug)
+        .ok_or_else(|| format!("there are {}", known()))
 }
 
 /// Runs a command.
-pub fn obey(command: SeedCommand) -> ExitCode {
+pub fn execute(command: SeedCommand) -> ExitCode {
     match command {
         SeedCommand::Run(arguments) => run_many(arguments),
         SeedCommand::Replay(arguments) if arguments.directed => {
             mutants::replay_directed(arguments.case.seed, arguments.case.mutant.as_deref().unwrap_or_default())
         }
-        SeedCommand::Replay(arguments) => mutants::planted(arguments.case.mutant.as_deref(), || replay(&arguments)),
-        SeedCommand::Shrink(arguments) => mutants::planted(arguments.case.mutant.as_deref(), || shrink_one(&arguments)),
+        SeedCommand::Replay(arguments) => mutants::with_mutant(arguments.case.mutant.as_deref(), || replay(&arguments)),
+        SeedCommand::Shrink(arguments) => mutants::with_mutant(arguments.case.mutant.as_deref(), || shrink_one(&arguments)),
         SeedCommand::Regressions { json } => regressions(json),
         SeedCommand::Repeat { seeds, json } => repeat(seeds, json),
         SeedCommand::Hashes { seeds } => {
-            seeds.for_each(|seed| println!("{seed} {:016x}", run(seed, Plant::None, false).hash));
+            seeds.for_each(|seed| println!("{seed} {:016x}", run(seed, EnvBug::None, false).hash));
             ExitCode::SUCCESS
         }
         SeedCommand::Scenarios { seeds } => scenarios(seeds),
         SeedCommand::Mutants { seeds, only, quick, seconds, first, json } => {
-            mutants::mutants(&Extent { seeds, only, is_quick: quick, seconds, first, json })
+            mutants::mutants(&MutantOptions { seeds, only, is_quick: quick, seconds, first, json })
         }
         SeedCommand::Plants { seeds } => plants(seeds),
     }
@@ -152,35 +156,35 @@ pub fn cores() -> usize {
 }
 
 fn run_many(arguments: RunArguments) -> ExitCode {
-    let (plant, begin) = (arguments.plant.unwrap_or_default(), Instant::now());
-    name_the_seed_in_panics(plant);
+    let (env_bug, started) = (arguments.env_bug.unwrap_or_default(), Instant::now());
+    install_panic_hook(env_bug);
     if let Some(peers) = arguments.peers {
         return if throughput::measure(&arguments.seeds, peers) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     let batch = Batch {
         jobs: arguments.jobs.unwrap_or_else(cores),
-        plant,
+        env_bug,
         shows_progress: true,
         stops_at_first: false,
         time: arguments.seconds.map(Duration::from_secs),
     };
     let summary = run_batch(arguments.seeds.clone(), batch);
-    let seconds = begin.elapsed();
-    summary.print(seconds, plant);
+    let seconds = started.elapsed();
+    summary.print(seconds, env_bug);
     if let Some(seed) = summary.failures.keys().next().filter(|_| !arguments.no_shrink) {
         println!();
-        tell_shrunk(&Case::of(*seed, plant), Limit::default(), "");
+        shrink_and_print(&Case::new(*seed, env_bug), Limit::default(), "");
     }
     let done = arguments.seeds.start..arguments.seeds.start + summary.seeds;
-    let line = Line::of_seeds(&done, &summary, seconds.as_secs());
+    let line = LedgerEntry::from_batch(&done, &summary, seconds.as_secs());
     if arguments.ledger {
-        keep(&line.clone().signed("run"));
+        append_to_ledger(&line.clone().stamped("run"));
     }
-    end(&line, &summary.objections(), arguments.json)
+    finish(&line, &summary.failure_reasons(), arguments.json)
 }
 
 /// Appends a line to the ledger.
-pub fn keep(line: &Line) {
+pub fn append_to_ledger(line: &LedgerEntry) {
     println!("{}", line.json());
     if let Err(error) = ledger::append(line) {
         eprintln!("the ledger {} cannot be written: {error}", ledger::LEDGER);
@@ -188,32 +192,32 @@ pub fn keep(line: &Line) {
 }
 
 /// Prints a command's failures and, if requested, its JSON summary. Returns the exit code.
-pub fn end(line: &Line, objections: &[String], is_json: bool) -> ExitCode {
-    objections.iter().for_each(|objection| println!("FAILED: {objection}"));
+pub fn finish(line: &LedgerEntry, failure_reasons: &[String], is_json: bool) -> ExitCode {
+    failure_reasons.iter().for_each(|reason| println!("FAILED: {reason}"));
     if is_json {
         println!("{}", line.json());
     }
-    if objections.is_empty() && line.violations == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failure_reasons.is_empty() && line.violations == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn regressions(is_json: bool) -> ExitCode {
-    name_the_seed_in_panics(Plant::None);
-    let (begin, progress) = (Instant::now(), Progress::new(true));
+    install_panic_hook(EnvBug::None);
+    let (started, progress) = (Instant::now(), Progress::new(true));
     let all = regressions::all();
-    let mut line = Line { regressions: all.len() as u64, ..Line::default() };
+    let mut line = LedgerEntry { regressions: all.len() as u64, ..LedgerEntry::default() };
     for (at, regression) in all.iter().enumerate() {
         progress.show(at as f64 / all.len() as f64, || format!("seed {}", regression.case.seed));
-        let report = regression.case.run(Telling::Nothing);
-        line.object(report.violations.first().map(|violation| regression.objection(&violation.to_string())));
+        let report = regression.case.run(TraceFilter::Nothing);
+        line.add_violations(report.violations.first().map(|violation| regression.failure_message(&violation.to_string())));
     }
     drop(progress);
-    line.seconds = begin.elapsed().as_secs();
+    line.seconds = started.elapsed().as_secs();
     println!("{} seeds that once found something: {} fail", line.regressions, line.violations);
-    end(&line, &line.violated, is_json)
+    finish(&line, &line.violated, is_json)
 }
 
 fn repeat(seeds: Range<u64>, is_json: bool) -> ExitCode {
-    let begin = Instant::now();
+    let started = Instant::now();
     let hashes = || -> Result<String, String> {
         let program = std::env::current_exe().map_err(|error| format!("this program cannot be found: {error}"))?;
         let output = Command::new(program)
@@ -232,47 +236,47 @@ fn repeat(seeds: Range<u64>, is_json: bool) -> ExitCode {
     let differing: Vec<(&str, &str)> = first.lines().zip(second.lines()).filter(|(a, b)| a != b).collect();
     let expected = (seeds.end - seeds.start) as usize;
     println!("{expected} seeds, run twice in two processes: {} differ", differing.len());
-    let mut line = Line { repeated: expected as u64, seconds: begin.elapsed().as_secs(), ..Line::default() };
-    line.object(differing.iter().map(|(a, b)| format!("a seed and its fingerprint, twice: {a} and {b}")));
+    let mut line = LedgerEntry { repeated: expected as u64, seconds: started.elapsed().as_secs(), ..LedgerEntry::default() };
+    line.add_violations(differing.iter().map(|(a, b)| format!("a seed and its fingerprint, twice: {a} and {b}")));
     if first.lines().count() != expected || second.lines().count() != expected {
-        line.object(["a process has not run all seeds".to_string()]);
+        line.add_violations(["a process has not run all seeds".to_string()]);
     }
-    end(&line, &line.violated, is_json)
+    finish(&line, &line.violated, is_json)
 }
 
 fn scenarios(seeds: u64) -> ExitCode {
     let mut failed = 0;
-    for (name, tell) in SCENARIOS {
-        let begin = Instant::now();
-        let told: Vec<(u64, Vec<Violation>)> = (0..seeds).map(|seed| (seed, tell(seed))).collect();
-        let broken: Vec<&(u64, Vec<Violation>)> = told.iter().filter(|(_, violations)| !violations.is_empty()).collect();
+    for (name, scenario) in SCENARIOS {
+        let started = Instant::now();
+        let stderr: Vec<(u64, Vec<Violation>)> = (0..seeds).map(|seed| (seed, scenario(seed))).collect();
+        let failures: Vec<&(u64, Vec<Violation>)> = stderr.iter().filter(|(_, violations)| !violations.is_empty()).collect();
         println!(
             "{}: {name} ({seeds} seeds, {:.1} s)",
-            if broken.is_empty() { "holds" } else { "FAILED" },
-            begin.elapsed().as_secs_f64()
+            if failures.is_empty() { "holds" } else { "FAILED" },
+            started.elapsed().as_secs_f64()
         );
-        broken.iter().for_each(|(seed, violations)| println!("  seed {seed}: {}", violations[0]));
-        failed += broken.len();
+        failures.iter().for_each(|(seed, violations)| println!("  seed {seed}: {}", violations[0]));
+        failed += failures.len();
     }
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn plants(seeds: u64) -> ExitCode {
-    let mut silent = 0;
-    for (name, plant) in Plant::ALL {
-        name_the_seed_in_panics(plant);
-        let begin = Instant::now();
-        let summary = run_seeds(0..seeds, 1, plant, false, true);
+    let mut undetected = 0;
+    for (name, env_bug) in EnvBug::ALL {
+        install_panic_hook(env_bug);
+        let started = Instant::now();
+        let summary = run_seeds(0..seeds, 1, env_bug, false, true);
         match summary.failures.first_key_value() {
             Some((seed, violations)) => {
-                println!("{name:<16} found by seed {seed} ({:.1} s): {}", begin.elapsed().as_secs_f64(), violations[0]);
-                println!("{:<16} {}", "", replay_line(&Case::of(*seed, plant)));
+                println!("{name:<16} found by seed {seed} ({:.1} s): {}", started.elapsed().as_secs_f64(), violations[0]);
+                println!("{:<16} {}", "", replay_line(&Case::new(*seed, env_bug)));
             }
             None => {
-                silent += 1;
+                undetected += 1;
                 println!("{name:<16} NOT FOUND in {seeds} seeds");
             }
         }
     }
-    if silent == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if undetected == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

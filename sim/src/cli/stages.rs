@@ -2,7 +2,7 @@
 //! failed assertion fails only that stage.
 
 use serde::Deserialize;
-use sim::runner::ledger::Line;
+use sim::runner::ledger::LedgerEntry;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -19,7 +19,7 @@ pub struct Stage {
 /// The JSON summary of `chaos`.
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct Chaos {
+struct ChaosSummary {
     acked: u64,
     reads: u64,
     faults: BTreeMap<String, u64>,
@@ -29,19 +29,19 @@ struct Chaos {
 
 impl Stage {
     /// Runs the stage, relays its output and returns its summary.
-    pub fn run(&self) -> Line {
-        let begin = Instant::now();
+    pub fn run(&self) -> LedgerEntry {
+        let started = Instant::now();
         println!("\n== {}: cargo sim {}", self.name, self.arguments.join(" "));
-        let mut line = match self.said() {
-            Ok((last, is_well)) => self.figures(&last, is_well),
-            Err(error) => self.objecting(format!("its process cannot be run: {error}")),
+        let mut line = match self.run_child() {
+            Ok((last, succeeded)) => self.parse_summary(&last, succeeded),
+            Err(error) => self.failure(format!("its process cannot be run: {error}")),
         };
-        line.seconds = begin.elapsed().as_secs();
+        line.seconds = started.elapsed().as_secs();
         line
     }
 
     /// Runs the child process. Returns its last line of output and whether it succeeded.
-    fn said(&self) -> std::io::Result<(String, bool)> {
+    fn run_child(&self) -> std::io::Result<(String, bool)> {
         let program = std::env::current_exe()?;
         let mut child = Command::new(program).args(&self.arguments).arg("--json").stdout(Stdio::piped()).spawn()?;
         let mut last: Option<String> = None;
@@ -53,57 +53,57 @@ impl Stage {
     }
 
     /// Parses the summary. A missing summary or an unexplained failure counts as a violation.
-    fn figures(&self, last: &str, is_well: bool) -> Line {
+    fn parse_summary(&self, last: &str, succeeded: bool) -> LedgerEntry {
         let line = match self.name {
-            "chaos" => serde_json::from_str(last).map(of_chaos),
-            _ => serde_json::from_str::<Line>(last),
+            "chaos" => serde_json::from_str(last).map(from_chaos),
+            _ => serde_json::from_str::<LedgerEntry>(last),
         };
         match line {
-            Ok(line) if is_well || line.violations > 0 => line,
+            Ok(line) if succeeded || line.violations > 0 => line,
             Ok(mut line) => {
-                line.object([format!("{}: it failed, and did not say why", self.name)]);
+                line.add_violations([format!("{}: it failed, and did not say why", self.name)]);
                 line
             }
             Err(_) => {
                 println!("{last}");
-                self.objecting("it ended without saying what it has tried".to_string())
+                self.failure("it ended without saying what it has tried".to_string())
             }
         }
     }
 
-    fn objecting(&self, words: String) -> Line {
-        let mut line = Line::default();
-        line.object([format!("{}: {words}", self.name)]);
+    fn failure(&self, description: String) -> LedgerEntry {
+        let mut line = LedgerEntry::default();
+        line.add_violations([format!("{}: {description}", self.name)]);
         line
     }
 }
 
-fn of_chaos(chaos: Chaos) -> Line {
+fn from_chaos(chaos: ChaosSummary) -> LedgerEntry {
     chaos.skipped.iter().for_each(|(fault, reason)| println!("skipped: {fault}: {reason}"));
     let count = |kind: &str| chaos.faults.get(kind).copied().unwrap_or_default();
-    let mut line = Line {
+    let mut line = LedgerEntry {
         real_acked: chaos.acked,
         real_reads: chaos.reads,
         kills: count("kill") + count("restarts"),
         power_cuts: count("power"),
-        ..Line::default()
+        ..LedgerEntry::default()
     };
     line.real_faults = chaos.faults;
-    line.object(chaos.violations);
+    line.add_violations(chaos.violations);
     line
 }
 
 /// Runs the stages in order, prints a table and returns the combined summary.
-pub fn run_all(stages: &[Stage]) -> Line {
-    let begin = Instant::now();
-    let mut all = Line::default();
+pub fn run_all(stages: &[Stage]) -> LedgerEntry {
+    let started = Instant::now();
+    let mut all = LedgerEntry::default();
     let mut rows = Vec::new();
     for stage in stages {
         let line = stage.run();
         rows.push(row(stage.name, &line));
         all.add(line);
     }
-    all.seconds = begin.elapsed().as_secs();
+    all.seconds = started.elapsed().as_secs();
     println!("\n{:<12} {:>7}  {:<10} tried", "stage", "seconds", "violations");
     rows.iter().for_each(|row| println!("{row}"));
     all.violated.iter().for_each(|violation| println!("VIOLATED {violation}"));
@@ -119,7 +119,7 @@ pub fn run_all(stages: &[Stage]) -> Line {
     all
 }
 
-fn row(name: &str, line: &Line) -> String {
+fn row(name: &str, line: &LedgerEntry) -> String {
     let (mutants, faults) = (format!("{} of ", line.planted_found), line.real_faults.values().sum::<u64>());
     let counts = [
         (line.regressions, "seeds that once failed"),
@@ -154,19 +154,19 @@ mod tests {
 
     #[test]
     fn chaos_summary_maps_to_real_process_counts() {
-        let said = r#"{"minutes":3,"seed":7,"rounds":4,"asked":100,"acked":80,"unknown":2,"reads":30,
+        let output = r#"{"minutes":3,"seed":7,"rounds":4,"asked":100,"acked":80,"unknown":2,"reads":30,
             "faults":{"kill":5,"restarts":1,"power":2,"power of all":1,"pause":9},"skipped":{"full-disk":"no root"},"violations":["one"]}"#;
-        let line = stage("chaos").figures(said, false);
+        let line = stage("chaos").parse_summary(output, false);
         assert_eq!((line.real_acked, line.real_reads, line.kills, line.power_cuts, line.violations), (80, 30, 6, 2, 1));
         assert_eq!((line.real_faults["pause"], line.violated), (9, vec!["one".to_string()]));
     }
 
     #[test]
     fn missing_summary_or_unexplained_failure_is_a_violation() {
-        assert_eq!(stage("seeds").figures(r#"{"acked":3,"seconds":1}"#, true).violations, 0);
-        for (said, is_well) in [("", true), ("thread panicked", false), (r#"{"acked":3}"#, false)] {
-            assert_eq!(stage("seeds").figures(said, is_well).violations, 1, "{said}");
+        assert_eq!(stage("seeds").parse_summary(r#"{"acked":3,"seconds":1}"#, true).violations, 0);
+        for (output, succeeded) in [("", true), ("thread panicked", false), (r#"{"acked":3}"#, false)] {
+            assert_eq!(stage("seeds").parse_summary(output, succeeded).violations, 1, "{output}");
         }
-        assert_eq!(stage("seeds").figures(r#"{"violations":2}"#, false).violations, 2);
+        assert_eq!(stage("seeds").parse_summary(r#"{"violations":2}"#, false).violations, 2);
     }
 }

@@ -1,6 +1,6 @@
 //! Multi-stage commands: `night` fills a time budget, and `gate` runs a fixed few minutes of checks for every commit.
 
-use super::seeds::{end, keep};
+use super::seeds::{append_to_ledger, finish};
 use super::stages::{Stage, run_all};
 use clap::{Args, ValueEnum};
 use sim::runner::ledger::first_fresh_seed;
@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 /// The stages of `night`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Part {
+pub enum StageKind {
     /// Regression seeds.
     Regressions,
     /// Seeds that were never run.
@@ -25,17 +25,17 @@ pub enum Part {
     Chaos,
 }
 
-impl Part {
+impl StageKind {
     /// Percentage of the time budget when all stages run. Regressions are quick and always run in full.
     fn share(self) -> u64 {
         match self {
-            Part::Regressions => 0,
-            Part::Seeds => 35,
-            Part::Mutants => 20,
-            Part::Crash => 5,
-            Part::Repeat => 5,
-            Part::Fuzz => 10,
-            Part::Chaos => 25,
+            StageKind::Regressions => 0,
+            StageKind::Seeds => 35,
+            StageKind::Mutants => 20,
+            StageKind::Crash => 5,
+            StageKind::Repeat => 5,
+            StageKind::Fuzz => 10,
+            StageKind::Chaos => 25,
         }
     }
 }
@@ -55,43 +55,43 @@ pub struct NightArguments {
     from: Option<u64>,
     /// Only these stages.
     #[arg(long, value_delimiter = ',', value_enum)]
-    stages: Vec<Part>,
+    stages: Vec<StageKind>,
     /// Does not append to the ledger.
     #[arg(long)]
     no_ledger: bool,
 }
 
 /// A lower bound on seeds per second on one core, used to size the `repeat` stage.
-const REPEATED_IN_A_SECOND: u64 = 8;
+const REPEATS_PER_SECOND: u64 = 8;
 /// More seeds than any run has time for.
 const SEEDS_MAX: u64 = 100_000_000;
 
 /// Runs the selected stages and appends the result to the ledger.
 pub fn night(arguments: &NightArguments) -> ExitCode {
     let first = arguments.from.unwrap_or_else(first_fresh_seed);
-    let parts = if arguments.stages.is_empty() { Part::value_variants() } else { &arguments.stages };
-    let all: u64 = parts.iter().map(|part| part.share()).sum();
-    let stage = |part: &Part| of_night(*part, first, arguments.minutes * 60 * part.share() / all.max(1));
-    let line = run_all(&parts.iter().map(stage).collect::<Vec<_>>()).signed("night");
+    let kinds = if arguments.stages.is_empty() { StageKind::value_variants() } else { &arguments.stages };
+    let all: u64 = kinds.iter().map(|kind| kind.share()).sum();
+    let stage = |kind: &StageKind| night_stage(*kind, first, arguments.minutes * 60 * kind.share() / all.max(1));
+    let line = run_all(&kinds.iter().map(stage).collect::<Vec<_>>()).stamped("night");
     if !arguments.no_ledger {
-        keep(&line);
+        append_to_ledger(&line);
     }
-    end(&line, &[], false)
+    finish(&line, &[], false)
 }
 
 /// Builds a stage that takes about `seconds`.
-fn of_night(part: Part, first: u64, seconds: u64) -> Stage {
+fn night_stage(kind: StageKind, first: u64, seconds: u64) -> Stage {
     let bound = seconds.to_string();
     let range = |length: u64| format!("{first}..{}", first + length);
-    let (name, arguments): (_, &[&str]) = match part {
-        Part::Regressions => ("regressions", &["regressions"]),
-        Part::Seeds => ("seeds", &["run", "--seeds", &range(SEEDS_MAX), "--seconds", &bound]),
+    let (name, arguments): (_, &[&str]) = match kind {
+        StageKind::Regressions => ("regressions", &["regressions"]),
+        StageKind::Seeds => ("seeds", &["run", "--seeds", &range(SEEDS_MAX), "--seconds", &bound]),
         // Rotate the first mutant, so that short runs eventually cover all of them.
-        Part::Mutants => ("mutants", &["mutants", "--seconds", &bound, "--first", &(first / 1_000).to_string()]),
-        Part::Crash => ("crash", &["crash", "--seconds", &bound]),
-        Part::Repeat => ("repeat", &["repeat", "--seeds", &range((seconds * REPEATED_IN_A_SECOND).clamp(20, 5_000))]),
-        Part::Fuzz => ("fuzz", &["fuzz", "--runs", "20000", "--seconds", &bound, "--seed", &first.to_string()]),
-        Part::Chaos => ("chaos", &["chaos", "--minutes", &seconds.div_ceil(60).to_string(), "--seed", &first.to_string()]),
+        StageKind::Mutants => ("mutants", &["mutants", "--seconds", &bound, "--first", &(first / 1_000).to_string()]),
+        StageKind::Crash => ("crash", &["crash", "--seconds", &bound]),
+        StageKind::Repeat => ("repeat", &["repeat", "--seeds", &range((seconds * REPEATS_PER_SECOND).clamp(20, 5_000))]),
+        StageKind::Fuzz => ("fuzz", &["fuzz", "--runs", "20000", "--seconds", &bound, "--seed", &first.to_string()]),
+        StageKind::Chaos => ("chaos", &["chaos", "--minutes", &seconds.div_ceil(60).to_string(), "--seed", &first.to_string()]),
     };
     Stage { name, arguments: arguments.iter().map(ToString::to_string).collect() }
 }
@@ -109,7 +109,7 @@ const GATE: [(&str, &str); 5] = [
 pub fn gate() -> ExitCode {
     let stage =
         |(name, command): &(&'static str, &str)| Stage { name, arguments: command.split(' ').map(str::to_string).collect() };
-    end(&run_all(&GATE.iter().map(stage).collect::<Vec<_>>()), &[], false)
+    finish(&run_all(&GATE.iter().map(stage).collect::<Vec<_>>()), &[], false)
 }
 
 #[cfg(test)]
@@ -118,6 +118,6 @@ mod tests {
 
     #[test]
     fn stage_shares_sum_to_100() {
-        assert_eq!(Part::value_variants().iter().map(|part| part.share()).sum::<u64>(), 100);
+        assert_eq!(StageKind::value_variants().iter().map(|kind| kind.share()).sum::<u64>(), 100);
     }
 }

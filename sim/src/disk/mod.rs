@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub const SECTOR_BYTES: u64 = 512;
 
 /// The error message of a full disk.
-pub const NO_ROOM: &str = "no space left on device";
+pub const NO_SPACE: &str = "no space left on device";
 
 /// The disk of one peer.
 #[derive(Default)]
@@ -48,7 +48,7 @@ pub struct Faults {
 
 /// The effect of a power cut on an unsynced piece.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum WriteFate {
     /// It never reached the disk.
     Lost,
     /// It reached the disk.
@@ -70,19 +70,19 @@ struct State {
     /// The last call that hit an injected fault.
     failed: Option<Call>,
     /// A snapshot after each mutating call, for testing every crash point.
-    record: Option<Vec<(Call, State)>>,
+    snapshots: Option<Vec<(Call, State)>>,
 }
 
 #[derive(Clone, Default)]
 struct Inode {
     durable: Arc<Vec<u8>>,
-    seen: Arc<Vec<u8>>,
-    unsynced: Vec<Piece>,
+    visible: Arc<Vec<u8>>,
+    unsynced: Vec<SectorWrite>,
 }
 
 /// The part of a write that falls in one sector.
 #[derive(Clone)]
-struct Piece {
+struct SectorWrite {
     offset: u64,
     bytes: Arc<[u8]>,
     from: usize,
@@ -101,7 +101,7 @@ impl SimDisk {
         SimDisk::default()
     }
 
-    fn of(state: State) -> SimDisk {
+    fn from_state(state: State) -> SimDisk {
         SimDisk { state: Mutex::new(state) }
     }
 
@@ -144,23 +144,23 @@ impl SimDisk {
 
     /// An independent copy of the disk.
     pub fn copy(&self) -> SimDisk {
-        SimDisk::of(State { record: None, ..self.state().clone() })
+        SimDisk::from_state(State { snapshots: None, ..self.state().clone() })
     }
 
     /// Starts taking a snapshot after each mutating call.
     pub fn start_recording(&self) {
-        self.state().record = Some(Vec::new());
+        self.state().snapshots = Some(Vec::new());
     }
 
     /// Number of snapshots taken.
     pub fn recorded(&self) -> usize {
-        self.state().record.as_ref().map_or(0, Vec::len)
+        self.state().snapshots.as_ref().map_or(0, Vec::len)
     }
 
     /// Stops recording and returns the snapshots, each with the call that produced it.
     pub fn take_recording(&self) -> Vec<(Call, SimDisk)> {
-        let taken = self.state().record.take().unwrap_or_default();
-        taken.into_iter().map(|(call, state)| (call, SimDisk::of(state))).collect()
+        let taken = self.state().snapshots.take().unwrap_or_default();
+        taken.into_iter().map(|(call, state)| (call, SimDisk::from_state(state))).collect()
     }
 
     /// Number of unsynced pieces. Sector writes are numbered first, then directory changes.
@@ -175,7 +175,7 @@ impl SimDisk {
     }
 
     /// The disk's state after a power cut. `fate` is called with the index of each unsynced piece.
-    pub fn after_power_cut(&self, mut fate: impl FnMut(usize) -> Fate) -> SimDisk {
+    pub fn after_power_cut(&self, mut fate: impl FnMut(usize) -> WriteFate) -> SimDisk {
         let state = self.state();
         let mut number = 0;
         let mut next = || {
@@ -189,17 +189,17 @@ impl SimDisk {
                 let fates: Vec<_> = inode.unsynced.iter().map(|_| next()).collect();
                 cut(Arc::make_mut(&mut durable), &inode.unsynced, &fates);
             }
-            after.inodes.push(Inode { seen: durable.clone(), durable, unsynced: Vec::new() });
+            after.inodes.push(Inode { visible: durable.clone(), durable, unsynced: Vec::new() });
         }
         let mut names = state.durable_names.clone();
         for change in &state.unsynced_names {
-            if next() != Fate::Lost {
+            if next() != WriteFate::Lost {
                 change.apply(Arc::make_mut(&mut names));
             }
         }
         after.durable_names = names.clone();
         after.names = names;
-        SimDisk::of(after)
+        SimDisk::from_state(after)
     }
 
     /// The durable bytes of all files, by path.
@@ -214,7 +214,7 @@ impl SimDisk {
         let inode = state.names[path];
         let inode = &mut state.inodes[inode];
         change(Arc::make_mut(&mut inode.durable));
-        inode.seen = inode.durable.clone();
+        inode.visible = inode.durable.clone();
     }
 
     /// Like `damage`, but does nothing and returns false if the file is missing or has unsynced writes.
@@ -261,20 +261,21 @@ impl SimDisk {
     /// Like `enter`, for calls that cannot have a partial effect.
     fn begin(&self, call: Call, path: &str) -> Result<MutexGuard<'_, State>, DiskError> {
         self.enter(call, path).map_err(|(error, mut state)| {
-            state.settle_crash();
+            state.apply_crash();
             error
         })
     }
 }
 
 /// For each sector, applies all pieces up to the last one that survived.
-fn cut(durable: &mut Vec<u8>, pieces: &[Piece], fates: &[Fate]) {
+fn cut(durable: &mut Vec<u8>, pieces: &[SectorWrite], fates: &[WriteFate]) {
     for (index, piece) in pieces.iter().enumerate() {
-        let newest = pieces.iter().zip(fates).rposition(|(other, fate)| other.sector() == piece.sector() && *fate != Fate::Lost);
+        let newest =
+            pieces.iter().zip(fates).rposition(|(other, fate)| other.sector() == piece.sector() && *fate != WriteFate::Lost);
         match newest {
             Some(newest) if index < newest => piece.apply(durable, usize::MAX),
             Some(newest) if index == newest => match fates[index] {
-                Fate::Torn(bytes) => piece.apply(durable, bytes),
+                WriteFate::Torn(bytes) => piece.apply(durable, bytes),
                 _ => piece.apply(durable, usize::MAX),
             },
             _ => {}
@@ -282,7 +283,7 @@ fn cut(durable: &mut Vec<u8>, pieces: &[Piece], fates: &[Fate]) {
     }
 }
 
-impl Piece {
+impl SectorWrite {
     fn sector(&self) -> u64 {
         self.offset / SECTOR_BYTES
     }
@@ -294,11 +295,11 @@ impl Piece {
 }
 
 fn put(to: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
-    let begin = offset as usize;
-    if to.len() < begin + bytes.len() {
-        to.resize(begin + bytes.len(), 0);
+    let start = offset as usize;
+    if to.len() < start + bytes.len() {
+        to.resize(start + bytes.len(), 0);
     }
-    to[begin..begin + bytes.len()].copy_from_slice(bytes);
+    to[start..start + bytes.len()].copy_from_slice(bytes);
 }
 
 impl NameChange {
@@ -313,25 +314,25 @@ impl NameChange {
 impl State {
     fn write(&mut self, inode: usize, offset: u64, bytes: &[u8]) {
         let inode = &mut self.inodes[inode];
-        put(Arc::make_mut(&mut inode.seen), offset, bytes);
+        put(Arc::make_mut(&mut inode.visible), offset, bytes);
         let bytes: Arc<[u8]> = bytes.into();
         let mut from = 0;
         while from < bytes.len() {
             let at = offset + from as u64;
             let to = bytes.len().min(from + (SECTOR_BYTES - at % SECTOR_BYTES) as usize);
-            inode.unsynced.push(Piece { offset: at, bytes: bytes.clone(), from, to });
+            inode.unsynced.push(SectorWrite { offset: at, bytes: bytes.clone(), from, to });
             from = to;
         }
     }
 
-    fn has_room(&self, inode: usize, end: u64) -> bool {
+    fn has_space(&self, inode: usize, end: u64) -> bool {
         let Some(capacity) = self.faults.capacity else { return true };
-        let grows = end.saturating_sub(self.inodes[inode].seen.len() as u64);
+        let grows = end.saturating_sub(self.inodes[inode].visible.len() as u64);
         grows == 0 || self.used() + grows <= capacity
     }
 
     fn used(&self) -> u64 {
-        self.names.values().map(|inode| self.inodes[*inode].seen.len() as u64).sum()
+        self.names.values().map(|inode| self.inodes[*inode].visible.len() as u64).sum()
     }
 
     fn rename(&mut self, change: NameChange) {
@@ -339,29 +340,29 @@ impl State {
         self.unsynced_names.push(change);
     }
 
-    fn settle_crash(&mut self) {
+    fn apply_crash(&mut self) {
         if self.faults.crash.is_some_and(|call| self.calls > call) {
             self.dead = true;
         }
     }
 
-    fn done(&mut self, call: Call) {
-        if self.record.is_some() {
-            let copy = State { record: None, ..self.clone_without_record() };
-            self.record.as_mut().expect("it was just there").push((call, copy));
+    fn snapshot(&mut self, call: Call) {
+        if self.snapshots.is_some() {
+            let copy = State { snapshots: None, ..self.clone_without_snapshots() };
+            self.snapshots.as_mut().expect("it was just there").push((call, copy));
         }
     }
 
-    fn clone_without_record(&mut self) -> State {
-        let record = self.record.take();
+    fn clone_without_snapshots(&mut self) -> State {
+        let snapshots = self.snapshots.take();
         let copy = self.clone();
-        self.record = record;
+        self.snapshots = snapshots;
         copy
     }
 }
 
-fn folder(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(folder, _)| folder)
+fn parent_dir(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(dir, _)| dir)
 }
 
 impl Disk for SimDisk {
@@ -386,7 +387,7 @@ impl Disk for SimDisk {
                 state.inodes.push(Inode::default());
                 let inode = state.inodes.len() - 1;
                 state.rename(NameChange { path: path.into(), inode: Some(inode) });
-                state.done(Call::Open);
+                state.snapshot(Call::Open);
                 inode
             }
         };
@@ -395,7 +396,7 @@ impl Disk for SimDisk {
 
     fn read_at(&self, file: &SimFile, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
         let state = self.begin(Call::Read, &file.path)?;
-        let bytes = state.inodes[file.inode].seen.get(offset as usize..).unwrap_or_default();
+        let bytes = state.inodes[file.inode].visible.get(offset as usize..).unwrap_or_default();
         let count = bytes.len().min(into.len());
         into[..count].copy_from_slice(&bytes[..count]);
         Ok(count)
@@ -403,22 +404,22 @@ impl Disk for SimDisk {
 
     fn write_at(&self, file: &SimFile, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         match self.enter(Call::Write, &file.path) {
-            Ok(mut state) if !state.has_room(file.inode, offset + bytes.len() as u64) => {
+            Ok(mut state) if !state.has_space(file.inode, offset + bytes.len() as u64) => {
                 // A full disk stores a partial write.
                 state.write(file.inode, offset, &bytes[..bytes.len() / 2]);
-                let message = NO_ROOM.into();
+                let message = NO_SPACE.into();
                 Err(DiskError { call: Call::Write, path: file.path.clone(), reason: Reason::Full, message })
             }
             Ok(mut state) => {
                 state.write(file.inode, offset, bytes);
-                state.done(Call::Write);
+                state.snapshot(Call::Write);
                 Ok(())
             }
             Err((error, mut state)) => {
                 if !state.dead {
                     state.write(file.inode, offset, &bytes[..bytes.len() / 2]);
                 }
-                state.settle_crash();
+                state.apply_crash();
                 Err(error)
             }
         }
@@ -435,11 +436,11 @@ impl Disk for SimDisk {
                         piece.apply(durable, usize::MAX);
                     }
                 }
-                state.done(Call::Sync);
+                state.snapshot(Call::Sync);
                 Ok(())
             }
             Err((error, mut state)) => {
-                state.settle_crash();
+                state.apply_crash();
                 if !state.dead {
                     state.inodes[file.inode].unsynced.clear();
                 }
@@ -454,14 +455,14 @@ impl Disk for SimDisk {
             let state = &mut *state;
             let names = Arc::make_mut(&mut state.durable_names);
             state.unsynced_names.retain(|change| {
-                let inside = folder(&change.path) == path;
+                let inside = parent_dir(&change.path) == path;
                 if inside {
                     change.apply(names);
                 }
                 !inside
             });
         }
-        state.done(Call::SyncDir);
+        state.snapshot(Call::SyncDir);
         Ok(())
     }
 
@@ -477,25 +478,25 @@ impl Disk for SimDisk {
         };
         state.rename(NameChange { path: from.into(), inode: None });
         state.rename(NameChange { path: to.into(), inode: Some(inode) });
-        state.done(Call::Rename);
+        state.snapshot(Call::Rename);
         Ok(())
     }
 
     fn remove(&self, path: &str) -> Result<(), DiskError> {
         let mut state = self.begin(Call::Remove, path)?;
         state.rename(NameChange { path: path.into(), inode: None });
-        state.done(Call::Remove);
+        state.snapshot(Call::Remove);
         Ok(())
     }
 
     fn list(&self, path: &str) -> Result<Vec<String>, DiskError> {
         let state = self.begin(Call::List, path)?;
-        let inside = |file: &&String| folder(file) == path;
+        let inside = |file: &&String| parent_dir(file) == path;
         Ok(state.names.keys().filter(inside).map(|file| file.rsplit('/').next().unwrap_or(file).to_string()).collect())
     }
 
     fn size(&self, file: &SimFile) -> Result<u64, DiskError> {
-        Ok(self.begin(Call::Size, &file.path)?.inodes[file.inode].seen.len() as u64)
+        Ok(self.begin(Call::Size, &file.path)?.inodes[file.inode].visible.len() as u64)
     }
 
     fn free(&self) -> u64 {

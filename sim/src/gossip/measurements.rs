@@ -5,7 +5,7 @@ use henge::gossip::Pace;
 
 /// The size of the experiment.
 #[derive(Clone, Debug)]
-pub struct Extent {
+pub struct Experiment {
     /// Cluster sizes.
     pub sizes: Vec<usize>,
     /// Peer failures per cluster size.
@@ -14,16 +14,16 @@ pub struct Extent {
     pub peer_hours: f64,
 }
 
-impl Extent {
+impl Experiment {
     /// The settings used for the documented results.
-    pub fn full() -> Extent {
-        Extent { sizes: vec![5, 50, 500], deaths: 200, peer_hours: 20.0 }
+    pub fn full() -> Experiment {
+        Experiment { sizes: vec![5, 50, 500], deaths: 200, peer_hours: 20.0 }
     }
 }
 
 /// A condition that can cause false positives.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Trouble {
+pub enum Disturbance {
     /// This fraction of messages is lost.
     Loss(f64),
     /// A tenth of the peers repeatedly pause for seconds.
@@ -32,9 +32,9 @@ pub enum Trouble {
 
 /// Time until all peers detect a failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Deaths {
+pub struct DetectionTimes {
     /// Failures detected by all peers.
-    pub known: usize,
+    pub detected: usize,
     /// Median detection time (milliseconds).
     pub p50_ms: u64,
     /// 99th percentile of detection time (milliseconds).
@@ -43,7 +43,7 @@ pub struct Deaths {
 
 /// Counts of running peers that were declared dead.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct FalseDeaths {
+pub struct FalsePositives {
     /// False positives for peers that were not starved.
     pub healthy: usize,
     /// False positives for starved peers.
@@ -51,15 +51,15 @@ pub struct FalseDeaths {
 }
 
 /// A cluster in which all member records have propagated.
-fn settled(count: usize, pace: Pace, seed: u64) -> World {
-    let mut world = World::new(count, pace, seed);
+fn settled(count: usize, config: Pace, seed: u64) -> World {
+    let mut world = World::new(count, config, seed);
     world.run(60_000);
-    assert!(world.agrees(), "a minute is enough for all to know all");
+    assert!(world.has_converged(), "a minute is enough for all to know all");
     world
 }
 
 /// Frame bytes sent per peer per second in an idle cluster.
-pub fn quiet_bytes(count: usize, seed: u64) -> f64 {
+pub fn idle_bandwidth(count: usize, seed: u64) -> f64 {
     let mut world = settled(count, Pace::default(), seed);
     world.counts_bytes = true;
     let seconds = 60;
@@ -68,10 +68,10 @@ pub fn quiet_bytes(count: usize, seed: u64) -> f64 {
 }
 
 /// Measures detection time by silently killing peers in turn. About one in twenty is down at a time, or one in a smaller cluster.
-pub fn true_deaths(count: usize, deaths: usize, seed: u64) -> Deaths {
+pub fn detection_times(count: usize, deaths: usize, seed: u64) -> DetectionTimes {
     let mut world = settled(count, Pace::default(), seed);
-    let away = 60_000;
-    let every = away * 20 / count.clamp(20, 400) as u64;
+    let downtime = 60_000;
+    let every = downtime * 20 / count.clamp(20, 400) as u64;
     let mut last = usize::MAX;
     for _ in 0..deaths {
         let mut victim = world.below(count);
@@ -80,48 +80,51 @@ pub fn true_deaths(count: usize, deaths: usize, seed: u64) -> Deaths {
         }
         last = victim;
         let delay = world.below(1_000) as u64;
-        world.schedule_death(victim, delay, away);
+        world.schedule_death(victim, delay, downtime);
         world.run(every);
     }
-    world.run(2 * away);
-    let mut known_after = std::mem::take(&mut world.known_after);
-    known_after.sort_unstable();
-    let share = |share: f64| known_after.get(((known_after.len() as f64 * share).ceil() as usize).max(1) - 1).copied().unwrap_or(0);
-    Deaths { known: known_after.len(), p50_ms: share(0.5), p99_ms: share(0.99) }
+    world.run(2 * downtime);
+    let mut detection_ms = std::mem::take(&mut world.detection_ms);
+    detection_ms.sort_unstable();
+    let percentile = |percentile: f64| {
+        detection_ms.get(((detection_ms.len() as f64 * percentile).ceil() as usize).max(1) - 1).copied().unwrap_or(0)
+    };
+    DetectionTimes { detected: detection_ms.len(), p50_ms: percentile(0.5), p99_ms: percentile(0.99) }
 }
 
 /// Counts false positives while all peers keep running.
-pub fn false_deaths(count: usize, trouble: Trouble, local_health: bool, peer_hours: f64, seed: u64) -> FalseDeaths {
+pub fn false_positives(count: usize, disturbance: Disturbance, local_health: bool, peer_hours: f64, seed: u64) -> FalsePositives {
     let mut world = settled(count, Pace { local_health, ..Pace::default() }, seed);
-    match trouble {
-        Trouble::Loss(loss) => world.lose(loss),
-        Trouble::Starved => world.starve(count.div_ceil(10)),
+    match disturbance {
+        Disturbance::Loss(loss) => world.set_loss(loss),
+        Disturbance::Starved => world.starve(count.div_ceil(10)),
     }
     world.run((peer_hours * 3_600_000.0 / count as f64) as u64);
-    let starved = world.falsely_dead.iter().filter(|(victim, ..)| world.is_starved(*victim)).count();
-    FalseDeaths { healthy: world.falsely_dead.len() - starved, starved }
+    let starved = world.false_positives.iter().filter(|(victim, ..)| world.is_starved(*victim)).count();
+    FalsePositives { healthy: world.false_positives.len() - starved, starved }
 }
 
 /// Measures everything and prints it.
-pub fn print_table(extent: &Extent, seed: u64) {
+pub fn print_table(experiment: &Experiment, seed: u64) {
     println!("| peers | quiet, bytes per peer and second | death known to all: p50 | p99 | of |");
     println!("|---|---|---|---|---|");
-    for count in &extent.sizes {
-        let bytes = quiet_bytes(*count, seed);
-        let Deaths { known, p50_ms, p99_ms } = true_deaths(*count, extent.deaths, seed);
+    for count in &experiment.sizes {
+        let bytes = idle_bandwidth(*count, seed);
+        let DetectionTimes { detected, p50_ms, p99_ms } = detection_times(*count, experiment.deaths, seed);
         let seconds = |ms: u64| format!("{:.1} s", ms as f64 / 1_000.0);
-        println!("| {count} | {bytes:.0} | {} | {} | {known} |", seconds(p50_ms), seconds(p99_ms));
+        println!("| {count} | {bytes:.0} | {} | {} | {detected} |", seconds(p50_ms), seconds(p99_ms));
     }
     println!();
-    println!("Declared dead though they were there, in {} peer-hours, with local health and without:", extent.peer_hours);
+    println!("Declared dead though they were there, in {} peer-hours, with local health and without:", experiment.peer_hours);
     println!();
     println!(
         "| peers | 5 % loss | without | 20 % loss | without | a tenth starved: healthy ones | without | starved ones | without |"
     );
     println!("|---|---|---|---|---|---|---|---|---|");
-    for count in &extent.sizes {
-        let [five, twenty, starved] = [Trouble::Loss(0.05), Trouble::Loss(0.2), Trouble::Starved]
-            .map(|trouble| [true, false].map(|health| false_deaths(*count, trouble, health, extent.peer_hours, seed)));
+    for count in &experiment.sizes {
+        let [five, twenty, starved] = [Disturbance::Loss(0.05), Disturbance::Loss(0.2), Disturbance::Starved].map(|disturbance| {
+            [true, false].map(|health| false_positives(*count, disturbance, health, experiment.peer_hours, seed))
+        });
         println!(
             "| {count} | {} | {} | {} | {} | {} | {} | {} | {} |",
             five[0].healthy,

@@ -3,4 +3,6 @@
 mod measurements;
 mod world;
 
-pub use measurements::{Deaths, Extent, FalseDeaths, Trouble, false_deaths, print_table, quiet_bytes, true_deaths};
+pub use measurements::{
+    DetectionTimes, Disturbance, Experiment, FalsePositives, detection_times, false_positives, idle_bandwidth, print_table,
+};

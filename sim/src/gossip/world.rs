@@ -1,8 +1,8 @@
 //! Gossip state machines and their network. Links always appear up, so a dead peer is merely silent, the hardest case to detect.
 
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use bytes::BytesMut;
-use henge::gossip::{Event as Said, Moment, Outcome, Pace, Swim};
+use henge::gossip::{Event as SwimEvent, Moment, Outcome, Pace, Swim};
 use henge::message::{Gossip, MemberRecord, Message};
 use henge::ring::MemberId;
 use henge::vclock::{Actor, Start};
@@ -14,7 +14,7 @@ const DELAY_MS_MAX: u64 = 10;
 /// Range of a starved peer's pause duration (milliseconds).
 const STARVED_MS: (u64, u64) = (1_000, 6_000);
 /// Range of its running time between pauses (milliseconds).
-const FED_MS: (u64, u64) = (100, 1_000);
+const RUNNING_MS: (u64, u64) = (100, 1_000);
 /// The wall clock at the beginning (milliseconds since 1970).
 const EPOCH_MS: u64 = 1_700_000_000_000;
 
@@ -31,7 +31,7 @@ struct Node {
     swim: Option<Swim>,
     start: Start,
     is_starved: bool,
-    still_until: u64,
+    paused_until: u64,
     wake_at: Option<u64>,
 }
 
@@ -45,16 +45,16 @@ struct Death {
 pub(super) struct World {
     pub(super) time: u64,
     loss: f64,
-    pace: Pace,
+    config: Pace,
     heap: BTreeMap<(u64, u64), Event>,
     sequence: u64,
     nodes: Vec<Node>,
-    dice: Dice,
+    rng: SimRng,
     deaths: BTreeMap<usize, Death>,
     /// For each failure, the time until all peers detected it (milliseconds).
-    pub(super) known_after: Vec<u64>,
+    pub(super) detection_ms: Vec<u64>,
     /// False positives as (peer, generation, incarnation), deduplicated across observers.
-    pub(super) falsely_dead: BTreeSet<(usize, u32, u32)>,
+    pub(super) false_positives: BTreeSet<(usize, u32, u32)>,
     /// Frame bytes sent while `counts_bytes` is set.
     pub(super) bytes: u64,
     pub(super) counts_bytes: bool,
@@ -72,19 +72,19 @@ fn node_of(member: MemberId) -> usize {
 
 impl World {
     /// Starts and links `count` peers.
-    pub(super) fn new(count: usize, pace: Pace, seed: u64) -> World {
-        let node = |_| Node { swim: None, start: Start(0), is_starved: false, still_until: 0, wake_at: None };
+    pub(super) fn new(count: usize, config: Pace, seed: u64) -> World {
+        let node = |_| Node { swim: None, start: Start(0), is_starved: false, paused_until: 0, wake_at: None };
         let mut world = World {
             time: 0,
             loss: 0.0,
-            pace,
+            config,
             heap: BTreeMap::new(),
             sequence: 0,
             nodes: (0..count).map(node).collect(),
-            dice: Dice::of(seed, 50),
+            rng: SimRng::new(seed, 50),
             deaths: BTreeMap::new(),
-            known_after: Vec::new(),
-            falsely_dead: BTreeSet::new(),
+            detection_ms: Vec::new(),
+            false_positives: BTreeSet::new(),
             bytes: 0,
             counts_bytes: false,
             frame: BytesMut::new(),
@@ -94,7 +94,7 @@ impl World {
     }
 
     /// Sets the message loss probability.
-    pub(super) fn lose(&mut self, loss: f64) {
+    pub(super) fn set_loss(&mut self, loss: f64) {
         self.loss = loss;
     }
 
@@ -102,19 +102,19 @@ impl World {
     pub(super) fn starve(&mut self, count: usize) {
         for node in 0..count {
             self.nodes[node].is_starved = true;
-            let delay = self.dice.below(FED_MS.1);
+            let delay = self.rng.below(RUNNING_MS.1);
             self.after(delay, Event::Starve { node });
         }
     }
 
-    /// Silently kills a peer after `delay` and restarts it `away` later.
-    pub(super) fn schedule_death(&mut self, node: usize, delay: u64, away: u64) {
+    /// Silently kills a peer after `delay` and restarts it `downtime` later.
+    pub(super) fn schedule_death(&mut self, node: usize, delay: u64, downtime: u64) {
         self.after(delay, Event::Kill { node });
-        self.after(delay + away, Event::Start { node });
+        self.after(delay + downtime, Event::Start { node });
     }
 
     pub(super) fn below(&mut self, bound: usize) -> usize {
-        self.dice.below(bound as u64) as usize
+        self.rng.below(bound as u64) as usize
     }
 
     pub(super) fn is_starved(&self, node: usize) -> bool {
@@ -122,7 +122,7 @@ impl World {
     }
 
     /// Whether all running peers have each other's newest records.
-    pub(super) fn agrees(&self) -> bool {
+    pub(super) fn has_converged(&self) -> bool {
         let own = |swim: &Swim| (swim.own_record().member, swim.own_record().rank());
         let newest: BTreeMap<_, _> = self.nodes.iter().filter_map(|node| node.swim.as_ref().map(own)).collect();
         let knows = |swim: &Swim| {
@@ -150,28 +150,28 @@ impl World {
 
     fn handle(&mut self, event: Event) {
         if let Event::Deliver { to: node, .. } | Event::Wake { node, .. } = event
-            && self.nodes[node].still_until > self.time
+            && self.nodes[node].paused_until > self.time
         {
-            let rest = self.nodes[node].still_until - self.time;
+            let rest = self.nodes[node].paused_until - self.time;
             return self.after(rest, event);
         }
         match event {
             Event::Deliver { from, start, to, message } => {
                 if self.nodes[from].start == start && self.nodes[from].swim.is_some() {
-                    self.tell(to, |swim, now, out| swim.on_message(now, member(from), message, out));
+                    self.step(to, |swim, now, out| swim.on_message(now, member(from), message, out));
                 }
             }
             Event::Wake { node, at } => {
                 if self.nodes[node].wake_at == Some(at) {
                     self.nodes[node].wake_at = None;
-                    self.tell(node, |swim, now, out| swim.on_wake(now, out));
+                    self.step(node, |swim, now, out| swim.on_wake(now, out));
                 }
             }
             Event::Starve { node } => {
-                let still = self.dice.between(STARVED_MS.0, STARVED_MS.1);
-                self.nodes[node].still_until = self.time + still;
-                let fed = self.dice.between(FED_MS.0, FED_MS.1);
-                self.after(still + fed, Event::Starve { node });
+                let pause = self.rng.between(STARVED_MS.0, STARVED_MS.1);
+                self.nodes[node].paused_until = self.time + pause;
+                let running = self.rng.between(RUNNING_MS.0, RUNNING_MS.1);
+                self.after(pause + running, Event::Starve { node });
             }
             Event::Kill { node } => self.kill(node),
             Event::Start { node } => self.start(node),
@@ -189,21 +189,21 @@ impl World {
             actor: Actor(node as u64),
             ended: Vec::new(),
             start,
-            nonce: self.dice.number(),
+            nonce: self.rng.next_u64(),
             incarnation: 0,
             name: format!("peer-{node}"),
             address: format!("10.0.{}.{}:7400", node / 250, node % 250),
             incomplete: 0,
         };
-        let mut swim = Swim::new(record, self.pace, self.dice.number());
+        let mut swim = Swim::new(record, self.config, self.rng.next_u64());
         swim.set_members(self.moment(), (0..self.nodes.len()).map(member));
         (self.nodes[node].swim, self.nodes[node].start, self.nodes[node].wake_at) = (Some(swim), start, None);
         let others: Vec<usize> =
             (0..self.nodes.len()).filter(|other| *other != node && self.nodes[*other].swim.is_some()).collect();
         for other in others {
-            for (side, of) in [(node, other), (other, node)] {
-                let (actor, start) = (Actor(of as u64), self.nodes[of].start);
-                self.tell(side, |swim, now, out| swim.on_link_up(now, member(of), actor, start, out));
+            for (side, subject) in [(node, other), (other, node)] {
+                let (actor, start) = (Actor(subject as u64), self.nodes[subject].start);
+                self.step(side, |swim, now, out| swim.on_link_up(now, member(subject), actor, start, out));
             }
         }
     }
@@ -222,24 +222,24 @@ impl World {
         Moment { monotonic_ms: self.time, wall_ms: EPOCH_MS + self.time }
     }
 
-    fn tell(&mut self, node: usize, tell: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
+    fn step(&mut self, node: usize, step: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
         let now = self.moment();
         let Some(swim) = self.nodes[node].swim.as_mut() else { return };
         let mut out = Outcome::default();
-        tell(swim, now, &mut out);
+        step(swim, now, &mut out);
         let wake = swim.next_wake();
         for event in out.events {
             match event {
-                Said::Died(of) => self.on_declared_dead(node_of(of), node),
-                Said::Returned(_) => {}
-                Said::Copy(reason) => panic!("nobody runs twice here: {reason}"),
+                SwimEvent::Died(subject) => self.on_declared_dead(node_of(subject), node),
+                SwimEvent::Returned(_) => {}
+                SwimEvent::Copy(reason) => panic!("nobody runs twice here: {reason}"),
             }
         }
         let start = self.nodes[node].start;
         for (to, message) in out.sends {
             self.count(&message);
-            if !self.dice.chance(self.loss) {
-                let delay = self.dice.between(1, DELAY_MS_MAX);
+            if !self.rng.chance(self.loss) {
+                let delay = self.rng.between(1, DELAY_MS_MAX);
                 self.after(delay, Event::Deliver { from: node, start, to: node_of(to), message });
             }
         }
@@ -255,11 +255,11 @@ impl World {
     fn on_declared_dead(&mut self, victim: usize, by: usize) {
         if let Some(swim) = &self.nodes[victim].swim {
             let record = swim.own_record();
-            self.falsely_dead.insert((victim, record.start.0, record.incarnation));
+            self.false_positives.insert((victim, record.start.0, record.incarnation));
         } else if let Some(death) = self.deaths.get_mut(&victim) {
             death.unaware.remove(&by);
             if death.unaware.is_empty() {
-                self.known_after.push(self.time - death.at);
+                self.detection_ms.push(self.time - death.at);
                 self.deaths.remove(&victim);
             }
         }

@@ -26,7 +26,7 @@ pub const KEYS: [KeyId; 3] = [PLAIN, INNER, SET];
 pub const DIGIT: u32 = 20;
 
 /// True for the keys of this module.
-pub fn is_tally(key: KeyId) -> bool {
+pub fn is_crdt(key: KeyId) -> bool {
     KEYS.contains(&key)
 }
 
@@ -37,18 +37,18 @@ pub fn path_of(key: KeyId) -> &'static str {
 
 /// A counter or set operation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Deed {
+pub enum CrdtOp {
     /// Adds one to its client's digit.
-    Add,
+    Increment,
     /// Adds a member to the set.
-    PutIn(u64),
+    Insert(u64),
     /// Removes a member from the set.
-    TakeOut(u64),
+    Remove(u64),
 }
 
 /// A write.
 #[derive(Clone, Copy, Debug)]
-pub struct Done {
+pub struct CrdtWrite {
     /// Its entry in the history, which holds the outcome.
     pub write: WriteId,
     /// The index of its client.
@@ -56,12 +56,12 @@ pub struct Done {
     /// The key.
     pub key: KeyId,
     /// The operation.
-    pub deed: Deed,
+    pub op: CrdtOp,
 }
 
 /// A decoded counter or set.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Shown {
+pub enum CrdtValue {
     /// Increments per client.
     Digits([u64; CLIENTS as usize]),
     /// The members of the set.
@@ -70,7 +70,7 @@ pub enum Shown {
 
 /// A completed read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Look {
+pub struct CrdtRead {
     /// The key.
     pub key: KeyId,
     /// Number of complete owners that responded.
@@ -80,45 +80,45 @@ pub struct Look {
     /// Response time (microseconds).
     pub ended: u64,
     /// The client's index, and a lower bound on its own increments seen by its session.
-    pub own: (usize, u64),
+    pub own_increments: (usize, u64),
     /// The value returned.
-    pub shown: Shown,
+    pub shown: CrdtValue,
 }
 
 /// The history of this workload.
 #[derive(Clone, Default, Debug)]
-pub struct Tallies {
+pub struct CrdtHistory {
     /// Writes, in invocation order.
-    pub writes: Vec<Done>,
+    pub writes: Vec<CrdtWrite>,
     /// Completed reads.
-    pub looks: Vec<Look>,
+    pub reads: Vec<CrdtRead>,
 }
 
-impl Shown {
+impl CrdtValue {
     /// The increment count of a client; 0 for a set.
     pub fn digit(&self, digit: usize) -> u64 {
         match self {
-            Shown::Digits(digits) => digits[digit],
-            Shown::Members(_) => 0,
+            CrdtValue::Digits(digits) => digits[digit],
+            CrdtValue::Members(_) => 0,
         }
     }
 }
 
 /// Decodes the value of `key`, treating a missing value as zero or empty. Fails if this workload cannot have produced it.
-pub fn read(key: KeyId, value: Option<&Value>) -> Result<Shown, String> {
+pub fn read(key: KeyId, value: Option<&Value>) -> Result<CrdtValue, String> {
     match (key, value) {
-        (SET, None) => Ok(Shown::Members(BTreeSet::new())),
+        (SET, None) => Ok(CrdtValue::Members(BTreeSet::new())),
         (SET, Some(Value::Set(members))) => {
             let number = |member: Bytes| std::str::from_utf8(&member).ok()?.parse().ok();
             let all: Option<BTreeSet<u64>> = members.iter().map(number).collect();
-            all.map(Shown::Members).ok_or_else(|| format!("a member that nobody put in: {members:?}"))
+            all.map(CrdtValue::Members).ok_or_else(|| format!("a member that nobody put in: {members:?}"))
         }
-        (PLAIN | INNER, None) => Ok(Shown::Digits([0; CLIENTS as usize])),
+        (PLAIN | INNER, None) => Ok(CrdtValue::Digits([0; CLIENTS as usize])),
         (PLAIN | INNER, Some(Value::Counter(text))) => {
             let sum: i128 = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or("no number")?;
             let digit = |n: usize| (sum >> (DIGIT * n as u32)) as u64 & ((1 << DIGIT) - 1);
             let is_whole = sum >= 0 && sum >> (DIGIT * CLIENTS as u32) == 0;
-            is_whole.then(|| Shown::Digits(std::array::from_fn(digit))).ok_or_else(|| format!("{sum} is no sum of increments"))
+            is_whole.then(|| CrdtValue::Digits(std::array::from_fn(digit))).ok_or_else(|| format!("{sum} is no sum of increments"))
         }
         (_, other) => Err(format!("neither a counter nor a set: {other:?}")),
     }
@@ -132,12 +132,12 @@ pub fn may_count_twice(dots: &[Dot]) -> bool {
 }
 
 /// The counter or set operation in a request, if any.
-pub fn deed_of(request: &Request) -> Option<Deed> {
+pub fn op_of(request: &Request) -> Option<CrdtOp> {
     let Request::Update(update) = request else { return None };
     let member = |members: &[Bytes]| std::str::from_utf8(members.first()?).ok()?.parse().ok();
     match &update.patch {
-        PatchBody::Increment { .. } => Some(Deed::Add),
-        PatchBody::Elements { add, remove, .. } => member(add).map(Deed::PutIn).or(member(remove).map(Deed::TakeOut)),
+        PatchBody::Increment { .. } => Some(CrdtOp::Increment),
+        PatchBody::Elements { add, remove, .. } => member(add).map(CrdtOp::Insert).or(member(remove).map(CrdtOp::Remove)),
         _ => None,
     }
 }

@@ -145,20 +145,20 @@ impl History {
     }
 
     /// Records a completed read.
-    pub fn note_read(&mut self, read: Read) {
+    pub fn record_read(&mut self, read: Read) {
         self.reads.push(read);
     }
 
     /// Records that a lost disk held the only guaranteed copy of `value`.
-    pub fn note_lost(&mut self, value: ValueId, time: u64) {
+    pub fn record_lost(&mut self, value: ValueId, time: u64) {
         self.lost.entry(value).or_insert(time);
     }
 
-    /// Whether the only copy of `value` may have been lost by time `by` (microseconds), and fewer than `least` owners acknowledged
-    /// it.
-    pub fn may_be_lost(&self, value: ValueId, by: u64, least: usize) -> bool {
-        let is_kept = |write: &Write| matches!(write.outcome, Outcome::Acked { w, .. } if w >= least);
-        self.lost.get(&value).is_some_and(|at| *at <= by) && !self.author(value).is_some_and(|(write, _)| is_kept(write))
+    /// Whether the only copy of `value` may have been lost by time `by` (microseconds), and fewer than `min_acks` owners
+    /// acknowledged it.
+    pub fn may_be_lost(&self, value: ValueId, by: u64, min_acks: usize) -> bool {
+        let is_kept = |write: &Write| matches!(write.outcome, Outcome::Acked { w, .. } if w >= min_acks);
+        self.lost.get(&value).is_some_and(|at| *at <= by) && !self.write_of(value).is_some_and(|(write, _)| is_kept(write))
     }
 
     /// The writes in invocation order.
@@ -188,15 +188,15 @@ impl History {
 
     /// Records the expiry observed in a version of `value` (Unix milliseconds, 0 for never). Fails unless it is consistent with the
     /// write's TTL and the same for all values of the write and all their copies.
-    pub fn note_expiry(&mut self, value: ValueId, expiry_ms: u64) -> Result<(), String> {
+    pub fn record_expiry(&mut self, value: ValueId, expiry_ms: u64) -> Result<(), String> {
         let Some((id, _)) = self.of_value.get(&value) else { return Ok(()) };
         let expiry = &mut self.writes[id.0].expiry;
-        let is_right = match expiry.ttl_ms {
+        let is_valid = match expiry.ttl_ms {
             0 => expiry_ms == 0,
             _ if expiry.is_known => expiry_ms == expiry.at_ms,
             _ => expiry_ms > 0 && expiry_ms >= expiry.at_ms,
         };
-        if !is_right {
+        if !is_valid {
             return Err(format!("a version of {value} expires at {expiry_ms} ms, and was written with {expiry:?}"));
         }
         if expiry.ttl_ms > 0 {
@@ -206,7 +206,7 @@ impl History {
     }
 
     /// The write that produced `value` and the value's path, or `None` if it was never written.
-    pub fn author(&self, value: ValueId) -> Option<(&Write, &str)> {
+    pub fn write_of(&self, value: ValueId) -> Option<(&Write, &str)> {
         let (id, leaf) = self.of_value.get(&value)?;
         let write = self.write(*id);
         Some((write, &write.values[*leaf].0))
@@ -252,7 +252,7 @@ impl Write {
 
 /// The name of a key in the store.
 pub(crate) fn key_name(key: KeyId) -> Bytes {
-    match crdt::is_tally(key) {
+    match crdt::is_crdt(key) {
         true => Bytes::from(format!("tally{}", key.0)),
         false => Bytes::from(format!("key{}", key.0)),
     }
@@ -332,12 +332,15 @@ mod tests {
             history
         };
         let mut forever = history(0, 0);
-        assert!(forever.note_expiry(ValueId(1), 0).is_ok() && forever.note_expiry(ValueId(2), 7).is_err());
+        assert!(forever.record_expiry(ValueId(1), 0).is_ok() && forever.record_expiry(ValueId(2), 7).is_err());
         assert!(!forever.writes()[0].may_have_expired(u64::MAX));
         let mut short = history(5, 100);
-        assert!(short.note_expiry(ValueId(1), 0).is_err() && short.note_expiry(ValueId(1), 99).is_err(), "never, and too early");
-        assert!(short.note_expiry(ValueId(1), 103).is_ok() && short.note_expiry(ValueId(2), 103).is_ok());
-        assert!(short.note_expiry(ValueId(2), 104).is_err(), "another moment");
+        assert!(
+            short.record_expiry(ValueId(1), 0).is_err() && short.record_expiry(ValueId(1), 99).is_err(),
+            "never, and too early"
+        );
+        assert!(short.record_expiry(ValueId(1), 103).is_ok() && short.record_expiry(ValueId(2), 103).is_ok());
+        assert!(short.record_expiry(ValueId(2), 104).is_err(), "another moment");
         assert!(!short.writes()[0].may_have_expired(102) && short.writes()[0].may_have_expired(103));
     }
 

@@ -4,7 +4,7 @@
 //! messages sent until then are lost. Messages never carry over to a later connection, except for injected late duplicates, which
 //! may arrive at any time.
 
-use crate::rng::Dice;
+use crate::rng::SimRng;
 
 /// The link of a pair of peers.
 #[derive(Clone, Default, Debug)]
@@ -12,7 +12,7 @@ pub struct Link {
     /// Incremented on each connection.
     pub session: u64,
     /// Whether each side considers the link up, lower index first.
-    pub believes: [bool; 2],
+    pub considers_up: [bool; 2],
     /// Whether the link is actually up.
     pub is_up: bool,
     /// Whether each direction drops messages: from the lower index, then from the higher.
@@ -45,13 +45,13 @@ impl Network {
     }
 
     /// Whether `side` considers its link to `other` up.
-    pub fn believes(&self, side: usize, other: usize) -> bool {
-        self.link(side, other).believes[usize::from(side > other)]
+    pub fn considers_up(&self, side: usize, other: usize) -> bool {
+        self.link(side, other).considers_up[usize::from(side > other)]
     }
 
     /// Sets whether `side` considers its link to `other` up.
-    pub fn set_belief(&mut self, side: usize, other: usize, up: bool) {
-        self.link_mut(side, other).believes[usize::from(side > other)] = up;
+    pub fn set_considered_up(&mut self, side: usize, other: usize, up: bool) {
+        self.link_mut(side, other).considers_up[usize::from(side > other)] = up;
     }
 
     /// Whether messages from `from` to `to` are being dropped.
@@ -65,7 +65,7 @@ impl Network {
     }
 
     /// Heals all cuts.
-    pub fn mend(&mut self) {
+    pub fn heal(&mut self) {
         self.links.iter_mut().for_each(|link| link.cut = [false; 2]);
     }
 
@@ -75,26 +75,26 @@ impl Network {
     }
 
     /// Picks the `(from, to)` directions to cut. `one_way` is the probability of an asymmetric cut.
-    pub fn draw_cut(&self, shape: CutShape, one_way: f64, dice: &mut Dice) -> Vec<(usize, usize)> {
-        let victim = dice.below(self.peers as u64) as usize;
+    pub fn draw_cut(&self, shape: CutShape, one_way: f64, rng: &mut SimRng) -> Vec<(usize, usize)> {
+        let victim = rng.below(self.peers as u64) as usize;
         // Split a random permutation in two. With an odd count the second half is larger.
         let mut order: Vec<usize> = (0..self.peers).collect();
-        dice.shuffle(&mut order);
+        rng.shuffle(&mut order);
         let half = self.peers / 2;
         let place = |peer: usize| order.iter().position(|other| *other == peer).unwrap_or_default();
-        let is_cut = |a: usize, b: usize, dice: &mut Dice| match shape {
+        let is_cut = |a: usize, b: usize, rng: &mut SimRng| match shape {
             CutShape::Link => (a, b) == (victim, (victim + 1) % self.peers) || (b, a) == (victim, (victim + 1) % self.peers),
             CutShape::Peer => a == victim || b == victim,
             CutShape::Halves => (place(a) < half) != (place(b) < half),
             // The first of the second half is the bridge: it reaches both.
             CutShape::Bridge => (place(a) < half) != (place(b) < half) && place(a) != half && place(b) != half,
-            CutShape::Partial => dice.chance(0.4),
+            CutShape::Partial => rng.chance(0.4),
         };
-        let one_way = dice.chance(one_way);
-        let outgoing = dice.chance(0.5);
+        let one_way = rng.chance(one_way);
+        let outgoing = rng.chance(0.5);
         let mut directions = Vec::new();
         for (a, b) in self.pairs() {
-            if is_cut(a, b, dice) {
+            if is_cut(a, b, rng) {
                 let is_from_first =
                     if a == victim || b == victim { (a == victim) == outgoing } else { (place(a) < half) == outgoing };
                 if !one_way || is_from_first {
@@ -138,9 +138,9 @@ mod tests {
         let mut network = Network::new(3);
         network.set_cut(2, 0, true);
         assert!(network.is_cut(2, 0) && !network.is_cut(0, 2) && !network.is_cut(1, 2));
-        network.set_belief(0, 2, true);
-        assert!(network.believes(0, 2) && !network.believes(2, 0));
-        network.mend();
+        network.set_considered_up(0, 2, true);
+        assert!(network.considers_up(0, 2) && !network.considers_up(2, 0));
+        network.heal();
         assert!(!network.is_cut(2, 0));
         assert_eq!(network.pairs(), [(0, 1), (0, 2), (1, 2)]);
     }
@@ -149,13 +149,13 @@ mod tests {
     fn a_bridge_reaches_both_halves_and_halves_do_not_reach_each_other() {
         let network = Network::new(5);
         for seed in 0..50 {
-            let mut dice = Dice::of(seed, 0);
-            assert_eq!(network.draw_cut(CutShape::Halves, 0.0, &mut dice).len(), 2 * 2 * 3);
-            let cut = network.draw_cut(CutShape::Bridge, 0.0, &mut dice);
+            let mut rng = SimRng::new(seed, 0);
+            assert_eq!(network.draw_cut(CutShape::Halves, 0.0, &mut rng).len(), 2 * 2 * 3);
+            let cut = network.draw_cut(CutShape::Bridge, 0.0, &mut rng);
             assert_eq!(cut.len(), 2 * 2 * 2);
             assert_eq!((0..5).filter(|peer| cut.iter().all(|(a, b)| a != peer && b != peer)).count(), 1);
-            assert_eq!(network.draw_cut(CutShape::Link, 1.0, &mut dice).len(), 1);
-            assert_eq!(network.draw_cut(CutShape::Peer, 1.0, &mut dice).len(), 4);
+            assert_eq!(network.draw_cut(CutShape::Link, 1.0, &mut rng).len(), 1);
+            assert_eq!(network.draw_cut(CutShape::Peer, 1.0, &mut rng).len(), 4);
         }
     }
 }

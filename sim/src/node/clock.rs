@@ -40,23 +40,23 @@ impl MachineClock {
 
     /// Sets the rate of both clocks, in thousandths.
     pub fn set_rate(&mut self, time: u64, rate: u64) {
-        self.settle(time);
+        self.rebase(time);
         self.rate = rate;
     }
 
     /// Freezes or resumes the wall clock.
     pub fn freeze(&mut self, time: u64, is_frozen: bool) {
-        self.settle(time);
+        self.rebase(time);
         self.is_frozen = is_frozen;
     }
 
     /// Sets the wall clock to true time plus `by_ms` milliseconds.
-    pub fn set_wall_off(&mut self, time: u64, by_ms: i64) {
-        self.settle(time);
+    pub fn set_wall_offset(&mut self, time: u64, by_ms: i64) {
+        self.rebase(time);
         self.wall = (EPOCH_MS + time / 1_000).saturating_add_signed(by_ms) * 1_000;
     }
 
-    fn settle(&mut self, time: u64) {
+    fn rebase(&mut self, time: u64) {
         (self.monotonic, self.wall, self.since) = (self.monotonic_at(time), self.wall_at(time), time);
     }
 
@@ -91,7 +91,7 @@ mod tests {
             assert!(clock.now(clock.when(ms)).monotonic_ms >= ms && clock.now(clock.when(ms) - 1).monotonic_ms < ms.max(4_001));
         }
         clock.freeze(7_000_000, false);
-        clock.set_wall_off(7_000_000, -5_000);
+        clock.set_wall_offset(7_000_000, -5_000);
         assert_eq!(clock.now(7_000_000).wall_ms, EPOCH_MS + 2_000);
     }
 }

@@ -1,9 +1,9 @@
 //! Loss, rollback and corruption of a peer's disk.
 
-use super::{Hurt, Node};
-use crate::disk::{Fate, Faults, SimDisk};
+use super::{DiskDamage, Node};
+use crate::disk::{Faults, SimDisk, WriteFate};
 use crate::oracle::durability::Shadow;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::{Position, SyncMode};
 use henge::ring::{Change, PartitionId};
@@ -21,8 +21,8 @@ impl Node {
     pub fn wipe(&mut self) {
         self.disk = SimDisk::new();
         self.files = OpenFiles::default();
-        (self.hurt, self.quarantine, self.capacity, self.has_scars) = (None, false, None, false);
-        self.forget();
+        (self.disk_damage, self.quarantine, self.capacity, self.was_corrupted) = (None, false, None, false);
+        self.reset_shadow();
     }
 
     /// Initializes an empty disk as this member's replacement, with a power cut at disk call `crash_at` if given. The peer must be
@@ -32,38 +32,38 @@ impl Node {
         time: u64,
         (change, last): (&Change, Start),
         crash_at: Option<u64>,
-        dice: &mut Dice,
+        rng: &mut SimRng,
     ) -> Result<(), String> {
-        let options = self.open_options(time, dice);
+        let options = self.open_options(time, rng);
         self.disk.set_faults(Faults { crash: crash_at, ..Default::default() });
         let replaced = replace(&self.disk, &options, (self.member, last), std::slice::from_ref(change));
         self.disk.set_faults(Faults::default());
         if crash_at.is_some() {
-            self.lose_power(dice);
+            self.lose_power(rng);
         }
         replaced.map_err(|error| error.to_string())
     }
 
     /// Snapshots the disk for a later rollback.
-    pub fn keep_old_disk(&mut self) {
-        self.old_disk = Some(self.disk.copy());
-        self.old_start = self.start;
+    pub fn snapshot_disk(&mut self) {
+        self.disk_snapshot = Some(self.disk.copy());
+        self.snapshot_generation = self.start;
     }
 
     /// Restores the snapshot, without its unsynced writes. The peer must be down.
-    pub fn put_old_disk_back(&mut self) {
-        if let Some(old) = self.old_disk.take() {
-            self.disk = old.after_power_cut(|_| Fate::Lost);
+    pub fn roll_back_disk(&mut self) {
+        if let Some(old) = self.disk_snapshot.take() {
+            self.disk = old.after_power_cut(|_| WriteFate::Lost);
             self.files = OpenFiles::default();
-            self.forget();
-            self.hurt = Some(Hurt::Old);
+            self.reset_shadow();
+            self.disk_damage = Some(DiskDamage::Old);
         }
     }
 
     /// Marks the data directory as rejected for being a stale copy. The next startup quarantines its contents.
-    pub fn note_refusal(&mut self, reason: &str) -> Result<(), String> {
-        self.forget();
-        self.hurt = Some(Hurt::Refused);
+    pub fn record_rejection(&mut self, reason: &str) -> Result<(), String> {
+        self.reset_shadow();
+        self.disk_damage = Some(DiskDamage::Refused);
         self.quarantine = true;
         store_refusal(&self.disk, reason).map_err(|error| error.to_string())
     }
@@ -72,7 +72,7 @@ impl Node {
     ///
     /// Only bytes that a later marker proves durable qualify. Corruption elsewhere looks like a torn write, and recovery truncates
     /// it.
-    pub fn damage_log(&mut self, dice: &mut Dice) -> bool {
+    pub fn damage_log(&mut self, rng: &mut SimRng) -> bool {
         let end = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         let files = self.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("log/"));
         let used: Vec<(String, usize)> =
@@ -80,21 +80,21 @@ impl Node {
         if used.is_empty() {
             return false;
         }
-        let (path, end) = dice.pick(&used).clone();
-        let first = HEADER_BYTES + dice.below((end - HEADER_BYTES) as u64) as usize;
-        let last = end.min(first + dice.spread(1, 2_000) as usize);
-        self.damage_bytes(&path, first..last, dice)
+        let (path, end) = rng.pick(&used).clone();
+        let first = HEADER_BYTES + rng.below((end - HEADER_BYTES) as u64) as usize;
+        let last = end.min(first + rng.log_uniform(1, 2_000) as usize);
+        self.damage_bytes(&path, first..last, rng)
     }
 
     /// Corrupts the record of a live key, so that a read hits it. Returns false if there is none or it would look like a torn
     /// write.
-    pub fn damage_record(&mut self, dice: &mut Dice) -> bool {
+    pub fn damage_record(&mut self, rng: &mut SimRng) -> bool {
         let live = self.live_records();
         if live.is_empty() {
             return false;
         }
-        let location = *dice.pick(&live);
-        self.damage_record_at(location, dice)
+        let location = *rng.pick(&live);
+        self.damage_record_at(location, rng)
     }
 
     /// Record locations of the keys in loaded partitions.
@@ -111,7 +111,7 @@ impl Node {
     /// Whether a live record may be unreadable. Startup would not notice, since it loads a checkpoint and replays only the WAL
     /// tail.
     pub fn has_bad_records(&self) -> bool {
-        let Some(store) = self.peer.as_ref().map(|peer| peer.store()).filter(|_| self.has_scars) else { return false };
+        let Some(store) = self.peer.as_ref().map(|peer| peer.store()).filter(|_| self.was_corrupted) else { return false };
         let mut partitions = (0..=u16::MAX).map(PartitionId).take_while(|partition| store.has_partition(*partition));
         if !partitions.all(|partition| store.is_loaded(partition)) {
             // Record locations in unloaded partitions are unknown, so assume the worst.
@@ -126,44 +126,48 @@ impl Node {
     }
 
     /// Like `damage_record`, for a given key.
-    pub fn damage_record_of(&mut self, partition: PartitionId, key: &Bytes, dice: &mut Dice) -> bool {
+    pub fn damage_record_of(&mut self, partition: PartitionId, key: &Bytes, rng: &mut SimRng) -> bool {
         let lost = self.peer.as_ref().and_then(|peer| peer.store().lost(partition, key));
-        lost.is_some_and(|lost| self.damage_record_at(lost.location, dice))
+        lost.is_some_and(|lost| self.damage_record_at(lost.location, rng))
     }
 
-    fn damage_record_at(&mut self, location: Location, dice: &mut Dice) -> bool {
-        let first = location.byte() as usize + dice.below(40) as usize;
-        self.damage_bytes(&segment_path(location.segment), first..first + dice.spread(1, 60) as usize, dice)
+    fn damage_record_at(&mut self, location: Location, rng: &mut SimRng) -> bool {
+        let first = location.byte() as usize + rng.below(40) as usize;
+        self.damage_bytes(&segment_path(location.segment), first..first + rng.log_uniform(1, 60) as usize, rng)
     }
 
     /// Flips one durable bit anywhere: in a record, a header, the identity file or unused space. Returns whether startup detects
     /// it, or `None` if the flip was skipped, for example because it would look like a torn write.
-    pub fn flip_bit(&mut self, dice: &mut Dice) -> Option<bool> {
+    pub fn flip_bit(&mut self, rng: &mut SimRng) -> Option<bool> {
         let files = self.disk.durable_files();
-        let is_of_identity = dice.chance(0.2);
-        let files: Vec<_> = files.iter().filter(|(path, _)| path.starts_with("NODE") == is_of_identity).collect();
-        let places = dice.number();
-        let (reach, bit) = (dice.unit(), 1 << dice.below(8));
+        let hits_identity = rng.chance(0.2);
+        let files: Vec<_> = files.iter().filter(|(path, _)| path.starts_with("NODE") == hits_identity).collect();
+        let file_draw = rng.next_u64();
+        let (fraction, bit) = (rng.unit(), 1 << rng.below(8));
         if files.is_empty() {
             return None;
         }
-        let (path, bytes) = files[(places % files.len() as u64) as usize];
+        let (path, bytes) = files[(file_draw % files.len() as u64) as usize];
         let used = bytes.iter().rposition(|byte| *byte != 0)?;
         // Occasionally lands past the written data.
-        let at = ((used + 64) as f64 * reach) as usize;
+        let at = ((used + 64) as f64 * fraction) as usize;
         let flip = |bytes: &mut Vec<u8>| bytes[at] ^= bit;
-        let (before, after) = (self.disk.after_power_cut(|_| Fate::Lost), self.disk.after_power_cut(|_| Fate::Lost));
-        let is_done = at < bytes.len() && after.damage_if_synced(path, flip);
-        let (was, is) = (found_by_a_start(&before), found_by_a_start(&after));
-        if !is_done || was.is_none() || (is.is_some() && is != was) || !self.disk.damage_if_synced(path, flip) {
+        let (before, after) = (self.disk.after_power_cut(|_| WriteFate::Lost), self.disk.after_power_cut(|_| WriteFate::Lost));
+        let is_damaged = at < bytes.len() && after.damage_if_synced(path, flip);
+        let (state_before, state_after) = (recovered_state(&before), recovered_state(&after));
+        if !is_damaged
+            || state_before.is_none()
+            || (state_after.is_some() && state_after != state_before)
+            || !self.disk.damage_if_synced(path, flip)
+        {
             return None;
         }
-        self.has_scars = true;
-        let is_noticed = is.is_none();
-        if is_noticed || is_of_identity {
-            self.hurt = Some(Hurt::Damaged);
+        self.was_corrupted = true;
+        let is_detected = state_after.is_none();
+        if is_detected || hits_identity {
+            self.disk_damage = Some(DiskDamage::Damaged);
         }
-        Some(is_noticed)
+        Some(is_detected)
     }
 
     /// Whether startup would load a checkpoint.
@@ -173,69 +177,69 @@ impl Node {
 
     /// Makes one partition unrecoverable by deleting the checkpointed WAL prefix and flipping a bit in its checkpoint file. Returns
     /// false if the whole WAL is still needed or there is no checkpoint file. The peer must be down.
-    pub fn damage_image(&mut self, dice: &mut Dice) -> bool {
+    pub fn damage_checkpoint_file(&mut self, rng: &mut SimRng) -> bool {
         let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 10, log: OpenOptions::new(0, 1) };
         let opened = |disk: &SimDisk| {
             let (store, found) = Store::open(&disk.copy(), &options).ok()?;
             Some((store.digest(), store.appended(), found.has_images, found.lost_partitions))
         };
-        let disk = self.disk.after_power_cut(|_| Fate::Lost);
-        let whole = opened(&disk);
+        let disk = self.disk.after_power_cut(|_| WriteFate::Lost);
+        let baseline = opened(&disk);
         let files = disk.durable_files();
-        let mut has_beginning = true;
+        let mut has_wal_prefix = true;
         for (path, _) in files.iter().filter(|(path, _)| path.starts_with("log/")) {
             let trial = disk.copy();
             trial.lose(path);
-            if whole.is_none_or(|whole| !whole.2) || opened(&trial) != whole {
+            if baseline.is_none_or(|baseline| !baseline.2) || opened(&trial) != baseline {
                 break;
             }
             disk.lose(path);
-            has_beginning = false;
+            has_wal_prefix = false;
         }
         // A file that was being written may still be empty.
-        let images: Vec<_> = files.iter().filter(|(path, bytes)| path.ends_with(".img") && !bytes.is_empty()).collect();
-        if has_beginning || images.is_empty() {
+        let checkpoint_files: Vec<_> = files.iter().filter(|(path, bytes)| path.ends_with(".img") && !bytes.is_empty()).collect();
+        if has_wal_prefix || checkpoint_files.is_empty() {
             return false;
         }
-        let (path, bytes) = *dice.pick(&images);
-        let at = dice.below(bytes.len() as u64) as usize;
+        let (path, bytes) = *rng.pick(&checkpoint_files);
+        let at = rng.below(bytes.len() as u64) as usize;
         disk.damage(path, |bytes| bytes[at] ^= 1 << (at % 8));
         if opened(&disk).is_none_or(|found| found.3 != 1) {
             return false;
         }
         self.disk = disk;
-        self.settle_disk();
-        (self.hurt, self.has_scars) = (Some(Hurt::Damaged), true);
+        self.reset_disk_faults();
+        (self.disk_damage, self.was_corrupted) = (Some(DiskDamage::Damaged), true);
         true
     }
 
-    fn damage_bytes(&mut self, path: &str, place: Range<usize>, dice: &mut Dice) -> bool {
-        let with = dice.number() as u8 | 1;
-        let damage = |bytes: &mut Vec<u8>| bytes[place.clone()].iter_mut().for_each(|byte| *byte ^= with);
-        let trial = self.disk.after_power_cut(|_| Fate::Lost);
-        let has_room = self.disk.durable_files().iter().any(|(name, bytes)| name == path && place.end <= bytes.len());
-        let before = found_by_a_start(&trial.copy());
-        if !has_room || !trial.damage_if_synced(path, damage) {
+    fn damage_bytes(&mut self, path: &str, range: Range<usize>, rng: &mut SimRng) -> bool {
+        let mask = rng.next_u64() as u8 | 1;
+        let damage = |bytes: &mut Vec<u8>| bytes[range.clone()].iter_mut().for_each(|byte| *byte ^= mask);
+        let trial = self.disk.after_power_cut(|_| WriteFate::Lost);
+        let has_space = self.disk.durable_files().iter().any(|(name, bytes)| name == path && range.end <= bytes.len());
+        let before = recovered_state(&trial.copy());
+        if !has_space || !trial.damage_if_synced(path, damage) {
             return false;
         }
         // The corruption must either fail startup or lie in bytes that startup skips, where a later read detects it.
-        let is_told = found_by_a_start(&trial).is_none_or(|after| Some(after) == before);
-        let is_done = is_told && self.disk.damage_if_synced(path, damage);
-        if is_done {
-            (self.hurt, self.has_scars) = (Some(Hurt::Damaged), true);
+        let is_detectable = recovered_state(&trial).is_none_or(|after| Some(after) == before);
+        let is_damaged = is_detectable && self.disk.damage_if_synced(path, damage);
+        if is_damaged {
+            (self.disk_damage, self.was_corrupted) = (Some(DiskDamage::Damaged), true);
         }
-        is_done
+        is_damaged
     }
 
     /// Resets the durability oracle, which no longer expects data acknowledged under the old actor.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn reset_shadow(&mut self) {
         self.shadow = Shadow::default();
         self.start = Start(0);
     }
 }
 
 /// Runs recovery and returns the last LSN, actor, generation and content digest, or `None` if startup fails.
-fn found_by_a_start(disk: &SimDisk) -> Option<(Position, Actor, Start, u64)> {
+fn recovered_state(disk: &SimDisk) -> Option<(Position, Actor, Start, u64)> {
     let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 0, log: OpenOptions::new(0, 1) };
     let (store, _) = Store::open(disk, &options).ok()?;
     Some((store.appended(), store.actor(), store.start(), store.digest()))

@@ -4,11 +4,11 @@ pub mod clock;
 mod corruption;
 pub mod requests;
 
-use crate::disk::{Fate, Faults, NO_ROOM, SimDisk};
+use crate::disk::{Faults, NO_SPACE, SimDisk, WriteFate};
 use crate::oracle::durability::Shadow;
-use crate::oracle::views::Beliefs;
+use crate::oracle::views::ViewTracker;
 use crate::plan::tuning::Tuning;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use clock::MachineClock;
 use henge::broken::{Rule, is_broken};
 use henge::message::{Position, SyncMode};
@@ -18,7 +18,7 @@ use henge::storage::{
     CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
 };
 use henge::vclock::{Actor, Start};
-use requests::{Asked, Questions};
+use requests::{PeerRequest, PendingRequests};
 use std::collections::BTreeMap;
 
 /// How a peer goes down.
@@ -42,12 +42,12 @@ pub enum Started {
     /// A disk call failed, and the process exited with the error.
     Failed,
     /// The disk is too full to start.
-    NoRoom,
+    DiskFull,
 }
 
 /// The kind of damage injected into a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Hurt {
+pub enum DiskDamage {
     /// Durable bytes are corrupt.
     Damaged,
     /// The disk was rolled back to a stale copy.
@@ -63,7 +63,7 @@ pub struct Held {
     /// The held output.
     pub output: Output,
     /// The peer requests that it responds to, if any.
-    pub asked: Vec<Asked>,
+    pub requests: Vec<PeerRequest>,
 }
 
 /// One peer, up or down.
@@ -101,23 +101,23 @@ pub struct Node {
     /// The durability oracle's record of the data that it has acknowledged.
     pub shadow: Shadow,
     /// Messages that it has not answered yet.
-    pub asked: Questions,
+    pub requests: PendingRequests,
     /// Whether it has acknowledged bootstrap (membership change 0), which must then be durable.
-    pub has_formed: bool,
-    /// The identity files after the first startup, for `Plant::OldIdentity`.
+    pub is_bootstrapped: bool,
+    /// The identity files after the first startup, for `EnvBug::OldIdentity`.
     first_identity: Vec<(String, Vec<u8>)>,
     /// Disk damage from which it has not yet recovered.
-    pub hurt: Option<Hurt>,
+    pub disk_damage: Option<DiskDamage>,
     /// Suppresses automatic restarts while set.
-    pub is_away: bool,
+    pub stays_down: bool,
     /// It is started with `--quarantine`.
     pub(crate) quarantine: bool,
     /// The snapshot for a disk rollback.
-    pub(crate) old_disk: Option<SimDisk>,
-    /// The generation in which `old_disk` was taken.
-    pub(crate) old_start: Start,
+    pub(crate) disk_snapshot: Option<SimDisk>,
+    /// The generation in which `disk_snapshot` was taken.
+    pub(crate) snapshot_generation: Start,
     /// The membership oracle's state for this generation.
-    pub(crate) beliefs: Beliefs,
+    pub(crate) view_tracker: ViewTracker,
     /// Time of the last wake-up on its own clock (milliseconds), and the number of wake-ups in that millisecond.
     pub(crate) woken: (u64, u32),
     /// Disk capacity in bytes during a full-disk fault.
@@ -129,9 +129,9 @@ pub struct Node {
     /// Delay from the next startup to a power cut (microseconds).
     pub(crate) cut_after_start: Option<u64>,
     /// Whether this disk has ever been corrupted.
-    pub(crate) has_scars: bool,
+    pub(crate) was_corrupted: bool,
     /// Whether the last startup loaded a checkpoint.
-    pub(crate) has_images: bool,
+    pub(crate) loaded_checkpoint: bool,
     zone: String,
     tuning: Tuning,
     pub(crate) disk: SimDisk,
@@ -140,7 +140,7 @@ pub struct Node {
 
 impl Node {
     /// Whether the peer is repairing corrupt records from other replicas.
-    pub fn is_healing(&self) -> bool {
+    pub fn is_repairing(&self) -> bool {
         self.peer.as_ref().is_some_and(|peer| peer.load().healings > 0)
     }
 
@@ -166,22 +166,22 @@ impl Node {
             restart_delay: None,
             clock: MachineClock::default(),
             shadow: Shadow::default(),
-            asked: Questions::default(),
-            has_formed: false,
+            requests: PendingRequests::default(),
+            is_bootstrapped: false,
             first_identity: Vec::new(),
-            hurt: None,
-            is_away: false,
+            disk_damage: None,
+            stays_down: false,
             quarantine: false,
-            old_disk: None,
-            old_start: Start(0),
-            beliefs: Beliefs::default(),
+            disk_snapshot: None,
+            snapshot_generation: Start(0),
+            view_tracker: ViewTracker::default(),
             woken: (0, 0),
             capacity: None,
             has_failed: false,
             is_halted: false,
             cut_after_start: None,
-            has_scars: false,
-            has_images: false,
+            was_corrupted: false,
+            loaded_checkpoint: false,
             zone: format!("zone {}", index as u64 % zones),
             tuning,
             disk: SimDisk::new(),
@@ -205,71 +205,71 @@ impl Node {
     }
 
     /// Turns the disk's syncs into no-ops.
-    pub fn make_disk_lie(&self) {
+    pub fn disable_syncs(&self) {
         self.disk.set_faults(Faults { sync_lies: true, ..Faults::default() });
     }
 
     /// Options for opening the WAL at `time`.
-    pub(crate) fn open_options(&self, time: u64, dice: &mut Dice) -> OpenOptions {
+    pub(crate) fn open_options(&self, time: u64, rng: &mut SimRng) -> OpenOptions {
         OpenOptions {
             segment_bytes_min: self.tuning.segment_bytes_min,
             segment_bytes_max: self.tuning.segment_bytes_max,
             quarantine: self.quarantine,
-            ..OpenOptions::new(self.now(time).wall_ms, dice.number())
+            ..OpenOptions::new(self.now(time).wall_ms, rng.next_u64())
         }
     }
 
     /// Starts the peer, injecting `faults` during recovery. Fails if the store cannot be opened or a recovery check fails.
-    pub fn start(&mut self, time: u64, sync: SyncMode, faults: Faults, dice: &mut Dice) -> Result<Started, String> {
+    pub fn start(&mut self, time: u64, sync: SyncMode, faults: Faults, rng: &mut SimRng) -> Result<Started, String> {
         let now = self.now(time);
-        let log = self.open_options(time, dice);
-        let peer_seed = dice.number();
+        let log = self.open_options(time, rng);
+        let peer_seed = rng.next_u64();
         self.disk.set_faults(Faults { capacity: self.capacity, ..faults });
         let options = StoreOptions { sync, cache_bytes: self.tuning.cache_bytes, log };
         let before = self.disk.copy();
         before.set_faults(Faults::default());
-        if self.hurt.is_none() && !self.has_scars {
-            looks_sound(&before)?;
+        if self.disk_damage.is_none() && !self.was_corrupted {
+            check_no_corruption(&before)?;
         }
         let opened = Store::open(&self.disk, &options);
-        let has_met = |call: Option<u64>| call.is_some_and(|call| self.disk.calls() > call);
-        let (has_crashed, has_failed) = (has_met(faults.crash), has_met(faults.fail));
-        self.settle_disk();
+        let was_reached = |call: Option<u64>| call.is_some_and(|call| self.disk.calls() > call);
+        let (has_crashed, has_failed) = (was_reached(faults.crash), was_reached(faults.fail));
+        self.reset_disk_faults();
         if has_crashed {
-            self.lose_power(dice);
+            self.lose_power(rng);
             return Ok(Started::Crashed);
         }
         if opened.is_err() && has_failed {
             return Ok(Started::Failed);
         }
-        if self.capacity.is_some() && opened.as_ref().is_err_and(|error| finds_no_room(&error.to_string())) {
-            return Ok(Started::NoRoom);
+        if self.capacity.is_some() && opened.as_ref().is_err_and(|error| is_disk_full(&error.to_string())) {
+            return Ok(Started::DiskFull);
         }
-        if opened.is_err() && self.hurt == Some(Hurt::Damaged) && !self.quarantine {
+        if opened.is_err() && self.disk_damage == Some(DiskDamage::Damaged) && !self.quarantine {
             // Act as an operator who reads the error and restarts with `--quarantine`.
             self.quarantine = true;
-            return self.start(time, sync, Faults::default(), dice);
+            return self.start(time, sync, Faults::default(), rng);
         }
         let (mut store, found) = opened.map_err(|error| error.to_string())?;
         // A crash must not invalidate the checkpoint: once segments are freed, there is nothing to fall back on.
-        if found.is_checkpoint_hurt && !self.has_scars && !has_failed {
+        if found.is_checkpoint_hurt && !self.was_corrupted && !has_failed {
             return Err("its checkpoint is not believed, though nothing has hurt the disk".to_string());
         }
-        self.has_images = found.has_images;
+        self.loaded_checkpoint = found.has_images;
         if found.has_images {
-            comes_to_the_same(&store, &before, &options)?;
+            check_matches_full_replay(&store, &before, &options)?;
         }
         if found.lost_partitions > 0 {
             // The other owners have to restore the acknowledged data of those partitions.
-            self.forget();
+            self.reset_shadow();
         }
         store.set_bounds(self.tuning.bounds);
-        if self.hurt.is_some_and(|hurt| hurt != Hurt::Old) {
+        if self.disk_damage.is_some_and(|disk_damage| disk_damage != DiskDamage::Old) {
             // A quarantined peer may lose acknowledged data. A peer whose corruption was repaired may not.
-            if self.quarantine || self.hurt != Some(Hurt::Damaged) {
-                self.forget();
+            if self.quarantine || self.disk_damage != Some(DiskDamage::Damaged) {
+                self.reset_shadow();
             }
-            (self.hurt, self.quarantine) = (None, false);
+            (self.disk_damage, self.quarantine) = (None, false);
         }
         if store.start() <= self.start && !is_broken(Rule::NoStart) {
             return Err(format!("start {} comes after start {}", store.start().0, self.start.0));
@@ -278,25 +278,25 @@ impl Node {
         self.incarnation += 1;
         (self.wake_at, self.stopping) = (None, false);
         (self.is_draining, self.restart_delay) = (false, None);
-        (self.has_failed, self.is_halted, self.beliefs) = (false, false, Beliefs::default());
+        (self.has_failed, self.is_halted, self.view_tracker) = (false, false, ViewTracker::default());
         let (name, address, zone) = (self.name.clone(), self.address(), self.zone.clone());
         let config = PeerConfig { name, address, zone, weight: 1, hedges: self.tuning.hedges };
         let mut peer = Peer::new(store, config, peer_seed, now);
-        if self.tuning.compare_round_ms.is_some() {
-            peer.set_comparing(self.tuning.compare_round_ms);
+        if self.tuning.anti_entropy_round_ms.is_some() {
+            peer.set_comparing(self.tuning.anti_entropy_round_ms);
         }
         self.peer = Some(peer);
         Ok(Started::Up)
     }
 
     /// Clears all disk faults except the capacity limit.
-    pub(crate) fn settle_disk(&self) {
+    pub(crate) fn reset_disk_faults(&self) {
         self.disk.set_faults(Faults { capacity: self.capacity, ..Faults::default() });
     }
 
-    /// Implements `Plant::OldIdentity`. The first call saves the identity files; later calls restore them, as if no update had been
-    /// synced.
-    pub fn forget_starts(&mut self) {
+    /// Implements `EnvBug::OldIdentity`. The first call saves the identity files; later calls restore them, as if no update had
+    /// been synced.
+    pub fn restore_first_identity(&mut self) {
         let files = self.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("NODE"));
         if self.first_identity.is_empty() {
             self.first_identity = files.map(|(path, bytes)| (path, bytes.to_vec())).collect();
@@ -309,41 +309,41 @@ impl Node {
     }
 
     /// Ends the process, discarding its memory and, in a power cut, some unsynced writes.
-    pub fn go_down(&mut self, how: Down, dice: &mut Dice) {
+    pub fn go_down(&mut self, how: Down, rng: &mut SimRng) {
         self.peer = None;
         self.inbox.clear();
         self.held.clear();
-        self.asked.clear();
+        self.requests.clear();
         for (_, job) in std::mem::take(&mut self.jobs) {
             // A job in flight may have run fully, partly or not at all.
             match job {
                 DiskJob::Read(_) => {}
-                DiskJob::Write(write) if dice.chance(0.7) => {
-                    let write = LogWrite { sync: write.sync && dice.chance(0.2), ..write };
+                DiskJob::Write(write) if rng.chance(0.7) => {
+                    let write = LogWrite { sync: write.sync && rng.chance(0.2), ..write };
                     execute(&self.disk, &mut self.files, DiskJob::Write(write));
                 }
-                job if dice.chance(0.3) => {
+                job if rng.chance(0.3) => {
                     execute(&self.disk, &mut self.files, job);
                 }
                 _ => {}
             }
         }
         if how == Down::PowerCut {
-            self.lose_power(dice);
+            self.lose_power(rng);
         }
         self.files = OpenFiles::default();
     }
 
     /// Keeps a random subset of the unsynced writes. All-or-nothing outcomes are as likely as mixed ones.
-    pub(crate) fn lose_power(&mut self, dice: &mut Dice) {
-        let kept = *dice.pick(&[0.0, 0.0, 0.2, 0.5, 0.8, 1.0]);
-        self.disk = self.disk.after_power_cut(|_| match dice.unit() {
-            share if share >= kept => Fate::Lost,
-            share if share < kept * 0.1 => Fate::Torn((share * 1e6) as usize % 512),
-            _ => Fate::Kept,
+    pub(crate) fn lose_power(&mut self, rng: &mut SimRng) {
+        let kept = *rng.pick(&[0.0, 0.0, 0.2, 0.5, 0.8, 1.0]);
+        self.disk = self.disk.after_power_cut(|_| match rng.unit() {
+            share if share >= kept => WriteFate::Lost,
+            share if share < kept * 0.1 => WriteFate::Torn((share * 1e6) as usize % 512),
+            _ => WriteFate::Kept,
         });
         self.files = OpenFiles::default();
-        self.settle_disk();
+        self.reset_disk_faults();
     }
 
     /// Runs a disk job.
@@ -353,7 +353,7 @@ impl Node {
 }
 
 /// Verifies that `henge check` does not report the effects of a crash as corruption.
-fn looks_sound(disk: &SimDisk) -> Result<(), String> {
+fn check_no_corruption(disk: &SimDisk) -> Result<(), String> {
     match check(disk) {
         Err(CheckError::NoStore) => Ok(()),
         Err(error) => Err(format!("nobody can look at its folder: {error}")),
@@ -367,7 +367,7 @@ fn looks_sound(disk: &SimDisk) -> Result<(), String> {
 }
 
 /// Verifies that recovery from a checkpoint matches a full WAL replay, if one is still possible.
-fn comes_to_the_same(store: &Store, before: &SimDisk, options: &StoreOptions) -> Result<(), String> {
+fn check_matches_full_replay(store: &Store, before: &SimDisk, options: &StoreOptions) -> Result<(), String> {
     before.set_faults(Faults::default());
     for name in before.list("checkpoint").unwrap_or_default() {
         before.lose(&format!("checkpoint/{name}"));
@@ -381,6 +381,6 @@ fn comes_to_the_same(store: &Store, before: &SimDisk, options: &StoreOptions) ->
 }
 
 /// Whether a startup error means a full disk. A log rebuild has its own message for this.
-fn finds_no_room(error: &str) -> bool {
-    error.contains(NO_ROOM) || error.contains("there is no room for the new log")
+fn is_disk_full(error: &str) -> bool {
+    error.contains(NO_SPACE) || error.contains("there is no room for the new log")
 }

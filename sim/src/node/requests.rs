@@ -9,25 +9,25 @@ use std::slice;
 
 /// A request from another peer.
 #[derive(Debug)]
-pub enum Asked {
+pub enum PeerRequest {
     /// Apply an entry.
     Apply(Bytes, Entry),
     /// Store an entry as a hint for these targets.
-    Keep(Bytes, Entry, Vec<MemberId>),
+    StoreHint(Bytes, Entry, Vec<MemberId>),
     /// Return the local entry of a key.
     Fetch(Bytes),
     /// Coordinate a forwarded read.
     Get(Bytes),
 }
 
-impl Asked {
+impl PeerRequest {
     /// Removes `to` from the hint targets if its hint was delivered. That can happen while the acknowledgement of the hint is still
     /// waiting for the disk.
-    pub fn hand_over(&mut self, to: MemberId, is_owed: impl Fn(&Bytes) -> bool) {
-        if let Asked::Keep(key, _, owed) = self
-            && !is_owed(key)
+    pub fn mark_delivered(&mut self, to: MemberId, is_pending: impl Fn(&Bytes) -> bool) {
+        if let PeerRequest::StoreHint(key, _, targets) = self
+            && !is_pending(key)
         {
-            owed.retain(|member| *member != to);
+            targets.retain(|member| *member != to);
         }
     }
 }
@@ -38,36 +38,36 @@ impl Asked {
 /// peer handles a key's requests in order, so each response matches the oldest one. The response may then be held for the disk for
 /// much longer.
 #[derive(Default, Debug)]
-pub struct Questions(BTreeMap<(MemberId, OperationId), VecDeque<Asked>>);
+pub struct PendingRequests(BTreeMap<(MemberId, OperationId), VecDeque<PeerRequest>>);
 
-impl Questions {
+impl PendingRequests {
     /// Records the requests in an incoming message.
-    pub fn ask(&mut self, from: MemberId, message: &Message) {
-        let applies = message.applies().iter().filter_map(asked_of);
+    pub fn record(&mut self, from: MemberId, message: &Message) {
+        let applies = message.applies().iter().filter_map(apply_request);
         // Fire-and-forget requests all use id 0, so their responses cannot be matched.
-        for (operation, asked) in applies.chain(asked_by(message)).filter(|(operation, _)| *operation != OperationId(0)) {
-            self.0.entry((from, operation)).or_default().push_back(asked);
+        for (operation, request) in applies.chain(read_request(message)).filter(|(operation, _)| *operation != OperationId(0)) {
+            self.0.entry((from, operation)).or_default().push_back(request);
         }
     }
 
     /// Removes and returns the requests that an outgoing message responds to.
-    pub fn answer(&mut self, to: MemberId, message: &Message) -> Vec<Asked> {
+    pub fn resolve(&mut self, to: MemberId, message: &Message) -> Vec<PeerRequest> {
         let operations = match message {
             Message::Applied(applied) => &applied.operations[..],
             Message::Fetched(fetched) => slice::from_ref(&fetched.operation),
             Message::Forwarded(forwarded) => slice::from_ref(&forwarded.operation),
             _ => &[],
         };
-        operations.iter().filter_map(|operation| self.answer_one(to, *operation)).collect()
+        operations.iter().filter_map(|operation| self.resolve_one(to, *operation)).collect()
     }
 
-    fn answer_one(&mut self, to: MemberId, operation: OperationId) -> Option<Asked> {
+    fn resolve_one(&mut self, to: MemberId, operation: OperationId) -> Option<PeerRequest> {
         let waiting = self.0.get_mut(&(to, operation))?;
-        let asked = waiting.pop_front();
+        let request = waiting.pop_front();
         if waiting.is_empty() {
             self.0.remove(&(to, operation));
         }
-        asked
+        request
     }
 
     /// Discards all requests when the process ends.
@@ -76,21 +76,21 @@ impl Questions {
     }
 }
 
-fn asked_of(apply: &Apply) -> Option<(OperationId, Asked)> {
+fn apply_request(apply: &Apply) -> Option<(OperationId, PeerRequest)> {
     let entry = unpack(&apply.entry).ok()?;
-    let asked = match apply.owed.is_empty() {
-        true => Asked::Apply(apply.key.clone(), entry),
-        false => Asked::Keep(apply.key.clone(), entry, apply.owed.clone()),
+    let request = match apply.owed.is_empty() {
+        true => PeerRequest::Apply(apply.key.clone(), entry),
+        false => PeerRequest::StoreHint(apply.key.clone(), entry, apply.owed.clone()),
     };
-    Some((apply.operation, asked))
+    Some((apply.operation, request))
 }
 
 /// The request in a message other than an apply, if the oracles check its response.
-fn asked_by(message: &Message) -> Option<(OperationId, Asked)> {
+fn read_request(message: &Message) -> Option<(OperationId, PeerRequest)> {
     match message {
-        Message::Fetch(fetch) => Some((fetch.operation, Asked::Fetch(fetch.key.clone()))),
+        Message::Fetch(fetch) => Some((fetch.operation, PeerRequest::Fetch(fetch.key.clone()))),
         Message::Forward(forward) => match &forward.request {
-            Request::Get(get) => Some((forward.operation, Asked::Get(get.key.clone()))),
+            Request::Get(get) => Some((forward.operation, PeerRequest::Get(get.key.clone()))),
             _ => None,
         },
         _ => None,
@@ -109,44 +109,47 @@ mod tests {
         ids.iter().map(|id| MemberId(*id)).collect()
     }
 
-    fn keep(operation: u64, owed: &[u128]) -> Message {
+    fn hint(operation: u64, targets: &[u128]) -> Message {
         let (operation, entry) = (OperationId(operation), pack(&Entry::default()));
-        Message::Apply(Apply { operation, key: KEY, entry, naming: Naming::Nothing, owed: members(owed), relief: false })
+        Message::Apply(Apply { operation, key: KEY, entry, naming: Naming::Nothing, owed: members(targets), relief: false })
     }
 
-    fn taken(operation: u64) -> Message {
+    fn ack(operation: u64) -> Message {
         let operations = [OperationId(operation)].into();
         Message::Applied(Applied { operations, sync: SyncMode::Always, uncovered: Dots::new(), refused: None, complete: false })
     }
 
-    fn owed(asked: Vec<Asked>) -> Option<Vec<u128>> {
-        match asked.into_iter().next()? {
-            Asked::Keep(_, _, owed) => Some(owed.iter().map(|member| member.0).collect()),
+    fn hint_targets(request: Vec<PeerRequest>) -> Option<Vec<u128>> {
+        match request.into_iter().next()? {
+            PeerRequest::StoreHint(_, _, targets) => Some(targets.iter().map(|member| member.0).collect()),
             other => panic!("another question: {other:?}"),
         }
     }
 
     #[test]
     fn response_matches_the_oldest_request() {
-        let mut questions = Questions::default();
+        let mut pending = PendingRequests::default();
         let coordinator = MemberId(9);
-        for message in [keep(5, &[1]), keep(5, &[1, 2]), keep(6, &[3]), keep(0, &[4])] {
-            questions.ask(coordinator, &message);
+        for message in [hint(5, &[1]), hint(5, &[1, 2]), hint(6, &[3]), hint(0, &[4])] {
+            pending.record(coordinator, &message);
         }
-        assert_eq!(owed(questions.answer(coordinator, &taken(5))), Some(vec![1]), "it has not promised anything to 2 yet");
-        assert_eq!(owed(questions.answer(coordinator, &taken(5))), Some(vec![1, 2]));
-        assert_eq!(owed(questions.answer(coordinator, &taken(5))), None);
-        assert_eq!(owed(questions.answer(MemberId(8), &taken(6))), None, "somebody else asked");
-        assert_eq!(owed(questions.answer(coordinator, &taken(0))), None, "nobody waits for that");
-        assert_eq!(owed(questions.answer(coordinator, &taken(6))), Some(vec![3]));
+        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(5))), Some(vec![1]), "it has not promised anything to 2 yet");
+        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(5))), Some(vec![1, 2]));
+        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(5))), None);
+        assert_eq!(hint_targets(pending.resolve(MemberId(8), &ack(6))), None, "somebody else asked");
+        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(0))), None, "nobody waits for that");
+        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(6))), Some(vec![3]));
     }
 
     #[test]
     fn hint_delivered_before_its_ack_is_not_tracked() {
-        let mut asked = Asked::Keep(KEY, Entry::default(), members(&[1, 2]));
-        asked.hand_over(MemberId(1), |_| true);
-        assert!(matches!(&asked, Asked::Keep(_, _, owed) if owed.len() == 2), "it owes that member something all the same");
-        asked.hand_over(MemberId(1), |_| false);
-        assert_eq!(owed(vec![asked]), Some(vec![2]));
+        let mut request = PeerRequest::StoreHint(KEY, Entry::default(), members(&[1, 2]));
+        request.mark_delivered(MemberId(1), |_| true);
+        assert!(
+            matches!(&request, PeerRequest::StoreHint(_, _, targets) if targets.len() == 2),
+            "it owes that member something all the same"
+        );
+        request.mark_delivered(MemberId(1), |_| false);
+        assert_eq!(hint_targets(vec![request]), Some(vec![2]));
     }
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The global mapping between dots and values.
 #[derive(Default, Debug)]
 pub struct Dots {
-    named: BTreeMap<(u16, Dot), Named>,
+    named: BTreeMap<(u16, Dot), DotValue>,
     dot_of: BTreeMap<ValueId, (u16, Dot)>,
     /// Dots of empty objects, which remain when an object's last leaf is deleted and hold no value.
     empty: BTreeSet<(u16, Dot)>,
@@ -19,7 +19,7 @@ pub struct Dots {
 
 /// The value that a dot identifies, and its location.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Named {
+pub struct DotValue {
     /// The key.
     pub key: KeyId,
     /// The path in the client's syntax.
@@ -31,7 +31,7 @@ pub struct Named {
 impl Dots {
     /// Records a version and returns its value, or `None` for an empty object. Fails if the value was not written to this key and
     /// path, or conflicts with the mapping.
-    pub fn note_version(
+    pub fn record_version(
         &mut self,
         history: &History,
         partition: u16,
@@ -51,16 +51,16 @@ impl Dots {
             let text = String::from_utf8_lossy(&version.value).into_owned();
             return Err(Violation::new("b: phantom", format!("the version {} of key {} holds {text:?}", version.dot, key.0)));
         };
-        match history.author(value) {
+        match history.write_of(value) {
             Some((write, at)) if write.key == key && at == path => {}
             _ => return Err(Violation::new("b: phantom", format!("{value} was never written to key {} path `{path}`", key.0))),
         }
-        self.note(partition, version.dot, Named { key, path, value })?;
+        self.record(partition, version.dot, DotValue { key, path, value })?;
         Ok(Some(value))
     }
 
     /// Records a dot's value. Fails if the dot or the value is already mapped differently.
-    pub fn note(&mut self, partition: u16, dot: Dot, named: Named) -> Result<(), Violation> {
+    pub fn record(&mut self, partition: u16, dot: Dot, named: DotValue) -> Result<(), Violation> {
         if let Some(known) = self.named.get(&(partition, dot)) {
             let what = format!("dot {dot} of partition {partition} names {known:?} and {named:?}");
             return if *known == named { Ok(()) } else { Err(Violation::new("a″", what)) };
@@ -74,7 +74,7 @@ impl Dots {
     }
 
     /// Records the dots of a receipt, which are ordered by path.
-    pub fn note_receipt(&mut self, write: &Write, partition: u16, dots: &[Dot]) -> Vec<Violation> {
+    pub fn record_receipt(&mut self, write: &Write, partition: u16, dots: &[Dot]) -> Vec<Violation> {
         let mut values = write.values.clone();
         values.sort_by_key(|(path, _)| Path::parse(path).ok());
         if values.len() < dots.len() {
@@ -85,8 +85,8 @@ impl Dots {
             let what = format!("a write of {} leaves of key {} made {} dots", values.len(), write.key.0, dots.len());
             return vec![Violation::new("a″", what)];
         }
-        let named = values.into_iter().map(|(path, value)| Named { key: write.key, path, value });
-        named.zip(dots).filter_map(|(named, dot)| self.note(partition, *dot, named).err()).collect()
+        let named = values.into_iter().map(|(path, value)| DotValue { key: write.key, path, value });
+        named.zip(dots).filter_map(|(named, dot)| self.record(partition, *dot, named).err()).collect()
     }
 
     /// The values of these dots, skipping unknown dots.
@@ -95,7 +95,7 @@ impl Dots {
     }
 
     /// All mappings, ordered by partition and dot.
-    pub fn all(&self) -> impl Iterator<Item = (u16, Dot, &Named)> {
+    pub fn all(&self) -> impl Iterator<Item = (u16, Dot, &DotValue)> {
         self.named.iter().map(|((partition, dot), named)| (*partition, *dot, named))
     }
 
@@ -107,10 +107,10 @@ impl Dots {
 
 /// Checks that a response contains exactly the values of its dots, or a subset if it reports hidden values. All its dots must be
 /// known.
-pub fn judge_answer(key: KeyId, shown: &Values, named: &Values, hides: bool) -> Option<Violation> {
-    let is_right = if hides { shown.is_subset(named) } else { shown == named };
+pub fn check_response(key: KeyId, shown: &Values, named: &Values, hides: bool) -> Option<Violation> {
+    let is_valid = if hides { shown.is_subset(named) } else { shown == named };
     let what = || format!("an answer for key {} shows {shown:?}, and its dots name {named:?}", key.0);
-    (!is_right).then(|| Violation::new("b: phantom", what()))
+    (!is_valid).then(|| Violation::new("b: phantom", what()))
 }
 
 #[cfg(test)]
@@ -122,11 +122,11 @@ mod tests {
     fn a_reused_dot_and_a_value_applied_twice_are_refused() {
         let mut dots = Dots::default();
         let dot = |counter| Dot { actor: Actor(1), counter };
-        let named = |value| Named { key: KeyId(0), path: String::new(), value: ValueId(value) };
-        assert!(dots.note(0, dot(1), named(1)).is_ok() && dots.note(0, dot(1), named(1)).is_ok());
-        assert!(dots.note(1, dot(1), named(2)).is_ok(), "dots are counted for each partition apart");
-        assert_eq!(dots.note(0, dot(1), named(3)).map_err(|violation| violation.oracle), Err("a″"));
-        assert_eq!(dots.note(0, dot(2), named(1)).map_err(|violation| violation.oracle), Err("a″"));
+        let named = |value| DotValue { key: KeyId(0), path: String::new(), value: ValueId(value) };
+        assert!(dots.record(0, dot(1), named(1)).is_ok() && dots.record(0, dot(1), named(1)).is_ok());
+        assert!(dots.record(1, dot(1), named(2)).is_ok(), "dots are counted for each partition apart");
+        assert_eq!(dots.record(0, dot(1), named(3)).map_err(|violation| violation.oracle), Err("a″"));
+        assert_eq!(dots.record(0, dot(2), named(1)).map_err(|violation| violation.oracle), Err("a″"));
         assert_eq!(dots.values(0, &[dot(1), dot(9)]), Values::from([ValueId(1)]));
     }
 }

@@ -12,25 +12,25 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The data that one peer must recover.
 #[derive(Default, Debug)]
 pub struct Shadow {
-    keys: BTreeMap<Bytes, Promised>,
+    keys: BTreeMap<Bytes, AckedEntry>,
     /// Acknowledged hints, by key and target.
-    kept: BTreeMap<(Bytes, MemberId), Kept>,
+    hints: BTreeMap<(Bytes, MemberId), AckedHint>,
 }
 
 /// The acknowledged dots of one hint.
 #[derive(Default, Debug)]
-struct Kept {
-    promised: BTreeSet<Dot>,
-    /// The subset of `promised` that was live and undelivered at the crash, and so must be recovered.
+struct AckedHint {
+    acked: BTreeSet<Dot>,
+    /// The subset of `acked` that was live and undelivered at the crash, and so must be recovered.
     at_crash: Vec<Dot>,
 }
 
 #[derive(Default, Debug)]
-struct Promised {
+struct AckedEntry {
     /// Dots that the peer has seen, whether live or superseded.
     seen: BTreeSet<Dot>,
     /// Dots that it has superseded.
-    gone: Seen,
+    superseded: Seen,
     /// The subset of `seen` that was live in memory at the crash. Superseding is permanent and recovery yields an earlier state, so
     /// these must be live after recovery.
     live_at_crash: Vec<Dot>,
@@ -39,36 +39,36 @@ struct Promised {
 impl Shadow {
     /// Records an acknowledged entry.
     pub fn on_applied(&mut self, key: &Bytes, entry: &Entry) {
-        let promised = self.keys.entry(key.clone()).or_default();
-        promised.seen.extend(entry.dots());
-        let mut gone = entry.context().clone();
-        gone.subtract(&entry.dots().collect());
-        promised.gone.union_with(&gone);
+        let acked = self.keys.entry(key.clone()).or_default();
+        acked.seen.extend(entry.dots());
+        let mut superseded = entry.context().clone();
+        superseded.subtract(&entry.dots().collect());
+        acked.superseded.union_with(&superseded);
     }
 
-    /// Records an acknowledged hint for the targets in `owed`.
-    pub fn on_kept(&mut self, key: &Bytes, entry: &Entry, owed: &[MemberId]) {
-        for member in owed {
-            self.kept.entry((key.clone(), *member)).or_default().promised.extend(entry.dots());
+    /// Records an acknowledged hint for the targets in `targets`.
+    pub fn on_hint_stored(&mut self, key: &Bytes, entry: &Entry, targets: &[MemberId]) {
+        for member in targets {
+            self.hints.entry((key.clone(), *member)).or_default().acked.extend(entry.dots());
         }
     }
 
     /// Stops tracking hints for `to` that are no longer pending.
-    pub fn on_handed_over(&mut self, to: MemberId, is_owed: impl Fn(&Bytes) -> bool) {
-        self.kept.retain(|(key, member), _| *member != to || is_owed(key));
+    pub fn on_hint_delivered(&mut self, to: MemberId, is_pending: impl Fn(&Bytes) -> bool) {
+        self.hints.retain(|(key, member), _| *member != to || is_pending(key));
     }
 
     /// Records dots that the peer reported holding.
-    pub fn on_told(&mut self, key: &Bytes, dots: impl IntoIterator<Item = Dot>) {
+    pub fn on_reported(&mut self, key: &Bytes, dots: impl IntoIterator<Item = Dot>) {
         self.keys.entry(key.clone()).or_default().seen.extend(dots);
     }
 
     /// Records dots that the peer reported as superseded.
-    pub fn on_gone(&mut self, key: &Bytes, dots: impl IntoIterator<Item = Dot>) {
-        let promised = self.keys.entry(key.clone()).or_default();
+    pub fn on_superseded(&mut self, key: &Bytes, dots: impl IntoIterator<Item = Dot>) {
+        let acked = self.keys.entry(key.clone()).or_default();
         for dot in dots {
-            promised.seen.insert(dot);
-            promised.gone.insert(dot);
+            acked.seen.insert(dot);
+            acked.superseded.insert(dot);
         }
     }
 
@@ -77,31 +77,31 @@ impl Shadow {
         self.keys.retain(|key, _| !is_dropped(key));
     }
 
-    /// Snapshots the live dots before a crash. `look` returns a key's entry, or `None` if it would have to wait for the disk.
-    pub fn before_crash(&mut self, mut look: impl FnMut(&Bytes) -> Option<Entry>) {
-        for (key, promised) in &mut self.keys {
-            let live = look(key).map(|entry| entry.dots().collect::<BTreeSet<_>>()).unwrap_or_default();
-            promised.live_at_crash = promised.seen.intersection(&live).copied().collect();
+    /// Snapshots the live dots before a crash. `fetch` returns a key's entry, or `None` if it would have to wait for the disk.
+    pub fn before_crash(&mut self, mut fetch: impl FnMut(&Bytes) -> Option<Entry>) {
+        for (key, acked) in &mut self.keys {
+            let live = fetch(key).map(|entry| entry.dots().collect::<BTreeSet<_>>()).unwrap_or_default();
+            acked.live_at_crash = acked.seen.intersection(&live).copied().collect();
         }
     }
 
-    /// Like `before_crash`, for hints. `look` also returns the hint's targets.
-    pub fn kept_before_crash(&mut self, mut look: impl FnMut(&Bytes) -> Option<(Entry, Vec<MemberId>)>) {
-        for ((key, member), kept) in &mut self.kept {
-            let (held, owed) = look(key).unwrap_or_default();
-            let is_owed = owed.contains(member);
-            kept.at_crash = kept.promised.iter().filter(|dot| is_owed && held.is_live(**dot)).copied().collect();
+    /// Like `before_crash`, for hints. `fetch` also returns the hint's targets.
+    pub fn hints_before_crash(&mut self, mut fetch: impl FnMut(&Bytes) -> Option<(Entry, Vec<MemberId>)>) {
+        for ((key, member), hint) in &mut self.hints {
+            let (held, targets) = fetch(key).unwrap_or_default();
+            let is_pending = targets.contains(member);
+            hint.at_crash = hint.acked.iter().filter(|dot| is_pending && held.is_live(**dot)).copied().collect();
         }
         // Delivered hints need not be recovered.
-        self.kept.retain(|_, kept| !kept.at_crash.is_empty());
+        self.hints.retain(|_, hint| !hint.at_crash.is_empty());
     }
 
-    /// Checks the recovered hints. `look` returns a key's hint and its targets.
-    pub fn kept_after_recovery(&self, mut look: impl FnMut(&Bytes) -> Option<(Entry, Vec<MemberId>)>) -> Vec<Violation> {
+    /// Checks the recovered hints. `fetch` returns a key's hint and its targets.
+    pub fn hints_after_recovery(&self, mut fetch: impl FnMut(&Bytes) -> Option<(Entry, Vec<MemberId>)>) -> Vec<Violation> {
         let mut violations = Vec::new();
-        for ((key, member), kept) in &self.kept {
-            let Some((held, owed)) = look(key) else { continue };
-            let missing = kept.at_crash.iter().find(|dot| !owed.contains(member) || !held.has_seen(**dot));
+        for ((key, member), hint) in &self.hints {
+            let Some((held, targets)) = fetch(key) else { continue };
+            let missing = hint.at_crash.iter().find(|dot| !targets.contains(member) || !held.has_seen(**dot));
             violations.extend(missing.map(|dot| {
                 let key = String::from_utf8_lossy(key);
                 Violation::new("a′", format!("dot {dot} of {key}, promised to be kept for {member}: not recovered"))
@@ -110,32 +110,32 @@ impl Shadow {
         violations
     }
 
-    /// Checks the recovered entries. `look` returns a key's entry with its full causal context, or `None` if the peer accepts no
+    /// Checks the recovered entries. `fetch` returns a key's entry with its full causal context, or `None` if the peer accepts no
     /// sender yet because all others have lost their disks since it last saw them.
-    pub fn after_recovery(&self, mut look: impl FnMut(&Bytes) -> Option<Entry>) -> Vec<Violation> {
+    pub fn after_recovery(&self, mut fetch: impl FnMut(&Bytes) -> Option<Entry>) -> Vec<Violation> {
         let mut violations = Vec::new();
-        for (key, promised) in &self.keys {
-            let Some(entry) = look(key) else { continue };
+        for (key, acked) in &self.keys {
+            let Some(entry) = fetch(key) else { continue };
             let key = String::from_utf8_lossy(key);
-            let mut accuse =
+            let mut report =
                 |dot: Dot, what: &str| violations.push(Violation::new("a′", format!("dot {dot} of {key}, promised: {what}")));
-            promised.seen.iter().filter(|dot| !entry.has_seen(**dot)).for_each(|dot| accuse(*dot, "not recovered"));
-            let lost = promised.live_at_crash.iter().filter(|dot| entry.has_seen(**dot) && !entry.is_live(**dot));
-            lost.for_each(|dot| accuse(*dot, "its value is gone, and was live"));
-            entry.dots().filter(|dot| promised.gone.contains(*dot)).for_each(|dot| accuse(dot, "was gone, and is back"));
+            acked.seen.iter().filter(|dot| !entry.has_seen(**dot)).for_each(|dot| report(*dot, "not recovered"));
+            let lost = acked.live_at_crash.iter().filter(|dot| entry.has_seen(**dot) && !entry.is_live(**dot));
+            lost.for_each(|dot| report(*dot, "its value is gone, and was live"));
+            entry.dots().filter(|dot| acked.superseded.contains(*dot)).for_each(|dot| report(dot, "was gone, and is back"));
         }
         violations
     }
 
     /// Whether the peer has acknowledged this dot, as an owner or in a hint.
-    pub fn has_promised(&self, key: &Bytes, dot: Dot) -> bool {
-        let as_owner = self.keys.get(key).is_some_and(|promised| promised.seen.contains(&dot));
-        as_owner || self.kept.iter().any(|((of, _), kept)| of == key && kept.promised.contains(&dot))
+    pub fn has_acked(&self, key: &Bytes, dot: Dot) -> bool {
+        let as_owner = self.keys.get(key).is_some_and(|acked| acked.seen.contains(&dot));
+        as_owner || self.hints.iter().any(|((hint_key, _), hint)| hint_key == key && hint.acked.contains(&dot))
     }
 
     /// Number of tracked dots, excluding hints.
     pub fn len(&self) -> usize {
-        self.keys.values().map(|promised| promised.seen.len()).sum()
+        self.keys.values().map(|acked| acked.seen.len()).sum()
     }
 
     /// Whether no keys are tracked, excluding hints.
@@ -153,7 +153,7 @@ mod tests {
         Dot { actor: Actor(1), counter }
     }
 
-    fn entry(live: &[u64], gone: &[u64]) -> Entry {
+    fn entry(live: &[u64], superseded: &[u64]) -> Entry {
         let version = |n: &u64| Version {
             dot: dot(*n),
             path: Path::ROOT,
@@ -162,7 +162,7 @@ mod tests {
             time: Timestamp(0),
             expiry_ms: 0,
         };
-        Entry::new(live.iter().map(version).collect::<Vec<_>>(), gone.iter().map(|n| dot(*n)).collect())
+        Entry::new(live.iter().map(version).collect::<Vec<_>>(), superseded.iter().map(|n| dot(*n)).collect())
     }
 
     #[test]
@@ -170,41 +170,41 @@ mod tests {
         let key = Bytes::from_static(b"k");
         let mut shadow = Shadow::default();
         shadow.on_applied(&key, &entry(&[2], &[1]));
-        assert!(shadow.has_promised(&key, dot(2)) && !shadow.has_promised(&key, dot(3)));
+        assert!(shadow.has_acked(&key, dot(2)) && !shadow.has_acked(&key, dot(3)));
         shadow.before_crash(|_| Some(entry(&[2], &[1])));
-        let judge = |shadow: &Shadow, found: Entry| shadow.after_recovery(|_| Some(found.clone())).len();
-        assert_eq!(judge(&shadow, entry(&[2], &[1])), 0);
-        assert_eq!(judge(&shadow, entry(&[], &[])), 1, "not recovered");
-        assert_eq!(judge(&shadow, entry(&[], &[2])), 1, "its value is gone");
-        assert_eq!(judge(&shadow, entry(&[1, 2], &[])), 1, "resurrected");
+        let check = |shadow: &Shadow, found: Entry| shadow.after_recovery(|_| Some(found.clone())).len();
+        assert_eq!(check(&shadow, entry(&[2], &[1])), 0);
+        assert_eq!(check(&shadow, entry(&[], &[])), 1, "not recovered");
+        assert_eq!(check(&shadow, entry(&[], &[2])), 1, "its value is gone");
+        assert_eq!(check(&shadow, entry(&[1, 2], &[])), 1, "resurrected");
         shadow.before_crash(|_| Some(entry(&[3], &[1, 2])));
-        assert_eq!(judge(&shadow, entry(&[3], &[1, 2])), 0, "replaced before the crash");
+        assert_eq!(check(&shadow, entry(&[3], &[1, 2])), 0, "replaced before the crash");
     }
 
     #[test]
     fn acknowledged_hints_must_be_recovered_until_delivered() {
         let (key, one, two) = (Bytes::from_static(b"k"), MemberId(1), MemberId(2));
-        let promise = |owed: &[MemberId]| {
+        let with_hint = |targets: &[MemberId]| {
             let mut shadow = Shadow::default();
-            shadow.on_kept(&key, &entry(&[1], &[]), owed);
+            shadow.on_hint_stored(&key, &entry(&[1], &[]), targets);
             shadow
         };
-        let judge = |shadow: &mut Shadow, before: &[MemberId], after: (Entry, &[MemberId])| {
-            shadow.kept_before_crash(|_| Some((entry(&[1, 2], &[]), before.to_vec())));
-            shadow.kept_after_recovery(|_| Some((after.0.clone(), after.1.to_vec()))).len()
+        let check = |shadow: &mut Shadow, before: &[MemberId], after: (Entry, &[MemberId])| {
+            shadow.hints_before_crash(|_| Some((entry(&[1, 2], &[]), before.to_vec())));
+            shadow.hints_after_recovery(|_| Some((after.0.clone(), after.1.to_vec()))).len()
         };
         let both = [one, two];
-        assert_eq!(judge(&mut promise(&both), &both, (entry(&[1], &[]), &both)), 0, "it never promised the second dot");
-        assert_eq!(judge(&mut promise(&both), &both, (entry(&[], &[]), &both)), 2, "the dot is missing");
-        assert_eq!(judge(&mut promise(&both), &both, (entry(&[1], &[]), &[two])), 1, "it has forgotten one of them");
-        assert_eq!(judge(&mut promise(&[one]), &both, (entry(&[1], &[]), &[one])), 0, "it never promised that to the other");
-        let mut shadow = promise(&both);
-        shadow.on_handed_over(one, |_| false);
+        assert_eq!(check(&mut with_hint(&both), &both, (entry(&[1], &[]), &both)), 0, "it never promised the second dot");
+        assert_eq!(check(&mut with_hint(&both), &both, (entry(&[], &[]), &both)), 2, "the dot is missing");
+        assert_eq!(check(&mut with_hint(&both), &both, (entry(&[1], &[]), &[two])), 1, "it has forgotten one of them");
+        assert_eq!(check(&mut with_hint(&[one]), &both, (entry(&[1], &[]), &[one])), 0, "it never promised that to the other");
+        let mut shadow = with_hint(&both);
+        shadow.on_hint_delivered(one, |_| false);
         assert_eq!(
-            judge(&mut shadow, &both, (entry(&[], &[]), &[])),
+            check(&mut shadow, &both, (entry(&[], &[]), &[])),
             1,
             "one of them has it: what came after that is not promised"
         );
-        assert_eq!(judge(&mut promise(&both), &[two], (entry(&[1], &[]), &[two])), 0, "handed over before the crash");
+        assert_eq!(check(&mut with_hint(&both), &[two], (entry(&[1], &[]), &[two])), 0, "handed over before the crash");
     }
 }

@@ -1,28 +1,28 @@
 //! Oracle x: no peer returns a value that has expired on its clock, and all peers purge it after a delay.
 //!
-//! [`History::note_expiry`] checks that all copies have the same expiry time.
+//! [`History::record_expiry`] checks that all copies have the same expiry time.
 
 use super::Violation;
 use crate::history::{History, KeyId, Values};
 use henge::vclock::Entry;
 
 /// Checks the values in a response sent when the peer's clock read `wall_ms` (Unix milliseconds).
-pub fn shown(history: &History, (who, wall_ms): (&str, u64), key: KeyId, values: &Values) -> Vec<Violation> {
-    let judge = |value| {
-        let (write, path) = history.author(value)?;
-        let (is_over, at_ms) = (write.expiry.is_known && write.may_have_expired(wall_ms), write.expiry.at_ms);
-        let what = || format!("{who} shows {value} of key {} path `{path}` at {wall_ms} ms, expired at {at_ms} ms", key.0);
-        is_over.then(|| Violation::new("x", what()))
+pub fn check_response(history: &History, (peer, wall_ms): (&str, u64), key: KeyId, values: &Values) -> Vec<Violation> {
+    let check = |value| {
+        let (write, path) = history.write_of(value)?;
+        let (is_expired, at_ms) = (write.expiry.is_known && write.may_have_expired(wall_ms), write.expiry.at_ms);
+        let what = || format!("{peer} shows {value} of key {} path `{path}` at {wall_ms} ms, expired at {at_ms} ms", key.0);
+        is_expired.then(|| Violation::new("x", what()))
     };
-    values.iter().filter_map(|value| judge(*value)).collect()
+    values.iter().filter_map(|value| check(*value)).collect()
 }
 
 /// Checks that an owner's entry has no version that expired at or before `due_ms` (Unix milliseconds).
-pub fn kept(who: &str, key: KeyId, entry: &Entry, due_ms: u64) -> Vec<Violation> {
+pub fn check_purged(peer: &str, key: KeyId, entry: &Entry, due_ms: u64) -> Vec<Violation> {
     let kept = entry.versions().iter().filter(|version| version.expiry_ms != 0 && version.expiry_ms <= due_ms);
     let what = |version: &henge::vclock::Version| {
         let since = (due_ms - version.expiry_ms) / 1_000;
-        format!("{who} keeps {} of key {}, to be dropped {since} s ago", version.dot, key.0)
+        format!("{peer} keeps {} of key {}, to be dropped {since} s ago", version.dot, key.0)
     };
     kept.map(|version| Violation::new("x", what(version))).collect()
 }

@@ -79,7 +79,7 @@ pub(crate) fn may_replace(history: &History, write: &Write) -> Values {
         None => {}
     }
     let own = |value: &ValueId| write.values.iter().any(|(_, mine)| mine == value);
-    let in_scope = |value: &ValueId| history.author(*value).is_some_and(|(_, path)| write.scope.may_replace(path));
+    let in_scope = |value: &ValueId| history.write_of(*value).is_some_and(|(_, path)| write.scope.may_replace(path));
     may.retain(|value| !own(value) && in_scope(value));
     may
 }
@@ -88,7 +88,7 @@ pub(crate) fn may_replace(history: &History, write: &Write) -> Values {
 pub(crate) fn surely_replaces(history: &History, write: &Write) -> Values {
     let mut surely: Values = write.context.clone().unwrap_or_default();
     surely.extend(&write.covered);
-    surely.retain(|value| history.author(*value).is_some_and(|(_, path)| write.scope.replaces(path)));
+    surely.retain(|value| history.write_of(*value).is_some_and(|(_, path)| write.scope.replaces(path)));
     surely
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn explained(history: &History, (key, path): (KeyId, &str), live: &Va
     }
     let mut followed = std::collections::BTreeSet::new();
     while let Some(value) = todo.pop() {
-        let Some((write, _)) = history.author(value) else { continue };
+        let Some((write, _)) = history.write_of(value) else { continue };
         if followed.insert(write.values[0].1) {
             todo.extend(may_replace(history, write).into_iter().filter(|value| explained.insert(*value)));
         }

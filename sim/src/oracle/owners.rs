@@ -8,7 +8,7 @@ use henge::vclock::{Entry, Version};
 
 /// One owner's state of a key.
 #[derive(Clone, Debug)]
-pub struct Held {
+pub struct OwnerState {
     /// The owner's name.
     pub owner: String,
     /// Its entry, or `None` if it did not respond.
@@ -19,30 +19,30 @@ pub struct Held {
 
 /// Checks the owners against each other and against `live`, the result of an R=all read. `wall_ms` is the true time (Unix
 /// milliseconds).
-pub fn judge(history: &History, (key, live): (KeyId, &Values), owners: &[Held], wall_ms: u64) -> Vec<Violation> {
+pub fn check(history: &History, (key, live): (KeyId, &Values), owners: &[OwnerState], wall_ms: u64) -> Vec<Violation> {
     let mut violations = Vec::new();
-    let mut accuse = |what| violations.push(Violation::new("c", what));
+    let mut report = |what| violations.push(Violation::new("c", what));
     // An expired value is hidden before it is purged, and owners purge it at different times.
-    let is_over = |value: &ValueId| history.author(*value).is_some_and(|(write, _)| write.may_have_expired(wall_ms));
+    let is_expired = |value: &ValueId| history.write_of(*value).is_some_and(|(write, _)| write.may_have_expired(wall_ms));
     let mut first: Option<(&str, &Entry)> = None;
-    for Held { owner, entry, values } in owners {
+    for OwnerState { owner, entry, values } in owners {
         let Some(entry) = entry else {
-            accuse(format!("{owner} does not tell what it holds of key {}", key.0));
+            report(format!("{owner} does not tell what it holds of key {}", key.0));
             continue;
         };
-        if values.symmetric_difference(live).any(|value| !is_over(value)) {
-            accuse(format!("{owner} holds {values:?} of key {}, and R=all read {live:?}", key.0));
+        if values.symmetric_difference(live).any(|value| !is_expired(value)) {
+            report(format!("{owner} holds {values:?} of key {}, and R=all read {live:?}", key.0));
         }
         let (other, theirs) = *first.get_or_insert((owner, entry));
-        if that_stay(theirs, wall_ms) != that_stay(entry, wall_ms) {
+        if unpurged(theirs, wall_ms) != unpurged(entry, wall_ms) {
             let (ours, theirs) = (entry.versions(), theirs.versions());
-            accuse(format!("{owner} and {other} differ in key {}: {ours:?} and {theirs:?}", key.0));
+            report(format!("{owner} and {other} differ in key {}: {ours:?} and {theirs:?}", key.0));
         }
     }
     violations
 }
 
 /// The versions not yet due for purging.
-fn that_stay(entry: &Entry, wall_ms: u64) -> Vec<&Version> {
+fn unpurged(entry: &Entry, wall_ms: u64) -> Vec<&Version> {
     entry.versions().iter().filter(|version| !has_expired(entry, version, wall_ms.saturating_sub(EXPIRED_KEPT_MS))).collect()
 }

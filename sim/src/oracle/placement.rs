@@ -5,31 +5,31 @@ use henge::ring::{MemberIndex, PartitionId, Placement};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks the preference lists of all partitions.
-pub fn judge(placement: &Placement) -> Vec<Violation> {
-    placement.partition_ids().flat_map(|partition| judge_partition(placement, partition)).collect()
+pub fn check(placement: &Placement) -> Vec<Violation> {
+    placement.partition_ids().flat_map(|partition| check_partition(placement, partition)).collect()
 }
 
-fn judge_partition(placement: &Placement, partition: PartitionId) -> Vec<Violation> {
-    let (owners, stand_ins) = (placement.owners(partition), placement.stand_ins(partition));
+fn check_partition(placement: &Placement, partition: PartitionId) -> Vec<Violation> {
+    let (owners, fallbacks) = (placement.owners(partition), placement.stand_ins(partition));
     let names = |members: &[MemberIndex]| members.iter().map(|member| placement.member(*member).name.clone()).collect::<Vec<_>>();
-    let told = format!("partition {}: owners {:?}, stand-ins {:?}", partition.0, names(owners), names(stand_ins));
-    let violation = |what: &str| Violation::new("g", format!("{told}: {what}"));
+    let summary = format!("partition {}: owners {:?}, stand-ins {:?}", partition.0, names(owners), names(fallbacks));
+    let violation = |what: &str| Violation::new("g", format!("{summary}: {what}"));
     let mut violations = Vec::new();
     let wanted = usize::from(placement.replicas_wanted()).min(placement.members().len());
     let distinct: BTreeSet<usize> = owners.iter().map(|owner| owner.place()).collect();
     if owners.len() != wanted || distinct.len() != wanted {
         violations.push(violation(&format!("there are to be {wanted} owners")));
     }
-    let all: BTreeSet<usize> = owners.iter().chain(stand_ins).map(|member| member.place()).collect();
-    if all.len() != owners.len() + stand_ins.len() || all.len() != placement.members().len() {
+    let all: BTreeSet<usize> = owners.iter().chain(fallbacks).map(|member| member.place()).collect();
+    if all.len() != owners.len() + fallbacks.len() || all.len() != placement.members().len() {
         violations.push(violation("every member is to be listed once"));
     }
     // By zone: its members, and how many of them are owners.
     let mut zones: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     placement.members().iter().for_each(|member| zones.entry(&member.zone).or_default().0 += 1);
     owners.iter().for_each(|owner| zones.entry(&placement.member(*owner).zone).or_default().1 += 1);
-    let most = zones.values().map(|zone| zone.1).max().unwrap_or_default();
-    if zones.values().any(|(members, owners)| owners + 1 < most && owners < members) {
+    let max_owners = zones.values().map(|zone| zone.1).max().unwrap_or_default();
+    if zones.values().any(|(members, owners)| owners + 1 < max_owners && owners < members) {
         violations.push(violation(&format!("the zones are not even: {zones:?}")));
     }
     violations
@@ -58,7 +58,7 @@ mod tests {
     fn small_cluster_placements_are_valid() {
         for zones in [&["a"; 5][..], &["a", "b", "c"], &["a", "a", "a", "b"], &["a", "a", "b", "b", "c", "c", "c"], &["a"]] {
             for replicas in [1, 2, 3, 5] {
-                assert_eq!(judge(&placement(zones, replicas)), [], "{zones:?}, N = {replicas}");
+                assert_eq!(check(&placement(zones, replicas)), [], "{zones:?}, N = {replicas}");
             }
         }
     }

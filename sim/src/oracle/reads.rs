@@ -10,30 +10,30 @@ use super::siblings::phantoms;
 use super::{Violation, explained, surely_replaces};
 use crate::history::{History, Outcome, Read, Scope, ValueId, Values, Write, contains};
 
-/// Checks every read. `replicas` is N. Writes acknowledged by fewer than `least` owners need not be visible.
-pub fn judge(history: &History, replicas: usize, least: usize) -> Vec<Violation> {
-    judge_from(history, 0, replicas, least)
+/// Checks every read. `replicas` is N. Writes acknowledged by fewer than `min_acks` owners need not be visible.
+pub fn check(history: &History, replicas: usize, min_acks: usize) -> Vec<Violation> {
+    check_from(history, 0, replicas, min_acks)
 }
 
-/// Like `judge`, starting at read number `first`.
-pub fn judge_from(history: &History, first: usize, replicas: usize, least: usize) -> Vec<Violation> {
-    history.reads()[first..].iter().flat_map(|read| judge_one(history, read, (replicas, least))).collect()
+/// Like `check`, starting at read number `first`.
+pub fn check_from(history: &History, first: usize, replicas: usize, min_acks: usize) -> Vec<Violation> {
+    history.reads()[first..].iter().flat_map(|read| check_read(history, read, (replicas, min_acks))).collect()
 }
 
-fn judge_one(history: &History, read: &Read, (replicas, least): (usize, usize)) -> Vec<Violation> {
+fn check_read(history: &History, read: &Read, (replicas, min_acks): (usize, usize)) -> Vec<Violation> {
     let when = format!("read by client {} at {} ms", read.client, read.invoked / 1_000);
     let mut violations = phantoms(history, read.key, &read.shown, &when);
-    violations.extend(from_the_future(history, read, &when));
-    violations.extend(beside_the_path(history, read, &when));
+    violations.extend(check_not_from_future(history, read, &when));
+    violations.extend(check_within_path(history, read, &when));
     // The write that superseded a leaf may lie outside the requested path.
     let explained = explained(history, (read.key, &read.path), &read.shown, read.ended, read.wall_ms);
     for write in history.of_key(read.key) {
         let Outcome::Acked { at, w } = write.outcome else { continue };
-        if at >= read.invoked || w < least || w + read.r <= replicas {
+        if at >= read.invoked || w < min_acks || w + read.r <= replicas {
             continue;
         }
-        let asked_for = write.values.iter().filter(|(path, _)| contains(&read.path, path));
-        for (path, value) in asked_for.filter(|(_, value)| !explained.contains(value)) {
+        let requested = write.values.iter().filter(|(path, _)| contains(&read.path, path));
+        for (path, value) in requested.filter(|(_, value)| !explained.contains(value)) {
             let key = read.key.0;
             let what = format!(
                 "{value} of key {key} path `{path}`, acknowledged at {} ms, was not seen ({when}): {:?}",
@@ -42,15 +42,15 @@ fn judge_one(history: &History, read: &Read, (replicas, least): (usize, usize)) 
             );
             violations.push(Violation::new("e", what));
         }
-        for value in is_gone_with(history, write).intersection(&read.shown) {
+        for value in superseded_by(history, write).intersection(&read.shown) {
             let key = read.key.0;
             let what = format!("{value} of key {key}, replaced by a write acknowledged at {} ms, was shown ({when})", at / 1_000);
             violations.push(Violation::new("e", what));
         }
     }
     for value in &read.session {
-        let Some((_, path)) = history.author(*value) else { continue };
-        let is_lost = || history.may_be_lost(*value, read.ended, least);
+        let Some((_, path)) = history.write_of(*value) else { continue };
+        let is_lost = || history.may_be_lost(*value, read.ended, min_acks);
         if contains(&read.path, path) && !explained.contains(value) && !is_lost() {
             let what = format!("the session had seen {value} of key {}, the answer has not ({when}): {:?}", read.key.0, read.shown);
             violations.push(Violation::new("d", what));
@@ -61,25 +61,25 @@ fn judge_one(history: &History, read: &Read, (replicas, least): (usize, usize)) 
 
 /// The values that must be absent on every replica that applied this write. A patch supersedes only values live at its coordinator;
 /// the rest of its context was superseded by other writes, with their own quorums.
-fn is_gone_with(history: &History, write: &Write) -> Values {
+fn superseded_by(history: &History, write: &Write) -> Values {
     let by_context = write.scope == Scope::Whole;
     let mut gone = surely_replaces(history, write);
     gone.retain(|value| by_context || write.covered.contains(value));
     gone
 }
 
-fn from_the_future(history: &History, read: &Read, when: &str) -> Option<Violation> {
-    let early = read.shown.iter().find(|value| history.author(**value).is_some_and(|(write, _)| write.invoked > read.ended))?;
+fn check_not_from_future(history: &History, read: &Read, when: &str) -> Option<Violation> {
+    let early = read.shown.iter().find(|value| history.write_of(**value).is_some_and(|(write, _)| write.invoked > read.ended))?;
     Some(Violation::new("b: phantom", format!("{early} was shown before it was written ({when})")))
 }
 
 /// A path read may return only values at, below or above that path.
-fn beside_the_path(history: &History, read: &Read, when: &str) -> Vec<Violation> {
-    let judge = |value: &ValueId| {
-        let (_, path) = history.author(*value)?;
-        let is_beside = !contains(&read.path, path) && !contains(path, &read.path);
+fn check_within_path(history: &History, read: &Read, when: &str) -> Vec<Violation> {
+    let check = |value: &ValueId| {
+        let (_, path) = history.write_of(*value)?;
+        let is_outside = !contains(&read.path, path) && !contains(path, &read.path);
         let what = || format!("{value} of key {} path `{path}` was shown at `{}` ({when})", read.key.0, read.path);
-        is_beside.then(|| Violation::new("b: phantom", what()))
+        is_outside.then(|| Violation::new("b: phantom", what()))
     };
-    read.shown.iter().filter_map(judge).collect()
+    read.shown.iter().filter_map(check).collect()
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The members involved in a write.
 #[derive(Clone, Copy, Debug)]
-pub struct Takers<'a> {
+pub struct Participants<'a> {
     /// The owners of the key.
     pub owners: &'a BTreeSet<MemberId>,
     /// The members that acknowledged it.
@@ -17,40 +17,39 @@ pub struct Takers<'a> {
     pub stood_in: &'a [StoodIn],
 }
 
-impl Takers<'_> {
+impl Participants<'_> {
     /// The number of copies that survive hint delivery. A hint adds none if all its targets have acknowledged the write themselves.
-    fn disks(&self) -> usize {
-        let Takers { owners, acked, stood_in } = self;
-        let owes =
+    fn copies(&self) -> usize {
+        let Participants { owners, acked, stood_in } = self;
+        let adds_copy =
             |stood_in: &&StoodIn| acked.contains(&stood_in.member) && !stood_in.owed.iter().all(|owner| acked.contains(owner));
-        acked.intersection(owners).count() + stood_in.iter().filter(owes).count()
+        acked.intersection(owners).count() + stood_in.iter().filter(adds_copy).count()
     }
 }
 
 /// Oracle a at acknowledgement time: W owners or fallback nodes acknowledged, and no member is both. For a blind delete only owners
 /// count.
-pub fn judge_acks(write: &Write, w: usize, takers: &Takers<'_>) -> Option<Violation> {
-    let Takers { owners, acked, stood_in } = takers;
-    let is_taker = |member| owners.contains(member) || stood_in.iter().any(|stood_in| stood_in.member == *member);
+pub fn check_acks(write: &Write, w: usize, participants: &Participants<'_>) -> Option<Violation> {
+    let Participants { owners, acked, stood_in } = participants;
+    let is_participant = |member| owners.contains(member) || stood_in.iter().any(|stood_in| stood_in.member == *member);
     let is_distinct = stood_in
         .iter()
-        .all(|stood_in| !owners.contains(&stood_in.member) && stood_in.owed.iter().all(|owed| owners.contains(owed)));
+        .all(|stood_in| !owners.contains(&stood_in.member) && stood_in.owed.iter().all(|targets| owners.contains(targets)));
     let is_for_owners = write.is_removal() && write.context.is_none();
-    let counted = if is_for_owners { acked.intersection(owners).count() } else { takers.disks() };
-    let is_right = counted >= w && acked.iter().all(is_taker) && is_distinct;
-    let deed = if write.is_removal() { "removal" } else { "write" };
-    let what = || {
-        format!("a {deed} of key {} with W={w} is acknowledged by {acked:?}, of the owners {owners:?}; {stood_in:?}", write.key.0)
-    };
-    (!is_right).then(|| Violation::new("a", what()))
+    let counted = if is_for_owners { acked.intersection(owners).count() } else { participants.copies() };
+    let is_valid = counted >= w && acked.iter().all(is_participant) && is_distinct;
+    let op = if write.is_removal() { "removal" } else { "write" };
+    let what =
+        || format!("a {op} of key {} with W={w} is acknowledged by {acked:?}, of the owners {owners:?}; {stood_in:?}", write.key.0);
+    (!is_valid).then(|| Violation::new("a", what()))
 }
 
 /// Checks that a write superseded nothing outside its key and paths.
-pub fn judge_scope(history: &History, write: &Write) -> Vec<Violation> {
-    let covered = write.covered.iter().filter_map(|value| Some((value, history.author(*value)?)));
-    let beside = covered.filter(|(_, (other, path))| !write.scope.may_replace(path) || other.key != write.key);
+pub fn check_scope(history: &History, write: &Write) -> Vec<Violation> {
+    let covered = write.covered.iter().filter_map(|value| Some((value, history.write_of(*value)?)));
+    let outside = covered.filter(|(_, (other, path))| !write.scope.may_replace(path) || other.key != write.key);
     let what = |(value, (other, path)): (_, (&Write, &str))| {
         format!("{value} at `{path}` of key {} is covered by a write of {:?}", other.key.0, write.scope)
     };
-    beside.map(|found: (&crate::history::ValueId, _)| Violation::new("b: scope", what(found))).collect()
+    outside.map(|found: (&crate::history::ValueId, _)| Violation::new("b: scope", what(found))).collect()
 }

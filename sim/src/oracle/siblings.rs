@@ -5,7 +5,7 @@ use crate::history::{History, KeyId, Outcome, Scope, Values, Write};
 
 /// The final state of one key, and the run conditions that affect its checks.
 #[derive(Clone, Debug)]
-pub struct Healed {
+pub struct FinalState {
     /// The key.
     pub key: KeyId,
     /// The values that are live.
@@ -21,25 +21,25 @@ pub struct Healed {
 }
 
 /// Checks the final state of a key.
-pub fn judge(history: &History, healed: &Healed) -> Vec<Violation> {
+pub fn check(history: &History, state: &FinalState) -> Vec<Violation> {
     let mut violations = Vec::new();
-    violations.extend(phantoms(history, healed.key, &healed.live, "after healing"));
-    violations.extend(lost(history, healed));
-    violations.extend(returned(history, healed));
-    violations.extend(swallowed(history, healed));
-    if healed.disks_lost {
+    violations.extend(phantoms(history, state.key, &state.live, "after healing"));
+    violations.extend(lost(history, state));
+    violations.extend(resurrected(history, state));
+    violations.extend(superseded_unseen(history, state));
+    if state.disks_lost {
         // A lost disk may have held the only record that one value superseded another. That can add siblings but never lose a
         // value.
         violations.retain(|violation| violation.oracle != "b: false sibling");
     } else {
-        violations.extend(left_over(history, healed));
+        violations.extend(blind_write_survivors(history, state));
     }
     violations
 }
 
 /// Reports values that were never written to this key, or whose write was rejected.
 pub fn phantoms(history: &History, key: KeyId, live: &Values, when: &str) -> Vec<Violation> {
-    let judge = |value| match history.author(value) {
+    let check = |value| match history.write_of(value) {
         None => Some(format!("{value} of key {} was never written ({when})", key.0)),
         Some((write, _)) if write.key != key => {
             Some(format!("{value} was written to key {} and is in key {} ({when})", write.key.0, key.0))
@@ -49,16 +49,16 @@ pub fn phantoms(history: &History, key: KeyId, live: &Values, when: &str) -> Vec
         }
         Some(_) => None,
     };
-    live.iter().filter_map(|value| judge(*value)).map(|what| Violation::new("b: phantom", what)).collect()
+    live.iter().filter_map(|value| check(*value)).map(|what| Violation::new("b: phantom", what)).collect()
 }
 
 /// Oracle a: every acknowledged value is live or may have been superseded.
-fn lost(history: &History, healed: &Healed) -> Vec<Violation> {
-    let explained = explained(history, (healed.key, ""), &healed.live, u64::MAX, healed.wall_ms);
-    let acked = history.of_key(healed.key).filter(|write| write.is_acked());
+fn lost(history: &History, state: &FinalState) -> Vec<Violation> {
+    let explained = explained(history, (state.key, ""), &state.live, u64::MAX, state.wall_ms);
+    let acked = history.of_key(state.key).filter(|write| write.is_acked());
     let missing = acked.flat_map(|write| &write.values).filter(|(_, value)| !explained.contains(value));
     let what =
-        |path: &str, value| format!("LOST {value}, acknowledged, of key {} path `{path}`; left {:?}", healed.key.0, healed.live);
+        |path: &str, value| format!("LOST {value}, acknowledged, of key {} path `{path}`; left {:?}", state.key.0, state.live);
     missing.map(|(path, value)| Violation::new("a", what(path, value))).collect()
 }
 
@@ -66,20 +66,22 @@ fn lost(history: &History, healed: &Healed) -> Vec<Violation> {
 ///
 /// A write took effect if it was acknowledged, or if one of its values is live or was read. Each write is checked against the
 /// values that it superseded directly, which covers a chain of writes link by link.
-fn returned(history: &History, healed: &Healed) -> Vec<Violation> {
+fn resurrected(history: &History, state: &FinalState) -> Vec<Violation> {
     let shown: Values =
-        history.reads().iter().filter(|read| read.key == healed.key).flat_map(|read| read.shown.iter().copied()).collect();
+        history.reads().iter().filter(|read| read.key == state.key).flat_map(|read| read.shown.iter().copied()).collect();
     let has_effect = |write: &&Write| {
-        let is_seen = write.values.iter().any(|(_, value)| healed.live.contains(value) || shown.contains(value));
+        let is_seen = write.values.iter().any(|(_, value)| state.live.contains(value) || shown.contains(value));
         write.is_acked() || is_seen
     };
     let mut violations = Vec::new();
-    for write in history.of_key(healed.key).filter(has_effect) {
-        let back: Vec<_> = surely_replaces(history, write).intersection(&healed.live).copied().collect();
-        if !back.is_empty() {
+    for write in history.of_key(state.key).filter(has_effect) {
+        let survivors: Vec<_> = surely_replaces(history, write).intersection(&state.live).copied().collect();
+        if !survivors.is_empty() {
             let by = describe(write);
-            let what =
-                format!("{back:?} of key {} is live, though {by} had seen and replaced it; live {:?}", healed.key.0, healed.live);
+            let what = format!(
+                "{survivors:?} of key {} is live, though {by} had seen and replaced it; live {:?}",
+                state.key.0, state.live
+            );
             violations.push(Violation::new(if write.is_removal() { "b: resurrected" } else { "b: false sibling" }, what));
         }
     }
@@ -88,17 +90,17 @@ fn returned(history: &History, healed: &Healed) -> Vec<Violation> {
 
 /// A write supersedes only values in its causal context, including those already superseded there. Without this check, a receipt
 /// could excuse the loss of a concurrent write.
-fn swallowed(history: &History, healed: &Healed) -> Vec<Violation> {
+fn superseded_unseen(history: &History, state: &FinalState) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for write in history.of_key(healed.key).filter(|write| write.scope == Scope::Whole && !write.is_retried) {
+    for write in history.of_key(state.key).filter(|write| write.scope == Scope::Whole && !write.is_retried) {
         let (Some(context), true) = (&write.context, write.is_acked()) else { continue };
         if write.covered.is_subset(context) {
             continue;
         }
-        let seen = explained(history, (healed.key, ""), context, write.invoked, healed.wall_ms);
+        let seen = explained(history, (state.key, ""), context, write.invoked, state.wall_ms);
         let unseen: Vec<_> = write.covered.difference(&seen).collect();
         if !unseen.is_empty() {
-            let what = format!("{} covered {unseen:?} of key {}, which its context had not seen", describe(write), healed.key.0);
+            let what = format!("{} covered {unseen:?} of key {}, which its context had not seen", describe(write), state.key.0);
             violations.push(Violation::new("b: swallowed", what));
         }
     }
@@ -108,27 +110,27 @@ fn swallowed(history: &History, healed: &Healed) -> Vec<Violation> {
 /// A blind write supersedes every write acknowledged earlier by an overlapping quorum. This is checked only for deletes and for
 /// writes whose values are all still live, since a replica where the write is already superseded reports no siblings. Clocks must
 /// also agree: a write never supersedes a later timestamp, or two writes could supersede each other.
-fn left_over(history: &History, healed: &Healed) -> Vec<Violation> {
+fn blind_write_survivors(history: &History, state: &FinalState) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for write in history.of_key(healed.key).filter(|write| write.context.is_none()) {
+    for write in history.of_key(state.key).filter(|write| write.context.is_none()) {
         let Outcome::Acked { w, .. } = write.outcome else { continue };
         // A removed path may leave an empty object, which may have been replaced.
         let is_whole = write.scope == Scope::Whole || !write.is_removal();
-        if !is_whole || !write.values.iter().all(|(_, value)| healed.live.contains(value)) {
+        if !is_whole || !write.values.iter().all(|(_, value)| state.live.contains(value)) {
             continue;
         }
-        for earlier in history.of_key(healed.key) {
+        for earlier in history.of_key(state.key) {
             let Outcome::Acked { at, w: theirs } = earlier.outcome else { continue };
-            let is_earlier = write.is_removal() || (healed.clocks_agree && at / 1_000 < write.invoked / 1_000);
-            if at >= write.invoked || !is_earlier || w + theirs <= healed.replicas {
+            let is_earlier = write.is_removal() || (state.clocks_agree && at / 1_000 < write.invoked / 1_000);
+            if at >= write.invoked || !is_earlier || w + theirs <= state.replicas {
                 continue;
             }
-            let left = earlier.values.iter().filter(|(path, value)| healed.live.contains(value) && write.scope.replaces(path));
+            let left = earlier.values.iter().filter(|(path, value)| state.live.contains(value) && write.scope.replaces(path));
             violations.extend(left.map(|(_, value)| {
                 let by = describe(write);
                 let what = format!(
                     "{value} of key {} was acknowledged before {by}, without a context, began, and both stand",
-                    healed.key.0
+                    state.key.0
                 );
                 Violation::new("b: blind write", what)
             }));
@@ -151,14 +153,14 @@ mod tests {
 
     const KEY: KeyId = KeyId(0);
 
-    struct Story {
+    struct Fixture {
         history: History,
         time: u64,
     }
 
-    impl Story {
-        fn new() -> Story {
-            Story { history: History::default(), time: 0 }
+    impl Fixture {
+        fn new() -> Fixture {
+            Fixture { history: History::default(), time: 0 }
         }
 
         fn write(&mut self, scope: Scope, values: &[(&str, u64)], context: Option<&[u64]>, outcome: Option<bool>, covered: &[u64]) {
@@ -187,13 +189,13 @@ mod tests {
             self.write(Scope::Whole, &[("", value)], context, outcome, covered);
         }
 
-        fn judge(&self, live: &[u64]) -> Vec<&'static str> {
-            self.judge_at(live, 0)
+        fn check(&self, live: &[u64]) -> Vec<&'static str> {
+            self.check_at(live, 0)
         }
 
-        fn judge_at(&self, live: &[u64], wall_ms: u64) -> Vec<&'static str> {
-            let healed = Healed { key: KEY, live: ids(live), replicas: 3, disks_lost: false, clocks_agree: true, wall_ms };
-            judge(&self.history, &healed).into_iter().map(|violation| violation.oracle).collect()
+        fn check_at(&self, live: &[u64], wall_ms: u64) -> Vec<&'static str> {
+            let state = FinalState { key: KEY, live: ids(live), replicas: 3, disks_lost: false, clocks_agree: true, wall_ms };
+            check(&self.history, &state).into_iter().map(|violation| violation.oracle).collect()
         }
     }
 
@@ -207,108 +209,108 @@ mod tests {
 
     #[test]
     fn a_quiet_history_is_accepted() {
-        let mut story = Story::new();
-        story.put(1, None, Some(true), &[]);
-        story.put(2, Some(&[1]), Some(true), &[1]);
-        story.put(3, None, None, &[]);
-        assert!(story.judge(&[2]).is_empty() && story.judge(&[3]).is_empty());
-        assert!(story.judge(&[2, 3]).is_empty(), "an unknown write may stand beside");
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(true), &[]);
+        fixture.put(2, Some(&[1]), Some(true), &[1]);
+        fixture.put(3, None, None, &[]);
+        assert!(fixture.check(&[2]).is_empty() && fixture.check(&[3]).is_empty());
+        assert!(fixture.check(&[2, 3]).is_empty(), "an unknown write may stand beside");
     }
 
     #[test]
     fn detects_a_lost_write() {
-        let mut story = Story::new();
-        story.put(1, None, Some(true), &[]);
-        assert_eq!(story.judge(&[]), ["a"]);
-        story.put(2, Some(&[]), Some(true), &[]);
-        assert_eq!(story.judge(&[2]), ["a"], "a write that has not seen it is no excuse");
-        assert!(story.judge(&[1, 2]).is_empty());
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(true), &[]);
+        assert_eq!(fixture.check(&[]), ["a"]);
+        fixture.put(2, Some(&[]), Some(true), &[]);
+        assert_eq!(fixture.check(&[2]), ["a"], "a write that has not seen it is no excuse");
+        assert!(fixture.check(&[1, 2]).is_empty());
     }
 
     #[test]
     fn an_unknown_write_excuses_only_what_began_before_its_end() {
-        let mut story = Story::new();
-        story.put(1, None, None, &[]);
-        story.put(2, None, Some(true), &[]);
-        assert_eq!(story.judge(&[1]), ["a"]);
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, None, &[]);
+        fixture.put(2, None, Some(true), &[]);
+        assert_eq!(fixture.check(&[1]), ["a"]);
     }
 
     #[test]
     fn detects_a_false_sibling() {
-        let mut story = Story::new();
-        story.put(1, None, Some(true), &[]);
-        story.put(2, Some(&[1]), Some(true), &[1]);
-        assert_eq!(story.judge(&[1, 2]), ["b: false sibling"]);
-        assert_eq!(story.judge(&[1]), ["a", "b: false sibling"]);
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(true), &[]);
+        fixture.put(2, Some(&[1]), Some(true), &[1]);
+        assert_eq!(fixture.check(&[1, 2]), ["b: false sibling"]);
+        assert_eq!(fixture.check(&[1]), ["a", "b: false sibling"]);
     }
 
     #[test]
     fn detects_a_resurrected_value() {
-        let mut story = Story::new();
-        story.put(1, None, Some(true), &[]);
-        story.write(Scope::Whole, &[], Some(&[1]), Some(true), &[1]);
-        assert!(story.judge(&[]).is_empty());
-        assert_eq!(story.judge(&[1]), ["b: resurrected"]);
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(true), &[]);
+        fixture.write(Scope::Whole, &[], Some(&[1]), Some(true), &[1]);
+        assert!(fixture.check(&[]).is_empty());
+        assert_eq!(fixture.check(&[1]), ["b: resurrected"]);
     }
 
     #[test]
     fn expiry_neither_removes_siblings_nor_resurrects_values() {
-        let mut story = Story::new();
-        story.put(1, None, Some(true), &[]);
-        story.put(2, Some(&[1]), Some(true), &[1]);
-        story.put(3, Some(&[]), Some(true), &[]);
-        story.history.write_mut(WriteId(1)).expiry = Expiry { ttl_ms: 10, at_ms: 1_000, is_known: true };
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(true), &[]);
+        fixture.put(2, Some(&[1]), Some(true), &[1]);
+        fixture.put(3, Some(&[]), Some(true), &[]);
+        fixture.history.write_mut(WriteId(1)).expiry = Expiry { ttl_ms: 10, at_ms: 1_000, is_known: true };
         assert!(
-            story.judge_at(&[2, 3], 999).is_empty() && story.judge_at(&[2, 3], 5_000).is_empty(),
+            fixture.check_at(&[2, 3], 999).is_empty() && fixture.check_at(&[2, 3], 5_000).is_empty(),
             "shown or not is asked elsewhere"
         );
-        assert_eq!(story.judge_at(&[3], 999), ["a", "a"], "too early: and what it had replaced is not explained either");
-        assert!(story.judge_at(&[3], 1_000).is_empty(), "what it had replaced stays replaced");
-        assert_eq!(story.judge_at(&[], 1_000), ["a"], "another one is gone with it");
-        assert_eq!(story.judge_at(&[1, 3], 1_000), ["b: false sibling"], "what it had replaced is back");
+        assert_eq!(fixture.check_at(&[3], 999), ["a", "a"], "too early: and what it had replaced is not explained either");
+        assert!(fixture.check_at(&[3], 1_000).is_empty(), "what it had replaced stays replaced");
+        assert_eq!(fixture.check_at(&[], 1_000), ["a"], "another one is gone with it");
+        assert_eq!(fixture.check_at(&[1, 3], 1_000), ["b: false sibling"], "what it had replaced is back");
     }
 
     #[test]
     fn detects_a_phantom() {
-        let mut story = Story::new();
-        story.put(1, None, Some(false), &[]);
-        assert_eq!(story.judge(&[1]), ["b: phantom"]);
-        assert_eq!(story.judge(&[77]), ["b: phantom"]);
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(false), &[]);
+        assert_eq!(fixture.check(&[1]), ["b: phantom"]);
+        assert_eq!(fixture.check(&[77]), ["b: phantom"]);
     }
 
     #[test]
     fn detects_a_blind_write_that_leaves_an_earlier_value() {
-        let mut story = Story::new();
-        story.put(1, None, Some(true), &[]);
-        story.put(2, None, Some(true), &[]);
-        assert_eq!(story.judge(&[1, 2]), ["b: blind write"]);
-        story.write(Scope::Whole, &[], None, Some(true), &[]);
-        assert_eq!(story.judge(&[2]), ["a", "b: blind write"]);
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(true), &[]);
+        fixture.put(2, None, Some(true), &[]);
+        assert_eq!(fixture.check(&[1, 2]), ["b: blind write"]);
+        fixture.write(Scope::Whole, &[], None, Some(true), &[]);
+        assert_eq!(fixture.check(&[2]), ["a", "b: blind write"]);
     }
 
     #[test]
     fn a_patch_replaces_its_path_alone() {
-        let mut story = Story::new();
-        story.write(Scope::Whole, &[("a", 1), ("b", 2)], None, Some(true), &[]);
-        story.write(paths("a", false), &[("a", 3)], Some(&[1, 2]), Some(true), &[1]);
-        assert!(story.judge(&[2, 3]).is_empty());
-        assert_eq!(story.judge(&[3]), ["a"], "the other path is lost");
-        assert_eq!(story.judge(&[1, 2, 3]), ["b: false sibling"]);
+        let mut fixture = Fixture::new();
+        fixture.write(Scope::Whole, &[("a", 1), ("b", 2)], None, Some(true), &[]);
+        fixture.write(paths("a", false), &[("a", 3)], Some(&[1, 2]), Some(true), &[1]);
+        assert!(fixture.check(&[2, 3]).is_empty());
+        assert_eq!(fixture.check(&[3]), ["a"], "the other path is lost");
+        assert_eq!(fixture.check(&[1, 2, 3]), ["b: false sibling"]);
     }
 
     #[test]
     fn detects_a_resurrected_path() {
-        let mut story = Story::new();
-        story.write(Scope::Whole, &[("a", 1), ("c.x", 2)], None, Some(true), &[]);
-        story.write(paths("c", true), &[], Some(&[1, 2]), Some(true), &[2]);
-        assert!(story.judge(&[1]).is_empty());
-        assert_eq!(story.judge(&[1, 2]), ["b: resurrected"]);
+        let mut fixture = Fixture::new();
+        fixture.write(Scope::Whole, &[("a", 1), ("c.x", 2)], None, Some(true), &[]);
+        fixture.write(paths("c", true), &[], Some(&[1, 2]), Some(true), &[2]);
+        assert!(fixture.check(&[1]).is_empty());
+        assert_eq!(fixture.check(&[1, 2]), ["b: resurrected"]);
     }
 
     #[test]
     fn detects_a_read_that_misses_an_acknowledged_write() {
-        let mut story = Story::new();
-        story.put(1, None, Some(true), &[]);
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(true), &[]);
         let mut read = Read {
             client: 2,
             key: KEY,
@@ -320,15 +322,15 @@ mod tests {
             shown: ids(&[1]),
             session: Values::new(),
         };
-        story.history.note_read(read.clone());
-        assert!(reads::judge(&story.history, 3, 1).is_empty());
+        fixture.history.record_read(read.clone());
+        assert!(reads::check(&fixture.history, 3, 1).is_empty());
         read.shown = Values::new();
-        story.history.note_read(read.clone());
-        assert_eq!(reads::judge(&story.history, 3, 1).len(), 1);
+        fixture.history.record_read(read.clone());
+        assert_eq!(reads::check(&fixture.history, 3, 1).len(), 1);
         read.r = 1;
         read.session = ids(&[1]);
-        story.history.note_read(read);
-        assert_eq!(reads::judge(&story.history, 3, 1).last().map(|violation| violation.oracle), Some("d"));
+        fixture.history.record_read(read);
+        assert_eq!(reads::check(&fixture.history, 3, 1).last().map(|violation| violation.oracle), Some("d"));
     }
 
     #[test]
@@ -342,11 +344,11 @@ mod tests {
             (None, Some(110_001), 1),
             (None, None, 1),
         ] {
-            let mut story = Story::new();
-            story.put(1, None, None, &[]);
-            outcome.into_iter().for_each(|outcome| story.history.write_mut(WriteId(0)).outcome = outcome);
-            lost_at.into_iter().for_each(|at| story.history.note_lost(ValueId(1), at));
-            story.history.note_read(Read {
+            let mut fixture = Fixture::new();
+            fixture.put(1, None, None, &[]);
+            outcome.into_iter().for_each(|outcome| fixture.history.write_mut(WriteId(0)).outcome = outcome);
+            lost_at.into_iter().for_each(|at| fixture.history.record_lost(ValueId(1), at));
+            fixture.history.record_read(Read {
                 client: 2,
                 key: KEY,
                 path: String::new(),
@@ -357,16 +359,16 @@ mod tests {
                 shown: Values::new(),
                 session: ids(&[1]),
             });
-            let violations = reads::judge(&story.history, 3, majority);
+            let violations = reads::check(&fixture.history, 3, majority);
             assert_eq!(violations.iter().map(|violation| violation.oracle).collect::<Vec<_>>(), vec!["d"; found], "{outcome:?}");
         }
     }
 
     #[test]
     fn detects_a_read_of_a_superseded_value() {
-        let mut story = Story::new();
-        story.put(1, None, Some(true), &[]);
-        story.write(Scope::Whole, &[], Some(&[1]), Some(true), &[1]);
+        let mut fixture = Fixture::new();
+        fixture.put(1, None, Some(true), &[]);
+        fixture.write(Scope::Whole, &[], Some(&[1]), Some(true), &[1]);
         let read = |shown: &[u64], r| Read {
             client: 2,
             key: KEY,
@@ -378,10 +380,10 @@ mod tests {
             shown: ids(shown),
             session: Values::new(),
         };
-        for (shown, r, least, found) in [(&[][..], 2, 1, 0), (&[1], 1, 1, 0), (&[1], 2, 3, 0), (&[1], 2, 1, 1)] {
-            let mut history = story.history.clone();
-            history.note_read(read(shown, r));
-            assert_eq!(reads::judge(&history, 3, least).len(), found, "{shown:?} by R={r}");
+        for (shown, r, min_acks, found) in [(&[][..], 2, 1, 0), (&[1], 1, 1, 0), (&[1], 2, 3, 0), (&[1], 2, 1, 1)] {
+            let mut history = fixture.history.clone();
+            history.record_read(read(shown, r));
+            assert_eq!(reads::check(&history, 3, min_acks).len(), found, "{shown:?} by R={r}");
         }
     }
 }

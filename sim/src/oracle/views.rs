@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// One peer's view of one member.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Belief {
+pub struct MemberView {
     /// The newest known record, if any.
     pub record: Option<MemberRecord>,
     /// The rank to which the member's state applies.
@@ -18,13 +18,13 @@ pub struct Belief {
 
 /// The record and state ranks last observed in one peer's view, in its current generation.
 #[derive(Default, Debug)]
-pub struct Beliefs {
+pub struct ViewTracker {
     ranks: BTreeMap<MemberId, (Rank, Rank)>,
 }
 
-impl Beliefs {
+impl ViewTracker {
     /// Records the current ranks for `member`. Returns a violation if either has decreased.
-    pub fn note(&mut self, member: MemberId, (record, rank): (Rank, Rank)) -> Option<Violation> {
+    pub fn record(&mut self, member: MemberId, (record, rank): (Rank, Rank)) -> Option<Violation> {
         let (last_record, last_rank) = self.ranks.insert(member, (record, rank)).unwrap_or_default();
         let is_older = record < last_record || rank < last_rank;
         is_older.then(|| {
@@ -35,7 +35,7 @@ impl Beliefs {
 }
 
 /// Checks, after healing, that a view matches the member's own record and does not mark it dead.
-pub fn differs(own: &MemberRecord, belief: &Belief) -> Option<Violation> {
-    let is_right = belief.record.as_ref() == Some(own) && !belief.is_dead;
-    (!is_right).then(|| Violation::new("m", format!("{} says {own:?} of itself, and is believed {belief:?}", own.name)))
+pub fn differs(own: &MemberRecord, member_view: &MemberView) -> Option<Violation> {
+    let is_valid = member_view.record.as_ref() == Some(own) && !member_view.is_dead;
+    (!is_valid).then(|| Violation::new("m", format!("{} says {own:?} of itself, and is believed {member_view:?}", own.name)))
 }

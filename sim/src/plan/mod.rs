@@ -9,14 +9,14 @@ pub mod schedule;
 pub mod tuning;
 
 use crate::network::CutShape;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use disk_faults::DiskFaultPlan;
 use henge::message::SyncMode;
 use tuning::Tuning;
 
 /// An environment bug, injected to test the oracles. Unlike a mutant, it lives in the simulator and leaves the peers unmodified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Plant {
+pub enum EnvBug {
     /// Nothing.
     #[default]
     None,
@@ -36,21 +36,21 @@ pub enum Plant {
     ExpiryUncovers,
 }
 
-impl Plant {
+impl EnvBug {
     /// All variants except `None`, with their command-line names.
-    pub const ALL: [(&'static str, Plant); 7] = [
-        ("early-release", Plant::EarlyRelease),
-        ("lying-sync", Plant::LyingSync),
-        ("old-identity", Plant::OldIdentity),
-        ("lost-context", Plant::LostContext),
-        ("false-ack", Plant::FalseAck),
-        ("no-expiry", Plant::NoExpiry),
-        ("expiry-uncovers", Plant::ExpiryUncovers),
+    pub const ALL: [(&'static str, EnvBug); 7] = [
+        ("early-release", EnvBug::EarlyRelease),
+        ("lying-sync", EnvBug::LyingSync),
+        ("old-identity", EnvBug::OldIdentity),
+        ("lost-context", EnvBug::LostContext),
+        ("false-ack", EnvBug::FalseAck),
+        ("no-expiry", EnvBug::NoExpiry),
+        ("expiry-uncovers", EnvBug::ExpiryUncovers),
     ];
 
     /// Whether the bug is observable only with TTLs.
-    pub fn is_of_expiry(self) -> bool {
-        matches!(self, Plant::NoExpiry | Plant::ExpiryUncovers)
+    pub fn needs_ttls(self) -> bool {
+        matches!(self, EnvBug::NoExpiry | EnvBug::ExpiryUncovers)
     }
 }
 
@@ -60,7 +60,7 @@ pub struct Plan {
     /// The seed.
     pub seed: u64,
     /// The injected environment bug.
-    pub plant: Plant,
+    pub env_bug: EnvBug,
     /// Number of peers.
     pub peers: usize,
     /// Replication factor (N).
@@ -72,9 +72,9 @@ pub struct Plan {
     /// The sync mode of every peer.
     pub sync: SyncMode,
     /// Duration of the fault phase.
-    pub chaos: u64,
+    pub fault_phase: u64,
     /// Whether to idle for a minute after healing, so that partition clocks and causal contexts can shrink.
-    pub waits_a_minute: bool,
+    pub idles_after_healing: bool,
     /// The network.
     pub network: NetworkPlan,
     /// Disk latency.
@@ -92,22 +92,22 @@ pub struct Plan {
     /// The TTL workload, if enabled.
     pub expiry: Option<ExpiryPlan>,
     /// Triggered faults.
-    pub ambush: AmbushPlan,
+    pub triggers: TriggerPlan,
     /// Whether extra clients exercise counters and sets.
-    pub tallies: bool,
+    pub crdts: bool,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct AmbushPlan {
+pub struct TriggerPlan {
     /// Probability that a coordinator loses power after acknowledging a write that it has not yet synced.
-    pub behind_acknowledgement: f64,
+    pub power_cut_after_ack: f64,
     /// Probability that a WAL write stalls, so that other replicas acknowledge first.
     pub stalls: f64,
     /// Probability that the link to a hint target is cut for seconds just before delivery.
-    pub before_payment: f64,
+    pub cut_before_hint_delivery: f64,
     /// Whether a disaster during an anti-entropy exchange also isolates the two peers from all others for a while.
-    pub isolates_learners: bool,
+    pub isolates_exchanges: bool,
     /// Probability that a disaster is an owner dropping one partition instead of a disk fault.
     pub dropped_copies: f64,
 }
@@ -144,7 +144,7 @@ impl Disaster {
 }
 
 /// Fraction of eligible seeds that have disasters.
-const DISASTERS: f64 = 0.5;
+const DISASTER_FRACTION: f64 = 0.5;
 
 /// Network latency and faults.
 #[derive(Clone, Debug)]
@@ -208,7 +208,7 @@ pub struct ProcessPlan {
     /// The enabled clock faults.
     pub clock_faults: Vec<ClockFault>,
     /// Whether faults begin during bootstrap.
-    pub while_forming: bool,
+    pub during_bootstrap: bool,
 }
 
 /// The clients.
@@ -219,13 +219,13 @@ pub struct ClientPlan {
     /// How many keys they share.
     pub keys: u16,
     /// The mean time between two requests of one client.
-    pub think: u64,
+    pub think_time: u64,
     /// Fraction of writes without a causal context.
     pub blind: f64,
     /// Fraction of puts and gets that neither send nor request a context and have no retry id, like most real requests.
-    pub hasty: f64,
+    pub contextless: f64,
     /// Fraction of requests sent to a random peer instead of an owner.
-    pub stray: f64,
+    pub misrouted: f64,
     /// Requests of each client after healing.
     pub healed_requests: u32,
 }
@@ -240,13 +240,13 @@ pub struct ExpiryPlan {
     /// Maximum TTL (milliseconds).
     pub longest_ms: u64,
     /// Whether the run ends by waiting until expired values are purged.
-    pub is_waited_for: bool,
+    pub waits_for_purge: bool,
     /// Duration of one peer's mid-run outage, during which clients are nearly idle (microseconds).
-    pub absence: Option<u64>,
+    pub outage: Option<u64>,
 }
 
 /// Fraction of seeds with TTLs.
-const EXPIRIES: f64 = 0.3;
+const EXPIRY_FRACTION: f64 = 0.3;
 
 /// A fault of a machine's clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -264,13 +264,13 @@ impl ClockFault {
 }
 
 /// Fraction of seeds with each kind of triggered fault.
-const AMBUSHES: f64 = 0.3;
+const TRIGGER_FRACTION: f64 = 0.3;
 
 const SECOND: u64 = 1_000_000;
 /// Maximum disk stall (microseconds).
 pub const STALL: u64 = SECOND;
 /// Maximum time that hint delivery is blocked (microseconds): long enough for peers to restart, reconnect and seal clock gaps.
-pub const PAYMENT_CUT: u64 = 12 * SECOND;
+pub const HINT_DELIVERY_CUT: u64 = 12 * SECOND;
 
 /// The random stream that decides whether peers run near their counter limits.
 const UPTIME_STREAM: u64 = 40;
@@ -281,137 +281,145 @@ const CRDT_STREAM: u64 = 23;
 
 impl Plan {
     /// A plan without random faults, for scripted scenarios.
-    pub fn calm(seed: u64, peers: usize) -> Plan {
-        let plan = Plan::draw(seed, Plant::None);
+    pub fn fault_free(seed: u64, peers: usize) -> Plan {
+        let plan = Plan::draw(seed, EnvBug::None);
         Plan {
             peers,
             replicas: 3,
             zones: 1,
             sync: SyncMode::Always,
-            waits_a_minute: true,
-            network: NetworkPlan { delay_min: 100, delay_max: 500, ..plan.network.calm() },
+            idles_after_healing: true,
+            network: NetworkPlan { delay_min: 100, delay_max: 500, ..plan.network.fault_free() },
             disk: DiskPlan { latency_min: 100, latency_max: 400, tail: 0.0 },
             disk_faults: DiskFaultPlan::default(),
-            tuning: Tuning::calm(),
+            tuning: Tuning::fault_free(),
             disasters: DisasterPlan { interval: None, kinds: Vec::new() },
-            process: ProcessPlan::calm(),
+            process: ProcessPlan::fault_free(),
             expiry: None,
-            ambush: AmbushPlan::default(),
-            tallies: false,
-            clients: ClientPlan { count: 4, keys: 8, think: 20_000, blind: 0.3, hasty: 0.0, stray: 0.1, healed_requests: 6 },
+            triggers: TriggerPlan::default(),
+            crdts: false,
+            clients: ClientPlan {
+                count: 4,
+                keys: 8,
+                think_time: 20_000,
+                blind: 0.3,
+                contextless: 0.0,
+                misrouted: 0.1,
+                healed_requests: 6,
+            },
             ..plan
         }
     }
 
     /// The plan of a seed.
-    pub fn draw(seed: u64, plant: Plant) -> Plan {
-        let dice = &mut Dice::of(seed, 0);
-        let peers = dice.between(3, 7) as usize;
-        let replicas = *dice.pick(&[3, 3, 3, 3, 3, 3, 2, 5, 1]);
-        let sync = match dice.chance(0.85) || plant != Plant::None {
+    pub fn draw(seed: u64, env_bug: EnvBug) -> Plan {
+        let rng = &mut SimRng::new(seed, 0);
+        let peers = rng.between(3, 7) as usize;
+        let replicas = *rng.pick(&[3, 3, 3, 3, 3, 3, 2, 5, 1]);
+        let sync = match rng.chance(0.85) || env_bug != EnvBug::None {
             true => SyncMode::Always,
-            false => SyncMode::Interval(*dice.pick(&[5, 50, 1_000])),
+            false => SyncMode::Interval(*rng.pick(&[5, 50, 1_000])),
         };
-        let mut process = ProcessPlan::draw(dice);
-        let network = NetworkPlan::draw(dice);
+        let mut process = ProcessPlan::draw(rng);
+        let network = NetworkPlan::draw(rng);
         if sync != SyncMode::Always {
             process = ProcessPlan {
                 pause_interval: process.pause_interval,
                 clock_interval: process.clock_interval,
                 clock_faults: process.clock_faults,
                 long_pause: process.long_pause,
-                ..ProcessPlan::calm()
+                ..ProcessPlan::fault_free()
             };
-        } else if plant != Plant::None {
+        } else if env_bug != EnvBug::None {
             // Injected durability bugs only show when peers lose power.
             process.crash_interval = Some(3 * SECOND);
         }
-        let mut disasters = DisasterPlan::draw(dice);
+        let mut disasters = DisasterPlan::draw(rng);
         // With W=1 there is no disk to spare. A stale data directory is detectable only if generations increase with time.
-        if sync != SyncMode::Always || plant != Plant::None || replicas.min(peers as u8) < 2 {
+        if sync != SyncMode::Always || env_bug != EnvBug::None || replicas.min(peers as u8) < 2 {
             disasters.interval = None;
         } else if disasters.interval.is_some() && disasters.kinds.contains(&Disaster::Old) {
             process.clock_interval = None;
         }
-        let expiry = ExpiryPlan::draw(seed, plant);
+        let expiry = ExpiryPlan::draw(seed, env_bug);
         if let Some(expiry) = &expiry
-            && let Some(absence) = expiry.absence
+            && let Some(outage) = expiry.outage
             && process.long_pause.is_none()
         {
             // A peer that is paused or down this long misses both the expiry and the purge.
-            process.long_pause = Some(absence);
+            process.long_pause = Some(outage);
         }
-        let disk_faults = DiskFaultPlan::draw(seed, plant, sync);
-        let may_crash = sync == SyncMode::Always && plant == Plant::None;
-        let uptime = &mut Dice::of(seed, UPTIME_STREAM);
-        process.uptime_interval = (may_crash && uptime.chance(0.25)).then(|| uptime.spread(SECOND, 6 * SECOND));
-        let ambush = if may_crash { AmbushPlan::draw(seed) } else { AmbushPlan::default() };
+        let disk_faults = DiskFaultPlan::draw(seed, env_bug, sync);
+        let may_crash = sync == SyncMode::Always && env_bug == EnvBug::None;
+        let uptime = &mut SimRng::new(seed, UPTIME_STREAM);
+        process.uptime_interval = (may_crash && uptime.chance(0.25)).then(|| uptime.log_uniform(SECOND, 6 * SECOND));
+        let triggers = if may_crash { TriggerPlan::draw(seed) } else { TriggerPlan::default() };
         // With two owners a fallback node is more often the only holder of a write.
-        let replicas = if ambush.before_payment > 0.0 && seed.is_multiple_of(2) { 2 } else { replicas };
+        let replicas = if triggers.cut_before_hint_delivery > 0.0 && seed.is_multiple_of(2) { 2 } else { replicas };
         Plan {
             seed,
-            plant,
+            env_bug,
             peers,
             replicas: replicas.min(peers as u8),
-            partitions: *dice.pick(&[8, 8, 16, 32]),
-            zones: dice.between(1, 3),
+            partitions: *rng.pick(&[8, 8, 16, 32]),
+            zones: rng.between(1, 3),
             sync,
-            chaos: dice.between(6, 12) * SECOND,
-            waits_a_minute: seed.is_multiple_of(4),
+            fault_phase: rng.between(6, 12) * SECOND,
+            idles_after_healing: seed.is_multiple_of(4),
             network,
-            disk: DiskPlan::draw(dice),
+            disk: DiskPlan::draw(rng),
             disk_faults,
             tuning: Tuning::draw(seed, disk_faults.full_interval.is_some()),
             disasters,
             process,
             clients: ClientPlan {
-                count: dice.between(3, 6),
-                keys: dice.between(3, 8) as u16,
-                think: dice.spread(30_000, 200_000),
-                blind: *dice.pick(&[0.1, 0.3, 0.5, 0.8]),
+                count: rng.between(3, 6),
+                keys: rng.between(3, 8) as u16,
+                think_time: rng.log_uniform(30_000, 200_000),
+                blind: *rng.pick(&[0.1, 0.3, 0.5, 0.8]),
                 // A separate stream, so that this draw does not shift the others.
-                hasty: *Dice::of(seed, 7).pick(&[0.0, 0.0, 0.5, 0.9]),
-                stray: *dice.pick(&[0.0, 0.1, 0.3]),
+                contextless: *SimRng::new(seed, 7).pick(&[0.0, 0.0, 0.5, 0.9]),
+                misrouted: *rng.pick(&[0.0, 0.1, 0.3]),
                 healed_requests: 6,
             },
             expiry,
-            ambush,
-            tallies: plant == Plant::None && Dice::of(seed, CRDT_STREAM).chance(CRDT_FRACTION),
+            triggers,
+            crdts: env_bug == EnvBug::None && SimRng::new(seed, CRDT_STREAM).chance(CRDT_FRACTION),
         }
     }
 }
 
-fn half<T>(dice: &mut Dice, on: impl FnOnce(&mut Dice) -> T) -> Option<T> {
+fn swarm<T>(rng: &mut SimRng, on: impl FnOnce(&mut SimRng) -> T) -> Option<T> {
     // Always draw the value, so that later draws do not shift.
-    let value = on(dice);
-    dice.chance(0.5).then_some(value)
+    let value = on(rng);
+    rng.chance(0.5).then_some(value)
 }
 
 impl NetworkPlan {
-    fn draw(dice: &mut Dice) -> NetworkPlan {
-        let delay_min = dice.spread(20, 2_000);
+    fn draw(rng: &mut SimRng) -> NetworkPlan {
+        let delay_min = rng.log_uniform(20, 2_000);
         NetworkPlan {
             delay_min,
-            delay_max: delay_min * dice.between(2, 20),
-            tail: half(dice, |dice| dice.unit() * 0.03).unwrap_or(0.0),
-            loss: half(dice, |dice| dice.unit() * 0.06).unwrap_or(0.0),
-            duplicates: half(dice, |dice| dice.unit() * 0.1).unwrap_or(0.0),
-            late_duplicates: half(dice, |dice| dice.unit() * 0.1).unwrap_or(0.0),
-            cut_interval: half(dice, |dice| dice.spread(SECOND / 2, 4 * SECOND)),
-            one_way: half(dice, |_| 0.3).unwrap_or(0.0),
+            delay_max: delay_min * rng.between(2, 20),
+            tail: swarm(rng, |rng| rng.unit() * 0.03).unwrap_or(0.0),
+            loss: swarm(rng, |rng| rng.unit() * 0.06).unwrap_or(0.0),
+            duplicates: swarm(rng, |rng| rng.unit() * 0.1).unwrap_or(0.0),
+            late_duplicates: swarm(rng, |rng| rng.unit() * 0.1).unwrap_or(0.0),
+            cut_interval: swarm(rng, |rng| rng.log_uniform(SECOND / 2, 4 * SECOND)),
+            one_way: swarm(rng, |_| 0.3).unwrap_or(0.0),
             cut_shapes: {
-                let mut shapes: Vec<CutShape> = CutShape::ALL.into_iter().filter(|_| dice.chance(0.5)).collect();
+                let mut shapes: Vec<CutShape> = CutShape::ALL.into_iter().filter(|_| rng.chance(0.5)).collect();
                 if shapes.is_empty() {
                     shapes.push(CutShape::Peer);
                 }
                 shapes
             },
-            flapping: half(dice, |_| 0.3).unwrap_or(0.0),
+            flapping: swarm(rng, |_| 0.3).unwrap_or(0.0),
         }
     }
 
     /// The same delays without faults.
-    pub fn calm(&self) -> NetworkPlan {
+    pub fn fault_free(&self) -> NetworkPlan {
         NetworkPlan {
             tail: 0.0,
             loss: 0.0,
@@ -424,32 +432,32 @@ impl NetworkPlan {
     }
 
     /// Draws a message delay, excluding the tail.
-    pub fn usual_delay(&self, dice: &mut Dice) -> u64 {
-        dice.between(self.delay_min, self.delay_max)
+    pub fn base_delay(&self, rng: &mut SimRng) -> u64 {
+        rng.between(self.delay_min, self.delay_max)
     }
 }
 
 impl DisasterPlan {
-    fn draw(dice: &mut Dice) -> DisasterPlan {
-        let interval = dice.spread(200_000, 4 * SECOND);
-        let mut kinds: Vec<Disaster> = Disaster::ALL.into_iter().filter(|_| dice.chance(0.5)).collect();
-        if kinds.is_empty() || dice.chance(0.5) {
+    fn draw(rng: &mut SimRng) -> DisasterPlan {
+        let interval = rng.log_uniform(200_000, 4 * SECOND);
+        let mut kinds: Vec<Disaster> = Disaster::ALL.into_iter().filter(|_| rng.chance(0.5)).collect();
+        if kinds.is_empty() || rng.chance(0.5) {
             // Repeating a single kind tests how it interacts with itself.
-            kinds = vec![*dice.pick(&Disaster::ALL)];
+            kinds = vec![*rng.pick(&Disaster::ALL)];
         }
-        DisasterPlan { interval: dice.chance(DISASTERS).then_some(interval), kinds }
+        DisasterPlan { interval: rng.chance(DISASTER_FRACTION).then_some(interval), kinds }
     }
 }
 
-impl AmbushPlan {
-    fn draw(seed: u64) -> AmbushPlan {
-        let dice = &mut Dice::of(seed, 5);
-        let (hints, isolates, drops) = (dice.chance(AMBUSHES), dice.chance(AMBUSHES), dice.chance(AMBUSHES));
-        AmbushPlan {
-            behind_acknowledgement: if hints { 0.2 } else { 0.0 },
+impl TriggerPlan {
+    fn draw(seed: u64) -> TriggerPlan {
+        let rng = &mut SimRng::new(seed, 5);
+        let (hints, isolates, drops) = (rng.chance(TRIGGER_FRACTION), rng.chance(TRIGGER_FRACTION), rng.chance(TRIGGER_FRACTION));
+        TriggerPlan {
+            power_cut_after_ack: if hints { 0.2 } else { 0.0 },
             stalls: if hints { 0.05 } else { 0.0 },
-            before_payment: if hints { 0.5 } else { 0.0 },
-            isolates_learners: isolates,
+            cut_before_hint_delivery: if hints { 0.5 } else { 0.0 },
+            isolates_exchanges: isolates,
             dropped_copies: if drops { 0.5 } else { 0.0 },
         }
     }
@@ -457,63 +465,63 @@ impl AmbushPlan {
 
 impl ExpiryPlan {
     /// Uses a separate stream, so that seeds without TTLs are unaffected.
-    fn draw(seed: u64, plant: Plant) -> Option<ExpiryPlan> {
-        let dice = &mut Dice::of(seed, 4);
-        let is_drawn = dice.chance(EXPIRIES);
-        let (shortest_ms, longest_ms) = *dice.pick(&[(100, 2_000), (1_000, 10_000), (1_000, 10_000), (100, 180_000)]);
+    fn draw(seed: u64, env_bug: EnvBug) -> Option<ExpiryPlan> {
+        let rng = &mut SimRng::new(seed, 4);
+        let is_drawn = rng.chance(EXPIRY_FRACTION);
+        let (shortest_ms, longest_ms) = *rng.pick(&[(100, 2_000), (1_000, 10_000), (1_000, 10_000), (100, 180_000)]);
         let plan = ExpiryPlan {
-            share: *dice.pick(&[0.1, 0.3, 0.6]),
+            share: *rng.pick(&[0.1, 0.3, 0.6]),
             shortest_ms,
             longest_ms,
-            is_waited_for: dice.chance(0.3),
-            absence: Some(dice.between(70, 150) * SECOND).filter(|_| dice.chance(0.1)),
+            waits_for_purge: rng.chance(0.3),
+            outage: Some(rng.between(70, 150) * SECOND).filter(|_| rng.chance(0.1)),
         };
-        (is_drawn || plant.is_of_expiry()).then_some(plan)
+        (is_drawn || env_bug.needs_ttls()).then_some(plan)
     }
 }
 
 impl DiskPlan {
-    fn draw(dice: &mut Dice) -> DiskPlan {
-        let latency_min = dice.spread(50, 2_000);
+    fn draw(rng: &mut SimRng) -> DiskPlan {
+        let latency_min = rng.log_uniform(50, 2_000);
         DiskPlan {
             latency_min,
-            latency_max: latency_min * dice.between(1, 10),
-            tail: half(dice, |dice| dice.unit() * 0.03).unwrap_or(0.0),
+            latency_max: latency_min * rng.between(1, 10),
+            tail: swarm(rng, |rng| rng.unit() * 0.03).unwrap_or(0.0),
         }
     }
 
     /// Draws a job latency, excluding the tail.
-    pub fn usual_latency(&self, dice: &mut Dice) -> u64 {
-        dice.between(self.latency_min, self.latency_max)
+    pub fn base_latency(&self, rng: &mut SimRng) -> u64 {
+        rng.between(self.latency_min, self.latency_max)
     }
 }
 
 impl ProcessPlan {
-    fn draw(dice: &mut Dice) -> ProcessPlan {
+    fn draw(rng: &mut SimRng) -> ProcessPlan {
         ProcessPlan {
-            crash_interval: half(dice, |dice| dice.spread(SECOND / 2, 6 * SECOND)),
-            blackout_interval: half(dice, |dice| dice.spread(2 * SECOND, 10 * SECOND)),
-            kills: half(dice, |_| 0.3).unwrap_or(0.0),
-            clean_stops: half(dice, |_| 0.3).unwrap_or(0.0),
-            crash_at_send: half(dice, |dice| dice.unit() * 0.002).unwrap_or(0.0),
-            crash_in_recovery: half(dice, |_| 0.4).unwrap_or(0.0),
-            pause_interval: half(dice, |dice| dice.spread(SECOND, 6 * SECOND)),
-            clock_interval: half(dice, |dice| dice.spread(SECOND, 6 * SECOND)),
+            crash_interval: swarm(rng, |rng| rng.log_uniform(SECOND / 2, 6 * SECOND)),
+            blackout_interval: swarm(rng, |rng| rng.log_uniform(2 * SECOND, 10 * SECOND)),
+            kills: swarm(rng, |_| 0.3).unwrap_or(0.0),
+            clean_stops: swarm(rng, |_| 0.3).unwrap_or(0.0),
+            crash_at_send: swarm(rng, |rng| rng.unit() * 0.002).unwrap_or(0.0),
+            crash_in_recovery: swarm(rng, |_| 0.4).unwrap_or(0.0),
+            pause_interval: swarm(rng, |rng| rng.log_uniform(SECOND, 6 * SECOND)),
+            clock_interval: swarm(rng, |rng| rng.log_uniform(SECOND, 6 * SECOND)),
             clock_faults: {
-                let mut faults: Vec<ClockFault> = ClockFault::ALL.into_iter().filter(|_| dice.chance(0.5)).collect();
+                let mut faults: Vec<ClockFault> = ClockFault::ALL.into_iter().filter(|_| rng.chance(0.5)).collect();
                 if faults.is_empty() {
                     faults.push(ClockFault::Jump);
                 }
                 faults
             },
-            long_pause: Some(dice.between(30, 600) * SECOND).filter(|_| dice.chance(0.03)),
-            while_forming: dice.chance(0.25),
+            long_pause: Some(rng.between(30, 600) * SECOND).filter(|_| rng.chance(0.03)),
+            during_bootstrap: rng.chance(0.25),
             uptime_interval: None,
         }
     }
 
     /// A plan without process faults.
-    pub fn calm() -> ProcessPlan {
+    pub fn fault_free() -> ProcessPlan {
         ProcessPlan {
             crash_interval: None,
             blackout_interval: None,
@@ -526,7 +534,7 @@ impl ProcessPlan {
             clock_interval: None,
             clock_faults: Vec::new(),
             long_pause: None,
-            while_forming: false,
+            during_bootstrap: false,
         }
     }
 }

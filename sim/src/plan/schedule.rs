@@ -3,7 +3,7 @@
 //! Each kind draws its timing from its own RNG stream, and each occurrence draws its parameters from another. Omitting an
 //! occurrence therefore changes only its consequences, which lets the shrinker replay a run with a subset of its faults.
 
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
@@ -48,9 +48,9 @@ pub enum Kind {
     /// A coordinator loses power just after acknowledging a write.
     CutAcknowledgement,
     /// The link to a hint target is cut just before delivery.
-    CutPayment,
+    CutHintDelivery,
     /// Two peers in an anti-entropy exchange are isolated while a disaster hits the source.
-    IsolatedLearner,
+    IsolatedExchange,
     /// A record cannot be read.
     FailedRead,
     /// A disk write fails partway.
@@ -86,8 +86,8 @@ impl Kind {
         ("slow-disk", Kind::SlowDisk),
         ("stalled-disk", Kind::StalledDisk),
         ("cut-acknowledgement", Kind::CutAcknowledgement),
-        ("cut-payment", Kind::CutPayment),
-        ("isolated-learner", Kind::IsolatedLearner),
+        ("cut-payment", Kind::CutHintDelivery),
+        ("isolated-learner", Kind::IsolatedExchange),
         ("failed-read", Kind::FailedRead),
         ("failed-write", Kind::FailedWrite),
         ("failed-sync", Kind::FailedSync),
@@ -102,12 +102,12 @@ impl Kind {
     }
 }
 
-/// First RNG stream number for faults. Each kind has a block of `STREAMS_OF_A_KIND` streams.
+/// First RNG stream number for faults. Each kind has a block of `STREAMS_PER_KIND` streams.
 const STREAMS: u64 = 1 << 48;
-const STREAMS_OF_A_KIND: u64 = 1 << 40;
+const STREAMS_PER_KIND: u64 = 1 << 40;
 
 /// Identifies an occurrence by kind and one-based sequence number.
-pub type Name = (Kind, u64);
+pub type OccurrenceId = (Kind, u64);
 
 /// Selects the occurrences that are enabled.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -138,7 +138,7 @@ impl Numbers {
 
 impl Selection {
     /// A selection whose allow list is `names`.
-    pub fn only(names: impl IntoIterator<Item = Name>) -> Selection {
+    pub fn only(names: impl IntoIterator<Item = OccurrenceId>) -> Selection {
         let mut only: BTreeMap<Kind, Numbers> = BTreeMap::new();
         for (kind, number) in names {
             match only.entry(kind).or_insert_with(|| Numbers::These(BTreeSet::new())) {
@@ -160,7 +160,7 @@ impl Selection {
     }
 
     /// Whether an occurrence is enabled.
-    pub fn lets(&self, (kind, number): Name) -> bool {
+    pub fn allows(&self, (kind, number): OccurrenceId) -> bool {
         let is_chosen = self.only.as_ref().is_none_or(|only| match only.get(&kind) {
             Some(numbers) => numbers.contains(number),
             None => kind == Kind::Client,
@@ -170,14 +170,14 @@ impl Selection {
 
     /// The equivalent options for `replay` and `shrink`, with a leading space. Empty if everything is enabled.
     pub fn options(&self) -> String {
-        let only = self.only.as_ref().map(|only| format!(" --only {}", listed(only))).unwrap_or_default();
-        let without = if self.without.is_empty() { String::new() } else { format!(" --without {}", listed(&self.without)) };
+        let only = self.only.as_ref().map(|only| format!(" --only {}", format_list(only))).unwrap_or_default();
+        let without = if self.without.is_empty() { String::new() } else { format!(" --without {}", format_list(&self.without)) };
         only + &without
     }
 }
 
 /// Formats a list as `crash:3,cut:1+4-6,loss`, or `none` if it is empty.
-fn listed(list: &BTreeMap<Kind, Numbers>) -> String {
+fn format_list(list: &BTreeMap<Kind, Numbers>) -> String {
     if list.is_empty() {
         return "none".to_string();
     }
@@ -202,17 +202,17 @@ fn ranges(numbers: &BTreeSet<u64>) -> String {
 
 /// A list of occurrences, parsed from text such as `crash:3,cut:1+4-6,loss` or `none`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listed(pub BTreeMap<Kind, Numbers>);
+pub struct OccurrenceList(pub BTreeMap<Kind, Numbers>);
 
 /// Maximum span of a parsed range.
 const RANGE_MAX: u64 = 1_000_000;
 
-impl FromStr for Listed {
+impl FromStr for OccurrenceList {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Listed, String> {
+    fn from_str(text: &str) -> Result<OccurrenceList, String> {
         if text == "none" {
-            return Ok(Listed(BTreeMap::new()));
+            return Ok(OccurrenceList(BTreeMap::new()));
         }
         let item = |item: &str| {
             let (name, numbers) = item.split_once(':').map_or((item, None), |(name, numbers)| (name, Some(numbers)));
@@ -220,7 +220,7 @@ impl FromStr for Listed {
             let kind = Kind::ALL.iter().find(|(known, _)| *known == name).ok_or_else(|| format!("there are {}", known()))?.1;
             Ok((kind, numbers.map_or(Ok(Numbers::All), numbers_in)?))
         };
-        text.split(',').map(item).collect::<Result<_, String>>().map(Listed)
+        text.split(',').map(item).collect::<Result<_, String>>().map(OccurrenceList)
     }
 }
 
@@ -242,17 +242,17 @@ fn numbers_in(text: &str) -> Result<Numbers, String> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Occurrence {
     /// Its kind and sequence number.
-    pub name: Name,
+    pub name: OccurrenceId,
     /// Simulated time (microseconds).
     pub time: u64,
     /// A short description.
-    pub words: String,
+    pub description: String,
 }
 
 impl fmt::Display for Occurrence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, number) = self.name;
-        write!(f, "{:>12.3} ms  {}:{number}  {}", self.time as f64 / 1_000.0, kind.name(), self.words)
+        write!(f, "{:>12.3} ms  {}:{number}  {}", self.time as f64 / 1_000.0, kind.name(), self.description)
     }
 }
 
@@ -261,57 +261,57 @@ impl fmt::Display for Occurrence {
 pub struct Schedule {
     seed: u64,
     selection: Selection,
-    streams: Vec<Dice>,
+    streams: Vec<SimRng>,
     counts: [u64; Kind::ALL.len()],
     /// Whether to record descriptions.
-    pub tells: bool,
+    pub records_descriptions: bool,
     /// The occurrences so far, in order.
     pub occurrences: Vec<Occurrence>,
 }
 
 /// An enabled occurrence that is about to be injected.
 #[derive(Debug)]
-pub struct Strike {
+pub struct Injection {
     /// Its kind and sequence number.
-    pub name: Name,
+    pub name: OccurrenceId,
     /// The RNG stream for all of its parameters.
-    pub dice: Dice,
+    pub rng: SimRng,
 }
 
 impl Schedule {
     /// An empty schedule.
     pub fn new(seed: u64, selection: Selection) -> Schedule {
-        let streams = Kind::ALL.iter().map(|(_, kind)| Dice::of(seed, stream((*kind, 0)))).collect();
-        Schedule { seed, selection, streams, counts: [0; Kind::ALL.len()], tells: false, occurrences: Vec::new() }
+        let streams = Kind::ALL.iter().map(|(_, kind)| SimRng::new(seed, stream((*kind, 0)))).collect();
+        Schedule { seed, selection, streams, counts: [0; Kind::ALL.len()], records_descriptions: false, occurrences: Vec::new() }
     }
 
     /// The RNG stream that decides when `kind` occurs.
-    pub fn dice(&mut self, kind: Kind) -> &mut Dice {
+    pub fn rng(&mut self, kind: Kind) -> &mut SimRng {
         &mut self.streams[kind as usize]
     }
 
     /// Returns true with the given probability, drawing from the stream of `kind`.
     pub fn chance(&mut self, kind: Kind, probability: f64) -> bool {
-        self.dice(kind).chance(probability)
+        self.rng(kind).chance(probability)
     }
 
     /// Numbers the next occurrence of `kind` and returns it if it is enabled. Every fault must pass through here. The caller
-    /// records the injected fault with [`Schedule::note`].
-    pub fn strikes(&mut self, kind: Kind) -> Option<Strike> {
+    /// records the injected fault with [`Schedule::record`].
+    pub fn next_injection(&mut self, kind: Kind) -> Option<Injection> {
         let count = &mut self.counts[kind as usize];
         *count += 1;
         let name = (kind, *count);
-        self.selection.lets(name).then(|| Strike { name, dice: Dice::of(self.seed, stream(name)) })
+        self.selection.allows(name).then(|| Injection { name, rng: SimRng::new(self.seed, stream(name)) })
     }
 
     /// Records an occurrence.
-    pub fn note(&mut self, name: Name, time: u64, words: String) {
-        self.occurrences.push(Occurrence { name, time, words });
+    pub fn record(&mut self, name: OccurrenceId, time: u64, description: String) {
+        self.occurrences.push(Occurrence { name, time, description });
     }
 }
 
-fn stream((kind, number): Name) -> u64 {
-    STREAMS + kind as u64 * STREAMS_OF_A_KIND + number
+fn stream((kind, number): OccurrenceId) -> u64 {
+    STREAMS + kind as u64 * STREAMS_PER_KIND + number
 }
 
 #[cfg(test)]
@@ -321,36 +321,36 @@ mod tests {
     #[test]
     fn selection_round_trips() {
         for text in ["none", "loss", "client:1+3,crash:3,cut:1+4-6,loss:17", "late-duplicate:2-3"] {
-            let listed: Listed = text.parse().expect("it is a list");
+            let listed: OccurrenceList = text.parse().expect("it is a list");
             assert_eq!(Selection { only: Some(listed.0), ..Selection::default() }.options(), format!(" --only {text}"));
         }
         for text in ["", "crash:", "crash:x", "loose", "cut:3-1", "cut:0-99999999"] {
-            assert!(text.parse::<Listed>().is_err(), "{text}");
+            assert!(text.parse::<OccurrenceList>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn selection_enables_listed_faults_and_defaults_to_all_clients() {
         let selection = Selection::only([(Kind::Cut, 2)]);
-        assert!(selection.lets((Kind::Cut, 2)) && !selection.lets((Kind::Cut, 1)) && !selection.lets((Kind::Loss, 2)));
-        assert!(selection.lets((Kind::Client, 4)) && !Selection::only([(Kind::Client, 1)]).lets((Kind::Client, 4)));
+        assert!(selection.allows((Kind::Cut, 2)) && !selection.allows((Kind::Cut, 1)) && !selection.allows((Kind::Loss, 2)));
+        assert!(selection.allows((Kind::Client, 4)) && !Selection::only([(Kind::Client, 1)]).allows((Kind::Client, 4)));
         let without = Selection { without: BTreeMap::from([(Kind::Loss, Numbers::All)]), ..Selection::default() };
-        assert!(!without.lets((Kind::Loss, 2)) && without.lets((Kind::Cut, 1)) && !without.is_everything());
+        assert!(!without.allows((Kind::Loss, 2)) && without.allows((Kind::Cut, 1)) && !without.is_everything());
     }
 
     #[test]
     fn occurrence_rng_is_independent_of_earlier_occurrences() {
         let third = |selection| {
             let mut schedule = Schedule::new(5, selection);
-            let strikes: Vec<Option<Strike>> = (0..3)
+            let injections: Vec<Option<Injection>> = (0..3)
                 .map(|_| {
-                    let mut strike = schedule.strikes(Kind::Crash)?;
+                    let mut injection = schedule.next_injection(Kind::Crash)?;
                     // This draw must not affect later occurrences.
-                    strike.dice.number();
-                    Some(strike)
+                    injection.rng.next_u64();
+                    Some(injection)
                 })
                 .collect();
-            strikes.into_iter().next_back().flatten().map(|mut strike| strike.dice.number())
+            injections.into_iter().next_back().flatten().map(|mut injection| injection.rng.next_u64())
         };
         let alone = third(Selection::only([(Kind::Crash, 3)]));
         assert!(alone.is_some() && alone == third(Selection::default()));

@@ -2,7 +2,7 @@
 
 use super::case::{Case, run};
 use super::regressions;
-use crate::plan::Plant;
+use crate::plan::EnvBug;
 use crate::tooling::progress::Progress;
 use crate::world::{Report, Stats};
 use std::cell::Cell;
@@ -19,7 +19,7 @@ pub const DISCARDED_MAX: f64 = 0.05;
 /// Minimum fraction of requests answered after healing.
 pub const HEALED_MIN: f64 = 0.999;
 /// Maximum number of failing seeds reported in full.
-const TOLD_MAX: usize = 10;
+const REPORTED_MAX: usize = 10;
 
 /// Aggregated results of a batch of seeds.
 #[derive(Default, Debug)]
@@ -35,7 +35,7 @@ pub struct Summary {
     /// Simulated microseconds.
     pub time: u64,
     /// Dots tracked by the durability oracle.
-    pub promises: u64,
+    pub tracked_dots: u64,
     /// Reads checked.
     pub reads: u64,
     /// Keys with siblings in the end.
@@ -51,12 +51,12 @@ thread_local! {
 }
 
 /// Installs a panic hook that prints the current seed, so that failed assertions can be replayed.
-pub fn name_the_seed_in_panics(plant: Plant) {
-    let usual = std::panic::take_hook();
+pub fn install_panic_hook(env_bug: EnvBug) {
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        usual(info);
+        default_hook(info);
         if let Some(seed) = SEED.get() {
-            eprintln!("seed {seed} panicked; replay it with: {}", replay_line(&Case::of(seed, plant)));
+            eprintln!("seed {seed} panicked; replay it with: {}", replay_line(&Case::new(seed, env_bug)));
         }
     }));
 }
@@ -67,7 +67,7 @@ pub struct Batch {
     /// Number of threads.
     pub jobs: usize,
     /// The environment bug to inject.
-    pub plant: Plant,
+    pub env_bug: EnvBug,
     /// Whether to show progress on a terminal.
     pub shows_progress: bool,
     /// Whether to stop starting seeds after the first failure.
@@ -77,13 +77,13 @@ pub struct Batch {
 }
 
 /// Runs `seeds` on `jobs` threads.
-pub fn run_seeds(seeds: Range<u64>, jobs: usize, plant: Plant, shows_progress: bool, stops_at_first: bool) -> Summary {
-    run_batch(seeds, Batch { jobs, plant, shows_progress, stops_at_first, time: None })
+pub fn run_seeds(seeds: Range<u64>, jobs: usize, env_bug: EnvBug, shows_progress: bool, stops_at_first: bool) -> Summary {
+    run_batch(seeds, Batch { jobs, env_bug, shows_progress, stops_at_first, time: None })
 }
 
 /// Runs `seeds`, or the prefix of them that fits the time limit.
 pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
-    let Batch { jobs, plant, stops_at_first, .. } = batch;
+    let Batch { jobs, env_bug, stops_at_first, .. } = batch;
     let next = AtomicU64::new(seeds.start);
     let summary = Mutex::new(Summary::default());
     let progress = Progress::new(batch.shows_progress);
@@ -99,23 +99,23 @@ pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
                         return;
                     }
                     SEED.set(Some(seed));
-                    let report = run(seed, plant, false);
+                    let report = run(seed, env_bug, false);
                     SEED.set(None);
                     let mut summary = summary.lock().expect("nobody panics while he counts");
                     if let Some(violation) = report.violations.first()
                         && batch.shows_progress
-                        && summary.failures.len() < TOLD_MAX
+                        && summary.failures.len() < REPORTED_MAX
                     {
-                        progress.tell(&format!("seed {seed}: {violation}"));
+                        progress.println(&format!("seed {seed}: {violation}"));
                     }
                     summary.add(report);
                     if stops_at_first && !summary.failures.is_empty() {
                         next.store(seeds.end, Ordering::Relaxed);
                     }
-                    let share_of_seeds = summary.seeds as f64 / (seeds.end - seeds.start) as f64;
+                    let seeds_done = summary.seeds as f64 / (seeds.end - seeds.start) as f64;
                     let elapsed = progress.elapsed().as_secs_f64();
-                    let share_of_time = batch.time.map_or(0.0, |time| elapsed / time.as_secs_f64().max(1.0));
-                    progress.show(share_of_seeds.max(share_of_time), || {
+                    let time_used = batch.time.map_or(0.0, |time| elapsed / time.as_secs_f64().max(1.0));
+                    progress.show(seeds_done.max(time_used), || {
                         let rate = summary.seeds as f64 / elapsed;
                         format!("{} seeds, {rate:.1} a second, {} failing", summary.seeds, summary.failures.len())
                     });
@@ -129,17 +129,17 @@ pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
 
 /// The command that replays a case and prints its trace.
 pub fn replay_line(case: &Case) -> String {
-    let planted = Plant::ALL.iter().find(|(_, known)| *known == case.plant).map(|(name, _)| format!(" --plant {name}"));
-    format!("cargo sim replay {}{}{}", case.seed, case.selection.options(), planted.unwrap_or_default())
+    let bug_option = EnvBug::ALL.iter().find(|(_, known)| *known == case.env_bug).map(|(name, _)| format!(" --plant {name}"));
+    format!("cargo sim replay {}{}{}", case.seed, case.selection.options(), bug_option.unwrap_or_default())
 }
 
 impl Summary {
     fn add(&mut self, report: Report) {
         self.seeds += 1;
-        self.discarded += u64::from(report.share_answered() < ANSWERED_MIN);
+        self.discarded += u64::from(report.answered_fraction() < ANSWERED_MIN);
         self.events += report.events;
         self.time += report.time;
-        self.promises += report.promises;
+        self.tracked_dots += report.tracked_dots;
         self.reads += report.reads;
         self.siblings += report.siblings;
         self.stats.add(&report.stats);
@@ -150,36 +150,36 @@ impl Summary {
     }
 
     /// Reasons why the batch failed; empty if it passed.
-    pub fn objections(&self) -> Vec<String> {
-        let mut objections = Vec::new();
+    pub fn failure_reasons(&self) -> Vec<String> {
+        let mut failure_reasons = Vec::new();
         if !self.failures.is_empty() {
-            objections.push(format!("{} of {} seeds broke a promise", self.failures.len(), self.seeds));
+            failure_reasons.push(format!("{} of {} seeds broke a promise", self.failures.len(), self.seeds));
         }
         if self.discarded as f64 > DISCARDED_MAX * self.seeds as f64 {
             let what =
                 format!("{} of {} seeds had less than {ANSWERED_MIN} of their requests answered", self.discarded, self.seeds);
-            objections.push(what);
+            failure_reasons.push(what);
         }
-        let healed = self.stats.answered_healed as f64 / self.stats.asked_healed.max(1) as f64;
+        let healed = self.stats.answered_healed as f64 / self.stats.requests_healed.max(1) as f64;
         if healed < HEALED_MIN {
-            objections.push(format!("after healing only {healed:.4} of the requests were answered"));
+            failure_reasons.push(format!("after healing only {healed:.4} of the requests were answered"));
         }
-        objections
+        failure_reasons
     }
 
     /// Prints the failures and statistics.
-    pub fn print(&self, elapsed: Duration, plant: Plant) {
-        for (seed, violations) in self.failures.iter().take(TOLD_MAX) {
+    pub fn print(&self, elapsed: Duration, env_bug: EnvBug) {
+        for (seed, violations) in self.failures.iter().take(REPORTED_MAX) {
             println!("seed {seed}:");
             violations.iter().take(3).for_each(|violation| println!("  {violation}"));
-            let case = Case::of(*seed, plant);
+            let case = Case::new(*seed, env_bug);
             println!("  replay it with: {}", replay_line(&case));
-            if plant == Plant::None {
+            if env_bug == EnvBug::None {
                 println!("  keep it in sim/regressions.txt: {}", regressions::line(&case, &violations[0]));
             }
         }
-        if self.failures.len() > TOLD_MAX {
-            let more: Vec<String> = self.failures.keys().skip(TOLD_MAX).take(40).map(u64::to_string).collect();
+        if self.failures.len() > REPORTED_MAX {
+            let more: Vec<String> = self.failures.keys().skip(REPORTED_MAX).take(40).map(u64::to_string).collect();
             println!("and seeds {}", more.join(" "));
         }
         let seconds = elapsed.as_secs_f64();
@@ -189,18 +189,18 @@ impl Summary {
         row("seeds", format!("{} ({} discarded), {:.1} a second", self.seeds, self.discarded, self.seeds as f64 / seconds));
         row("events", format!("{} ({:.0} a second)", self.events, self.events as f64 / seconds));
         row("simulated time", format!("{:.0} s in {seconds:.1} s", self.time as f64 / 1e6));
-        row("requests during chaos", format!("{}, answered {:.1} %", stats.asked, share(stats.answered, stats.asked)));
+        row("requests during chaos", format!("{}, answered {:.1} %", stats.requests, share(stats.answered, stats.requests)));
         row(
             "requests after healing",
-            format!("{}, answered {:.2} %", stats.asked_healed, share(stats.answered_healed, stats.asked_healed)),
+            format!("{}, answered {:.2} %", stats.requests_healed, share(stats.answered_healed, stats.requests_healed)),
         );
         row("writes", format!("{} acknowledged, {} unknown", stats.acked, stats.unknown));
         row("writes that expire", format!("{}; {} of their values were dropped by the end", stats.expiring, stats.dropped));
-        row("writes with stand-ins", stats.stood_in.to_string());
+        row("writes with stand-ins", stats.fallback_writes.to_string());
         row("tries again", format!("{}; {} writes acknowledged by one", stats.retries, stats.retried));
         row("reads judged", format!("{}; {} with conflicts, at most {} versions", self.reads, stats.conflicts, stats.versions_max));
         row("keys with siblings at the end", self.siblings.to_string());
-        row("promises shadowed", self.promises.to_string());
+        row("promises shadowed", self.tracked_dots.to_string());
         for (fault, count) in &stats.faults {
             row(&format!("  fault: {fault}"), count.to_string());
         }
@@ -210,9 +210,9 @@ impl Summary {
 
 impl Stats {
     fn add(&mut self, other: &Stats) {
-        self.asked += other.asked;
+        self.requests += other.requests;
         self.answered += other.answered;
-        self.asked_healed += other.asked_healed;
+        self.requests_healed += other.requests_healed;
         self.answered_healed += other.answered_healed;
         self.acked += other.acked;
         self.expiring += other.expiring;
@@ -222,7 +222,7 @@ impl Stats {
         self.versions_max = self.versions_max.max(other.versions_max);
         self.retries += other.retries;
         self.retried += other.retried;
-        self.stood_in += other.stood_in;
+        self.fallback_writes += other.fallback_writes;
         for (fault, count) in &other.faults {
             *self.faults.entry(fault.clone()).or_default() += count;
         }

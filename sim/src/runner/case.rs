@@ -1,9 +1,9 @@
 //! Runs a single seed.
 
 use crate::plan::schedule::Selection;
-use crate::plan::{Plan, Plant};
+use crate::plan::{EnvBug, Plan};
 use crate::trace::Trace;
-use crate::trace::filter::Telling;
+use crate::trace::filter::TraceFilter;
 use crate::world::{Report, World};
 
 /// A seed and overrides for its run.
@@ -12,32 +12,32 @@ pub struct Case {
     /// The seed.
     pub seed: u64,
     /// The injected environment bug.
-    pub plant: Plant,
+    pub env_bug: EnvBug,
     /// The enabled faults and clients.
     pub selection: Selection,
 }
 
 impl Case {
     /// A case with all faults and clients enabled.
-    pub fn of(seed: u64, plant: Plant) -> Case {
-        Case { seed, plant, selection: Selection::default() }
+    pub fn new(seed: u64, env_bug: EnvBug) -> Case {
+        Case { seed, env_bug, selection: Selection::default() }
     }
 
-    /// Runs the case and prints the events selected by `telling` to standard output.
-    pub fn run(&self, telling: Telling) -> Report {
-        let plan = Plan::draw(self.seed, self.plant);
-        let mut world = World::of(plan, self.selection.clone(), Trace::telling(telling));
-        world.schedule.tells = true;
+    /// Runs the case and prints the events selected by `filter` to standard output.
+    pub fn run(&self, filter: TraceFilter) -> Report {
+        let plan = Plan::draw(self.seed, self.env_bug);
+        let mut world = World::with_selection(plan, self.selection.clone(), Trace::with_filter(filter));
+        world.schedule.records_descriptions = true;
         world.report()
     }
 }
 
-/// Runs a seed, printing the trace to standard output if `prints` is set.
-pub fn run(seed: u64, plant: Plant, prints: bool) -> Report {
-    run_plan(Plan::draw(seed, plant), prints)
+/// Runs a seed, printing the trace to standard output if `print_trace` is set.
+pub fn run(seed: u64, env_bug: EnvBug, print_trace: bool) -> Report {
+    run_plan(Plan::draw(seed, env_bug), print_trace)
 }
 
-/// Runs a plan, printing the trace to standard output if `prints` is set.
-pub fn run_plan(plan: Plan, prints: bool) -> Report {
-    World::new(plan, prints).report()
+/// Runs a plan, printing the trace to standard output if `print_trace` is set.
+pub fn run_plan(plan: Plan, print_trace: bool) -> Report {
+    World::new(plan, print_trace).report()
 }

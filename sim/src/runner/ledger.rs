@@ -14,7 +14,7 @@ pub const LEDGER: &str = "sim/LEDGER.jsonl";
 /// The coverage and result of a run. Zero coverage counts are omitted from the JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Line {
+pub struct LedgerEntry {
     /// The commit, marked if the working tree was dirty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
@@ -91,27 +91,27 @@ fn is_zero(number: &u64) -> bool {
 /// Maximum number of violation descriptions kept.
 const VIOLATED_MAX: usize = 10;
 
-impl Line {
+impl LedgerEntry {
     /// Summarizes a batch; `done` is the range of seeds that ran.
-    pub fn of_seeds(done: &Range<u64>, summary: &Summary, seconds: u64) -> Line {
-        let told = summary.failures.iter().map(|(seed, violations)| format!("seed {seed}: {}", violations[0]));
-        let mut line = Line {
+    pub fn from_batch(done: &Range<u64>, summary: &Summary, seconds: u64) -> LedgerEntry {
+        let failures = summary.failures.iter().map(|(seed, violations)| format!("seed {seed}: {}", violations[0]));
+        let mut line = LedgerEntry {
             seeds: format!("{}..{}", done.start, done.end),
             discarded: summary.discarded,
-            asked: summary.stats.asked + summary.stats.asked_healed,
+            asked: summary.stats.requests + summary.stats.requests_healed,
             acked: summary.stats.acked,
             reads: summary.reads,
             faults: summary.stats.faults.clone(),
             seconds,
-            ..Line::default()
+            ..LedgerEntry::default()
         };
         // Failing seeds are counted individually, so skip the first objection, which only summarizes them.
-        line.object(told.chain(summary.objections().into_iter().skip(usize::from(!summary.failures.is_empty()))));
+        line.add_violations(failures.chain(summary.failure_reasons().into_iter().skip(usize::from(!summary.failures.is_empty()))));
         line
     }
 
     /// Adds violations.
-    pub fn object(&mut self, violations: impl IntoIterator<Item = String>) {
+    pub fn add_violations(&mut self, violations: impl IntoIterator<Item = String>) {
         for violation in violations {
             self.violations += 1;
             if self.violated.len() < VIOLATED_MAX {
@@ -121,7 +121,7 @@ impl Line {
     }
 
     /// Adds the counts of `other`, leaving the commit, date, command and duration unchanged.
-    pub fn add(&mut self, other: Line) {
+    pub fn add(&mut self, other: LedgerEntry) {
         if self.seeds.is_empty() {
             self.seeds = other.seeds;
         }
@@ -142,13 +142,13 @@ impl Line {
         for (into, from) in [(&mut self.faults, other.faults), (&mut self.real_faults, other.real_faults)] {
             from.into_iter().for_each(|(kind, count)| *into.entry(kind).or_default() += count);
         }
-        let untold = other.violations.saturating_sub(other.violated.len() as u64);
-        self.object(other.violated);
-        self.violations += untold;
+        let omitted = other.violations.saturating_sub(other.violated.len() as u64);
+        self.add_violations(other.violated);
+        self.violations += omitted;
     }
 
     /// Fills in the current commit, its date and the command.
-    pub fn signed(mut self, command: &str) -> Line {
+    pub fn stamped(mut self, command: &str) -> LedgerEntry {
         let (commit, date) = commit().unwrap_or_else(|| ("unknown".to_string(), String::new()));
         (self.commit, self.date, self.command) = (commit, date, command.to_string());
         self
@@ -162,12 +162,12 @@ impl Line {
 
 /// The current commit, marked if the working tree is dirty, and its date.
 fn commit() -> Option<(String, String)> {
-    let ask = |arguments: &[&str]| {
+    let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_string())
     };
-    let (commit, date) = (ask(&["log", "-1", "--format=%h"])?, ask(&["log", "-1", "--format=%cs"])?);
-    let changed = ask(&["status", "--porcelain", "--untracked-files=no"]).is_some_and(|changes| !changes.is_empty());
+    let (commit, date) = (git(&["log", "-1", "--format=%h"])?, git(&["log", "-1", "--format=%cs"])?);
+    let changed = git(&["status", "--porcelain", "--untracked-files=no"]).is_some_and(|changes| !changes.is_empty());
     Some((if changed { format!("{commit}, changed") } else { commit }, date))
 }
 
@@ -175,20 +175,20 @@ fn commit() -> Option<(String, String)> {
 ///
 /// # Errors
 /// The file is missing or not writable, typically because the working directory is not the repository root.
-pub fn append(line: &Line) -> std::io::Result<()> {
+pub fn append(line: &LedgerEntry) -> std::io::Result<()> {
     OpenOptions::new().append(true).open(LEDGER)?.write_all(format!("{}\n", line.json()).as_bytes())
 }
 
 /// The first seed above both the ledger's ranges and the range reserved for routine runs.
 pub fn first_fresh_seed() -> u64 {
-    fresh_behind(&std::fs::read_to_string(LEDGER).unwrap_or_default())
+    first_seed_after(&std::fs::read_to_string(LEDGER).unwrap_or_default())
 }
 
 /// Seeds below this are reserved for routine runs.
 const FRESH: u64 = 100_000;
 
-fn fresh_behind(ledger: &str) -> u64 {
-    let lines = ledger.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
+fn first_seed_after(ledger: &str) -> u64 {
+    let lines = ledger.lines().filter_map(|line| serde_json::from_str::<LedgerEntry>(line).ok());
     let ends = lines.filter_map(|line| line.seeds.split_once("..")?.1.parse::<u64>().ok());
     ends.max().unwrap_or(0).max(FRESH)
 }
@@ -199,25 +199,25 @@ mod tests {
 
     #[test]
     fn json_omits_zero_counts_and_round_trips() {
-        let line = Line { seeds: "1..2".into(), acked: 3, ..Line::default() };
+        let line = LedgerEntry { seeds: "1..2".into(), acked: 3, ..LedgerEntry::default() };
         assert_eq!(line.json(), r#"{"seeds":"1..2","acked":3,"violations":0,"seconds":0}"#);
-        assert_eq!(serde_json::from_str::<Line>(&line.json()).expect("it is a line"), line);
+        assert_eq!(serde_json::from_str::<LedgerEntry>(&line.json()).expect("it is a line"), line);
     }
 
     #[test]
     fn stages_add_up_and_every_violation_counts() {
-        let mut night = Line::default();
-        let mut seeds = Line { seeds: "5..9".into(), faults: BTreeMap::from([("Cut".into(), 2)]), ..Line::default() };
-        seeds.object((0..12).map(|seed| format!("seed {seed}")));
+        let mut night = LedgerEntry::default();
+        let mut seeds = LedgerEntry { seeds: "5..9".into(), faults: BTreeMap::from([("Cut".into(), 2)]), ..LedgerEntry::default() };
+        seeds.add_violations((0..12).map(|seed| format!("seed {seed}")));
         night.add(seeds.clone());
-        night.add(Line { seeds: "0..1".into(), ..seeds });
+        night.add(LedgerEntry { seeds: "0..1".into(), ..seeds });
         assert_eq!((night.seeds.as_str(), night.violations, night.violated.len(), night.faults["Cut"]), ("5..9", 24, 10, 4));
     }
 
     #[test]
     fn fresh_seeds_start_after_all_recorded_ranges() {
-        assert_eq!(fresh_behind(""), FRESH);
+        assert_eq!(first_seed_after(""), FRESH);
         let ledger = "{\"seeds\":\"500000..600000\"}\nno line\n{\"seeds\":\"0..10\"}\n{\"fuzz_runs\":4}\n";
-        assert_eq!(fresh_behind(ledger), 600_000);
+        assert_eq!(first_seed_after(ledger), 600_000);
     }
 }

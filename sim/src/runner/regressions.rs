@@ -2,10 +2,10 @@
 
 use super::batch::replay_line;
 use super::case::Case;
-use crate::plan::Plant;
-use crate::plan::schedule::{Listed, Selection};
+use crate::plan::EnvBug;
+use crate::plan::schedule::{OccurrenceList, Selection};
 
-const LINES: &str = include_str!("../regressions.txt");
+const LINES: &str = include_str!("../../regressions.txt");
 
 /// One entry of the file.
 #[derive(Clone, Debug)]
@@ -13,7 +13,7 @@ pub struct Regression {
     /// The case to run.
     pub case: Case,
     /// A description of the original failure.
-    pub words: String,
+    pub description: String,
 }
 
 /// Parses all entries.
@@ -27,30 +27,30 @@ pub fn all() -> Vec<Regression> {
 
 /// `SEED [--only LIST] [--without LIST] # words`, as [`line()`] writes it.
 fn read(line: &str) -> Result<Regression, String> {
-    let (case, words) = line.split_once('#').ok_or("words behind a # are missing")?;
+    let (case, description) = line.split_once('#').ok_or("words behind a # are missing")?;
     let mut parts = case.split_whitespace();
     let seed = parts.next().and_then(|seed| seed.parse().ok()).ok_or("it begins with no seed")?;
     let mut selection = Selection::default();
     while let Some(option) = parts.next() {
-        let list = parts.next().ok_or("an option without its list")?.parse::<Listed>()?.0;
+        let list = parts.next().ok_or("an option without its list")?.parse::<OccurrenceList>()?.0;
         match option {
             "--only" => selection.only = Some(list),
             "--without" => selection.without = list,
             _ => return Err(format!("{option} is no option here")),
         }
     }
-    Ok(Regression { case: Case { selection, ..Case::of(seed, Plant::None) }, words: words.trim().to_string() })
+    Ok(Regression { case: Case { selection, ..Case::new(seed, EnvBug::None) }, description: description.trim().to_string() })
 }
 
 /// Formats a case as a line of the file.
-pub fn line(case: &Case, words: &str) -> String {
-    format!("{}{} # {}", case.seed, case.selection.options(), words.replace('\n', " "))
+pub fn line(case: &Case, description: &str) -> String {
+    format!("{}{} # {}", case.seed, case.selection.options(), description.replace('\n', " "))
 }
 
 impl Regression {
     /// The message reported when this case fails again.
-    pub fn objection(&self, violation: &str) -> String {
-        format!("{violation}; replay it with: {} (it once found: {})", replay_line(&self.case), self.words)
+    pub fn failure_message(&self, violation: &str) -> String {
+        format!("{violation}; replay it with: {} (it once found: {})", replay_line(&self.case), self.description)
     }
 }
 
@@ -62,7 +62,7 @@ mod tests {
     fn line_round_trips() {
         let text = "12 --only crash:3,loss:1-2 --without client:1 # a write was lost";
         let regression = read(text).expect("it is a line");
-        assert_eq!(line(&regression.case, &regression.words), text);
+        assert_eq!(line(&regression.case, &regression.description), text);
         for wrong in ["12", "x # y", "12 --only # y", "12 --loud none # y"] {
             assert!(read(wrong).is_err(), "{wrong}");
         }

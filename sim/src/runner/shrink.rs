@@ -5,8 +5,8 @@
 //! Each trial is a full run with only the selected faults.
 
 use super::case::Case;
-use crate::plan::schedule::{Kind, Name, Numbers, Occurrence, Selection};
-use crate::trace::filter::Telling;
+use crate::plan::schedule::{Kind, Numbers, Occurrence, OccurrenceId, Selection};
+use crate::trace::filter::TraceFilter;
 use crate::world::Report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -40,7 +40,7 @@ pub struct Shrunk {
     /// How many runs it took.
     pub runs: u32,
     /// Whether the budget ran out before the search finished.
-    pub is_cut_short: bool,
+    pub budget_exhausted: bool,
 }
 
 impl Shrunk {
@@ -57,14 +57,15 @@ impl Shrunk {
 
 /// Shrinks a case, or returns `None` if it does not fail.
 pub fn shrink(case: &Case, limit: Limit) -> Option<Shrunk> {
-    let begin = Instant::now();
-    let report = case.run(Telling::Nothing);
+    let started = Instant::now();
+    let report = case.run(TraceFilter::Nothing);
     let oracle = report.violations.first()?.oracle;
     let names = names_of(&report);
-    let is_client = |name: &Name| name.0 == Kind::Client;
+    let is_client = |name: &OccurrenceId| name.0 == Kind::Client;
     let clients_before = names.iter().filter(|name| is_client(name)).count();
     let faults_before = names.len() - clients_before;
-    let mut search = Search { case, oracle, limit, begin, runs: 1, best: (case.selection.clone(), report), is_cut_short: false };
+    let mut search =
+        Search { case, oracle, limit, started, runs: 1, best: (case.selection.clone(), report), budget_exhausted: false };
     // Start from exactly the recorded occurrences. If they do not reproduce the failure, leave the case unchanged.
     if search.fails(&names).is_some() {
         search.without_whole_kinds();
@@ -79,11 +80,11 @@ pub fn shrink(case: &Case, limit: Limit) -> Option<Shrunk> {
         only.remove(&Kind::Client);
     }
     let case = Case { selection, ..case.clone() };
-    Some(Shrunk { case, report, faults_before, clients_before, runs: search.runs, is_cut_short: search.is_cut_short })
+    Some(Shrunk { case, report, faults_before, clients_before, runs: search.runs, budget_exhausted: search.budget_exhausted })
 }
 
-fn names_of(report: &Report) -> Vec<Name> {
-    let names: BTreeSet<Name> = report.schedule.iter().map(|occurrence| occurrence.name).collect();
+fn names_of(report: &Report) -> Vec<OccurrenceId> {
+    let names: BTreeSet<OccurrenceId> = report.schedule.iter().map(|occurrence| occurrence.name).collect();
     names.into_iter().collect()
 }
 
@@ -91,23 +92,23 @@ struct Search<'a> {
     case: &'a Case,
     oracle: &'static str,
     limit: Limit,
-    begin: Instant,
+    started: Instant,
     runs: u32,
     best: (Selection, Report),
-    is_cut_short: bool,
+    budget_exhausted: bool,
 }
 
 impl Search<'_> {
     /// Runs with only `names` enabled. If the same oracle fails, keeps the run as the best so far and returns the occurrences that
     /// fired.
-    fn fails(&mut self, names: &[Name]) -> Option<Vec<Name>> {
-        if self.runs >= self.limit.runs || self.begin.elapsed() > self.limit.time {
-            self.is_cut_short = true;
+    fn fails(&mut self, names: &[OccurrenceId]) -> Option<Vec<OccurrenceId>> {
+        if self.runs >= self.limit.runs || self.started.elapsed() > self.limit.time {
+            self.budget_exhausted = true;
             return None;
         }
         self.runs += 1;
         let selection = selection_of(names);
-        let report = Case { selection: selection.clone(), ..self.case.clone() }.run(Telling::Nothing);
+        let report = Case { selection: selection.clone(), ..self.case.clone() }.run(TraceFilter::Nothing);
         if !report.violations.iter().any(|violation| violation.oracle == self.oracle) {
             return None;
         }
@@ -117,13 +118,13 @@ impl Search<'_> {
         Some(happened)
     }
 
-    fn best_names(&self) -> Vec<Name> {
+    fn best_names(&self) -> Vec<OccurrenceId> {
         names_of(&self.best.1)
     }
 
     /// Tries with no faults, then removes one kind at a time, most frequent first.
     fn without_whole_kinds(&mut self) {
-        let clients: Vec<Name> = self.best_names().into_iter().filter(|name| name.0 == Kind::Client).collect();
+        let clients: Vec<OccurrenceId> = self.best_names().into_iter().filter(|name| name.0 == Kind::Client).collect();
         if self.fails(&clients).is_some() {
             return;
         }
@@ -133,7 +134,7 @@ impl Search<'_> {
             counts.into_iter().filter(|(kind, _)| *kind != Kind::Client).map(|(k, n)| (n, k)).collect();
         kinds.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
         for (_, kind) in kinds {
-            let without: Vec<Name> = self.best_names().into_iter().filter(|name| name.0 != kind).collect();
+            let without: Vec<OccurrenceId> = self.best_names().into_iter().filter(|name| name.0 != kind).collect();
             if without.len() < self.best_names().len() {
                 self.fails(&without);
             }
@@ -152,10 +153,10 @@ impl Search<'_> {
             let length = names.len().div_ceil(parts);
             let is_smaller = (0..names.len()).step_by(length).any(|first| {
                 let end = (first + length).min(names.len());
-                let rest: Vec<Name> = names[..first].iter().chain(&names[end..]).copied().collect();
+                let rest: Vec<OccurrenceId> = names[..first].iter().chain(&names[end..]).copied().collect();
                 self.fails(&rest).is_some_and(|left| left.len() < names.len())
             });
-            if self.is_cut_short {
+            if self.budget_exhausted {
                 return;
             }
             match (is_smaller, parts == names.len()) {
@@ -166,7 +167,7 @@ impl Search<'_> {
         }
     }
 
-    fn without_the_last(&mut self, names: &[Name]) {
+    fn without_the_last(&mut self, names: &[OccurrenceId]) {
         if !names.is_empty() {
             self.fails(&[]);
         }
@@ -174,7 +175,7 @@ impl Search<'_> {
 }
 
 /// Selects exactly `names`. Clients are enabled by default, so they must be denied explicitly if none is listed.
-fn selection_of(names: &[Name]) -> Selection {
+fn selection_of(names: &[OccurrenceId]) -> Selection {
     let mut selection = Selection::only(names.iter().copied());
     if !names.iter().any(|name| name.0 == Kind::Client) {
         selection.without.insert(Kind::Client, Numbers::All);

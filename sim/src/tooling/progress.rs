@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Redraw interval.
-const EVERY: Duration = Duration::from_millis(500);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 /// Line width in characters.
 const WIDTH: usize = 100;
 /// Bar width in characters.
@@ -14,7 +14,7 @@ const BAR: usize = 24;
 /// A progress bar on standard error.
 pub struct Progress {
     is_shown: bool,
-    begin: Instant,
+    started: Instant,
     shown: Mutex<Instant>,
 }
 
@@ -22,31 +22,31 @@ impl Progress {
     /// The bar is shown if `is_wanted` is set and standard error is a terminal.
     pub fn new(is_wanted: bool) -> Progress {
         let now = Instant::now();
-        Progress { is_shown: is_wanted && std::io::stderr().is_terminal(), begin: now, shown: Mutex::new(now) }
+        Progress { is_shown: is_wanted && std::io::stderr().is_terminal(), started: now, shown: Mutex::new(now) }
     }
 
     /// Time since creation.
     pub fn elapsed(&self) -> Duration {
-        self.begin.elapsed()
+        self.started.elapsed()
     }
 
-    /// Reports progress from 0 to 1. `words` is called only on a redraw.
-    pub fn show(&self, share: f64, words: impl FnOnce() -> String) {
+    /// Reports progress from 0 to 1. `description` is called only on a redraw.
+    pub fn show(&self, share: f64, description: impl FnOnce() -> String) {
         if !self.is_shown {
             return;
         }
         let mut shown = self.shown.lock().expect("nobody panics while he prints");
-        if shown.elapsed() >= EVERY {
+        if shown.elapsed() >= REDRAW_INTERVAL {
             *shown = Instant::now();
-            eprint!("\r{:WIDTH$}\r{}", "", line(share, &words()));
+            eprint!("\r{:WIDTH$}\r{}", "", line(share, &description()));
             let _ = std::io::stderr().flush();
         }
     }
 
     /// Prints a permanent line, even without a terminal, so that failures are visible before a long run ends.
-    pub fn tell(&self, words: &str) {
+    pub fn println(&self, description: &str) {
         let wiped = if self.is_shown { format!("\r{:WIDTH$}\r", "") } else { String::new() };
-        eprintln!("{wiped}{words}");
+        eprintln!("{wiped}{description}");
     }
 }
 
@@ -58,10 +58,10 @@ impl Drop for Progress {
     }
 }
 
-fn line(share: f64, words: &str) -> String {
+fn line(share: f64, description: &str) -> String {
     let full = ((share * BAR as f64) as usize).min(BAR);
-    let words: String = words.chars().take(WIDTH - BAR - 9).collect();
-    format!("[{}{}] {:>3.0} % {words}", "#".repeat(full), ".".repeat(BAR - full), share.min(1.0) * 100.0)
+    let description: String = description.chars().take(WIDTH - BAR - 9).collect();
+    format!("[{}{}] {:>3.0} % {description}", "#".repeat(full), ".".repeat(BAR - full), share.min(1.0) * 100.0)
 }
 
 #[cfg(test)]

@@ -7,71 +7,71 @@ use henge::peer::Origin;
 use std::collections::BTreeSet;
 
 /// The category of an event, for filtering.
-pub enum About<'a> {
+pub enum Category<'a> {
     /// Faults, startups and link changes. Passes every filter that prints.
-    Everything,
+    Lifecycle,
     /// Timers and disk jobs. Printed only in a full trace.
-    Routine,
+    Background,
     /// A message between peers.
     Message(&'a Message),
     /// A client's request.
     Request(Origin, &'a Request),
     /// The response to a client's request.
-    Answer(Origin),
+    Response(Origin),
 }
 
 /// Selects the events to print.
 #[derive(Clone, Default, Debug)]
-pub enum Telling {
+pub enum TraceFilter {
     /// Nothing.
     #[default]
     Nothing,
     /// All events, including timers and disk jobs.
     All,
     /// All but timers, disks and gossip.
-    Conversation,
+    Foreground,
     /// The events of one key, plus faults.
-    OfKey(OfKey),
+    KeyFilter(KeyFilter),
 }
 
 /// Filter state for one key. Tracks the key's requests in order to match their responses.
 #[derive(Clone, Debug)]
-pub struct OfKey {
+pub struct KeyFilter {
     name: Bytes,
     operations: BTreeSet<u64>,
     requests: BTreeSet<Origin>,
 }
 
-impl Telling {
+impl TraceFilter {
     /// A filter for `key`.
-    pub fn of_key(key: KeyId) -> Telling {
-        Telling::OfKey(OfKey { name: key_name(key), operations: BTreeSet::new(), requests: BTreeSet::new() })
+    pub fn of_key(key: KeyId) -> TraceFilter {
+        TraceFilter::KeyFilter(KeyFilter { name: key_name(key), operations: BTreeSet::new(), requests: BTreeSet::new() })
     }
 
     /// Whether the filter prints anything.
-    pub fn tells(&self) -> bool {
-        !matches!(self, Telling::Nothing)
+    pub fn is_printing(&self) -> bool {
+        !matches!(self, TraceFilter::Nothing)
     }
 
     /// Whether an event passes the filter.
-    pub fn wants(&mut self, about: &About<'_>) -> bool {
-        match (self, about) {
-            (Telling::Nothing, _) => false,
-            (Telling::All, _) | (_, About::Everything) => true,
-            (_, About::Routine) => false,
-            (Telling::Conversation, About::Message(message)) => !matches!(message, Message::Gossip(_)),
-            (Telling::Conversation, _) => true,
-            (Telling::OfKey(of), About::Message(message)) => of.concerns(message),
-            (Telling::OfKey(of), About::Request(origin, request)) => {
-                of.names(request) && (of.requests.insert(*origin) || of.requests.contains(origin))
+    pub fn accepts(&mut self, category: &Category<'_>) -> bool {
+        match (self, category) {
+            (TraceFilter::Nothing, _) => false,
+            (TraceFilter::All, _) | (_, Category::Lifecycle) => true,
+            (_, Category::Background) => false,
+            (TraceFilter::Foreground, Category::Message(message)) => !matches!(message, Message::Gossip(_)),
+            (TraceFilter::Foreground, _) => true,
+            (TraceFilter::KeyFilter(filter), Category::Message(message)) => filter.concerns(message),
+            (TraceFilter::KeyFilter(filter), Category::Request(origin, request)) => {
+                filter.targets_key(request) && (filter.requests.insert(*origin) || filter.requests.contains(origin))
             }
-            (Telling::OfKey(of), About::Answer(origin)) => of.requests.contains(origin),
+            (TraceFilter::KeyFilter(filter), Category::Response(origin)) => filter.requests.contains(origin),
         }
     }
 }
 
-impl OfKey {
-    fn names(&self, request: &Request) -> bool {
+impl KeyFilter {
+    fn targets_key(&self, request: &Request) -> bool {
         let key = match request {
             Request::Put(put) => &put.key,
             Request::Update(update) => &update.key,
@@ -84,7 +84,7 @@ impl OfKey {
 
     /// True if a message names the key, or answers one that did.
     fn concerns(&mut self, message: &Message) -> bool {
-        let (names, operation) = match message {
+        let (targets_key, operation) = match message {
             Message::Apply(_) | Message::ApplyAll(_) => {
                 let of_key = message.applies().iter().filter(|apply| apply.key == self.name);
                 let operations: Vec<u64> = of_key.map(|apply| apply.operation.0).collect();
@@ -92,8 +92,8 @@ impl OfKey {
                 return !operations.is_empty();
             }
             Message::Fetch(fetch) => (fetch.key == self.name, fetch.operation.0),
-            Message::Forward(forward) => (self.names(&forward.request), forward.operation.0),
-            Message::Comparing(comparing) => match &**comparing {
+            Message::Forward(forward) => (self.targets_key(&forward.request), forward.operation.0),
+            Message::Comparing(exchange) => match &**exchange {
                 Comparing::FetchEntries(fetch) => (fetch.keys.contains(&self.name), fetch.pull.0),
                 Comparing::Entries(entries) => return self.operations.contains(&entries.pull.0),
                 _ => return false,
@@ -105,19 +105,19 @@ impl OfKey {
             Message::Forwarded(forwarded) => return self.operations.contains(&forwarded.operation.0),
             _ => return false,
         };
-        if names {
+        if targets_key {
             self.operations.insert(operation);
         }
-        names
+        targets_key
     }
 }
 
 /// Describes the recorded writes of a key in invocation order, each with its causal context and outcome.
 pub fn writes_of(history: &History, key: KeyId) -> Vec<String> {
-    history.of_key(key).map(told).collect()
+    history.of_key(key).map(describe_write).collect()
 }
 
-fn told(write: &Write) -> String {
+fn describe_write(write: &Write) -> String {
     let values: Vec<String> = write
         .values
         .iter()
@@ -151,10 +151,10 @@ mod tests {
 
     #[test]
     fn key_filter_passes_requests_for_the_key_and_their_responses() {
-        let mut telling = Telling::of_key(KeyId(3));
-        assert!(!telling.wants(&About::Message(&applied(1))));
-        assert!(telling.wants(&About::Message(&fetch(1, 3))) && telling.wants(&About::Message(&applied(1))));
-        assert!(!telling.wants(&About::Message(&fetch(2, 4))) && !telling.wants(&About::Message(&applied(2))));
+        let mut filter = TraceFilter::of_key(KeyId(3));
+        assert!(!filter.accepts(&Category::Message(&applied(1))));
+        assert!(filter.accepts(&Category::Message(&fetch(1, 3))) && filter.accepts(&Category::Message(&applied(1))));
+        assert!(!filter.accepts(&Category::Message(&fetch(2, 4))) && !filter.accepts(&Category::Message(&applied(2))));
         let get = |key| {
             let (key, r) = (key_name(KeyId(key)), Quorum::Default);
             Request::Get(Get {
@@ -168,8 +168,8 @@ mod tests {
             })
         };
         let origin = |client| Origin { client, request: 1 };
-        assert!(telling.wants(&About::Request(origin(1), &get(3))) && telling.wants(&About::Answer(origin(1))));
-        assert!(!telling.wants(&About::Request(origin(2), &get(30))) && !telling.wants(&About::Answer(origin(2))));
-        assert!(telling.wants(&About::Everything) && !telling.wants(&About::Routine));
+        assert!(filter.accepts(&Category::Request(origin(1), &get(3))) && filter.accepts(&Category::Response(origin(1))));
+        assert!(!filter.accepts(&Category::Request(origin(2), &get(30))) && !filter.accepts(&Category::Response(origin(2))));
+        assert!(filter.accepts(&Category::Lifecycle) && !filter.accepts(&Category::Background));
     }
 }

@@ -3,7 +3,7 @@
 pub mod filter;
 
 use bytes::Bytes;
-use filter::{About, Telling};
+use filter::{Category, TraceFilter};
 use henge::message::{Apply, Comparing, Message, Naming, Reply, Request};
 use henge::vclock::{Entry, unpack};
 use std::fmt::{self, Write};
@@ -14,45 +14,58 @@ use twox_hash::XxHash3_64;
 pub struct Trace {
     hasher: XxHash3_64,
     events: u64,
-    telling: Telling,
+    filter: TraceFilter,
 }
 
 impl Trace {
     /// A silent trace, or one that prints.
-    pub fn new(prints: bool) -> Trace {
-        Trace::telling(if prints { Telling::All } else { Telling::Nothing })
+    pub fn new(print_trace: bool) -> Trace {
+        Trace::with_filter(if print_trace { TraceFilter::All } else { TraceFilter::Nothing })
     }
 
-    /// A trace that prints the events selected by `telling`.
-    pub fn telling(telling: Telling) -> Trace {
-        Trace { hasher: XxHash3_64::with_seed(0), events: 0, telling }
+    /// A trace that prints the events selected by `filter`.
+    pub fn with_filter(filter: TraceFilter) -> Trace {
+        Trace { hasher: XxHash3_64::with_seed(0), events: 0, filter }
     }
 
     /// True if it prints.
-    pub fn tells(&self) -> bool {
-        self.telling.tells()
+    pub fn is_printing(&self) -> bool {
+        self.filter.is_printing()
     }
 
-    /// Records an event at `time` (microseconds). `what` is hashed; `words` is only printed.
-    pub fn event(&mut self, time: u64, what: fmt::Arguments<'_>, words: impl FnOnce() -> String) {
-        self.event_about(&About::Everything, time, what, words);
+    /// Records an event at `time` (microseconds). `hashed` is hashed; `description` is only printed.
+    pub fn event(&mut self, time: u64, hashed: fmt::Arguments<'_>, description: impl FnOnce() -> String) {
+        self.event_in(&Category::Lifecycle, time, hashed, description);
     }
 
     /// Like `event`, with a category for filtering.
-    pub fn event_about(&mut self, about: &About<'_>, time: u64, what: fmt::Arguments<'_>, words: impl FnOnce() -> String) {
+    pub fn event_in(
+        &mut self,
+        category: &Category<'_>,
+        time: u64,
+        hashed: fmt::Arguments<'_>,
+        description: impl FnOnce() -> String,
+    ) {
         self.events += 1;
         self.hasher.write_u64(time);
         let mut sink = Sink(&mut self.hasher);
-        sink.write_fmt(what).expect("a hasher takes everything");
-        if self.telling.wants(about) {
-            println!("{:>12.3} ms  {}", time as f64 / 1_000.0, words());
+        sink.write_fmt(hashed).expect("a hasher takes everything");
+        if self.filter.accepts(category) {
+            println!("{:>12.3} ms  {}", time as f64 / 1_000.0, description());
         }
     }
 
     /// An event that carries a frame, whose bytes are hashed too.
-    pub fn frame(&mut self, about: &About<'_>, time: u64, what: fmt::Arguments<'_>, frame: &[u8], words: impl FnOnce() -> String) {
+    pub fn frame(
+        &mut self,
+        category: &Category<'_>,
+        time: u64,
+        hashed: fmt::Arguments<'_>,
+        frame: &[u8],
+        description: impl FnOnce() -> String,
+    ) {
         self.hasher.write(frame);
-        self.event_about(about, time, what, words);
+        self.event_in(category, time, hashed, description);
     }
 
     /// Number of events so far.
@@ -78,7 +91,9 @@ impl fmt::Write for Sink<'_> {
 /// Summarizes a message.
 pub fn message(message: &Message) -> String {
     match message {
-        Message::Apply(_) | Message::ApplyAll(_) => message.applies().iter().map(applied).collect::<Vec<_>>().join(", and "),
+        Message::Apply(_) | Message::ApplyAll(_) => {
+            message.applies().iter().map(summarize_apply).collect::<Vec<_>>().join(", and ")
+        }
         Message::Applied(applied) => {
             let operations: Vec<String> = applied.operations.iter().map(|operation| format!("#{}", short(operation.0))).collect();
             let operations = operations.join(" ");
@@ -111,7 +126,7 @@ pub fn message(message: &Message) -> String {
         Message::FencePromise(promise) => {
             format!("promised, of {} below {} #{}", promise.actor, promise.below.0, short(promise.operation.0))
         }
-        Message::Comparing(comparing) => compared(comparing),
+        Message::Comparing(exchange) => summarize_anti_entropy(exchange),
         Message::ActorAsk(ask) => format!("is {} yours?", ask.actor),
         Message::ActorDenial(denial) => format!("{} is not mine", denial.actor),
         Message::Forwarded(forwarded) => format!("done for you: {} #{}", reply(&forwarded.reply), short(forwarded.operation.0)),
@@ -119,15 +134,15 @@ pub fn message(message: &Message) -> String {
     }
 }
 
-fn applied(apply: &Apply) -> String {
+fn summarize_apply(apply: &Apply) -> String {
     let naming = if apply.naming == Naming::Nothing { "" } else { ", name what it leaves" };
     format!("take {} {}{naming} #{}", text(&apply.key), packed(&apply.entry), short(apply.operation.0))
 }
 
 /// Summarizes an anti-entropy message.
-fn compared(comparing: &Comparing) -> String {
+fn summarize_anti_entropy(exchange: &Comparing) -> String {
     let keys = |keys: &[Bytes]| keys.iter().map(|key| text(key)).collect::<Vec<_>>().join(" ");
-    match comparing {
+    match exchange {
         Comparing::Compare(compare) => format!("what do you hold of partition {}? #{}", compare.partition, short(compare.pull.0)),
         Comparing::Compared(compared) => format!("{} keys, sum {:x} #{}", compared.count, compared.sum, short(compared.pull.0)),
         Comparing::Walk(walk) => {

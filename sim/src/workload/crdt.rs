@@ -1,39 +1,39 @@
 //! Generates counter and set requests. [`crate::history::crdt`] describes the encoding.
 
-use super::Wish;
+use super::Operation;
 use crate::history::crdt::{CLIENTS, DIGIT, INNER, PLAIN, SET, path_of};
 use crate::history::{KeyId, Scope, key_name};
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::{Get, Quorum, Request, Update};
 
 /// Generates one client's requests.
 #[derive(Debug)]
-pub struct Counting {
+pub struct CrdtWorkload {
     digit: usize,
     /// Members that it has tried to add and not yet tried to remove.
     members: Vec<u64>,
     number: u64,
 }
 
-impl Counting {
+impl CrdtWorkload {
     /// The generator for the client with index `digit`.
-    pub fn of(digit: usize) -> Counting {
-        Counting { digit, members: Vec::new(), number: 0 }
+    pub fn new(digit: usize) -> CrdtWorkload {
+        CrdtWorkload { digit, members: Vec::new(), number: 0 }
     }
 
     /// The next request.
-    pub fn wish(&mut self, dice: &mut Dice) -> Wish {
-        let key = *dice.pick(&[PLAIN, PLAIN, INNER, SET]);
+    pub fn next_operation(&mut self, rng: &mut SimRng) -> Operation {
+        let key = *rng.pick(&[PLAIN, PLAIN, INNER, SET]);
         // Avoid W=1: there is no guarantee for a write that only one owner has seen.
-        let quorum = *dice.pick(&[Quorum::Default, Quorum::Default, Quorum::Default, Quorum::All]);
-        if dice.chance(0.35) {
-            let r = *dice.pick(&[Quorum::Default, Quorum::Default, Quorum::Exactly(1), Quorum::All]);
-            return look_at(key, r);
+        let quorum = *rng.pick(&[Quorum::Default, Quorum::Default, Quorum::Default, Quorum::All]);
+        if rng.chance(0.35) {
+            let r = *rng.pick(&[Quorum::Default, Quorum::Default, Quorum::Exactly(1), Quorum::All]);
+            return read_crdt(key, r);
         }
         let update = match key {
-            SET if dice.chance(0.4) && !self.members.is_empty() => {
-                let member = self.members.swap_remove(dice.below(self.members.len() as u64) as usize);
+            SET if rng.chance(0.4) && !self.members.is_empty() => {
+                let member = self.members.swap_remove(rng.below(self.members.len() as u64) as usize);
                 Update::elements(key_name(key), "", Vec::new(), vec![member.to_string().into()])
             }
             SET => {
@@ -42,24 +42,24 @@ impl Counting {
                 self.members.push(member);
                 Update::elements(key_name(key), "", vec![member.to_string().into()], Vec::new())
             }
-            _ => return add_to(key, self.digit, quorum),
+            _ => return increment(key, self.digit, quorum),
         };
         change(key, update, quorum)
     }
 }
 
 /// Adds one to a digit of a counter.
-pub fn add_to(key: KeyId, digit: usize, quorum: Quorum) -> Wish {
+pub fn increment(key: KeyId, digit: usize, quorum: Quorum) -> Operation {
     change(key, Update::increment(key_name(key), path_of(key), 1 << (DIGIT * digit as u32)), quorum)
 }
 
-fn change(key: KeyId, update: Update, quorum: Quorum) -> Wish {
+fn change(key: KeyId, update: Update, quorum: Quorum) -> Operation {
     let request = Request::Update(Update { w: quorum, ..update });
-    Wish { key, request, scope: Some(Scope::Paths(Vec::new())), values: Vec::new(), quorum }
+    Operation { key, request, scope: Some(Scope::Paths(Vec::new())), values: Vec::new(), quorum }
 }
 
 /// Reads a counter or a set.
-pub fn look_at(key: KeyId, quorum: Quorum) -> Wish {
+pub fn read_crdt(key: KeyId, quorum: Quorum) -> Operation {
     let request = Request::Get(Get {
         key: key_name(key),
         path: path_of(key).to_string(),
@@ -69,5 +69,5 @@ pub fn look_at(key: KeyId, quorum: Quorum) -> Wish {
         deadline_ms: 0,
         wants_context: true,
     });
-    Wish { key, request, scope: None, values: Vec::new(), quorum }
+    Operation { key, request, scope: None, values: Vec::new(), quorum }
 }

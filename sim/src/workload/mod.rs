@@ -4,9 +4,9 @@ pub mod crdt;
 
 use crate::history::{KeyId, Scope, Target, ValueId, key_name};
 use crate::plan::ExpiryPlan;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use bytes::Bytes;
-use crdt::Counting;
+use crdt::CrdtWorkload;
 use henge::message::{Body, Get, List, PatchBody, Put, Quorum, Remove, Request, Typed, Update};
 
 /// Document paths. `c` is sometimes a leaf and sometimes an object, to produce conflicts between scalars and maps.
@@ -14,7 +14,7 @@ const LEAVES: [&str; 5] = ["a", "b", "c", "c.x", "c.y"];
 
 /// A generated request. The client adds the causal context, deadline and retry id.
 #[derive(Clone, Debug)]
-pub struct Wish {
+pub struct Operation {
     /// The key; a placeholder for a list request.
     pub key: KeyId,
     /// The request.
@@ -27,7 +27,7 @@ pub struct Wish {
     pub quorum: Quorum,
 }
 
-impl Wish {
+impl Operation {
     /// The TTL in milliseconds; 0 for none.
     pub fn ttl_ms(&self) -> u64 {
         match &self.request {
@@ -41,21 +41,21 @@ impl Wish {
 /// Generates requests with unique values.
 #[derive(Debug)]
 pub struct Workload {
-    dice: Dice,
+    rng: SimRng,
     keys: u16,
     values: u64,
     /// Whether writes require at least a majority.
-    is_careful: bool,
+    majority_writes: bool,
     /// TTLs use a separate RNG stream, so that they do not change the other draws.
-    expiry: Option<(Dice, ExpiryPlan)>,
+    expiry: Option<(SimRng, ExpiryPlan)>,
     /// If set, only counter and set requests are generated.
-    counting: Option<Counting>,
+    crdt: Option<CrdtWorkload>,
 }
 
 impl Workload {
     /// A workload over `keys` keys.
-    pub fn new(dice: Dice, keys: u16) -> Workload {
-        Workload { dice, keys, values: 0, is_careful: false, expiry: None, counting: None }
+    pub fn new(rng: SimRng, keys: u16) -> Workload {
+        Workload { rng, keys, values: 0, majority_writes: false, expiry: None, crdt: None }
     }
 
     /// Starts value ids after `number`.
@@ -64,55 +64,55 @@ impl Workload {
     }
 
     /// Disables W=1, which cannot survive a lost disk.
-    pub fn write_with_care(&mut self) {
-        self.is_careful = true;
+    pub fn require_majority_writes(&mut self) {
+        self.majority_writes = true;
     }
 
     /// Enables TTLs on some puts and patches.
-    pub fn let_expire(&mut self, dice: Dice, plan: ExpiryPlan) {
-        self.expiry = Some((dice, plan));
+    pub fn enable_ttls(&mut self, rng: SimRng, plan: ExpiryPlan) {
+        self.expiry = Some((rng, plan));
     }
 
     /// Switches to the counter and set workload, as the client with index `digit`.
-    pub fn count(&mut self, digit: usize) {
-        self.counting = Some(Counting::of(digit));
+    pub fn use_crdts(&mut self, digit: usize) {
+        self.crdt = Some(CrdtWorkload::new(digit));
     }
 
     /// The next request.
-    pub fn wish(&mut self) -> Wish {
-        if let Some(counting) = &mut self.counting {
-            return counting.wish(&mut self.dice);
+    pub fn next_operation(&mut self) -> Operation {
+        if let Some(crdt) = &mut self.crdt {
+            return crdt.next_operation(&mut self.rng);
         }
-        let mut wish = self.any_wish();
-        if self.is_careful && wish.scope.is_some() && wish.quorum == Quorum::Exactly(1) {
-            wish.quorum = Quorum::Default;
-            match &mut wish.request {
+        let mut operation = self.random_operation();
+        if self.majority_writes && operation.scope.is_some() && operation.quorum == Quorum::Exactly(1) {
+            operation.quorum = Quorum::Default;
+            match &mut operation.request {
                 Request::Put(put) => put.w = Quorum::Default,
                 Request::Update(update) => update.w = Quorum::Default,
                 Request::Remove(remove) => remove.w = Quorum::Default,
                 _ => {}
             }
         }
-        if let Some((dice, plan)) = &mut self.expiry
-            && let Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) = &mut wish.request
-            && dice.chance(plan.share)
+        if let Some((rng, plan)) = &mut self.expiry
+            && let Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) = &mut operation.request
+            && rng.chance(plan.share)
         {
-            *ttl_ms = dice.spread(plan.shortest_ms, plan.longest_ms);
+            *ttl_ms = rng.log_uniform(plan.shortest_ms, plan.longest_ms);
         }
-        wish
+        operation
     }
 
-    fn any_wish(&mut self) -> Wish {
-        let key = KeyId(self.dice.below(u64::from(self.keys)) as u16);
+    fn random_operation(&mut self) -> Operation {
+        let key = KeyId(self.rng.below(u64::from(self.keys)) as u16);
         // A third of the keys hold only plain values, a third only documents, and a third both.
         let (plain, documents) = (key.0 % 3 != 1, !key.0.is_multiple_of(3));
         let quorum =
-            *self.dice.pick(&[Quorum::Default, Quorum::Default, Quorum::Default, Quorum::Default, Quorum::Exactly(1), Quorum::All]);
+            *self.rng.pick(&[Quorum::Default, Quorum::Default, Quorum::Default, Quorum::Default, Quorum::Exactly(1), Quorum::All]);
         let document = u32::from(documents);
-        match self.dice.weighted(&[30, 6, 20 * u32::from(plain), 12 * document, 14 * document, 6 * document, 6, 4 * document, 1]) {
+        match self.rng.weighted(&[30, 6, 20 * u32::from(plain), 12 * document, 14 * document, 6 * document, 6, 4 * document, 1]) {
             0 => self.get(key, "", quorum),
             1 => {
-                let path = *self.dice.pick(&LEAVES);
+                let path = *self.rng.pick(&LEAVES);
                 self.get(key, path, quorum)
             }
             2 => self.put_plain(key, quorum),
@@ -121,7 +121,7 @@ impl Workload {
             5 => self.merge(key, quorum),
             6 => remove(key, "", quorum),
             7 => {
-                let path = *self.dice.pick(&LEAVES);
+                let path = *self.rng.pick(&LEAVES);
                 remove(key, path, quorum)
             }
             _ => self.list(quorum),
@@ -129,7 +129,7 @@ impl Workload {
     }
 
     /// Reads `path`, or the whole key if it is empty.
-    pub fn get(&self, key: KeyId, path: &str, quorum: Quorum) -> Wish {
+    pub fn get(&self, key: KeyId, path: &str, quorum: Quorum) -> Operation {
         let request = Request::Get(Get {
             key: key_name(key),
             path: path.to_string(),
@@ -139,15 +139,15 @@ impl Workload {
             deadline_ms: 0,
             wants_context: true,
         });
-        Wish { key, request, scope: None, values: Vec::new(), quorum }
+        Operation { key, request, scope: None, values: Vec::new(), quorum }
     }
 
     /// Lists all keys.
-    pub fn list(&mut self, quorum: Quorum) -> Wish {
-        let limit = if self.dice.chance(0.5) { 1_000 } else { 2 };
+    pub fn list(&mut self, quorum: Quorum) -> Operation {
+        let limit = if self.rng.chance(0.5) { 1_000 } else { 2 };
         let request =
             Request::List(List { prefix: Bytes::from_static(b"key"), after: Bytes::new(), limit, r: quorum, deadline_ms: 0 });
-        Wish { key: KeyId(0), request, scope: None, values: Vec::new(), quorum }
+        Operation { key: KeyId(0), request, scope: None, values: Vec::new(), quorum }
     }
 
     fn value(&mut self, path: &str) -> (String, ValueId) {
@@ -156,30 +156,30 @@ impl Workload {
     }
 
     /// Writes a plain value.
-    pub fn put_plain(&mut self, key: KeyId, quorum: Quorum) -> Wish {
+    pub fn put_plain(&mut self, key: KeyId, quorum: Quorum) -> Operation {
         let value = self.value("");
         // Some are longer than a sector of the disk.
-        let padding = if self.dice.chance(0.1) { self.dice.below(3_000) as usize } else { self.dice.below(30) as usize };
+        let padding = if self.rng.chance(0.1) { self.rng.below(3_000) as usize } else { self.rng.below(30) as usize };
         let text = format!("{}{}", value.1, " ".repeat(padding));
-        let body = match self.dice.chance(0.5) {
+        let body = match self.rng.chance(0.5) {
             true => bytes(value.1, text),
             false => Body::Json(format!("\"{text}\"").into()),
         };
         put(key, body, vec![value], quorum)
     }
 
-    fn put_document(&mut self, key: KeyId, quorum: Quorum) -> Wish {
+    fn put_document(&mut self, key: KeyId, quorum: Quorum) -> Operation {
         let mut values = Vec::new();
         for path in ["a", "b"] {
-            if self.dice.chance(0.6) {
+            if self.rng.chance(0.6) {
                 values.push(self.value(path));
             }
         }
-        if self.dice.chance(0.3) || values.is_empty() {
+        if self.rng.chance(0.3) || values.is_empty() {
             values.push(self.value("c"));
         } else {
             for path in ["c.x", "c.y"] {
-                if self.dice.chance(0.5) {
+                if self.rng.chance(0.5) {
                     values.push(self.value(path));
                 }
             }
@@ -188,9 +188,9 @@ impl Workload {
         put(key, Body::Json(json.into()), values, quorum)
     }
 
-    fn set(&mut self, key: KeyId, quorum: Quorum) -> Wish {
-        let path = *self.dice.pick(&LEAVES);
-        let (json, values) = if path == "c" && self.dice.chance(0.5) {
+    fn set(&mut self, key: KeyId, quorum: Quorum) -> Operation {
+        let path = *self.rng.pick(&LEAVES);
+        let (json, values) = if path == "c" && self.rng.chance(0.5) {
             let values = vec![self.value("c.x"), self.value("c.y")];
             (format!(r#"{{"x":"{}","y":"{}"}}"#, values[0].1, values[1].1), values)
         } else {
@@ -201,18 +201,18 @@ impl Workload {
         update(key, PatchBody::Set { path: path.to_string(), json: json.into() }, targets, values, quorum)
     }
 
-    fn merge(&mut self, key: KeyId, quorum: Quorum) -> Wish {
+    fn merge(&mut self, key: KeyId, quorum: Quorum) -> Operation {
         let mut removed: Vec<&str> = Vec::new();
         let mut values = Vec::new();
         for path in ["a", "b"] {
-            match self.dice.below(3) {
+            match self.rng.below(3) {
                 0 => values.push(self.value(path)),
                 1 => removed.push(path),
                 _ => {}
             }
         }
-        if values.is_empty() || self.dice.chance(0.5) {
-            let path = *self.dice.pick(&["c", "c.x", "c.y"]);
+        if values.is_empty() || self.rng.chance(0.5) {
+            let path = *self.rng.pick(&["c", "c.x", "c.y"]);
             values.push(self.value(path));
         }
         let json = object(&values, &removed);
@@ -236,7 +236,7 @@ fn object(values: &[(String, ValueId)], nulls: &[&str]) -> String {
     format!("{{{}}}", members.join(","))
 }
 
-fn put(key: KeyId, body: Body, values: Vec<(String, ValueId)>, quorum: Quorum) -> Wish {
+fn put(key: KeyId, body: Body, values: Vec<(String, ValueId)>, quorum: Quorum) -> Operation {
     let request = Request::Put(Put {
         key: key_name(key),
         body,
@@ -248,10 +248,10 @@ fn put(key: KeyId, body: Body, values: Vec<(String, ValueId)>, quorum: Quorum) -
         ttl_ms: 0,
         wants_context: true,
     });
-    Wish { key, request, scope: Some(Scope::Whole), values, quorum }
+    Operation { key, request, scope: Some(Scope::Whole), values, quorum }
 }
 
-fn update(key: KeyId, patch: PatchBody, targets: Vec<Target>, values: Vec<(String, ValueId)>, quorum: Quorum) -> Wish {
+fn update(key: KeyId, patch: PatchBody, targets: Vec<Target>, values: Vec<(String, ValueId)>, quorum: Quorum) -> Operation {
     let request = Request::Update(Update {
         key: key_name(key),
         patch,
@@ -262,11 +262,11 @@ fn update(key: KeyId, patch: PatchBody, targets: Vec<Target>, values: Vec<(Strin
         strict: false,
         ttl_ms: 0,
     });
-    Wish { key, request, scope: Some(Scope::Paths(targets)), values, quorum }
+    Operation { key, request, scope: Some(Scope::Paths(targets)), values, quorum }
 }
 
 /// Deletes a key or a path.
-pub fn remove(key: KeyId, path: &str, quorum: Quorum) -> Wish {
+pub fn remove(key: KeyId, path: &str, quorum: Quorum) -> Operation {
     let scope = match path {
         "" => Scope::Whole,
         path => Scope::Paths(vec![Target { path: path.to_string(), is_removal: true }]),
@@ -280,7 +280,7 @@ pub fn remove(key: KeyId, path: &str, quorum: Quorum) -> Wish {
         retry: None,
         strict: false,
     });
-    Wish { key, request, scope: Some(scope), values: Vec::new(), quorum }
+    Operation { key, request, scope: Some(scope), values: Vec::new(), quorum }
 }
 
 /// Builds a byte value. Even ids get a content type that repeats the id, to detect a type paired with the wrong bytes. The type
@@ -302,11 +302,11 @@ mod tests {
 
     #[test]
     fn recorded_values_match_the_request_body() {
-        let mut workload = Workload::new(Dice::of(1, 1), 6);
+        let mut workload = Workload::new(SimRng::new(1, 1), 6);
         let mut typed = 0;
         for _ in 0..500 {
-            let wish = workload.wish();
-            let text = match &wish.request {
+            let operation = workload.next_operation();
+            let text = match &operation.request {
                 Request::Put(put) => match &put.body {
                     Body::Bytes(bytes) | Body::Json(bytes) => bytes.clone(),
                     Body::Typed(it) => {
@@ -321,7 +321,7 @@ mod tests {
                 },
                 _ => Bytes::new(),
             };
-            assert_eq!(values_in(&text), wish.values.iter().map(|(_, value)| *value).collect());
+            assert_eq!(values_in(&text), operation.values.iter().map(|(_, value)| *value).collect());
         }
         assert!(typed > 10, "only {typed} have a content type");
     }

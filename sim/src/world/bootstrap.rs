@@ -6,23 +6,23 @@
 use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::{Violation, placement};
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use henge::message::{Form, Reply, Request};
 use henge::peer::Origin;
 use henge::ring::{Change, Placement};
 
 /// First client id for bootstrap requests, which use one id per peer.
-const FORMER: u64 = 1 << 32;
+const BOOTSTRAP_CLIENT: u64 = 1 << 32;
 /// Resend interval (microseconds).
-const PATIENCE: u64 = 200_000;
+const TIMEOUT: u64 = 200_000;
 
 impl World {
     /// Begins to form the cluster.
-    pub(crate) fn begin_forming(&mut self) {
-        let change = self.founding();
+    pub(crate) fn begin_bootstrap(&mut self) {
+        let change = self.bootstrap_change();
         self.placement = Placement::from_changes(std::slice::from_ref(&change)).ok();
         let placement = self.placement.as_ref().expect("the plan is a cluster that can be");
-        self.violations.extend(placement::judge(placement));
+        self.violations.extend(placement::check(placement));
         self.change = Some(change);
         for node in 0..self.nodes.len() {
             self.after(node as u64 * 100, Event::Form { node });
@@ -30,28 +30,28 @@ impl World {
     }
 
     /// How many peers have acknowledged change 0.
-    pub(crate) fn formed(&self) -> usize {
-        self.nodes.iter().filter(|node| node.has_formed).count()
+    pub(crate) fn bootstrapped_count(&self) -> usize {
+        self.nodes.iter().filter(|node| node.is_bootstrapped).count()
     }
 
-    pub(super) fn on_form(&mut self, n: usize) {
-        if self.nodes[n].has_formed {
+    pub(super) fn on_bootstrap(&mut self, n: usize) {
+        if self.nodes[n].is_bootstrapped {
             return;
         }
         if let Some(change) = self.change.clone()
             && self.nodes[n].peer.is_some()
         {
-            let origin = Origin { client: FORMER + n as u64, request: self.nodes[n].incarnation };
+            let origin = Origin { client: BOOTSTRAP_CLIENT + n as u64, request: self.nodes[n].incarnation };
             self.send_request(100, n, origin, &Request::Form(Form { change }));
         }
-        self.after(PATIENCE, Event::Form { node: n });
+        self.after(TIMEOUT, Event::Form { node: n });
     }
 
     /// Handles a bootstrap response. Returns false for any other response.
-    pub(crate) fn is_answer_to_forming(&mut self, origin: Origin, reply: &Reply) -> bool {
-        let Some(n) = origin.client.checked_sub(FORMER).filter(|n| *n < self.nodes.len() as u64) else { return false };
+    pub(crate) fn handle_bootstrap_response(&mut self, origin: Origin, reply: &Reply) -> bool {
+        let Some(n) = origin.client.checked_sub(BOOTSTRAP_CLIENT).filter(|n| *n < self.nodes.len() as u64) else { return false };
         match reply {
-            Reply::Formed => self.nodes[n as usize].has_formed = true,
+            Reply::Formed => self.nodes[n as usize].is_bootstrapped = true,
             other => {
                 let what = format!("{} is handed change 0 and answers {other:?}", self.nodes[n as usize].name);
                 self.violations.push(Violation::new("i", what));
@@ -61,7 +61,7 @@ impl World {
     }
 
     /// Change 0, from the peers' own descriptions.
-    fn founding(&self) -> Change {
+    fn bootstrap_change(&self) -> Change {
         let founder = |node: &Node| henge::ring::Founder {
             member: node.member,
             name: node.name.clone(),
@@ -69,10 +69,10 @@ impl World {
             zone: node.zone().to_string(),
             weight: 1,
         };
-        let mut dice = Dice::of(self.plan.seed, 3);
+        let mut rng = SimRng::new(self.plan.seed, 3);
         Change::Formed {
-            cluster: henge::ring::ClusterId((u128::from(dice.number()) << 64) | u128::from(dice.number())),
-            secret: (u128::from(dice.number()) << 64 | u128::from(dice.number())).to_le_bytes(),
+            cluster: henge::ring::ClusterId((u128::from(rng.next_u64()) << 64) | u128::from(rng.next_u64())),
+            secret: (u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())).to_le_bytes(),
             partitions: self.plan.partitions,
             replicas: self.plan.replicas,
             placement_rule: 1,

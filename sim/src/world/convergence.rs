@@ -5,7 +5,7 @@ use super::World;
 use crate::history::crdt;
 use crate::history::key_name;
 use crate::oracle::Violation;
-use crate::oracle::views::{self, Belief};
+use crate::oracle::views::{self, MemberView};
 use henge::gossip::MemberState;
 use henge::limits::{HINT_BYTES_MAX, HINTS_MAX, PULLS_MAX, PULLS_SETTLING_MAX, REQUESTS_IN_FLIGHT_MAX, RETRY_MEMORY_MAX};
 use henge::message::{FetchMode, MemberRecord, Rank};
@@ -52,13 +52,13 @@ impl World {
     }
 
     /// Whether causal metadata is minimal: no explicit contexts, and one interval per actor in every partition clock.
-    pub(crate) fn has_forgotten(&self) -> bool {
-        self.leftovers().next().is_none()
+    pub(crate) fn metadata_is_minimal(&self) -> bool {
+        self.excess_metadata().next().is_none()
     }
 
     /// Describes the remaining clock gaps and explicit contexts. Gaps in a running generation are exempt: a dot that was issued but
     /// reached no owner is sealed only after its generation ends.
-    pub(crate) fn leftovers(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn excess_metadata(&self) -> impl Iterator<Item = String> {
         self.partitions().into_iter().flat_map(move |partition| {
             self.owners_of(partition).into_iter().filter_map(move |owner| {
                 let node = &self.nodes[owner];
@@ -86,12 +86,12 @@ impl World {
 
     /// Oracle c: all owners have equal Merkle roots, which cross-checks the per-entry comparison. Oracle f: deleted keys take no
     /// space in any trie.
-    pub(crate) fn same_roots(&mut self) {
+    pub(crate) fn check_merkle_roots(&mut self) {
         let mut live: BTreeMap<(usize, u16), u64> = BTreeMap::new();
         for key in self.keys().chain(crdt::KEYS).collect::<Vec<_>>() {
             let partition = self.partition(key);
             for owner in self.owners(key) {
-                let entry = self.ask(owner, &key_name(key), FetchMode::Dots);
+                let entry = self.fetch_entry(owner, &key_name(key), FetchMode::Dots);
                 let is_live = entry.is_some_and(|entry| !entry.versions().is_empty());
                 *live.entry((owner, partition.0)).or_default() += u64::from(is_live);
             }
@@ -122,13 +122,13 @@ impl World {
     }
 
     /// Oracle m: a peer's membership view never goes backwards.
-    pub(super) fn check_beliefs(&mut self, n: usize) {
+    pub(super) fn check_view(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let Some(view) = node.peer.as_ref().map(|peer| peer.view()) else { return };
         for member in view.members() {
             let record = view.record(member).map_or_else(Rank::default, MemberRecord::rank);
             let rank = view.state(member).map_or_else(Rank::default, |state| state.1);
-            if let Some(violation) = node.beliefs.note(member, (record, rank)) {
+            if let Some(violation) = node.view_tracker.record(member, (record, rank)) {
                 let what = format!("{}: {}", node.name, violation.what);
                 self.violations.push(Violation::new("m", what));
             }
@@ -136,15 +136,15 @@ impl World {
     }
 
     /// Oracle m: finds the first view that disagrees with a member's own record.
-    pub(crate) fn wrong_belief(&self) -> Option<Violation> {
+    pub(crate) fn find_stale_view(&self) -> Option<Violation> {
         let peers = || self.nodes.iter().filter_map(|node| node.peer.as_ref());
         let pairs = peers().flat_map(|peer| peers().map(move |other| (peer, other.own_record())));
         let mut others = pairs.filter(|(peer, own)| peer.own_record().member != own.member);
         others.find_map(|(peer, own)| {
             let (view, member) = (peer.view(), own.member);
             let (state, rank) = view.state(member).unwrap_or((MemberState::Dead, Rank::default()));
-            let belief = Belief { record: view.record(member).cloned(), rank, is_dead: state == MemberState::Dead };
-            views::differs(own, &belief)
+            let member_view = MemberView { record: view.record(member).cloned(), rank, is_dead: state == MemberState::Dead };
+            views::differs(own, &member_view)
         })
     }
 
@@ -167,7 +167,7 @@ impl World {
 
     /// Oracle h: resource use stays within what the workload justifies.
     pub(super) fn check_bounds(&mut self, n: usize) {
-        self.check_beliefs(n);
+        self.check_view(n);
         let node = &self.nodes[n];
         let Some(peer) = node.peer.as_ref() else { return };
         let (store, load) = (peer.store(), peer.load());

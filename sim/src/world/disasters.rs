@@ -6,10 +6,10 @@
 
 use super::{Event, Fault, Stream, World};
 use crate::history::{KeyId, key_name};
-use crate::node::{Down, Hurt, Node};
+use crate::node::{DiskDamage, Down, Node};
 use crate::oracle::Violation;
 use crate::plan::Disaster;
-use crate::plan::schedule::{Kind, Name, Strike};
+use crate::plan::schedule::{Injection, Kind, OccurrenceId};
 use henge::message::{Comparing, Message};
 use henge::ring::{MemberId, PartitionId};
 use henge::storage::Store;
@@ -21,15 +21,18 @@ const WAIT: u64 = 250_000;
 impl World {
     /// True if a disk may be lost.
     fn is_ready_for_disaster(&self) -> bool {
-        self.has_lost_nothing()
-            && self.owes_nothing()
-            && self.nodes.iter().all(|node| node.has_formed && !node.stopping && node.hurt.is_none() && node.peer.is_some())
+        self.all_owners_complete()
+            && self.no_hints_pending()
+            && self
+                .nodes
+                .iter()
+                .all(|node| node.is_bootstrapped && !node.stopping && node.disk_damage.is_none() && node.peer.is_some())
             && self.roots_are_equal()
             && !self.nodes.iter().any(Node::has_bad_records)
     }
 
     /// True if every owner is complete.
-    pub(crate) fn has_lost_nothing(&self) -> bool {
+    pub(crate) fn all_owners_complete(&self) -> bool {
         self.partitions().into_iter().all(|partition| {
             self.owners_of(partition)
                 .into_iter()
@@ -39,93 +42,95 @@ impl World {
 
     /// Resolves damage that would block further disasters forever: corruption that only a restart would detect, and a rolled-back
     /// disk that all peers accepted because it lacks nothing.
-    fn settle_hurt(&mut self) {
+    fn resolve_latent_damage(&mut self) {
         for n in 0..self.nodes.len() {
             let node = &self.nodes[n];
-            match node.hurt {
-                Some(Hurt::Damaged) if node.peer.is_some() && self.schedule.chance(Kind::Disaster, 0.3) => {
+            match node.disk_damage {
+                Some(DiskDamage::Damaged) if node.peer.is_some() && self.schedule.chance(Kind::Disaster, 0.3) => {
                     self.go_down(n, Down::Kill)
                 }
-                Some(Hurt::Old) if self.is_whole() => self.nodes[n].hurt = None,
+                Some(DiskDamage::Old) if self.is_fully_connected() => self.nodes[n].disk_damage = None,
                 _ => {}
             }
         }
     }
 
     pub(super) fn on_disaster(&mut self) {
-        self.settle_hurt();
+        self.resolve_latent_damage();
         if !self.is_ready_for_disaster() {
             return self.after(WAIT, Event::Fault(Fault::Disaster));
         }
-        let Some(mut strike) = self.schedule.strikes(Kind::Disaster).map(Box::new) else { return self.schedule(Fault::Disaster) };
-        let dice = &mut strike.dice;
-        let n = dice.below(self.nodes.len() as u64) as usize;
-        let kind = *dice.pick(&self.plan.disasters.kinds);
-        let is_dropped = dice.chance(self.plan.ambush.dropped_copies);
+        let Some(mut injection) = self.schedule.next_injection(Kind::Disaster).map(Box::new) else {
+            return self.schedule(Fault::Disaster);
+        };
+        let rng = &mut injection.rng;
+        let n = rng.below(self.nodes.len() as u64) as usize;
+        let kind = *rng.pick(&self.plan.disasters.kinds);
+        let is_dropped = rng.chance(self.plan.triggers.dropped_copies);
         let kind = if is_dropped { Disaster::DroppedCopy } else { kind };
-        let kind = if dice.chance(self.plan.disk_faults.flips) { Disaster::Flip } else { kind };
-        match dice.below(3) {
-            _ if kind == Disaster::Old => self.on_disaster_at(n, kind, strike),
-            0 => self.on_disaster_at(n, kind, strike),
+        let kind = if rng.chance(self.plan.disk_faults.flips) { Disaster::Flip } else { kind };
+        match rng.below(3) {
+            _ if kind == Disaster::Old => self.on_disaster_at(n, kind, injection),
+            0 => self.on_disaster_at(n, kind, injection),
             1 => {
-                let delay = dice.spread(1_000, 3_000_000);
-                self.after(delay, Event::Disaster { node: n, kind, strike });
+                let delay = rng.log_uniform(1_000, 3_000_000);
+                self.after(delay, Event::Disaster { node: n, kind, injection });
             }
-            _ => self.strike = Some((kind, strike)),
+            _ => self.armed_disaster = Some((kind, injection)),
         }
     }
 
-    /// Fires an armed disaster at `teacher` when `learner` starts walking its Merkle trie.
-    pub(super) fn strike(&mut self, learner: usize, teacher: MemberId, message: &Message) {
-        if self.strike.is_some()
+    /// Fires an armed disaster at `source` when `puller` starts walking its Merkle trie.
+    pub(super) fn fire_armed_disaster(&mut self, puller: usize, source: MemberId, message: &Message) {
+        if self.armed_disaster.is_some()
             && let Message::Comparing(comparing) = message
             && matches!(**comparing, Comparing::Walk(_))
-            && let Some(node) = self.index_of(teacher)
-            && let Some((kind, mut strike)) = self.strike.take()
+            && let Some(node) = self.index_of(source)
+            && let Some((kind, mut injection)) = self.armed_disaster.take()
         {
-            let delay = strike.dice.below(2 * self.plan.network.delay_max);
-            self.after(delay, Event::Disaster { node, kind, strike });
-            self.isolate_learner(learner, node);
+            let delay = injection.rng.below(2 * self.plan.network.delay_max);
+            self.after(delay, Event::Disaster { node, kind, injection });
+            self.isolate_exchange(puller, node);
         }
     }
 
     /// Injects a disaster. No other may have occurred since the cluster was last fully repaired.
-    pub(super) fn on_disaster_at(&mut self, n: usize, kind: Disaster, mut strike: Box<Strike>) {
-        if !self.is_chaotic {
+    pub(super) fn on_disaster_at(&mut self, n: usize, kind: Disaster, mut injection: Box<Injection>) {
+        if !self.faults_active {
             return;
         }
         match kind {
             Disaster::Old => {
-                self.nodes[n].keep_old_disk();
-                let delay = strike.dice.spread(300_000, 3_000_000);
-                return self.after(delay, Event::OldDisk { node: n, name: strike.name });
+                self.nodes[n].snapshot_disk();
+                let delay = injection.rng.log_uniform(300_000, 3_000_000);
+                return self.after(delay, Event::DiskRollback { node: n, name: injection.name });
             }
-            Disaster::Wiped => self.lose_disk_in(n, Some(strike.name)),
+            Disaster::Wiped => self.lose_disk_in(n, Some(injection.name)),
             Disaster::DroppedCopy => {
-                if self.drop_copy(n, &mut strike.dice) {
-                    self.note_disaster(n, kind, Some(strike.name));
+                if self.drop_copy(n, &mut injection.rng) {
+                    self.record_disaster(n, kind, Some(injection.name));
                 }
             }
-            Disaster::Flip if self.nodes[n].has_checkpoint() && strike.dice.chance(0.5) => {
+            Disaster::Flip if self.nodes[n].has_checkpoint() && injection.rng.chance(0.5) => {
                 self.go_down(n, Down::PowerCut);
-                if self.nodes[n].damage_image(&mut strike.dice) {
+                if self.nodes[n].damage_checkpoint_file(&mut injection.rng) {
                     self.stats.count_fault("image that nothing replaces");
-                    self.note_disaster(n, kind, Some(strike.name));
+                    self.record_disaster(n, kind, Some(injection.name));
                 }
             }
-            Disaster::Flip => self.flip_bit(n, &mut strike),
+            Disaster::Flip => self.flip_bit(n, &mut injection),
             Disaster::Hole => {
                 self.go_down(n, Down::PowerCut);
-                if self.nodes[n].damage_log(&mut strike.dice) {
-                    self.note_disaster(n, kind, Some(strike.name));
+                if self.nodes[n].damage_log(&mut injection.rng) {
+                    self.record_disaster(n, kind, Some(injection.name));
                 }
             }
             Disaster::BadRecord => {
-                let is_record = strike.dice.chance(0.7);
+                let is_record = injection.rng.chance(0.7);
                 let node = &mut self.nodes[n];
-                let is_done = is_record && node.damage_record(&mut strike.dice) || node.damage_log(&mut strike.dice);
+                let is_done = is_record && node.damage_record(&mut injection.rng) || node.damage_log(&mut injection.rng);
                 if is_done {
-                    self.note_disaster(n, kind, Some(strike.name));
+                    self.record_disaster(n, kind, Some(injection.name));
                 }
             }
         }
@@ -133,25 +138,25 @@ impl World {
     }
 
     /// Rolls a disk back to its snapshot.
-    pub(super) fn on_old_disk(&mut self, n: usize, name: Name) {
-        if !self.is_chaotic {
+    pub(super) fn on_disk_rollback(&mut self, n: usize, name: OccurrenceId) {
+        if !self.faults_active {
             return;
         }
         if !self.is_ready_for_disaster() {
-            return self.after(WAIT, Event::OldDisk { node: n, name });
+            return self.after(WAIT, Event::DiskRollback { node: n, name });
         }
-        if self.nodes[n].old_start >= self.nodes[n].start {
+        if self.nodes[n].snapshot_generation >= self.nodes[n].start {
             // A rollback within one generation is undetectable.
             self.go_down(n, Down::Kill);
-            return self.after(WAIT, Event::OldDisk { node: n, name });
+            return self.after(WAIT, Event::DiskRollback { node: n, name });
         }
         // So is one that reuses a generation number, which can happen when several restarts per second run ahead of the clock.
         if u64::from(self.nodes[n].start.0) >= self.nodes[n].now(self.time).wall_ms / 1_000 {
-            return self.after(WAIT, Event::OldDisk { node: n, name });
+            return self.after(WAIT, Event::DiskRollback { node: n, name });
         }
-        self.note_disaster(n, Disaster::Old, Some(name));
+        self.record_disaster(n, Disaster::Old, Some(name));
         self.go_down(n, Down::Kill);
-        self.nodes[n].put_old_disk_back();
+        self.nodes[n].roll_back_disk();
         self.schedule(Fault::Disaster);
     }
 
@@ -162,23 +167,23 @@ impl World {
 
     /// Corrupts a peer's record of `key`. Returns false if that is impossible or would look like a torn write.
     pub(crate) fn damage_record_of(&mut self, n: usize, key: KeyId) -> bool {
-        let (partition, mut dice) = (self.partition(key), self.dice_of(Stream::Downs, n));
-        let is_done = self.nodes[n].damage_record_of(partition, &key_name(key), &mut dice);
+        let (partition, mut rng) = (self.partition(key), self.rng_for(Stream::Downs, n));
+        let is_done = self.nodes[n].damage_record_of(partition, &key_name(key), &mut rng);
         if is_done {
-            self.note_disaster(n, Disaster::BadRecord, None);
+            self.record_disaster(n, Disaster::BadRecord, None);
         }
         is_done
     }
 
-    fn lose_disk_in(&mut self, n: usize, name: Option<Name>) {
-        self.note_disaster(n, Disaster::Wiped, name);
+    fn lose_disk_in(&mut self, n: usize, name: Option<OccurrenceId>) {
+        self.record_disaster(n, Disaster::Wiped, name);
         self.go_down(n, Down::PowerCut);
         self.replace_disk(n);
     }
 
     /// Initializes an empty replacement disk. The peer must be down.
     fn replace_disk(&mut self, n: usize) {
-        self.note_what_is_lost(n);
+        self.record_lost_values(n);
         let Some(change) = self.change.clone() else { return };
         // The peer that supplies the member list also supplies the newest generation that it knows for this member.
         let member = self.nodes[n].member;
@@ -187,16 +192,16 @@ impl World {
         let last = known.unwrap_or(self.nodes[n].start);
         self.nodes[n].wipe();
         if self.schedule.chance(Kind::CrashInReplacement, self.plan.process.crash_in_recovery)
-            && let Some(mut strike) = self.schedule.strikes(Kind::CrashInReplacement)
+            && let Some(mut injection) = self.schedule.next_injection(Kind::CrashInReplacement)
         {
-            let call = strike.dice.below(30);
+            let call = injection.rng.below(30);
             // The result is irrelevant: the replacement is repeated below.
-            let _ = self.nodes[n].replace(self.time, (&change, last), Some(call), &mut strike.dice);
+            let _ = self.nodes[n].replace(self.time, (&change, last), Some(call), &mut injection.rng);
             self.stats.count_fault("crash in a replacement");
-            self.note(strike.name, |world| format!("the replacement of {} is cut short", world.nodes[n].name));
+            self.record(injection.name, |world| format!("the replacement of {} is cut short", world.nodes[n].name));
         }
-        let mut dice = self.dice_of(Stream::Replacements, n);
-        if let Err(reason) = self.nodes[n].replace(self.time, (&change, last), None, &mut dice) {
+        let mut rng = self.rng_for(Stream::Replacements, n);
+        if let Err(reason) = self.nodes[n].replace(self.time, (&change, last), None, &mut rng) {
             let what = format!("{} cannot take its place with an empty disk: {reason}", self.nodes[n].name);
             self.violations.push(Violation::new("i", what));
         }
@@ -204,8 +209,8 @@ impl World {
 
     /// Handles a failed startup. Replaces the disk if it was corrupted and the error recommends `--replace`; anything else is a
     /// violation.
-    pub(super) fn take_over(&mut self, n: usize, reason: String) {
-        if self.nodes[n].hurt != Some(Hurt::Damaged) || !reason.contains("--replace") {
+    pub(super) fn on_start_failure(&mut self, n: usize, reason: String) {
+        if self.nodes[n].disk_damage != Some(DiskDamage::Damaged) || !reason.contains("--replace") {
             return self.cannot_start(n, reason);
         }
         self.stats.count_fault("replaced as nothing else was left");
@@ -213,13 +218,13 @@ impl World {
         self.replace_disk(n);
     }
 
-    pub(super) fn note_disaster(&mut self, n: usize, kind: Disaster, name: Option<Name>) {
+    pub(super) fn record_disaster(&mut self, n: usize, kind: Disaster, name: Option<OccurrenceId>) {
         if let Some(name) = name {
-            self.note(name, |world| format!("the disk of {} is hurt: {kind:?}", world.nodes[n].name));
+            self.record(name, |world| format!("the disk of {} is hurt: {kind:?}", world.nodes[n].name));
         }
-        self.note_what_is_lost(n);
+        self.record_lost_values(n);
         self.disks_lost += 1;
-        self.old_disk_back |= kind == Disaster::Old;
+        self.disk_rolled_back |= kind == Disaster::Old;
         self.stats.count_fault(&format!("{kind:?} disk"));
         self.trace.event(self.time, format_args!("disaster {n} {kind:?}"), || {
             format!("the disk of {} is hurt: {kind:?}", self.nodes[n].name)
@@ -230,7 +235,7 @@ impl World {
     ///
     /// Another peer's copy is guaranteed if that peer has acknowledged it, or is an owner that has seen the dot and has a fully
     /// synced WAL.
-    pub(super) fn note_what_is_lost(&mut self, n: usize) {
+    pub(super) fn record_lost_values(&mut self, n: usize) {
         let others: Vec<(usize, &Node, Option<&Store>)> = (0..self.nodes.len())
             .zip(&self.nodes)
             .map(|(at, node)| (at, node, durable_store(node)))
@@ -239,26 +244,26 @@ impl World {
         let is_held = |partition: u16, dot: Dot, key: KeyId| {
             let (name, owners) = (key_name(key), self.owners(key));
             let has_seen = |store: &Store| store.clock(PartitionId(partition)).contains(dot);
-            others.iter().any(|(at, node, store)| {
-                node.shadow.has_promised(&name, dot) || (owners.contains(at) && store.is_some_and(has_seen))
-            })
+            others
+                .iter()
+                .any(|(at, node, store)| node.shadow.has_acked(&name, dot) || (owners.contains(at) && store.is_some_and(has_seen)))
         };
         let lost = self.dots.all().filter(|(partition, dot, named)| !is_held(*partition, *dot, named.key));
         let lost: Vec<_> = lost.map(|(_, _, named)| named.value).collect();
-        lost.into_iter().for_each(|value| self.history.note_lost(value, self.time));
+        lost.into_iter().for_each(|value| self.history.record_lost(value, self.time));
     }
 
     /// Stops a peer that was rejected as a stale copy. It restarts empty under a new actor.
-    pub(super) fn on_refused_as_old(&mut self, n: usize, reason: &str) {
-        if self.nodes[n].hurt != Some(Hurt::Old) {
+    pub(super) fn on_stale_copy_rejected(&mut self, n: usize, reason: &str) {
+        if self.nodes[n].disk_damage != Some(DiskDamage::Old) {
             return self.violations.push(Violation::new("i", format!("{} is refused: {reason}", self.nodes[n].name)));
         }
         self.stats.count_fault("refused as an old copy");
-        self.note_what_is_lost(n);
+        self.record_lost_values(n);
         self.go_down(n, Down::Kill);
         // Free disk space, as an operator would, so that the rejection can be recorded.
-        self.make_room(n);
-        if let Err(error) = self.nodes[n].note_refusal(reason) {
+        self.free_disk(n);
+        if let Err(error) = self.nodes[n].record_rejection(reason) {
             self.violations.push(Violation::new("i", format!("{} cannot note why it was refused: {error}", self.nodes[n].name)));
         }
     }

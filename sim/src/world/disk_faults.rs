@@ -9,7 +9,7 @@ use crate::disk::Faults;
 use crate::node::{Down, Started};
 use crate::oracle::Violation;
 use crate::plan::Disaster;
-use crate::plan::schedule::{Kind, Strike};
+use crate::plan::schedule::{Injection, Kind};
 use henge::storage::{Call, DiskJob};
 
 /// Failure rate multiplier for writes and syncs outside the WAL, which are rare.
@@ -17,7 +17,7 @@ const RARE: f64 = 10.0;
 /// A failing startup fails within this many disk calls.
 const FIRST_CALLS: u64 = 60;
 /// Retry delay after a startup fails on a full disk (microseconds).
-const NO_ROOM_WAIT: u64 = 300_000;
+const DISK_FULL_RETRY: u64 = 300_000;
 
 impl World {
     pub(super) fn start_disk_faults(&mut self) {
@@ -28,12 +28,12 @@ impl World {
     pub(super) fn stop_disk_faults(&mut self) {
         for n in 0..self.nodes.len() {
             self.nodes[n].cut_after_start = None;
-            self.make_room(n);
+            self.free_disk(n);
         }
     }
 
     fn disks_may_fail(&self) -> bool {
-        self.is_chaotic && self.time >= self.idle_until
+        self.faults_active && self.time >= self.idle_until
     }
 
     /// May arm an I/O error for this job. Returns whether it did.
@@ -59,20 +59,20 @@ impl World {
     }
 
     /// Draws a fault, if disk faults are active. `what` labels it in the schedule and statistics.
-    fn draw_disk_fault(&mut self, kind: Kind, probability: f64, n: usize, what: &str) -> Option<Strike> {
+    fn draw_disk_fault(&mut self, kind: Kind, probability: f64, n: usize, what: &str) -> Option<Injection> {
         if !self.schedule.chance(kind, probability) || !self.disks_may_fail() {
             return None;
         }
-        let strike = self.schedule.strikes(kind)?;
+        let injection = self.schedule.next_injection(kind)?;
         self.stats.count_fault(what);
-        self.note(strike.name, |world| format!("{what} at {}", world.nodes[n].name));
-        Some(strike)
+        self.record(injection.name, |world| format!("{what} at {}", world.nodes[n].name));
+        Some(injection)
     }
 
     /// Disarms a fault that the job never reached, for example because the disk was full or an open failed. The process then need
     /// not exit.
-    pub(super) fn note_failure(&mut self, n: usize, is_to_fail: bool) {
-        if is_to_fail && self.nodes[n].disk.fail_next(None) {
+    pub(super) fn disarm_unused_fault(&mut self, n: usize, is_armed: bool) {
+        if is_armed && self.nodes[n].disk.fail_next(None) {
             self.nodes[n].has_failed = false;
         }
     }
@@ -96,10 +96,10 @@ impl World {
 
     /// Also draws whether a power cut follows the restart.
     fn draw_failed_sync(&mut self, n: usize, times: f64, is_synced: bool) -> Option<Call> {
-        let share = if is_synced { times * self.plan.disk_faults.failed_syncs } else { 0.0 };
-        let mut strike = self.draw_disk_fault(Kind::FailedSync, share, n, "failed sync")?;
-        let is_cut = strike.dice.chance(self.plan.disk_faults.cuts_behind);
-        let delay = strike.dice.spread(1_000, 2_000_000);
+        let probability = if is_synced { times * self.plan.disk_faults.failed_syncs } else { 0.0 };
+        let mut injection = self.draw_disk_fault(Kind::FailedSync, probability, n, "failed sync")?;
+        let is_cut = injection.rng.chance(self.plan.disk_faults.power_cut_after_failed_sync);
+        let delay = injection.rng.log_uniform(1_000, 2_000_000);
         self.nodes[n].cut_after_start = is_cut.then_some(delay);
         Some(Call::Sync)
     }
@@ -132,74 +132,74 @@ impl World {
         if self.nodes[n].peer.is_some() || !self.violations.is_empty() {
             return;
         }
-        let share = self.plan.disk_faults.failed_starts;
-        let Some(mut strike) = self.draw_disk_fault(Kind::FailedStart, share, n, "failing start") else { return };
-        let faults = Faults { fail: Some(strike.dice.below(FIRST_CALLS)), ..Faults::default() };
-        let is_cut = strike.dice.chance(0.3);
-        match self.nodes[n].start(self.time, self.plan.sync, faults, &mut strike.dice) {
+        let probability = self.plan.disk_faults.failed_starts;
+        let Some(mut injection) = self.draw_disk_fault(Kind::FailedStart, probability, n, "failing start") else { return };
+        let faults = Faults { fail: Some(injection.rng.below(FIRST_CALLS)), ..Faults::default() };
+        let is_cut = injection.rng.chance(0.3);
+        match self.nodes[n].start(self.time, self.plan.sync, faults, &mut injection.rng) {
             Ok(Started::Failed) => {
                 self.stats.count_fault("failed start");
                 if is_cut {
-                    self.nodes[n].lose_power(&mut strike.dice);
+                    self.nodes[n].lose_power(&mut injection.rng);
                 }
             }
             Ok(_) => {}
-            Err(reason) => self.take_over(n, reason),
+            Err(reason) => self.on_start_failure(n, reason),
         }
     }
 
     fn schedule_full_disk(&mut self) {
         if let Some(interval) = self.plan.disk_faults.full_interval {
-            let delay = (-(1.0 - self.schedule.dice(Kind::FullDisk).unit()).ln() * interval as f64) as u64;
+            let delay = (-(1.0 - self.schedule.rng(Kind::FullDisk).unit()).ln() * interval as f64) as u64;
             self.after(delay, Event::FillDisk);
         }
     }
 
     /// Temporarily leaves a random disk with little or no free space.
     pub(super) fn fill_disk(&mut self) {
-        if !self.is_chaotic {
+        if !self.faults_active {
             return;
         }
         self.schedule_full_disk();
-        let Some(Strike { name, mut dice }) = self.schedule.strikes(Kind::FullDisk) else { return };
-        let n = dice.below(self.nodes.len() as u64) as usize;
-        let left = *dice.pick(&[0, 0, 100, 5_000, 20_000]);
-        let length = dice.spread(200_000, 4_000_000);
+        let Some(Injection { name, mut rng }) = self.schedule.next_injection(Kind::FullDisk) else { return };
+        let n = rng.below(self.nodes.len() as u64) as usize;
+        let left = *rng.pick(&[0, 0, 100, 5_000, 20_000]);
+        let length = rng.log_uniform(200_000, 4_000_000);
         if !self.disks_may_fail() || self.nodes[n].capacity.is_some() {
             return;
         }
         self.stats.count_fault("full disk");
-        self.note(name, |world| format!("the disk of {} is full for {} ms", world.nodes[n].name, length / 1_000));
+        self.record(name, |world| format!("the disk of {} is full for {} ms", world.nodes[n].name, length / 1_000));
         let node = &mut self.nodes[n];
         node.capacity = Some(node.disk.used() + left);
-        node.settle_disk();
+        node.reset_disk_faults();
         self.trace.event(self.time, format_args!("full {n} {left}"), || format!("the disk of {} is full", self.nodes[n].name));
-        self.after(length, Event::Room { node: n });
+        self.after(length, Event::FreeDisk { node: n });
     }
 
     /// Ends a full-disk fault.
-    pub(super) fn make_room(&mut self, n: usize) {
+    pub(super) fn free_disk(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         if node.capacity.take().is_some() {
-            node.settle_disk();
+            node.reset_disk_faults();
             self.trace.event(self.time, format_args!("room {n}"), || format!("the disk of {} has room again", self.nodes[n].name));
         }
     }
 
     /// Whether all peers are up and none considers its disk full.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_space(&self) -> bool {
         self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| !peer.store().is_full()))
     }
 
     /// Schedules another startup after one failed on a full disk.
-    pub(super) fn wait_for_room(&mut self, n: usize) {
+    pub(super) fn retry_start_later(&mut self, n: usize) {
         self.stats.count_fault("no room to start");
-        self.after(NO_ROOM_WAIT, Event::Start { node: n });
+        self.after(DISK_FULL_RETRY, Event::Start { node: n });
     }
 
-    pub(super) fn flip_bit(&mut self, n: usize, strike: &mut Strike) {
-        match self.nodes[n].flip_bit(&mut strike.dice) {
-            Some(true) => self.note_disaster(n, Disaster::Flip, Some(strike.name)),
+    pub(super) fn flip_bit(&mut self, n: usize, injection: &mut Injection) {
+        match self.nodes[n].flip_bit(&mut injection.rng) {
+            Some(true) => self.record_disaster(n, Disaster::Flip, Some(injection.name)),
             Some(false) => self.stats.count_fault("flipped bit that nothing uses"),
             None => {}
         }

@@ -3,31 +3,31 @@
 
 use super::{Event, Stream, World};
 use crate::disk::Faults;
-use crate::node::requests::Asked;
-use crate::node::{Down, Held, Hurt, Started};
+use crate::node::requests::PeerRequest;
+use crate::node::{DiskDamage, Down, Held, Started};
 use crate::oracle::Violation;
-use crate::plan::Plant;
-use crate::plan::schedule::{Kind, Strike};
+use crate::plan::EnvBug;
+use crate::plan::schedule::{Injection, Kind};
 use crate::trace;
-use crate::trace::filter::About;
+use crate::trace::filter::Category;
 use henge::message::{FetchMode, Message, Position, SyncMode};
 use henge::peer::{Input, Output};
 use henge::storage::DiskJob;
 
 impl World {
     /// Queues a message or request for the peer's next batch, which runs immediately if there is no batching delay.
-    pub(super) fn arrive(&mut self, n: usize, input: Input) {
+    pub(super) fn enqueue(&mut self, n: usize, input: Input) {
         let node = &mut self.nodes[n];
         node.inbox.push(input);
-        let Some(turn) = self.plan.tuning.turn else { return self.take_turn(n) };
+        let Some(batch_delay) = self.plan.tuning.batch_delay else { return self.run_batch(n) };
         if node.inbox.len() == 1 {
-            let (incarnation, wait) = (node.incarnation, self.turn_dice[n].below(turn));
-            self.after(wait, Event::Turn { node: n, incarnation });
+            let (incarnation, wait) = (node.incarnation, self.batch_rngs[n].below(batch_delay));
+            self.after(wait, Event::Batch { node: n, incarnation });
         }
     }
 
     /// Handles a peer's queued inputs as one batch.
-    pub(super) fn take_turn(&mut self, n: usize) {
+    pub(super) fn run_batch(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let now = node.now(self.time);
         let inputs = std::mem::take(&mut node.inbox);
@@ -35,17 +35,18 @@ impl World {
             return;
         }
         let mut outbox = std::mem::take(&mut self.outbox);
-        let mut have_answered = Vec::new();
-        let mut found = node.peer.as_ref().map(|peer| peer.look_ahead(inputs.iter())).unwrap_or_default();
+        let mut acked_by = Vec::new();
+        let mut lookup = node.peer.as_ref().map(|peer| peer.look_ahead(inputs.iter())).unwrap_or_default();
         for mut input in inputs {
-            let answers = if let Input::Message { from, message: Message::Applied(_), .. } = &input { Some(*from) } else { None };
+            let ack_sender =
+                if let Input::Message { from, message: Message::Applied(_), .. } = &input { Some(*from) } else { None };
             let Some(peer) = &mut self.nodes[n].peer else { break };
-            let found = found.next_of(&input);
-            peer.take(now, &mut input, found, &mut outbox);
-            if let Some(from) = answers {
+            let lookup = lookup.next_of(&input);
+            peer.take(now, &mut input, lookup, &mut outbox);
+            if let Some(from) = ack_sender {
                 // Record the delivery now: a later input in this batch may store the same hint again.
-                self.note_handed_over(n, from);
-                have_answered.push(from);
+                self.record_hint_delivery(n, from);
+                acked_by.push(from);
             }
         }
         if let Some(peer) = &mut self.nodes[n].peer {
@@ -53,14 +54,14 @@ impl World {
         }
         outbox.drain(..).for_each(|output| self.route(n, output));
         self.outbox = outbox;
-        self.settle(n);
+        self.flush(n);
         // Repeat for this batch's responses, which have only now been added to `held`.
-        have_answered.into_iter().for_each(|member| self.note_handed_over(n, member));
+        acked_by.into_iter().for_each(|member| self.record_hint_delivery(n, member));
     }
 
     /// Handles a running peer's queued inputs, then `input`, and dispatches the outputs.
     pub(crate) fn step(&mut self, n: usize, input: Input) {
-        self.take_turn(n);
+        self.run_batch(n);
         let node = &mut self.nodes[n];
         let now = node.now(self.time);
         let Some(peer) = node.peer.as_mut().filter(|_| !node.is_halted) else { return };
@@ -71,21 +72,21 @@ impl World {
         peer.step(now, input, &mut outbox);
         outbox.drain(..).for_each(|output| self.route(n, output));
         self.outbox = outbox;
-        self.settle(n);
+        self.flush(n);
     }
 
     pub(super) fn route(&mut self, n: usize, output: Output) {
         match output {
             Output::Send { to, after, message } => to.into_iter().for_each(|to| {
-                let asked = self.nodes[n].asked.answer(to, &message);
+                let requests = self.nodes[n].requests.resolve(to, &message);
                 let output = Output::Send { to: [to].into_iter().collect(), after, message: message.clone() };
-                self.nodes[n].held.push(Held { after, output, asked });
+                self.nodes[n].held.push(Held { after, output, requests });
             }),
-            Output::Reply { after, .. } => self.nodes[n].held.push(Held { after, output, asked: Vec::new() }),
+            Output::Reply { after, .. } => self.nodes[n].held.push(Held { after, output, requests: Vec::new() }),
             Output::Disk(job) => self.start_job(n, job),
             Output::Members => self.dial_all(n),
             Output::HangUp => self.hang_up(n),
-            Output::Refused { reason } if self.nodes[n].hurt == Some(Hurt::Old) => {
+            Output::Refused { reason } if self.nodes[n].disk_damage == Some(DiskDamage::Old) => {
                 let incarnation = self.nodes[n].incarnation;
                 self.after(0, Event::Refused { node: n, incarnation, reason });
             }
@@ -94,7 +95,7 @@ impl World {
                 self.after(delay, Event::Drain { node: n, incarnation: self.nodes[n].incarnation });
             }
             // Corruption hit a checkpoint file that held the only local copy of some keys.
-            Output::StartAnew { .. } if self.nodes[n].has_scars => self.halt(n),
+            Output::StartAnew { .. } if self.nodes[n].was_corrupted => self.halt(n),
             Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => {
                 self.violations.push(Violation::new("halt", format!("{} stops: {reason}", self.nodes[n].name)));
             }
@@ -102,7 +103,7 @@ impl World {
     }
 
     /// Starts the next WAL write, sends released outputs and sets the timer.
-    pub(super) fn settle(&mut self, n: usize) {
+    pub(super) fn flush(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let now = node.now(self.time);
         let Some(peer) = node.peer.as_mut().filter(|_| !node.is_halted) else { return };
@@ -111,9 +112,9 @@ impl World {
         }
         let node = &mut self.nodes[n];
         let Some(peer) = node.peer.as_ref() else { return };
-        let released = if self.plan.plant == Plant::EarlyRelease { Position(u64::MAX) } else { peer.released() };
-        let (leave, stay) = std::mem::take(&mut node.held).into_iter().partition(|held| held.after <= released);
-        node.held = stay;
+        let released = if self.plan.env_bug == EnvBug::EarlyRelease { Position(u64::MAX) } else { peer.released() };
+        let (ready, waiting) = std::mem::take(&mut node.held).into_iter().partition(|held| held.after <= released);
+        node.held = waiting;
         let is_finished = node.stopping && peer.is_drained() && node.jobs.is_empty();
         let is_drained = node.is_draining && peer.is_ready_to_stop();
         if let Some(wake_ms) = peer.next_wake() {
@@ -124,13 +125,13 @@ impl World {
                 self.after(at - self.time, Event::Wake { node: n, incarnation, at });
             }
         }
-        let leave: Vec<Held> = leave;
-        leave.into_iter().for_each(|held| self.leave(n, held.output, held.asked));
+        let ready: Vec<Held> = ready;
+        ready.into_iter().for_each(|held| self.emit(n, held.output, held.requests));
         if self.trace.events().is_multiple_of(64) {
             self.check_bounds(n);
         }
-        if self.disks_lost > 0 && self.nodes[n].is_healing() {
-            self.healed_at = self.time;
+        if self.disks_lost > 0 && self.nodes[n].is_repairing() {
+            self.last_repair_at = self.time;
         }
         if is_finished {
             self.go_down(n, Down::Clean);
@@ -139,27 +140,27 @@ impl World {
         }
     }
 
-    /// Sends a released output. From here on the oracles treat it as a guarantee about the requests in `asked`.
-    pub(super) fn leave(&mut self, n: usize, output: Output, asked: Vec<Asked>) {
+    /// Sends a released output. From here on the oracles treat it as a guarantee about the requests in `requests`.
+    pub(super) fn emit(&mut self, n: usize, output: Output, requests: Vec<PeerRequest>) {
         match output {
             Output::Send { to, message, .. } => {
                 // `route` created one output per recipient.
                 let to = to[0];
-                self.note_promise(n, &message, asked);
-                self.strike(n, to, &message);
-                self.waylay_hint(n, to, &message);
+                self.observe_message(n, &message, requests);
+                self.fire_armed_disaster(n, to, &message);
+                self.maybe_block_hint(n, to, &message);
                 self.send(n, to, message);
             }
             Output::Reply { to, reply, .. } => {
-                self.note_receipt(n, to, &reply);
-                self.trace.event_about(&About::Answer(to), self.time, format_args!("reply {n} {to:?}"), || {
+                self.record_receipt(n, to, &reply);
+                self.trace.event_in(&Category::Response(to), self.time, format_args!("reply {n} {to:?}"), || {
                     format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, to.client, to.request, trace::reply(&reply))
                 });
-                let usual = self.plan.network.usual_delay(self.network_dice.of(n, n));
+                let base_delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
                 let delay =
-                    self.delay(usual, |world| format!("slow: an answer of {} to client {}", world.nodes[n].name, to.client));
+                    self.delay(base_delay, |world| format!("slow: an answer of {} to client {}", world.nodes[n].name, to.client));
                 self.send_reply(delay, to, &reply);
-                self.wait_for_acknowledgement(n, &reply);
+                self.maybe_cut_power_after_ack(n, &reply);
             }
             Output::Disk(_)
             | Output::Members
@@ -170,13 +171,13 @@ impl World {
                 unreachable!("only what names a position is held")
             }
         }
-        if self.is_chaotic
+        if self.faults_active
             && self.schedule.chance(Kind::CrashAtSend, self.plan.process.crash_at_send)
-            && let Some(mut strike) = self.schedule.strikes(Kind::CrashAtSend)
+            && let Some(mut injection) = self.schedule.next_injection(Kind::CrashAtSend)
         {
             let incarnation = self.nodes[n].incarnation;
-            let delay = strike.dice.below(200);
-            self.note(strike.name, |world| format!("{} loses power just after it has sent something", world.nodes[n].name));
+            let delay = injection.rng.below(200);
+            self.record(injection.name, |world| format!("{} loses power just after it has sent something", world.nodes[n].name));
             self.after(delay, Event::Down { node: n, incarnation, how: Down::PowerCut });
         }
     }
@@ -185,24 +186,24 @@ impl World {
         self.jobs += 1;
         let number = self.jobs;
         // Background jobs use separate RNG streams, so that they do not shift other jobs' latencies.
-        let is_image = matches!(
+        let is_background = matches!(
             job,
             DiskJob::StoreImage(_) | DiskJob::StoreManifest(_) | DiskJob::Gather(_) | DiskJob::Copy(_) | DiskJob::Drop(_)
         );
-        let dice = match &job {
-            _ if is_image => &mut self.image_dice[n],
-            DiskJob::Survey(_) | DiskJob::Scrub(_) | DiskJob::MeasureRoom => &mut self.scrub_dice[n],
-            _ => &mut self.disk_dice[n],
+        let rng = match &job {
+            _ if is_background => &mut self.checkpoint_rngs[n],
+            DiskJob::Survey(_) | DiskJob::Scrub(_) | DiskJob::MeasureRoom => &mut self.scrub_rngs[n],
+            _ => &mut self.disk_rngs[n],
         };
-        let mut latency = self.plan.disk.usual_latency(dice);
-        if is_image {
+        let mut latency = self.plan.disk.base_latency(rng);
+        if is_background {
             // These jobs sync many times in the background and can be slow.
-            latency *= self.image_dice[n].spread(1, 200);
+            latency *= self.checkpoint_rngs[n].log_uniform(1, 200);
         } else if self.schedule.chance(Kind::SlowDisk, self.plan.disk.tail)
-            && let Some(mut strike) = self.schedule.strikes(Kind::SlowDisk)
+            && let Some(mut injection) = self.schedule.next_injection(Kind::SlowDisk)
         {
-            latency *= strike.dice.spread(1, 100);
-            self.note(strike.name, |world| format!("the disk of {} takes {} ms", world.nodes[n].name, latency / 1_000));
+            latency *= injection.rng.log_uniform(1, 100);
+            self.record(injection.name, |world| format!("the disk of {} takes {} ms", world.nodes[n].name, latency / 1_000));
         }
         if matches!(job, DiskJob::Write(_)) {
             latency += self.stall(n);
@@ -221,12 +222,12 @@ impl World {
         match &job {
             DiskJob::Write(write) => {
                 let (last, sync, bytes) = (write.last.0, write.sync, write.bytes.len());
-                self.trace.event_about(&About::Routine, self.time, format_args!("write {n} {last} {bytes} {sync}"), || {
+                self.trace.event_in(&Category::Background, self.time, format_args!("write {n} {last} {bytes} {sync}"), || {
                     format!("{name} disk: {bytes} bytes up to {last}{}", if sync { ", synced" } else { "" })
                 });
             }
             other => {
-                self.trace.event_about(&About::Routine, self.time, format_args!("job {n} {other:?}"), || {
+                self.trace.event_in(&Category::Background, self.time, format_args!("job {n} {other:?}"), || {
                     format!("{name} disk: {}", format!("{other:?}").chars().take(90).collect::<String>())
                 });
             }
@@ -240,9 +241,9 @@ impl World {
             }
             _ => {}
         }
-        let is_to_fail = self.fail_job(n, &job);
+        let is_armed = self.fail_job(n, &job);
         let done = self.nodes[n].execute(job);
-        self.note_failure(n, is_to_fail);
+        self.disarm_unused_fault(n, is_armed);
         self.step(n, Input::Disk(done));
         self.expect_halt(n);
     }
@@ -254,108 +255,108 @@ impl World {
         }
     }
 
-    /// Takes a peer down for `away` microseconds.
-    pub(crate) fn go_down_for(&mut self, n: usize, how: Down, away: u64) {
+    /// Takes a peer down for `downtime` microseconds.
+    pub(crate) fn go_down_for(&mut self, n: usize, how: Down, downtime: u64) {
         if self.nodes[n].peer.is_some() {
-            self.go_down_and_wait(n, how, Some(away));
+            self.go_down_and_wait(n, how, Some(downtime));
         }
     }
 
-    fn go_down_and_wait(&mut self, n: usize, how: Down, away: Option<u64>) {
+    fn go_down_and_wait(&mut self, n: usize, how: Down, downtime: Option<u64>) {
         self.trace.event(self.time, format_args!("down {n} {how:?}"), || format!("{} goes down: {how:?}", self.nodes[n].name));
         self.stats.count_fault(&format!("{how:?}"));
         let mut shadow = std::mem::take(&mut self.nodes[n].shadow);
-        shadow.before_crash(|key| self.ask(n, key, FetchMode::Dots));
-        shadow.kept_before_crash(|key| self.ask_kept(n, key));
+        shadow.before_crash(|key| self.fetch_entry(n, key, FetchMode::Dots));
+        shadow.hints_before_crash(|key| self.fetch_hint(n, key));
         self.nodes[n].shadow = shadow;
-        let mut dice = self.dice_of(Stream::Downs, n);
-        self.nodes[n].go_down(how, &mut dice);
+        let mut rng = self.rng_for(Stream::Downs, n);
+        self.nodes[n].go_down(how, &mut rng);
         self.break_connections(n);
         for other in (0..self.nodes.len()).filter(|other| *other != n) {
-            self.network.set_belief(n, other, false);
+            self.network.set_considered_up(n, other, false);
             self.break_link(n, other, 2_000_000);
         }
-        if self.plan.plant == Plant::OldIdentity {
-            self.nodes[n].forget_starts();
+        if self.plan.env_bug == EnvBug::OldIdentity {
+            self.nodes[n].restore_first_identity();
         }
-        let away = match (away, self.is_chaotic) {
-            (Some(away), _) => away,
-            (None, true) => dice.spread(20_000, 2_000_000),
+        let downtime = match (downtime, self.faults_active) {
+            (Some(downtime), _) => downtime,
+            (None, true) => rng.log_uniform(20_000, 2_000_000),
             (None, false) => 1_000,
         };
-        self.after(away, Event::Start { node: n });
+        self.after(downtime, Event::Start { node: n });
     }
 
     /// Starts a peer. Up to two further crashes may interrupt its recovery.
     pub(crate) fn start_node(&mut self, n: usize) {
-        if self.nodes[n].peer.is_some() || self.nodes[n].is_away {
+        if self.nodes[n].peer.is_some() || self.nodes[n].stays_down {
             return;
         }
-        let (hurt, actor) = (self.nodes[n].hurt, self.nodes[n].actor);
-        let is_cut = self.is_chaotic && self.schedule.chance(Kind::CrashInRecovery, self.plan.process.crash_in_recovery);
-        let mut strike = if is_cut { self.schedule.strikes(Kind::CrashInRecovery) } else { None };
-        let cuts = strike.as_mut().map_or(0, |strike| strike.dice.between(1, 2));
+        let (disk_damage, actor) = (self.nodes[n].disk_damage, self.nodes[n].actor);
+        let is_cut = self.faults_active && self.schedule.chance(Kind::CrashInRecovery, self.plan.process.crash_in_recovery);
+        let mut injection = if is_cut { self.schedule.next_injection(Kind::CrashInRecovery) } else { None };
+        let cuts = injection.as_mut().map_or(0, |injection| injection.rng.between(1, 2));
         for _ in 0..cuts {
-            let Some(Strike { name, dice }) = &mut strike else { break };
-            let faults = Faults { crash: Some(dice.below(40)), ..Faults::default() };
-            match self.nodes[n].start(self.time, self.plan.sync, faults, dice) {
-                Ok(Started::Up | Started::NoRoom) => break,
+            let Some(Injection { name, rng }) = &mut injection else { break };
+            let faults = Faults { crash: Some(rng.below(40)), ..Faults::default() };
+            match self.nodes[n].start(self.time, self.plan.sync, faults, rng) {
+                Ok(Started::Up | Started::DiskFull) => break,
                 Ok(_) => {
                     self.stats.count_fault("crash in recovery");
-                    self.note(*name, |world| format!("the start of {} is cut short", world.nodes[n].name));
+                    self.record(*name, |world| format!("the start of {} is cut short", world.nodes[n].name));
                 }
-                Err(reason) => self.take_over(n, reason),
+                Err(reason) => self.on_start_failure(n, reason),
             }
         }
         self.fail_starts(n);
-        let mut dice = self.dice_of(Stream::Starts, n);
+        let mut rng = self.rng_for(Stream::Starts, n);
         while self.nodes[n].peer.is_none() && self.violations.is_empty() {
-            match self.nodes[n].start(self.time, self.plan.sync, Faults::default(), &mut dice) {
-                Ok(Started::NoRoom) => return self.wait_for_room(n),
+            match self.nodes[n].start(self.time, self.plan.sync, Faults::default(), &mut rng) {
+                Ok(Started::DiskFull) => return self.retry_start_later(n),
                 Ok(started) => assert_eq!(started, Started::Up, "nothing was to go wrong"),
-                Err(reason) => self.take_over(n, reason),
+                Err(reason) => self.on_start_failure(n, reason),
             }
         }
         if self.nodes[n].peer.is_none() {
             return;
         }
         let node = &self.nodes[n];
-        if hurt.is_some_and(|hurt| hurt != Hurt::Old) && node.actor != actor {
+        if disk_damage.is_some_and(|disk_damage| disk_damage != DiskDamage::Old) && node.actor != actor {
             // A new actor means partial recovery, which may also lose data received since the damage.
-            self.note_what_is_lost(n);
+            self.record_lost_values(n);
         }
         let node = &self.nodes[n];
-        if node.has_images {
+        if node.loaded_checkpoint {
             self.stats.count_fault("start from images");
         }
-        if hurt == Some(Hurt::Damaged) {
+        if disk_damage == Some(DiskDamage::Damaged) {
             let is_healed = node.actor == actor;
             self.stats.count_fault(if is_healed { "came up with a healed log" } else { "came up with what could be read" });
         }
         self.trace.event(self.time, format_args!("start {n} {:?}", node.start), || {
             format!("{} comes up, start {}", node.name, node.start.0)
         });
-        if self.plan.plant == Plant::LyingSync {
-            node.make_disk_lie();
+        if self.plan.env_bug == EnvBug::LyingSync {
+            node.disable_syncs();
         }
-        if self.plan.plant == Plant::OldIdentity && node.incarnation == 1 {
-            self.nodes[n].forget_starts();
+        if self.plan.env_bug == EnvBug::OldIdentity && node.incarnation == 1 {
+            self.nodes[n].restore_first_identity();
         }
         let shadow = std::mem::take(&mut self.nodes[n].shadow);
         if self.plan.sync == SyncMode::Always {
             let name = self.nodes[n].name.clone();
-            let broken = shadow.after_recovery(|key| self.ask(n, key, FetchMode::Dots));
-            self.violations.extend(broken.into_iter().map(|mut violation| {
+            let violations = shadow.after_recovery(|key| self.fetch_entry(n, key, FetchMode::Dots));
+            self.violations.extend(violations.into_iter().map(|mut violation| {
                 violation.what = format!("{name}: {}", violation.what);
                 violation
             }));
-            let broken = shadow.kept_after_recovery(|key| self.ask_kept(n, key));
-            self.violations.extend(broken);
+            let violations = shadow.hints_after_recovery(|key| self.fetch_hint(n, key));
+            self.violations.extend(violations);
         }
         self.nodes[n].shadow = shadow;
         self.cut_after_start(n);
         self.dial_all(n);
-        self.settle(n);
+        self.flush(n);
     }
 
     pub(super) fn cannot_start(&mut self, n: usize, reason: String) {

@@ -9,46 +9,46 @@ use henge::message::FetchMode;
 use std::collections::BTreeSet;
 
 /// Allowance for the expiry sweep, which runs once a second on a limited number of keys (milliseconds).
-const LOOKS_WITHIN_MS: u64 = 3_000;
+const SWEEP_ALLOWANCE_MS: u64 = 3_000;
 /// Maximum wait for a future expiry (milliseconds). Later ones were set by a clock that was years ahead.
-const WAITED_FOR_MS: u64 = 200_000;
+const EXPIRY_WAIT_MAX_MS: u64 = 200_000;
 
 impl World {
     /// Whether all peers are up and none distrusts its own clock.
-    pub(crate) fn clocks_are_believed(&self) -> bool {
+    pub(crate) fn clocks_are_trusted(&self) -> bool {
         self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| peer.clock_trouble().is_none()))
     }
 
     /// The time (microseconds) by which all values that expire soon must be purged, or now if the plan does not wait for that. All
     /// clocks must be correct.
-    pub(crate) fn when_all_is_dropped(&self) -> u64 {
-        if !self.plan.expiry.as_ref().is_some_and(|expiry| expiry.is_waited_for) {
+    pub(crate) fn purge_deadline(&self) -> u64 {
+        if !self.plan.expiry.as_ref().is_some_and(|expiry| expiry.waits_for_purge) {
             return self.time;
         }
         let now_ms = EPOCH_MS + self.time / 1_000;
         let expiries = self.history.writes().iter().map(|write| write.expiry).filter(|expiry| expiry.is_known);
-        let last_ms = expiries.map(|expiry| expiry.at_ms).filter(|at_ms| *at_ms <= now_ms + WAITED_FOR_MS).max();
-        let dropped_ms = last_ms.map_or(now_ms, |last_ms| last_ms + EXPIRED_KEPT_MS + LOOKS_WITHIN_MS);
+        let last_ms = expiries.map(|expiry| expiry.at_ms).filter(|at_ms| *at_ms <= now_ms + EXPIRY_WAIT_MAX_MS).max();
+        let dropped_ms = last_ms.map_or(now_ms, |last_ms| last_ms + EXPIRED_KEPT_MS + SWEEP_ALLOWANCE_MS);
         self.time.max(dropped_ms.saturating_sub(EPOCH_MS) * 1_000)
     }
 
     /// Oracle x: no owner holds a value past its purge time. All clocks must have been correct for several seconds.
-    pub(crate) fn nothing_expired_is_kept(&mut self) {
+    pub(crate) fn check_expired_purged(&mut self) {
         if self.plan.expiry.is_none() {
             return;
         }
-        let due_ms = (EPOCH_MS + self.time / 1_000).saturating_sub(EXPIRED_KEPT_MS + LOOKS_WITHIN_MS);
+        let due_ms = (EPOCH_MS + self.time / 1_000).saturating_sub(EXPIRED_KEPT_MS + SWEEP_ALLOWANCE_MS);
         let mut kept = BTreeSet::new();
         for key in self.keys().collect::<Vec<_>>() {
             let partition = self.partition(key).0;
             let mut held = Values::new();
             for owner in self.owners(key) {
-                let Some(entry) = self.ask(owner, &key_name(key), FetchMode::Full) else { continue };
+                let Some(entry) = self.fetch_entry(owner, &key_name(key), FetchMode::Full) else { continue };
                 let dots: Vec<_> = entry.dots().collect();
                 held.extend(self.dots.values(partition, &dots));
-                self.violations.extend(expiry::kept(&self.nodes[owner].name, key, &entry, due_ms));
+                self.violations.extend(expiry::check_purged(&self.nodes[owner].name, key, &entry, due_ms));
             }
-            self.nothing_was_dropped_early(key, &held);
+            self.check_no_early_purge(key, &held);
             kept.extend(held);
         }
         let acked = self.history.writes().iter().filter(|write| write.is_acked() && write.expiry.is_known);
@@ -58,7 +58,7 @@ impl World {
 
     /// Whether a later write may have superseded this expired value. A causal context includes stored values that were hidden from
     /// the client because they had expired.
-    fn may_be_covered_unseen(&self, expired: &Write, path: &str) -> bool {
+    fn may_be_superseded_while_hidden(&self, expired: &Write, path: &str) -> bool {
         let by = |later: &Write| if self.clocks_jumped { u64::MAX } else { EPOCH_MS + later.invoked / 1_000 + 1 };
         let covers = |later: &&Write| {
             later.context.is_some()
@@ -72,11 +72,12 @@ impl World {
 
     /// Oracle x: until some clock passes its purge time, an acknowledged value is either superseded or held by an owner, even if
     /// hidden.
-    fn nothing_was_dropped_early(&mut self, key: KeyId, held: &Values) {
+    fn check_no_early_purge(&mut self, key: KeyId, held: &Values) {
         let wall_ms = self.latest_wall().saturating_sub(EXPIRED_KEPT_MS.min(EXPIRY_GRACE_MS));
         // An expired value that was superseded while hidden still explains the absence of the values that it superseded.
         let written = self.history.of_key(key).flat_map(|write| write.values.iter().map(move |value| (write, value)));
-        let unseen = written.filter(|(write, (path, _))| self.may_be_covered_unseen(write, path)).map(|(_, (_, value))| *value);
+        let unseen =
+            written.filter(|(write, (path, _))| self.may_be_superseded_while_hidden(write, path)).map(|(_, (_, value))| *value);
         let gone: Values = held.iter().copied().chain(unseen).collect();
         let explained = explained(&self.history, (key, ""), &gone, u64::MAX, wall_ms);
         let acked = self.history.of_key(key).filter(|write| write.is_acked());

@@ -3,9 +3,9 @@
 use super::{Event, World};
 use crate::node::clock::TRUE_RATE;
 use crate::node::{Down, Node};
-use crate::plan::schedule::{Kind, Name, Strike};
+use crate::plan::schedule::{Injection, Kind, OccurrenceId};
 use crate::plan::{ClockFault, ProcessPlan};
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use henge::message::SyncMode;
 
 /// A randomly scheduled fault.
@@ -46,14 +46,14 @@ impl Fault {
 
 impl World {
     /// Records an occurrence in the schedule.
-    pub(crate) fn note(&mut self, name: Name, words: impl FnOnce(&World) -> String) {
-        let words = if self.schedule.tells { words(self) } else { String::new() };
-        self.schedule.note(name, self.time, words);
+    pub(crate) fn record(&mut self, name: OccurrenceId, description: impl FnOnce(&World) -> String) {
+        let description = if self.schedule.records_descriptions { description(self) } else { String::new() };
+        self.schedule.record(name, self.time, description);
     }
 
     /// Starts the fault phase.
     pub(crate) fn start_faults(&mut self) {
-        self.is_chaotic = true;
+        self.faults_active = true;
         for fault in [
             Fault::Crash,
             Fault::Blackout,
@@ -71,28 +71,28 @@ impl World {
 
     /// Ends the fault phase and heals all active faults.
     pub(crate) fn stop_faults(&mut self) {
-        self.is_chaotic = false;
+        self.faults_active = false;
         self.idle_until = self.time;
         self.slow_jobs = self.jobs;
-        self.plan.network = self.plan.network.calm();
-        self.plan.process = ProcessPlan::calm();
+        self.plan.network = self.plan.network.fault_free();
+        self.plan.process = ProcessPlan::fault_free();
         self.plan.disk.tail = 0.0;
-        self.network.mend();
+        self.network.heal();
         self.stop_disk_faults();
         self.latest_wall();
         for n in 0..self.nodes.len() {
             self.resume(n);
-            self.nodes[n].is_away = false;
+            self.nodes[n].stays_down = false;
             self.nodes[n].clock.set_rate(self.time, TRUE_RATE);
             self.nodes[n].clock.freeze(self.time, false);
             if self.plan.expiry.is_some() {
                 // A peer whose clock stays skewed would never purge expired values.
-                self.nodes[n].clock.set_wall_off(self.time, 0);
+                self.nodes[n].clock.set_wall_offset(self.time, 0);
             }
             if self.nodes[n].restart_delay.is_some() {
                 self.stop(n);
             }
-            self.set_timer_anew(n);
+            self.reschedule_timer(n);
             self.after(0, Event::Start { node: n });
         }
         for (a, b) in self.network.pairs() {
@@ -107,9 +107,9 @@ impl World {
         let until = self.nodes[n].paused_until;
         if until > self.time {
             self.nodes[n].paused_until = self.time;
-            let waited = self.heap.extract_if((until, 0)..(until + 1, 0), |_, event| event.node() == Some(n));
-            let waited: Vec<Event> = waited.map(|(_, event)| event).collect();
-            waited.into_iter().for_each(|event| self.after(0, event));
+            let deferred = self.queue.extract_if((until, 0)..(until + 1, 0), |_, event| event.node() == Some(n));
+            let deferred: Vec<Event> = deferred.map(|(_, event)| event).collect();
+            deferred.into_iter().for_each(|event| self.after(0, event));
         }
     }
 
@@ -119,45 +119,45 @@ impl World {
             Fault::Crash => plan.crash_interval,
             Fault::Blackout => plan.blackout_interval,
             Fault::Pause => plan.pause_interval,
-            Fault::LongPause => plan.long_pause.map(|_| self.plan.chaos / 3),
+            Fault::LongPause => plan.long_pause.map(|_| self.plan.fault_phase / 3),
             Fault::Clock => plan.clock_interval,
             Fault::Cut => self.plan.network.cut_interval,
             Fault::Disaster => self.plan.disasters.interval,
             Fault::Uptime => plan.uptime_interval,
         };
         if let Some(interval) = interval {
-            let delay = (-(1.0 - self.schedule.dice(fault.kind()).unit()).ln() * interval as f64) as u64;
+            let delay = (-(1.0 - self.schedule.rng(fault.kind()).unit()).ln() * interval as f64) as u64;
             self.after(delay, Event::Fault(fault));
         }
     }
 
     pub(super) fn on_fault(&mut self, fault: Fault) {
-        if !self.is_chaotic {
+        if !self.faults_active {
             return;
         }
         if fault == Fault::Disaster {
             return self.on_disaster();
         }
         self.schedule(fault);
-        let strike = self.schedule.strikes(fault.kind());
+        let injection = self.schedule.next_injection(fault.kind());
         if self.time < self.idle_until {
             return;
         }
-        let Some(Strike { name, mut dice }) = strike else { return };
-        let n = dice.below(self.nodes.len() as u64) as usize;
+        let Some(Injection { name, mut rng }) = injection else { return };
+        let n = rng.below(self.nodes.len() as u64) as usize;
         if !matches!(fault, Fault::Crash) {
             self.stats.count_fault(&format!("{fault:?}"));
         }
         match fault {
-            Fault::Crash => self.crash(n, name, dice),
+            Fault::Crash => self.crash(n, name, rng),
             Fault::Blackout => {
-                self.note(name, |_| "all peers lose power".to_string());
+                self.record(name, |_| "all peers lose power".to_string());
                 (0..self.nodes.len()).for_each(|n| self.go_down(n, Down::PowerCut));
             }
             Fault::Pause => {
-                let length = dice.spread(10_000, 3_000_000);
+                let length = rng.log_uniform(10_000, 3_000_000);
                 self.nodes[n].paused_until = self.time + length;
-                self.note(name, |world| format!("{} stands still for {} ms", world.nodes[n].name, length / 1_000));
+                self.record(name, |world| format!("{} stands still for {} ms", world.nodes[n].name, length / 1_000));
                 self.trace.event(self.time, format_args!("pause {n} {length}"), || {
                     format!("{} stands still for {} ms", self.nodes[n].name, length / 1_000)
                 });
@@ -165,8 +165,8 @@ impl World {
             Fault::LongPause => {
                 let Some(length) = self.plan.process.long_pause.take() else { return };
                 self.idle_until = self.time + length;
-                self.note(name, |world| format!("{} does nothing for {} s", world.nodes[n].name, length / 1_000_000));
-                if self.has_no_power_for(length) {
+                self.record(name, |world| format!("{} does nothing for {} s", world.nodes[n].name, length / 1_000_000));
+                if self.is_power_outage(length) {
                     self.go_down_for(n, Down::PowerCut, length);
                     return;
                 }
@@ -175,31 +175,31 @@ impl World {
                     format!("{} stands still for {} s", self.nodes[n].name, length / 1_000_000)
                 });
             }
-            Fault::Clock => self.disturb_clock(n, name, dice),
-            Fault::Cut => self.cut(name, dice),
-            Fault::Uptime => self.age(n, name, dice),
+            Fault::Clock => self.disturb_clock(n, name, rng),
+            Fault::Cut => self.cut(name, rng),
+            Fault::Uptime => self.age(n, name, rng),
             Fault::Disaster => {}
         }
     }
 
     /// Whether a long absence is a power cut instead of a pause. True in half of the seeds that allow crashes.
-    fn has_no_power_for(&self, length: u64) -> bool {
-        let is_absence = self.plan.expiry.as_ref().is_some_and(|expiry| expiry.absence == Some(length));
-        is_absence && self.plan.sync == SyncMode::Always && self.plan.seed.is_multiple_of(2)
+    fn is_power_outage(&self, length: u64) -> bool {
+        let is_outage = self.plan.expiry.as_ref().is_some_and(|expiry| expiry.outage == Some(length));
+        is_outage && self.plan.sync == SyncMode::Always && self.plan.seed.is_multiple_of(2)
     }
 
-    pub(super) fn crash(&mut self, n: usize, name: Name, mut dice: Dice) {
+    pub(super) fn crash(&mut self, n: usize, name: OccurrenceId, mut rng: SimRng) {
         let process = &self.plan.process;
         let is_up = self.nodes[n].peer.is_some();
-        if dice.chance(process.clean_stops) {
+        if rng.chance(process.clean_stops) {
             if is_up {
-                self.note(name, |world| format!("{} is asked to stop", world.nodes[n].name));
+                self.record(name, |world| format!("{} is asked to stop", world.nodes[n].name));
             }
             self.stop(n);
         } else {
-            let how = if dice.chance(process.kills) { Down::Kill } else { Down::PowerCut };
+            let how = if rng.chance(process.kills) { Down::Kill } else { Down::PowerCut };
             if is_up {
-                self.note(name, |world| match how {
+                self.record(name, |world| match how {
                     Down::PowerCut => format!("{} loses power", world.nodes[n].name),
                     _ => format!("{} is killed", world.nodes[n].name),
                 });
@@ -208,84 +208,84 @@ impl World {
         }
     }
 
-    fn disturb_clock(&mut self, n: usize, name: Name, mut dice: Dice) {
+    fn disturb_clock(&mut self, n: usize, name: OccurrenceId, mut rng: SimRng) {
         self.clocks_jumped = true;
         self.latest_wall();
-        let fault = *dice.pick(&self.plan.process.clock_faults);
+        let fault = *rng.pick(&self.plan.process.clock_faults);
         let (time, clock) = (self.time, &mut self.nodes[n].clock);
         let what = match fault {
             ClockFault::Jump => {
                 let years = 10 * 365 * 24 * 3_600 * 1_000;
-                let by = *dice.pick(&[0, 1_000, -1_000, 120_000, -120_000, years, -years]);
-                clock.set_wall_off(time, by);
+                let by = *rng.pick(&[0, 1_000, -1_000, 120_000, -120_000, years, -years]);
+                clock.set_wall_offset(time, by);
                 format!("wall clock is off by {by} ms")
             }
             ClockFault::Rate => {
-                let rate = *dice.pick(&[500, 900, TRUE_RATE, 1_100, 2_000]);
+                let rate = *rng.pick(&[500, 900, TRUE_RATE, 1_100, 2_000]);
                 clock.set_rate(time, rate);
                 format!("clocks run at {rate} thousandths")
             }
             ClockFault::Freeze => {
-                let is_frozen = dice.chance(0.7);
+                let is_frozen = rng.chance(0.7);
                 clock.freeze(time, is_frozen);
                 format!("wall clock {}", if is_frozen { "stands still" } else { "runs" })
             }
         };
-        self.note(name, |world| format!("{}'s {what}", world.nodes[n].name));
+        self.record(name, |world| format!("{}'s {what}", world.nodes[n].name));
         self.trace.event(time, format_args!("clock {n} {what}"), || format!("{}'s {what}", self.nodes[n].name));
-        self.set_timer_anew(n);
+        self.reschedule_timer(n);
     }
 
     /// Reschedules a peer's timer after its clocks have changed.
-    fn set_timer_anew(&mut self, n: usize) {
+    fn reschedule_timer(&mut self, n: usize) {
         self.nodes[n].wake_at = None;
-        self.settle(n);
+        self.flush(n);
     }
 
-    pub(super) fn cut(&mut self, name: Name, mut dice: Dice) {
-        let shape = *dice.pick(&self.plan.network.cut_shapes);
-        let directions = self.network.draw_cut(shape, self.plan.network.one_way, &mut dice);
-        let flaps = if dice.chance(self.plan.network.flapping) { dice.between(2, 8) } else { 1 };
-        let length = dice.spread(20_000, 3_000_000) / flaps;
+    pub(super) fn cut(&mut self, name: OccurrenceId, mut rng: SimRng) {
+        let shape = *rng.pick(&self.plan.network.cut_shapes);
+        let directions = self.network.draw_cut(shape, self.plan.network.one_way, &mut rng);
+        let flaps = if rng.chance(self.plan.network.flapping) { rng.between(2, 8) } else { 1 };
+        let length = rng.log_uniform(20_000, 3_000_000) / flaps;
         if !directions.is_empty() {
-            self.note(name, |world| {
+            self.record(name, |world| {
                 let times = if flaps > 1 { format!(", {flaps} times") } else { String::new() };
-                format!("nothing passes for {} ms{times}: {}", length / 1_000, told(&world.nodes, &directions))
+                format!("nothing passes for {} ms{times}: {}", length / 1_000, format_directions(&world.nodes, &directions))
             });
         }
-        self.cut_these(directions, length, flaps - 1, dice);
+        self.cut_links(directions, length, flaps - 1, rng);
     }
 
-    /// Cuts `directions` for `length` microseconds, and repeats the cut `again` more times.
-    pub(crate) fn cut_these(&mut self, directions: Vec<(usize, usize)>, length: u64, again: u64, mut dice: Dice) {
-        if !self.is_chaotic {
+    /// Cuts `directions` for `length` microseconds, and repeats the cut `repeats` more times.
+    pub(crate) fn cut_links(&mut self, directions: Vec<(usize, usize)>, length: u64, repeats: u64, mut rng: SimRng) {
+        if !self.faults_active {
             return;
         }
         self.trace.event(self.time, format_args!("cut {directions:?} {length}"), || {
-            format!("cut for {} ms: {}", length / 1_000, told(&self.nodes, &directions))
+            format!("cut for {} ms: {}", length / 1_000, format_directions(&self.nodes, &directions))
         });
-        let is_noticed = dice.chance(0.7);
+        let is_noticed = rng.chance(0.7);
         for (from, to) in &directions {
             self.network.set_cut(*from, *to, true);
             if is_noticed && self.network.link(*from, *to).is_up {
                 self.break_link(*from, *to, 1_000_000);
             }
         }
-        if again > 0 {
-            let gap = dice.spread(1_000, length.max(1_001));
-            let event = Event::CutAgain { directions: directions.clone(), length, again: again - 1, dice: Box::new(dice) };
+        if repeats > 0 {
+            let gap = rng.log_uniform(1_000, length.max(1_001));
+            let event = Event::CutAgain { directions: directions.clone(), length, repeats: repeats - 1, rng: Box::new(rng) };
             self.after(length + gap, event);
         }
-        self.after(length, Event::Mend { directions });
+        self.after(length, Event::Heal { directions });
     }
 }
 
 /// Formats directions as `A→B`, or `A↔B` for both.
-pub(super) fn told(nodes: &[Node], directions: &[(usize, usize)]) -> String {
+pub(super) fn format_directions(nodes: &[Node], directions: &[(usize, usize)]) -> String {
     let name = |n: usize| &nodes[n].name;
-    let told = directions.iter().filter_map(|(from, to)| match directions.contains(&(*to, *from)) {
+    let arrows = directions.iter().filter_map(|(from, to)| match directions.contains(&(*to, *from)) {
         true => (from < to).then(|| format!("{}↔{}", name(*from), name(*to))),
         false => Some(format!("{}→{}", name(*from), name(*to))),
     });
-    told.collect::<Vec<_>>().join(" ")
+    arrows.collect::<Vec<_>>().join(" ")
 }

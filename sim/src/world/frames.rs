@@ -9,41 +9,41 @@ use henge::wire::{
 
 /// Encodes a message.
 pub(super) fn of_message(message: &Message) -> Result<Bytes, String> {
-    written(|out| encode_message(message, out))
+    encode(|out| encode_message(message, out))
 }
 
 /// Encodes a request.
 pub(super) fn of_request(id: u64, request: &Request) -> Result<Bytes, String> {
-    written(|out| encode_request(id, request, out))
+    encode(|out| encode_request(id, request, out))
 }
 
 /// Encodes a response.
 pub(super) fn of_reply(id: u64, reply: &Reply) -> Result<Bytes, String> {
-    written(|out| encode_reply(id, reply, out))
+    encode(|out| encode_reply(id, reply, out))
 }
 
 /// Decodes a message.
 pub(super) fn message(frame: Bytes) -> Result<Message, String> {
-    decode_message(&taken(frame)?).map_err(|error| error.to_string())
+    decode_message(&parse_frame(frame)?).map_err(|error| error.to_string())
 }
 
 /// Decodes a request.
 pub(super) fn request(frame: Bytes) -> Result<Request, String> {
-    decode_request(&taken(frame)?).map_err(|error| error.to_string())
+    decode_request(&parse_frame(frame)?).map_err(|error| error.to_string())
 }
 
 /// Decodes a response.
 pub(super) fn reply(frame: Bytes) -> Result<Reply, String> {
-    decode_reply(&taken(frame)?).map_err(|error| error.to_string())
+    decode_reply(&parse_frame(frame)?).map_err(|error| error.to_string())
 }
 
-fn written(write: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Result<Bytes, String> {
+fn encode(write: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Result<Bytes, String> {
     let mut out = BytesMut::new();
     write(&mut out).map_err(|error| error.to_string())?;
     Ok(out.freeze())
 }
 
-fn taken(frame: Bytes) -> Result<Frame, String> {
+fn parse_frame(frame: Bytes) -> Result<Frame, String> {
     // Copies only if a duplicate in flight shares the buffer.
     let mut buffer = BytesMut::from(frame);
     match take_frame(&mut buffer, FRAME_BYTES_MAX) {

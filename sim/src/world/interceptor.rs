@@ -5,25 +5,25 @@ use bytes::Bytes;
 use henge::message::Message;
 use henge::vclock::Start;
 
-/// The gate's action for a message.
+/// The interceptor's action for a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Passage {
+pub(crate) enum Action {
     /// Send it.
-    Goes,
+    Send,
     /// Drop it.
-    Lost,
+    Drop,
     /// Hold it.
-    Kept,
+    Hold,
     /// Send it and hold a copy.
-    Copied,
+    SendAndHold,
 }
 
 /// Chooses an action from the sender, recipient and message.
-pub(crate) type Gate = Box<dyn Fn(usize, usize, &Message) -> Passage>;
+pub(crate) type Interceptor = Box<dyn Fn(usize, usize, &Message) -> Action>;
 
 /// A held message.
 #[derive(Debug)]
-pub(crate) struct KeptBack {
+pub(crate) struct HeldMessage {
     pub from: usize,
     pub to: usize,
     pub start: Start,
@@ -32,33 +32,33 @@ pub(crate) struct KeptBack {
 
 impl World {
     /// Installs a filter for all peer messages.
-    pub(crate) fn set_gate(&mut self, gate: impl Fn(usize, usize, &Message) -> Passage + 'static) {
-        self.gate = Some(Box::new(gate));
+    pub(crate) fn intercept(&mut self, interceptor: impl Fn(usize, usize, &Message) -> Action + 'static) {
+        self.interceptor = Some(Box::new(interceptor));
     }
 
     /// Removes the filter without releasing held messages.
-    pub(crate) fn open_gate(&mut self) {
-        self.gate = None;
+    pub(crate) fn stop_intercepting(&mut self) {
+        self.interceptor = None;
     }
 
     /// Applies the filter and returns whether to send the message.
-    pub(super) fn passes_gate(&mut self, from: usize, to: usize, message: &Message, frame: &Bytes) -> bool {
-        let passage = self.gate.as_ref().map_or(Passage::Goes, |gate| gate(from, to, message));
-        if matches!(passage, Passage::Kept | Passage::Copied) {
+    pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, message: &Message, frame: &Bytes) -> bool {
+        let action = self.interceptor.as_ref().map_or(Action::Send, |interceptor| interceptor(from, to, message));
+        if matches!(action, Action::Hold | Action::SendAndHold) {
             let start = self.nodes[from].start;
-            self.kept_back.push(KeptBack { from, to, start, frame: frame.clone() });
+            self.held_messages.push(HeldMessage { from, to, start, frame: frame.clone() });
         }
-        matches!(passage, Passage::Goes | Passage::Copied)
+        matches!(action, Action::Send | Action::SendAndHold)
     }
 
-    /// Removes and returns the held messages, for use with `let_arrive`.
-    pub(crate) fn take_kept_back(&mut self) -> Vec<KeptBack> {
-        std::mem::take(&mut self.kept_back)
+    /// Removes and returns the held messages, for use with `deliver_held`.
+    pub(crate) fn take_held_messages(&mut self) -> Vec<HeldMessage> {
+        std::mem::take(&mut self.held_messages)
     }
 
     /// Delivers held messages in order, regardless of link state.
-    pub(crate) fn let_arrive(&mut self, messages: Vec<KeptBack>) {
-        for KeptBack { from, to, start, frame } in messages {
+    pub(crate) fn deliver_held(&mut self, messages: Vec<HeldMessage>) {
+        for HeldMessage { from, to, start, frame } in messages {
             self.after(0, Event::Deliver { from, start, to, session: None, frame });
         }
     }

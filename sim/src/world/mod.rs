@@ -24,22 +24,22 @@ mod triggers;
 
 use client::Client;
 pub use faults::Fault;
-pub(crate) use interceptor::Passage;
+pub(crate) use interceptor::Action;
 pub use phases::Report;
 pub use stats::Stats;
-use streams::{LinkDice, Stream};
+use streams::{LinkRngs, Stream};
 
-use crate::history::crdt::Tallies;
+use crate::history::crdt::CrdtHistory;
 use crate::history::{History, KeyId, key_name};
 use crate::network::Network;
 use crate::node::{Down, Node};
 use crate::oracle::Violation;
 use crate::oracle::dots::Dots;
-use crate::plan::schedule::{Name, Schedule, Selection, Strike};
+use crate::plan::schedule::{Injection, OccurrenceId, Schedule, Selection};
 use crate::plan::{Disaster, Plan};
-use crate::rng::Dice;
+use crate::rng::SimRng;
 use crate::trace::Trace;
-use crate::trace::filter::About;
+use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::peer::{Input, Origin, Output};
 use henge::ring::{Change, MemberId, PartitionId, Placement};
@@ -50,7 +50,7 @@ use std::collections::BTreeMap;
 const EVENTS_MAX: u64 = 3_000_000;
 
 /// Above this cluster size, wait conditions are polled periodically instead of after every event.
-pub(crate) const FEW_PEERS: usize = 8;
+pub(crate) const SMALL_CLUSTER_MAX: usize = 8;
 
 /// A client disconnects from a peer that is paused for longer than this (microseconds).
 const HANG_UP: u64 = 60_000_000;
@@ -69,19 +69,19 @@ pub(crate) enum Event {
     /// A peer's timer fires.
     Wake { node: usize, incarnation: u64, at: u64 },
     /// A client request arrives at the process to which it was sent.
-    Ask { node: usize, incarnation: u64, origin: Origin, frame: Bytes },
+    Request { node: usize, incarnation: u64, origin: Origin, frame: Bytes },
     /// A response arrives at a client.
-    Answer { origin: Origin, frame: Bytes },
+    Response { origin: Origin, frame: Bytes },
     /// A peer handles its queued inputs as a batch.
-    Turn { node: usize, incarnation: u64 },
+    Batch { node: usize, incarnation: u64 },
     /// A client notices that its connection is gone.
-    Broken { origin: Origin },
+    Disconnected { origin: Origin },
     /// A client's attempt times out.
-    Patience { origin: Origin },
+    Timeout { origin: Origin },
     /// A client starts its next request.
     Next { client: usize },
     /// A client retries its request.
-    Again { origin: Origin },
+    Retry { origin: Origin },
     /// A fault.
     Fault(Fault),
     /// A peer goes down, unless it has restarted since.
@@ -99,17 +99,17 @@ pub(crate) enum Event {
     /// A full-disk fault begins, and the next is scheduled.
     FillDisk,
     /// A full-disk fault ends.
-    Room { node: usize },
+    FreeDisk { node: usize },
     /// A network partition heals.
-    Mend { directions: Vec<(usize, usize)> },
+    Heal { directions: Vec<(usize, usize)> },
     /// A peer detects that its data directory is a stale copy.
     Refused { node: usize, incarnation: u64, reason: String },
     /// A disaster hits a peer's disk.
-    Disaster { node: usize, kind: Disaster, strike: Box<Strike> },
+    Disaster { node: usize, kind: Disaster, injection: Box<Injection> },
     /// A peer's disk is rolled back to its snapshot.
-    OldDisk { node: usize, name: Name },
+    DiskRollback { node: usize, name: OccurrenceId },
     /// A flapping cut recurs.
-    CutAgain { directions: Vec<(usize, usize)>, length: u64, again: u64, dice: Box<Dice> },
+    CutAgain { directions: Vec<(usize, usize)>, length: u64, repeats: u64, rng: Box<SimRng> },
 }
 
 /// All state of one simulation.
@@ -117,21 +117,21 @@ pub struct World {
     pub(crate) plan: Plan,
     pub(crate) time: u64,
     sequence: u64,
-    heap: BTreeMap<(u64, u64), Event>,
+    queue: BTreeMap<(u64, u64), Event>,
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
-    pub(crate) network_dice: LinkDice,
-    disk_dice: Vec<Dice>,
+    pub(crate) link_rngs: LinkRngs,
+    disk_rngs: Vec<SimRng>,
     /// Latency RNG for checkpoint and compaction jobs, separate so that they do not shift other jobs' latencies.
-    image_dice: Vec<Dice>,
-    scrub_dice: Vec<Dice>,
+    checkpoint_rngs: Vec<SimRng>,
+    scrub_rngs: Vec<SimRng>,
     /// RNG for batching delays.
-    turn_dice: Vec<Dice>,
-    plant_dice: Dice,
+    batch_rngs: Vec<SimRng>,
+    env_bug_rng: SimRng,
     pub(crate) schedule: Schedule,
     pub(crate) trace: Trace,
     pub(crate) history: History,
-    pub(crate) tallies: Tallies,
+    pub(crate) crdts: CrdtHistory,
     pub(crate) dots: Dots,
     dots_of_key: BTreeMap<KeyId, Seen>,
     pub(crate) violations: Vec<Violation>,
@@ -141,30 +141,30 @@ pub struct World {
     /// The bootstrap membership change (change 0).
     change: Option<Change>,
     /// Whether the fault phase is active.
-    pub(crate) is_chaotic: bool,
+    pub(crate) faults_active: bool,
     /// Whether healing is complete, after which every request must succeed.
-    pub(crate) is_settled: bool,
+    pub(crate) is_recovered: bool,
     /// Until this time clients are nearly idle and new faults are suspended, for example during a long pause.
     pub(crate) idle_until: u64,
     /// Whether pauses or slow clocks can delay the start of a request indefinitely.
     pub(crate) requests_may_wait: bool,
     /// The last time that a corruption repair was in progress.
-    pub(crate) healed_at: u64,
+    pub(crate) last_repair_at: u64,
     /// Number of disks wiped, corrupted or rolled back.
     pub(crate) disks_lost: u64,
     /// A disaster armed to fire during the next anti-entropy walk.
-    strike: Option<(Disaster, Box<Strike>)>,
+    armed_disaster: Option<(Disaster, Box<Injection>)>,
     /// Set when a coordinator loses power after an acknowledgement, so that an undelivered hint may be the only copy.
-    is_payment_awaited: bool,
+    hint_cut_armed: bool,
     /// Whether any disk was rolled back.
-    pub(crate) old_disk_back: bool,
+    pub(crate) disk_rolled_back: bool,
     /// Whether any clock fault was injected.
     pub(crate) clocks_jumped: bool,
     /// The highest wall-clock reading so far (Unix milliseconds).
     latest_wall_ms: u64,
     /// Used only by directed runs.
-    gate: Option<interceptor::Gate>,
-    pub(crate) kept_back: Vec<interceptor::KeptBack>,
+    interceptor: Option<interceptor::Interceptor>,
+    pub(crate) held_messages: Vec<interceptor::HeldMessage>,
     jobs: u64,
     /// The number of the last disk job started during the fault phase.
     slow_jobs: u64,
@@ -172,36 +172,36 @@ pub struct World {
 }
 
 /// First RNG stream numbers for the latency of checkpoint jobs and, below, scrub jobs.
-const IMAGES: u64 = 1 << 56;
-const SCRUBBING: u64 = 1 << 55;
+const CHECKPOINT_STREAM: u64 = 1 << 56;
+const SCRUB_STREAM: u64 = 1 << 55;
 /// First RNG stream number for batching delays.
-const TURNS: u64 = 1 << 54;
+const BATCH_STREAM: u64 = 1 << 54;
 
 impl World {
     /// Creates the initial state for a plan.
-    pub fn new(plan: Plan, prints: bool) -> World {
-        World::of(plan, Selection::default(), Trace::new(prints))
+    pub fn new(plan: Plan, print_trace: bool) -> World {
+        World::with_selection(plan, Selection::default(), Trace::new(print_trace))
     }
 
     /// Like `new`, with only the selected faults enabled.
-    pub fn of(plan: Plan, selection: Selection, trace: Trace) -> World {
+    pub fn with_selection(plan: Plan, selection: Selection, trace: Trace) -> World {
         let seed = plan.seed;
         World {
             time: 0,
             sequence: 0,
-            heap: BTreeMap::new(),
+            queue: BTreeMap::new(),
             nodes: (0..plan.peers).map(|index| Node::new(index, plan.zones, plan.tuning)).collect(),
             network: Network::new(plan.peers),
-            network_dice: LinkDice::new(seed, plan.peers),
-            disk_dice: (0..plan.peers as u64).map(|index| Dice::of(seed, 100 + index)).collect(),
-            image_dice: (0..plan.peers as u64).map(|index| Dice::of(seed, IMAGES + index)).collect(),
-            scrub_dice: (0..plan.peers as u64).map(|index| Dice::of(seed, SCRUBBING + index)).collect(),
-            turn_dice: (0..plan.peers as u64).map(|index| Dice::of(seed, TURNS + index)).collect(),
-            plant_dice: Dice::of(seed, 1),
+            link_rngs: LinkRngs::new(seed, plan.peers),
+            disk_rngs: (0..plan.peers as u64).map(|index| SimRng::new(seed, 100 + index)).collect(),
+            checkpoint_rngs: (0..plan.peers as u64).map(|index| SimRng::new(seed, CHECKPOINT_STREAM + index)).collect(),
+            scrub_rngs: (0..plan.peers as u64).map(|index| SimRng::new(seed, SCRUB_STREAM + index)).collect(),
+            batch_rngs: (0..plan.peers as u64).map(|index| SimRng::new(seed, BATCH_STREAM + index)).collect(),
+            env_bug_rng: SimRng::new(seed, 1),
             schedule: Schedule::new(seed, selection),
             trace,
             history: History::default(),
-            tallies: Tallies::default(),
+            crdts: CrdtHistory::default(),
             dots: Dots::default(),
             dots_of_key: BTreeMap::new(),
             violations: Vec::new(),
@@ -209,22 +209,22 @@ impl World {
             clients: Vec::new(),
             stats: Stats::default(),
             change: None,
-            is_chaotic: false,
-            is_settled: false,
+            faults_active: false,
+            is_recovered: false,
             idle_until: 0,
             requests_may_wait: {
                 let process = &plan.process;
                 process.pause_interval.or(process.clock_interval).or(process.long_pause).is_some()
             },
-            healed_at: 0,
+            last_repair_at: 0,
             disks_lost: 0,
-            strike: None,
-            is_payment_awaited: false,
-            old_disk_back: false,
+            armed_disaster: None,
+            hint_cut_armed: false,
+            disk_rolled_back: false,
             clocks_jumped: false,
             latest_wall_ms: 0,
-            gate: None,
-            kept_back: Vec::new(),
+            interceptor: None,
+            held_messages: Vec::new(),
             jobs: 0,
             slow_jobs: 0,
             outbox: Vec::new(),
@@ -235,30 +235,30 @@ impl World {
     /// Schedules an event in `delay` microseconds.
     pub(crate) fn after(&mut self, delay: u64, event: Event) {
         self.sequence += 1;
-        self.heap.insert((self.time + delay, self.sequence), event);
+        self.queue.insert((self.time + delay, self.sequence), event);
     }
 
     /// Handles events up to `time`, stopping at the first violation.
     pub(crate) fn run_to(&mut self, time: u64) {
-        while self.violations.is_empty() && self.heap.first_key_value().is_some_and(|((at, _), _)| *at <= time) {
+        while self.violations.is_empty() && self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= time) {
             self.take_event();
         }
         self.time = self.time.max(time);
     }
 
-    /// Handles events until `holds` is true. Returns false after `limit` microseconds or on a violation.
-    pub(crate) fn run_until(&mut self, limit: u64, holds: impl Fn(&World) -> bool) -> bool {
+    /// Handles events until `condition` is true. Returns false after `limit` microseconds or on a violation.
+    pub(crate) fn run_until(&mut self, limit: u64, condition: impl Fn(&World) -> bool) -> bool {
         let end = self.time + limit;
-        let mut next_look = 0;
+        let mut next_poll = 0;
         while self.violations.is_empty() {
-            if self.time >= next_look && holds(self) {
+            if self.time >= next_poll && condition(self) {
                 return true;
             }
             // In a large cluster, checking after every event would dominate the run time.
-            if self.nodes.len() > FEW_PEERS && self.time >= next_look {
-                next_look = self.time + 1_000;
+            if self.nodes.len() > SMALL_CLUSTER_MAX && self.time >= next_poll {
+                next_poll = self.time + 1_000;
             }
-            if self.heap.first_key_value().is_none_or(|((at, _), _)| *at > end) {
+            if self.queue.first_key_value().is_none_or(|((at, _), _)| *at > end) {
                 return false;
             }
             self.take_event();
@@ -267,7 +267,7 @@ impl World {
     }
 
     fn take_event(&mut self) {
-        let Some(((at, _), event)) = self.heap.pop_first() else { return };
+        let Some(((at, _), event)) = self.queue.pop_first() else { return };
         self.time = at;
         let events_max = EVENTS_MAX * (1 + self.plan.peers as u64 / 8).pow(2);
         if self.trace.events() > events_max {
@@ -285,7 +285,7 @@ impl World {
             let rest = self.nodes[node].paused_until - self.time;
             return match event {
                 // The client disconnects before the peer resumes, so the request is never read.
-                Event::Ask { origin, .. } if rest > HANG_UP => self.after(HANG_UP, Event::Broken { origin }),
+                Event::Request { origin, .. } if rest > HANG_UP => self.after(HANG_UP, Event::Disconnected { origin }),
                 event => self.after(rest, event),
             };
         }
@@ -299,25 +299,25 @@ impl World {
                 if peer.incarnation == incarnation && peer.peer.is_some() && peer.wake_at == Some(at) {
                     peer.wake_at = None;
                     self.trace
-                        .event_about(&About::Routine, self.time, format_args!("wake {node}"), || format!("{} wakes", peer.name));
+                        .event_in(&Category::Background, self.time, format_args!("wake {node}"), || format!("{} wakes", peer.name));
                     self.step(node, Input::Wake);
                     self.check_wakes(node);
                 }
             }
-            Event::Turn { node, incarnation } => {
+            Event::Batch { node, incarnation } => {
                 if self.nodes[node].incarnation == incarnation {
-                    self.take_turn(node);
+                    self.run_batch(node);
                 }
             }
-            Event::Ask { node, incarnation, origin, frame } => self.on_ask(node, incarnation, origin, frame),
-            Event::Answer { origin, frame } => self.on_reply_frame(origin, frame),
-            Event::Broken { origin } => self.on_broken(origin),
-            Event::Patience { origin } => self.on_patience(origin),
+            Event::Request { node, incarnation, origin, frame } => self.on_request(node, incarnation, origin, frame),
+            Event::Response { origin, frame } => self.on_reply_frame(origin, frame),
+            Event::Disconnected { origin } => self.on_disconnected(origin),
+            Event::Timeout { origin } => self.on_timeout(origin),
             Event::Next { client } => self.on_next(client),
-            Event::Again { origin } => self.on_again(origin),
+            Event::Retry { origin } => self.on_retry(origin),
             Event::Fault(fault) => self.on_fault(fault),
             Event::Down { node, incarnation, how } => {
-                if self.nodes[node].incarnation == incarnation && self.is_chaotic {
+                if self.nodes[node].incarnation == incarnation && self.faults_active {
                     self.go_down(node, how);
                 }
             }
@@ -327,19 +327,19 @@ impl World {
             Event::Start { node } => self.start_node(node),
             Event::Halted { node, incarnation } => self.on_halted(node, incarnation),
             Event::FillDisk => self.fill_disk(),
-            Event::Room { node } => self.make_room(node),
-            Event::Form { node } => self.on_form(node),
+            Event::FreeDisk { node } => self.free_disk(node),
+            Event::Form { node } => self.on_bootstrap(node),
             Event::Refused { node, incarnation, reason } => {
                 if self.nodes[node].incarnation == incarnation {
-                    self.on_refused_as_old(node, &reason);
+                    self.on_stale_copy_rejected(node, &reason);
                 }
             }
-            Event::Disaster { node, kind, strike } => self.on_disaster_at(node, kind, strike),
-            Event::OldDisk { node, name } => self.on_old_disk(node, name),
-            Event::CutAgain { directions, length, again, dice } => self.cut_these(directions, length, again, *dice),
-            Event::Mend { directions } => {
+            Event::Disaster { node, kind, injection } => self.on_disaster_at(node, kind, injection),
+            Event::DiskRollback { node, name } => self.on_disk_rollback(node, name),
+            Event::CutAgain { directions, length, repeats, rng } => self.cut_links(directions, length, repeats, *rng),
+            Event::Heal { directions } => {
                 self.trace.event(self.time, format_args!("mend {directions:?}"), || {
-                    format!("mended: {}", faults::told(&self.nodes, &directions))
+                    format!("mended: {}", faults::format_directions(&self.nodes, &directions))
                 });
                 directions.into_iter().for_each(|(from, to)| self.network.set_cut(from, to, false));
             }
@@ -369,22 +369,22 @@ impl World {
     }
 
     /// True if all peers are up and linked.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_fully_connected(&self) -> bool {
         let is_up = |node: &Node| node.peer.is_some() && !node.stopping && node.paused_until <= self.time;
         self.nodes.iter().all(is_up) && self.network.pairs().iter().all(|(a, b)| self.network.link(*a, *b).is_up)
     }
 
     /// Whether all peers are up and have no pending hints.
-    pub(crate) fn owes_nothing(&self) -> bool {
+    pub(crate) fn no_hints_pending(&self) -> bool {
         self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| peer.store().hints() == 0))
     }
 
     /// Whether no messages, batches or disk jobs are in flight.
     pub(crate) fn is_quiet(&self) -> bool {
-        !self.heap.values().any(|event| {
+        !self.queue.values().any(|event| {
             matches!(
                 event,
-                Event::Deliver { .. } | Event::Job { .. } | Event::Ask { .. } | Event::Turn { .. } | Event::Answer { .. }
+                Event::Deliver { .. } | Event::Job { .. } | Event::Request { .. } | Event::Batch { .. } | Event::Response { .. }
             )
         })
     }
@@ -400,8 +400,8 @@ impl Event {
             | Event::Wake { node, .. }
             | Event::Drain { node, .. }
             | Event::Stop { node, .. }
-            | Event::Ask { node, .. }
-            | Event::Turn { node, .. } => Some(*node),
+            | Event::Request { node, .. }
+            | Event::Batch { node, .. } => Some(*node),
             _ => None,
         }
     }

@@ -3,7 +3,7 @@
 use super::World;
 use crate::history::{KeyId, key_name, key_of};
 use crate::node::Node;
-use crate::node::requests::Asked;
+use crate::node::requests::PeerRequest;
 use crate::oracle::{Violation, expiry};
 use bytes::Bytes;
 use henge::message::{Fetch, FetchMode, Message, OperationId, Reply};
@@ -16,45 +16,47 @@ use henge::vclock::{Dot, Entry, Seen, unpack};
 const AUDIT: OperationId = OperationId(u64::MAX);
 
 impl World {
-    pub(super) fn note_promise(&mut self, n: usize, message: &Message, asked: Vec<Asked>) {
+    pub(super) fn observe_message(&mut self, n: usize, message: &Message, requests: Vec<PeerRequest>) {
         match message {
             Message::Apply(_) | Message::ApplyAll(_) => {
                 for apply in message.applies() {
                     if let (Ok(entry), Some(key)) = (unpack(&apply.entry), key_of(&apply.key)) {
-                        self.note_versions(key, &entry);
+                        self.record_versions(key, &entry);
                     }
                 }
             }
             Message::Forwarded(forwarded) => {
-                if let [Asked::Get(name)] = &asked[..]
+                if let [PeerRequest::Get(name)] = &requests[..]
                     && let Some(key) = key_of(name)
                 {
                     self.check_shown(n, key, &forwarded.reply);
                 }
             }
-            Message::Applied(applied) if applied.refused.is_none() => asked.into_iter().for_each(|asked| match asked {
-                Asked::Apply(key, entry) => self.nodes[n].shadow.on_applied(&key, &entry),
-                Asked::Keep(key, entry, owed) => match key_of(&key).is_some_and(|key| self.owners(key).contains(&n)) {
-                    true => self.nodes[n].shadow.on_applied(&key, &entry),
-                    false => self.nodes[n].shadow.on_kept(&key, &entry, &owed),
-                },
+            Message::Applied(applied) if applied.refused.is_none() => requests.into_iter().for_each(|request| match request {
+                PeerRequest::Apply(key, entry) => self.nodes[n].shadow.on_applied(&key, &entry),
+                PeerRequest::StoreHint(key, entry, targets) => {
+                    match key_of(&key).is_some_and(|key| self.owners(key).contains(&n)) {
+                        true => self.nodes[n].shadow.on_applied(&key, &entry),
+                        false => self.nodes[n].shadow.on_hint_stored(&key, &entry, &targets),
+                    }
+                }
                 _ => {}
             }),
             Message::Fetched(fetched) => {
-                if let ([Asked::Fetch(name)], Ok(entry)) = (&asked[..], unpack(&fetched.entry)) {
+                if let ([PeerRequest::Fetch(name)], Ok(entry)) = (&requests[..], unpack(&fetched.entry)) {
                     // A fallback node may deliver and discard this data at any time, so its response guarantees nothing.
                     if !key_of(name).is_some_and(|key| self.owners(key).contains(&n)) {
                         return;
                     }
                     let node = &mut self.nodes[n];
                     let known = key_of(name).and_then(|key| self.dots_of_key.get(&key));
-                    node.shadow.on_told(name, entry.dots());
-                    node.shadow.on_gone(
+                    node.shadow.on_reported(name, entry.dots());
+                    node.shadow.on_superseded(
                         name,
                         known.into_iter().flat_map(dots_in).filter(|dot| entry.has_seen(*dot) && !entry.is_live(*dot)),
                     );
                     if let (FetchMode::Full, Some(key)) = (fetched.mode, key_of(name)) {
-                        self.note_versions(key, &entry);
+                        self.record_versions(key, &entry);
                     }
                 }
             }
@@ -62,14 +64,14 @@ impl World {
         }
     }
 
-    pub(super) fn note_receipt(&mut self, n: usize, to: Origin, reply: &Reply) {
+    pub(super) fn record_receipt(&mut self, n: usize, to: Origin, reply: &Reply) {
         let Some(key) = self.key_of_request(to).filter(|key| self.owners(*key).contains(&n)) else { return };
         // Only owners are checked; other peers just relay the coordinator's response.
         self.check_shown(n, key, reply);
         let Reply::Written(receipt) = reply else { return };
         let member = self.nodes[n].member;
         if receipt.acks.iter().any(|ack| ack.member == member) {
-            self.nodes[n].shadow.on_told(&key_name(key), receipt.dots.iter().copied());
+            self.nodes[n].shadow.on_reported(&key_name(key), receipt.dots.iter().copied());
         }
     }
 
@@ -78,18 +80,18 @@ impl World {
         let Reply::Found(found) = reply else { return };
         let wall_ms = self.nodes[n].now(self.time).wall_ms;
         let values = self.dots.values(self.partition(key).0, &found.dots);
-        self.violations.extend(expiry::shown(&self.history, (&self.nodes[n].name, wall_ms), key, &values));
+        self.violations.extend(expiry::check_response(&self.history, (&self.nodes[n].name, wall_ms), key, &values));
     }
 
     /// Checks each version in a message against oracle a″ and the phantom check of oracle b.
-    pub(crate) fn note_versions(&mut self, key: KeyId, entry: &Entry) {
+    pub(crate) fn record_versions(&mut self, key: KeyId, entry: &Entry) {
         let partition = self.partition(key);
         for version in entry.versions() {
             self.dots_of_key.entry(key).or_default().insert(version.dot);
-            match self.dots.note_version(&self.history, partition.0, key, version) {
+            match self.dots.record_version(&self.history, partition.0, key, version) {
                 Ok(None) => {}
                 Ok(Some(value)) => {
-                    if let Err(what) = self.history.note_expiry(value, version.expiry_ms) {
+                    if let Err(what) = self.history.record_expiry(value, version.expiry_ms) {
                         self.violations.push(Violation::new("x", what));
                     }
                 }
@@ -100,34 +102,34 @@ impl World {
 
     /// Synchronously fetches a peer's entry for `key`, with its full causal context. Returns `None` if the peer gives no immediate
     /// response, for example because it is down or waiting for its disk.
-    pub(crate) fn ask(&mut self, n: usize, key: &Bytes, mode: FetchMode) -> Option<Entry> {
+    pub(crate) fn fetch_entry(&mut self, n: usize, key: &Bytes, mode: FetchMode) -> Option<Entry> {
         // Try each sender: a freshly restarted peer may ignore a member that it knows only from before that member's disk was lost.
-        (1..self.nodes.len()).find_map(|next| self.ask_as((n + next) % self.nodes.len(), n, key, mode))
+        (1..self.nodes.len()).find_map(|next| self.fetch_entry_as((n + next) % self.nodes.len(), n, key, mode))
     }
 
     /// A peer's hint for `key` and its targets. Returns `None` if the peer is down or waiting for its disk.
-    pub(super) fn ask_kept(&mut self, n: usize, key: &Bytes) -> Option<(Entry, Vec<MemberId>)> {
-        let held = self.ask(n, key, FetchMode::Dots)?;
+    pub(super) fn fetch_hint(&mut self, n: usize, key: &Bytes) -> Option<(Entry, Vec<MemberId>)> {
+        let held = self.fetch_entry(n, key, FetchMode::Dots)?;
         let partition = key_of(key).map(|key| self.partition(key))?;
-        let owed = self.nodes[n].peer.as_ref()?.store().hint_owed(partition, key);
-        Some((held, owed))
+        let targets = self.nodes[n].peer.as_ref()?.store().hint_owed(partition, key);
+        Some((held, targets))
     }
 
     /// Stops tracking delivered hints after peer `n` receives an acknowledgement from `to`.
-    pub(super) fn note_handed_over(&mut self, n: usize, to: MemberId) {
+    pub(super) fn record_hint_delivery(&mut self, n: usize, to: MemberId) {
         let (mut shadow, mut held) = (std::mem::take(&mut self.nodes[n].shadow), std::mem::take(&mut self.nodes[n].held));
         if let Some(peer) = &self.nodes[n].peer {
             let partition = |key: &Bytes| key_of(key).map(|key| self.partition(key));
-            let is_owed =
+            let is_pending =
                 |key: &Bytes| partition(key).is_some_and(|partition| peer.store().hint_owed(partition, key).contains(&to));
-            shadow.on_handed_over(to, is_owed);
-            held.iter_mut().flat_map(|held| &mut held.asked).for_each(|asked| asked.hand_over(to, is_owed));
+            shadow.on_hint_delivered(to, is_pending);
+            held.iter_mut().flat_map(|held| &mut held.requests).for_each(|request| request.mark_delivered(to, is_pending));
         }
         (self.nodes[n].shadow, self.nodes[n].held) = (shadow, held);
     }
 
-    fn ask_as(&mut self, asker: usize, n: usize, key: &Bytes, mode: FetchMode) -> Option<Entry> {
-        let Node { member: from, start, .. } = self.nodes[asker];
+    fn fetch_entry_as(&mut self, sender: usize, n: usize, key: &Bytes, mode: FetchMode) -> Option<Entry> {
+        let Node { member: from, start, .. } = self.nodes[sender];
         let now = self.nodes[n].now(self.time);
         let fetch = Message::Fetch(Fetch { operation: AUDIT, key: key.clone(), mode, hash: 0 });
         let mut inputs = vec![Input::Message { from, start, message: fetch }];

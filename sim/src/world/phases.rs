@@ -1,16 +1,16 @@
 //! The phases of a run: bootstrap, inject faults, heal, read every key with R=all, check.
 
-use super::{FEW_PEERS, Stats, World};
+use super::{SMALL_CLUSTER_MAX, Stats, World};
 use crate::history::crdt;
 use crate::history::{KeyId, Values, key_name};
 use crate::node::clock::EPOCH_MS;
-use crate::oracle::crdts::{self, Terms};
-use crate::oracle::owners::{self, Held};
-use crate::oracle::siblings::{self, Healed};
+use crate::oracle::crdts::{self, Guarantees};
+use crate::oracle::owners::{self, OwnerState};
+use crate::oracle::siblings::{self, FinalState};
 use crate::oracle::{Violation, reads};
 use crate::plan::schedule::Occurrence;
 use crate::trace::filter::writes_of;
-use crate::workload::Wish;
+use crate::workload::Operation;
 use henge::message::{FetchMode, Get, Quorum, Request};
 use henge::vclock::{Entry, Path, render};
 use std::collections::VecDeque;
@@ -18,13 +18,13 @@ use std::collections::VecDeque;
 /// First client id for the final reads.
 const AUDITOR: u64 = 1 << 33;
 /// Timeout for each recovery step and for requests after healing (microseconds).
-const PATIENCE: u64 = 120_000_000;
+const TIMEOUT: u64 = 120_000_000;
 /// Timeout for replica convergence after healing (microseconds).
 const CONVERGENCE: u64 = 120_000_000;
 /// Time for every peer to probe every other (microseconds).
-const MEASURED_AGAIN: u64 = 15_000_000;
+const CLOCK_PROBE_TIME: u64 = 15_000_000;
 /// Maximum lag between owners purging the same expired value (microseconds).
-const DROPPED_WITHIN: u64 = 10_000_000;
+const PURGE_LAG_MAX: u64 = 10_000_000;
 /// Idle time for partition clocks and causal contexts to shrink (microseconds).
 const QUIET: u64 = 60_000_000;
 /// Rounds of final reads. The first triggers read repair; later ones see the effect of delayed messages.
@@ -44,7 +44,7 @@ pub struct Report {
     /// Request and fault counts.
     pub stats: Stats,
     /// Dots tracked by the durability oracle.
-    pub promises: u64,
+    pub tracked_dots: u64,
     /// Reads checked.
     pub reads: u64,
     /// Keys with several versions at one path in the end.
@@ -59,23 +59,23 @@ pub struct Report {
 
 impl Report {
     /// Fraction of requests that succeeded during the fault phase.
-    pub fn share_answered(&self) -> f64 {
-        self.stats.answered as f64 / self.stats.asked.max(1) as f64
+    pub fn answered_fraction(&self) -> f64 {
+        self.stats.answered as f64 / self.stats.requests.max(1) as f64
     }
 }
 
 impl World {
     /// Runs to completion and builds the report.
     pub(crate) fn report(mut self) -> Report {
-        let siblings = self.live();
-        let promises = self.nodes.iter().map(|node| node.shadow.len() as u64).sum();
-        let key = self.violations.first().and_then(Violation::key).filter(|_| self.trace.tells());
+        let siblings = self.run_phases();
+        let tracked_dots = self.nodes.iter().map(|node| node.shadow.len() as u64).sum();
+        let key = self.violations.first().and_then(Violation::key).filter(|_| self.trace.is_printing());
         Report {
             seed: self.plan.seed,
             hash: self.trace.hash(),
             events: self.trace.events(),
             time: self.time,
-            promises,
+            tracked_dots,
             reads: self.history.reads().len() as u64,
             siblings,
             stats: self.stats,
@@ -86,23 +86,23 @@ impl World {
     }
 
     /// Runs all phases. Returns the number of keys that end with siblings.
-    fn live(&mut self) -> u64 {
+    fn run_phases(&mut self) -> u64 {
         self.set_up();
-        if !self.is_chaotic {
+        if !self.faults_active {
             self.start_faults();
         }
         self.start_clients();
-        self.run_to(self.time + self.plan.chaos);
+        self.run_to(self.time + self.plan.fault_phase);
         if self.idle_until > self.time {
-            self.run_to(self.idle_until + self.plan.chaos / 2);
+            self.run_to(self.idle_until + self.plan.fault_phase / 2);
         }
-        self.end()
+        self.heal_and_check()
     }
 
     /// Starts all peers and bootstraps the cluster.
     pub(crate) fn set_up(&mut self) {
         (0..self.nodes.len()).for_each(|n| self.start_node(n));
-        if self.plan.process.while_forming {
+        if self.plan.process.during_bootstrap {
             self.start_faults();
         }
         self.form();
@@ -110,40 +110,40 @@ impl World {
 
     /// Heals all faults, waits for the cluster to recover unaided, and runs the final checks. Returns the number of keys with
     /// siblings.
-    pub(crate) fn end(&mut self) -> u64 {
+    pub(crate) fn heal_and_check(&mut self) -> u64 {
         self.stop_faults();
-        self.find_bad_images();
-        self.expect("the peers are up and linked again", |world| world.is_whole());
-        self.expect("every owner is complete again", |world| world.has_lost_nothing());
-        self.expect("what the disks began while they were slow is done", World::has_done_slow_jobs);
-        self.expect("every peer notices that its disk has room", World::has_room);
+        self.detect_corrupt_checkpoints();
+        self.wait_until("the peers are up and linked again", |world| world.is_fully_connected());
+        self.wait_until("every owner is complete again", |world| world.all_owners_complete());
+        self.wait_until("what the disks began while they were slow is done", World::has_done_slow_jobs);
+        self.wait_until("every peer notices that its disk has room", World::has_space);
         if self.plan.expiry.is_some() {
             if self.clocks_jumped {
                 // Offsets measured before the clocks were corrected are stale.
-                self.idle_until = self.time + MEASURED_AGAIN;
+                self.idle_until = self.time + CLOCK_PROBE_TIME;
                 self.run_to(self.idle_until);
             }
-            self.expect("no peer takes its clock for wrong when all are right again", World::clocks_are_believed);
+            self.wait_until("no peer takes its clock for wrong when all are right again", World::clocks_are_trusted);
         }
-        self.is_settled = true;
+        self.is_recovered = true;
         self.limit_clients(self.plan.clients.healed_requests);
-        self.expect("every request is answered after healing", |world| world.clients_are_done());
-        self.expect("all hints are paid after healing", |world| world.owes_nothing());
+        self.wait_until("every request is answered after healing", |world| world.clients_are_done());
+        self.wait_until("all hints are paid after healing", |world| world.no_hints_pending());
         self.converge();
-        self.expect_slowly(CONVERGENCE, "m", "all believe the same of every member", |world| world.wrong_belief().is_none());
+        self.poll_until(CONVERGENCE, "m", "all believe the same of every member", |world| world.find_stale_view().is_none());
         if self.violations.last().is_some_and(|last| last.oracle == "m") {
-            self.violations.extend(self.wrong_belief());
+            self.violations.extend(self.find_stale_view());
         }
-        self.let_many_rest();
+        self.stop_anti_entropy_if_large();
         let finals = self.read_everything();
-        self.heal_all_records();
-        self.come_to_rest();
-        if self.violations.is_empty() { self.judge(&finals) } else { 0 }
+        self.repair_all_records();
+        self.quiesce();
+        if self.violations.is_empty() { self.check(&finals) } else { 0 }
     }
 
     /// Disables anti-entropy in a large cluster, where some exchange is always running and would prevent quiescence.
-    fn let_many_rest(&mut self) {
-        if self.nodes.len() > FEW_PEERS {
+    fn stop_anti_entropy_if_large(&mut self) {
+        if self.nodes.len() > SMALL_CLUSTER_MAX {
             let peers = self.nodes.iter_mut().filter_map(|node| node.peer.as_mut());
             peers.for_each(|peer| peer.set_comparing(None));
         }
@@ -151,26 +151,27 @@ impl World {
 
     /// Oracle c: replicas converge within a time limit without read repair. After an idle minute their causal metadata is minimal.
     fn converge(&mut self) {
-        self.expect_slowly(CONVERGENCE, "c", "all owners hold the same", World::roots_are_equal);
-        let minute = if self.plan.waits_a_minute { self.time + QUIET } else { self.time };
-        self.run_to(minute.max(self.when_all_is_dropped()));
+        self.poll_until(CONVERGENCE, "c", "all owners hold the same", World::roots_are_equal);
+        let minute = if self.plan.idles_after_healing { self.time + QUIET } else { self.time };
+        self.run_to(minute.max(self.purge_deadline()));
         self.expect_roots();
-        if self.plan.waits_a_minute {
-            self.expect_slowly(CONVERGENCE, "c", "contexts and clocks are as small as they can be", World::has_forgotten);
-            let leftovers: Vec<String> = self.leftovers().take(3).collect();
-            if let Some(violation) = self.violations.last_mut().filter(|violation| violation.oracle == "c" && !leftovers.is_empty())
+        if self.plan.idles_after_healing {
+            self.poll_until(CONVERGENCE, "c", "contexts and clocks are as small as they can be", World::metadata_is_minimal);
+            let excess_metadata: Vec<String> = self.excess_metadata().take(3).collect();
+            if let Some(violation) =
+                self.violations.last_mut().filter(|violation| violation.oracle == "c" && !excess_metadata.is_empty())
             {
-                violation.what = format!("{}: {}", violation.what, leftovers.join("; "));
+                violation.what = format!("{}: {}", violation.what, excess_metadata.join("; "));
             }
         }
     }
 
     /// Loads every key on disks that were corrupted. An unloaded key may exist only in a corrupt checkpoint file, and a peer that
     /// detects this restarts.
-    fn find_bad_images(&mut self) {
-        for n in (0..self.nodes.len()).filter(|n| self.nodes[*n].has_scars).collect::<Vec<_>>() {
+    fn detect_corrupt_checkpoints(&mut self) {
+        for n in (0..self.nodes.len()).filter(|n| self.nodes[*n].was_corrupted).collect::<Vec<_>>() {
             for key in self.keys().chain(crdt::KEYS).collect::<Vec<_>>() {
-                self.ask(n, &key_name(key), FetchMode::Dots);
+                self.fetch_entry(n, &key_name(key), FetchMode::Dots);
             }
         }
         self.run_to(self.time + 1);
@@ -179,21 +180,22 @@ impl World {
     /// Waits for matching Merkle roots, since owners may purge a recently expired value at different times.
     fn expect_roots(&mut self) {
         if self.plan.expiry.is_some() {
-            self.expect_slowly(DROPPED_WITHIN, "c", "all owners have dropped the same", World::roots_are_equal);
+            self.poll_until(PURGE_LAG_MAX, "c", "all owners have dropped the same", World::roots_are_equal);
         }
     }
 
     /// Reads every record to trigger repair of latent corruption. Cached records hide the disk's state, so this needs two clean
     /// rounds: after the first, either all keys stay cached or the second reads each from disk.
-    fn heal_all_records(&mut self) {
-        let end = self.time + PATIENCE;
-        let mut sound_rounds = 0;
+    fn repair_all_records(&mut self) {
+        let end = self.time + TIMEOUT;
+        let mut clean_rounds = 0;
         while self.disks_lost > 0 && self.violations.is_empty() && self.time < end {
-            let places: Vec<(usize, KeyId)> =
+            let copies: Vec<(usize, KeyId)> =
                 self.keys().flat_map(|key| self.owners(key).into_iter().map(move |owner| (owner, key))).collect();
-            let unread = places.into_iter().filter(|(owner, key)| self.ask(*owner, &key_name(*key), FetchMode::Full).is_none());
-            sound_rounds = if unread.count() == 0 { sound_rounds + 1 } else { 0 };
-            if sound_rounds == 2 {
+            let unread =
+                copies.into_iter().filter(|(owner, key)| self.fetch_entry(*owner, &key_name(*key), FetchMode::Full).is_none());
+            clean_rounds = if unread.count() == 0 { clean_rounds + 1 } else { 0 };
+            if clean_rounds == 2 {
                 return;
             }
             self.run_to(self.time + 100_000);
@@ -201,23 +203,23 @@ impl World {
     }
 
     /// Waits until no messages, jobs or operations are in flight and all owners have purged the same expired values.
-    fn come_to_rest(&mut self) {
-        self.expect("every operation and every pull comes to its end", World::is_idle);
+    fn quiesce(&mut self) {
+        self.wait_until("every operation and every pull comes to its end", World::is_idle);
         if let Some(violation) = self.violations.last_mut().filter(|violation| violation.oracle == "i") {
             let busy = self.nodes.iter().filter_map(|node| Some((&node.name, node.peer.as_ref()?.load())));
             let busy: Vec<String> = busy.map(|(name, load)| format!("{name}: {load:?}")).collect();
             violation.what = format!("{}; {}", violation.what, busy.join("; "));
         }
         let has_expiries = self.plan.expiry.is_some();
-        self.expect("everything is at rest, and all owners hold the same", |world| {
+        self.wait_until("everything is at rest, and all owners hold the same", |world| {
             world.is_idle() && world.is_quiet() && (!has_expiries || world.roots_are_equal())
         });
     }
 
-    /// Like `expect`, but polls every 100 ms, for expensive conditions.
-    fn expect_slowly(&mut self, limit: u64, oracle: &'static str, what: &str, holds: impl Fn(&World) -> bool) {
+    /// Like `wait_until`, but polls every 100 ms, for expensive conditions.
+    fn poll_until(&mut self, limit: u64, oracle: &'static str, what: &str, condition: impl Fn(&World) -> bool) {
         let end = self.time + limit;
-        while self.violations.is_empty() && !holds(self) {
+        while self.violations.is_empty() && !condition(self) {
             if self.time >= end {
                 let what = format!("not within {} s of simulated time: {what}", limit / 1_000_000);
                 return self.violations.push(Violation::new(oracle, what));
@@ -226,9 +228,9 @@ impl World {
         }
     }
 
-    pub(crate) fn expect(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
-        if self.violations.is_empty() && !self.run_until(PATIENCE, holds) && self.violations.is_empty() {
-            let what = format!("not within {} s of simulated time: {what}", PATIENCE / 1_000_000);
+    pub(crate) fn wait_until(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
+        if self.violations.is_empty() && !self.run_until(TIMEOUT, condition) && self.violations.is_empty() {
+            let what = format!("not within {} s of simulated time: {what}", TIMEOUT / 1_000_000);
             self.violations.push(Violation::new("i", what));
         }
     }
@@ -236,10 +238,10 @@ impl World {
     /// Waits until all peers acknowledge bootstrap. With faults active, waits at most a second after the first acknowledgement; the
     /// other peers finish during the run.
     fn form(&mut self) {
-        self.begin_forming();
-        self.expect("somebody acknowledges change 0", |world| world.formed() > 0);
-        let limit = if self.is_chaotic { 1_000_000 } else { PATIENCE };
-        self.run_until(limit, |world| world.formed() == world.nodes.len());
+        self.begin_bootstrap();
+        self.wait_until("somebody acknowledges change 0", |world| world.bootstrapped_count() > 0);
+        let limit = if self.faults_active { 1_000_000 } else { TIMEOUT };
+        self.run_until(limit, |world| world.bootstrapped_count() == world.nodes.len());
     }
 
     /// Reads every key with R=all in several rounds and returns the last results. All messages in flight, including late
@@ -248,20 +250,20 @@ impl World {
         let mut finals = Vec::new();
         for round in 0..ROUNDS {
             if round > 0 {
-                self.expect("all that is under way arrives", |world| world.is_quiet());
-                self.expect("what it has made stand-ins owe is paid", |world| world.owes_nothing());
+                self.wait_until("all that is under way arrives", |world| world.is_quiet());
+                self.wait_until("what it has made stand-ins owe is paid", |world| world.no_hints_pending());
             }
-            let script: VecDeque<Wish> = self.keys().map(|key| self.read_all(key)).collect();
+            let script: VecDeque<Operation> = self.keys().map(|key| self.read_all(key)).collect();
             let auditor = self.add_client(AUDITOR + u64::from(round), Some(script));
-            self.expect("every key can be read with R=all", |world| world.clients_are_done());
+            self.wait_until("every key can be read with R=all", |world| world.clients_are_done());
             let found = &self.clients[auditor].found;
             finals = found.iter().map(|(key, values)| (*key, values.clone())).collect();
         }
-        self.expect("all that is under way arrives", |world| world.is_quiet());
+        self.wait_until("all that is under way arrives", |world| world.is_quiet());
         finals
     }
 
-    fn read_all(&self, key: KeyId) -> Wish {
+    fn read_all(&self, key: KeyId) -> Operation {
         let request = Request::Get(Get {
             key: key_name(key),
             path: String::new(),
@@ -271,10 +273,10 @@ impl World {
             deadline_ms: 0,
             wants_context: true,
         });
-        Wish { key, request, scope: None, values: Vec::new(), quorum: Quorum::All }
+        Operation { key, request, scope: None, values: Vec::new(), quorum: Quorum::All }
     }
 
-    fn judge(&mut self, finals: &[(KeyId, Values)]) -> u64 {
+    fn check(&mut self, finals: &[(KeyId, Values)]) -> u64 {
         let replicas = self.replicas();
         let (clocks_agree, wall_ms) = (!self.clocks_jumped, self.latest_wall());
         let mut siblings = 0;
@@ -282,67 +284,68 @@ impl World {
             let what = format!("{} of {} keys could be read with R=all after healing", finals.len(), self.plan.clients.keys);
             self.violations.push(Violation::new("i", what));
         }
-        if self.stats.answered_healed < self.stats.asked_healed {
+        if self.stats.answered_healed < self.stats.requests_healed {
             let what =
-                format!("{} of {} requests were answered after healing", self.stats.answered_healed, self.stats.asked_healed);
+                format!("{} of {} requests were answered after healing", self.stats.answered_healed, self.stats.requests_healed);
             self.violations.push(Violation::new("i", what));
         }
         for (key, live) in finals {
-            let healed = Healed { key: *key, live: live.clone(), replicas, disks_lost: self.disks_lost > 0, clocks_agree, wall_ms };
-            self.violations.extend(siblings::judge(&self.history, &healed));
+            let healed =
+                FinalState { key: *key, live: live.clone(), replicas, disks_lost: self.disks_lost > 0, clocks_agree, wall_ms };
+            self.violations.extend(siblings::check(&self.history, &healed));
             let paths =
-                live.iter().filter_map(|value| Some(self.history.author(*value)?.1)).collect::<std::collections::BTreeSet<_>>();
+                live.iter().filter_map(|value| Some(self.history.write_of(*value)?.1)).collect::<std::collections::BTreeSet<_>>();
             siblings += u64::from(paths.len() < live.len());
-            self.converged(*key, live);
+            self.check_converged(*key, live);
         }
-        self.same_roots();
-        self.judge_tallies();
-        self.nothing_expired_is_kept();
-        let least = if self.disks_lost > 0 { replicas / 2 + 1 } else { 1 };
-        let misses = reads::judge(&self.history, replicas, least);
+        self.check_merkle_roots();
+        self.check_crdts();
+        self.check_expired_purged();
+        let min_acks = if self.disks_lost > 0 { replicas / 2 + 1 } else { 1 };
+        let misses = reads::check(&self.history, replicas, min_acks);
         // A peer on a rolled-back disk cannot detect that it is stale until it contacts another peer.
-        let is_claimed = |violation: &Violation| !self.old_disk_back || violation.oracle != "e";
-        self.violations.extend(misses.into_iter().filter(is_claimed).collect::<Vec<_>>());
+        let is_guaranteed = |violation: &Violation| !self.disk_rolled_back || violation.oracle != "e";
+        self.violations.extend(misses.into_iter().filter(is_guaranteed).collect::<Vec<_>>());
         siblings
     }
 
     /// Oracle n: checks every owner's final counters and sets, and all reads of them.
-    fn judge_tallies(&mut self) {
-        if !self.plan.tallies && self.tallies.writes.is_empty() {
+    fn check_crdts(&mut self) {
+        if !self.plan.crdts && self.crdts.writes.is_empty() {
             return;
         }
-        let (replicas, keeps_all) = (self.replicas(), self.disks_lost == 0);
-        let least = if keeps_all { 1 } else { replicas / 2 + 1 };
-        let terms = Terms { replicas, least, keeps_all, reads_are_claimed: !self.old_disk_back };
+        let (replicas, no_disk_lost) = (self.replicas(), self.disks_lost == 0);
+        let min_acks = if no_disk_lost { 1 } else { replicas / 2 + 1 };
+        let guarantees = Guarantees { replicas, min_acks, no_disk_lost, reads_are_regular: !self.disk_rolled_back };
         for key in crdt::KEYS {
             for owner in self.owners(key) {
-                let Some(entry) = self.ask(owner, &key_name(key), FetchMode::Full) else { continue };
+                let Some(entry) = self.fetch_entry(owner, &key_name(key), FetchMode::Full) else { continue };
                 let path = Path::parse(crdt::path_of(key)).expect("a path");
                 let value = render(&entry, &path, 0, false).and_then(|rendered| rendered.value);
                 match crdt::read(key, value.as_ref()) {
-                    Ok(shown) => self.violations.extend(crdts::judge_final(&self.history, &self.tallies, terms, key, &shown)),
+                    Ok(shown) => self.violations.extend(crdts::check_final(&self.history, &self.crdts, guarantees, key, &shown)),
                     Err(what) => self.violations.push(Violation::new("n", format!("key {}: {what}", key.0))),
                 }
             }
         }
-        self.violations.extend(crdts::judge_looks(&self.history, &self.tallies, terms));
-        self.stats.counted += self.tallies.writes.iter().filter(|done| self.history.write(done.write).is_acked()).count() as u64;
+        self.violations.extend(crdts::check_reads(&self.history, &self.crdts, guarantees));
+        self.stats.counted += self.crdts.writes.iter().filter(|done| self.history.write(done.write).is_acked()).count() as u64;
     }
 
     /// Oracle c: all owners hold the same live dots, and these match the final read.
-    fn converged(&mut self, key: KeyId, live: &Values) {
+    fn check_converged(&mut self, key: KeyId, live: &Values) {
         let partition = self.partition(key);
         let mut owners = Vec::new();
         for owner in self.owners(key) {
-            let entry = self.ask(owner, &key_name(key), FetchMode::Full);
+            let entry = self.fetch_entry(owner, &key_name(key), FetchMode::Full);
             if let Some(entry) = &entry {
-                self.note_versions(key, entry);
+                self.record_versions(key, entry);
             }
             let dots: Vec<_> = entry.iter().flat_map(Entry::dots).collect();
             let values = self.dots.values(partition.0, &dots);
-            owners.push(Held { owner: self.nodes[owner].name.clone(), entry, values });
+            owners.push(OwnerState { owner: self.nodes[owner].name.clone(), entry, values });
         }
         let wall_ms = EPOCH_MS + self.time / 1_000;
-        self.violations.extend(owners::judge(&self.history, (key, live), &owners, wall_ms));
+        self.violations.extend(owners::check(&self.history, (key, live), &owners, wall_ms));
     }
 }

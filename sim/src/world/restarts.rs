@@ -1,24 +1,24 @@
 //! Graceful restarts, and the long uptime that leads a peer to ask for one.
 
 use super::{Event, World};
-use crate::plan::schedule::Name;
-use crate::rng::Dice;
+use crate::plan::schedule::OccurrenceId;
+use crate::rng::SimRng;
 
 /// How long a draining peer waits before it stops regardless, as in the server (microseconds).
 const DRAIN_TIMEOUT: u64 = 2_000_000;
 
 impl World {
     /// Moves a peer's counters to just below their limits.
-    pub(super) fn age(&mut self, n: usize, name: Name, mut dice: Dice) {
+    pub(super) fn age(&mut self, n: usize, name: OccurrenceId, mut rng: SimRng) {
         let node = &mut self.nodes[n];
         let Some(peer) = &mut node.peer else { return };
-        let left = dice.below(6) as u32;
+        let left = rng.below(6) as u32;
         peer.fast_forward(left);
-        node.restart_delay = Some(dice.spread(1_000, 1_000_000));
-        self.note(name, |world| format!("{} has {left} dots left in each partition", world.nodes[n].name));
+        node.restart_delay = Some(rng.log_uniform(1_000, 1_000_000));
+        self.record(name, |world| format!("{} has {left} dots left in each partition", world.nodes[n].name));
     }
 
-    /// Starts a graceful stop. [`World::settle`] completes it when the peer is ready.
+    /// Starts a graceful stop. [`World::flush`] completes it when the peer is ready.
     pub(crate) fn drain(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let Some(peer) = &mut node.peer else { return };
@@ -38,7 +38,7 @@ impl World {
             node.stopping = true;
             peer.stop();
             self.trace.event(self.time, format_args!("stop {n}"), || format!("{} is asked to stop", node.name));
-            self.settle(n);
+            self.flush(n);
         }
     }
 }

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 #[derive(Clone, Default, Debug)]
 pub struct Stats {
     /// Requests started during the fault phase.
-    pub asked: u64,
-    /// Requests in `asked` that succeeded.
+    pub requests: u64,
+    /// Requests in `requests` that succeeded.
     pub answered: u64,
     /// Requests started after healing.
-    pub asked_healed: u64,
-    /// Requests in `asked_healed` that succeeded.
+    pub requests_healed: u64,
+    /// Requests in `requests_healed` that succeeded.
     pub answered_healed: u64,
     /// Writes acknowledged.
     pub acked: u64,
@@ -30,7 +30,7 @@ pub struct Stats {
     /// Writes acknowledged after an uncertain attempt.
     pub retried: u64,
     /// Acknowledged writes that used a fallback node.
-    pub stood_in: u64,
+    pub fallback_writes: u64,
     /// Acknowledged increments and set updates.
     pub counted: u64,
     /// Faults by kind.

@@ -1,7 +1,7 @@
 //! Per-link and per-process RNG streams, so that draws in one place do not shift those in another.
 
 use super::World;
-use crate::rng::Dice;
+use crate::rng::SimRng;
 
 /// An event that occurs once per process lifetime.
 #[derive(Clone, Copy, Debug)]
@@ -20,24 +20,24 @@ const LIVES: u64 = 1 << 58;
 
 impl World {
     /// The RNG for `stream` in the peer's current incarnation, which lasts until its next successful startup.
-    pub(super) fn dice_of(&self, stream: Stream, n: usize) -> Dice {
-        Dice::of(self.plan.seed, LIVES + ((stream as u64) << 52) + ((n as u64) << 40) + self.nodes[n].incarnation)
+    pub(super) fn rng_for(&self, stream: Stream, n: usize) -> SimRng {
+        SimRng::new(self.plan.seed, LIVES + ((stream as u64) << 52) + ((n as u64) << 40) + self.nodes[n].incarnation)
     }
 }
 
 /// One RNG stream per ordered pair of peers. A peer's stream to itself is used for client traffic.
 #[derive(Debug)]
-pub(crate) struct LinkDice {
+pub(crate) struct LinkRngs {
     peers: usize,
-    streams: Vec<Dice>,
+    streams: Vec<SimRng>,
 }
 
-impl LinkDice {
-    pub(super) fn new(seed: u64, peers: usize) -> LinkDice {
-        LinkDice { peers, streams: (0..(peers * peers) as u64).map(|link| Dice::of(seed, LINKS + link)).collect() }
+impl LinkRngs {
+    pub(super) fn new(seed: u64, peers: usize) -> LinkRngs {
+        LinkRngs { peers, streams: (0..(peers * peers) as u64).map(|link| SimRng::new(seed, LINKS + link)).collect() }
     }
 
-    pub(super) fn of(&mut self, from: usize, to: usize) -> &mut Dice {
+    pub(super) fn link(&mut self, from: usize, to: usize) -> &mut SimRng {
         &mut self.streams[from * self.peers + to]
     }
 }

@@ -6,8 +6,8 @@ use crate::history::key_name;
 use crate::node::Down;
 use crate::node::Node;
 use crate::plan::schedule::Kind;
-use crate::plan::{PAYMENT_CUT, STALL};
-use crate::rng::Dice;
+use crate::plan::{HINT_DELIVERY_CUT, STALL};
+use crate::rng::SimRng;
 use henge::message::{Message, Reply};
 use henge::ring::{MemberId, PartitionId};
 
@@ -16,19 +16,19 @@ const ISOLATION: u64 = 8_000_000;
 
 impl World {
     /// May cut a coordinator's power if it acknowledges a write while its own WAL is unsynced.
-    pub(super) fn wait_for_acknowledgement(&mut self, n: usize, reply: &Reply) {
+    pub(super) fn maybe_cut_power_after_ack(&mut self, n: usize, reply: &Reply) {
         let is_unsynced =
             |world: &World| world.nodes[n].peer.as_ref().is_some_and(|peer| peer.released() < peer.store().appended());
-        if self.is_chaotic
-            && self.plan.ambush.behind_acknowledgement > 0.0
+        if self.faults_active
+            && self.plan.triggers.power_cut_after_ack > 0.0
             && matches!(reply, Reply::Written(_))
             && is_unsynced(self)
-            && self.schedule.chance(Kind::CutAcknowledgement, self.plan.ambush.behind_acknowledgement)
-            && let Some(strike) = self.schedule.strikes(Kind::CutAcknowledgement)
+            && self.schedule.chance(Kind::CutAcknowledgement, self.plan.triggers.power_cut_after_ack)
+            && let Some(injection) = self.schedule.next_injection(Kind::CutAcknowledgement)
         {
-            self.note(strike.name, |world| format!("{} loses power behind an acknowledgement", world.nodes[n].name));
+            self.record(injection.name, |world| format!("{} loses power behind an acknowledgement", world.nodes[n].name));
             self.stats.count_fault("power cut behind an acknowledgement");
-            self.is_payment_awaited = true;
+            self.hint_cut_armed = true;
             let incarnation = self.nodes[n].incarnation;
             self.after(0, Event::Down { node: n, incarnation, how: Down::PowerCut });
         }
@@ -36,13 +36,13 @@ impl World {
 
     /// Draws the extra latency of a WAL write (microseconds); 0 unless the disk stalls.
     pub(super) fn stall(&mut self, n: usize) -> u64 {
-        if !self.is_chaotic || !self.schedule.chance(Kind::StalledDisk, self.plan.ambush.stalls) {
+        if !self.faults_active || !self.schedule.chance(Kind::StalledDisk, self.plan.triggers.stalls) {
             return 0;
         }
-        let Some(mut strike) = self.schedule.strikes(Kind::StalledDisk) else { return 0 };
+        let Some(mut injection) = self.schedule.next_injection(Kind::StalledDisk) else { return 0 };
         self.stats.count_fault("stalled disk");
-        let length = strike.dice.spread(STALL / 50, STALL);
-        self.note(strike.name, |world| format!("the disk of {} stands still for {} ms", world.nodes[n].name, length / 1_000));
+        let length = injection.rng.log_uniform(STALL / 50, STALL);
+        self.record(injection.name, |world| format!("the disk of {} stands still for {} ms", world.nodes[n].name, length / 1_000));
         length
     }
 
@@ -53,46 +53,46 @@ impl World {
 
     /// May cut the link just before a hint is delivered, if a coordinator has lost power after an acknowledgement. Other faults are
     /// suspended meanwhile, so that clock gaps get sealed.
-    pub(super) fn waylay_hint(&mut self, n: usize, to: MemberId, message: &Message) {
-        if self.is_chaotic
-            && self.is_payment_awaited
+    pub(super) fn maybe_block_hint(&mut self, n: usize, to: MemberId, message: &Message) {
+        if self.faults_active
+            && self.hint_cut_armed
             && matches!(message, Message::Apply(apply) if apply.relief && apply.owed.is_empty())
             && let Some(to) = self.index_of(to)
-            && self.schedule.chance(Kind::CutPayment, self.plan.ambush.before_payment)
-            && let Some(mut strike) = self.schedule.strikes(Kind::CutPayment)
+            && self.schedule.chance(Kind::CutHintDelivery, self.plan.triggers.cut_before_hint_delivery)
+            && let Some(mut injection) = self.schedule.next_injection(Kind::CutHintDelivery)
         {
             self.stats.count_fault("cut before a payment");
-            self.is_payment_awaited = false;
-            let length = strike.dice.spread(PAYMENT_CUT / 4, PAYMENT_CUT);
+            self.hint_cut_armed = false;
+            let length = injection.rng.log_uniform(HINT_DELIVERY_CUT / 4, HINT_DELIVERY_CUT);
             self.idle_until = self.idle_until.max(self.time + length);
-            self.note(strike.name, |world| {
+            self.record(injection.name, |world| {
                 let names = (&world.nodes[n].name, &world.nodes[to].name);
                 format!("{} and {} are cut off from each other for {} ms, before a hint is paid", names.0, names.1, length / 1_000)
             });
-            self.cut_these(vec![(n, to), (to, n)], length, 0, strike.dice);
+            self.cut_links(vec![(n, to), (to, n)], length, 0, injection.rng);
         }
     }
 
-    /// May isolate a pulling peer (`learner`) and its source (`teacher`), whose disk is about to be damaged, from all other peers.
-    pub(super) fn isolate_learner(&mut self, learner: usize, teacher: usize) {
-        if self.plan.ambush.isolates_learners
-            && let Some(mut strike) = self.schedule.strikes(Kind::IsolatedLearner)
+    /// May isolate a pulling peer (`puller`) and its source (`source`), whose disk is about to be damaged, from all other peers.
+    pub(super) fn isolate_exchange(&mut self, puller: usize, source: usize) {
+        if self.plan.triggers.isolates_exchanges
+            && let Some(mut injection) = self.schedule.next_injection(Kind::IsolatedExchange)
         {
             self.stats.count_fault("isolated learner");
-            let others = (0..self.nodes.len()).filter(|other| ![learner, teacher].contains(other));
-            let both = |other: usize| [(learner, other), (other, learner), (teacher, other), (other, teacher)];
+            let others = (0..self.nodes.len()).filter(|other| ![puller, source].contains(other));
+            let both = |other: usize| [(puller, other), (other, puller), (source, other), (other, source)];
             let directions = others.flat_map(both).collect();
-            let length = strike.dice.spread(ISOLATION / 8, ISOLATION);
-            self.note(strike.name, |world| {
-                let names = (&world.nodes[learner].name, &world.nodes[teacher].name);
+            let length = injection.rng.log_uniform(ISOLATION / 8, ISOLATION);
+            self.record(injection.name, |world| {
+                let names = (&world.nodes[puller].name, &world.nodes[source].name);
                 format!("{} and {} are cut off from all others for {} ms", names.0, names.1, length / 1_000)
             });
-            self.cut_these(directions, length, 0, strike.dice);
+            self.cut_links(directions, length, 0, injection.rng);
         }
     }
 
     /// Makes a peer drop an owned partition that no peer is pulling from it. Returns whether it did.
-    pub(super) fn drop_copy(&mut self, n: usize, dice: &mut Dice) -> bool {
+    pub(super) fn drop_copy(&mut self, n: usize, rng: &mut SimRng) -> bool {
         let member = self.nodes[n].member;
         let is_asked = |world: &World, partition: PartitionId| {
             world.nodes.iter().filter_map(|node| node.peer.as_ref()).any(|peer| peer.is_learning(partition, member))
@@ -109,19 +109,19 @@ impl World {
         if !is_up || owned.is_empty() {
             return false;
         }
-        let partition = *dice.pick(&owned);
-        self.begin_anew(n, partition);
+        let partition = *rng.pick(&owned);
+        self.reset_partition(n, partition);
         true
     }
 
     /// Makes a peer drop a partition and immediately own it again. No peer may be pulling that partition from it.
-    pub(crate) fn begin_anew(&mut self, n: usize, partition: PartitionId) {
+    pub(crate) fn reset_partition(&mut self, n: usize, partition: PartitionId) {
         if let Some(peer) = self.nodes[n].peer.as_mut() {
             peer.begin_anew(partition);
             let keys = self.keys().chain(crdt::KEYS);
             let dropped: Vec<_> = keys.filter(|key| self.partition(*key) == partition).map(key_name).collect();
             self.nodes[n].shadow.forget(|key| dropped.contains(key));
-            self.settle(n);
+            self.flush(n);
         }
     }
 }

@@ -5,135 +5,135 @@ use super::testing::{delete, json, put, remove, set};
 
 pub const TRIALS: &[Trial] = &[
     Trial {
-        way: "an acknowledged value is gone",
-        said: &[("a", "LOST v1, acknowledged, of key 0 path ``; left {}")],
-        story: |story| {
-            story.does(put(1));
-            story.ends_with(story.either(&[1], &[]));
+        anomaly: "an acknowledged value is gone",
+        expected: &[("a", "LOST v1, acknowledged, of key 0 path ``; left {}")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.ends_with(fixture.either(&[1], &[]));
         },
     },
     Trial {
-        way: "of two concurrent writes one is swallowed",
-        said: &[("a", "LOST v3, acknowledged, of key 0")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).seen(&[1]));
-            story.does(put(3).seen(&[1]).meanwhile());
-            story.ends_with(story.either(&[2, 3], &[2]));
+        anomaly: "of two concurrent writes one is swallowed",
+        expected: &[("a", "LOST v3, acknowledged, of key 0")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(&[1]));
+            fixture.write(put(3).context(&[1]).concurrent());
+            fixture.ends_with(fixture.either(&[2, 3], &[2]));
         },
     },
     Trial {
-        way: "a write replaces what its context had not seen",
-        said: &[("a", "LOST v1, acknowledged")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).seen(story.either(&[1], &[])));
-            story.ends_with(&[2]);
+        anomaly: "a write replaces what its context had not seen",
+        expected: &[("a", "LOST v1, acknowledged")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(fixture.either(&[1], &[])));
+            fixture.ends_with(&[2]);
         },
     },
     Trial {
-        way: "a removal takes what its context had not seen",
-        said: &[("a", "LOST v2, acknowledged")],
-        story: |story| {
-            story.does(put(1).seen(&[]));
-            story.does(put(2).seen(&[]).meanwhile());
-            story.does(delete().seen(story.either(&[1, 2], &[1])));
-            story.ends_with(&[]);
+        anomaly: "a removal takes what its context had not seen",
+        expected: &[("a", "LOST v2, acknowledged")],
+        build: |fixture| {
+            fixture.write(put(1).context(&[]));
+            fixture.write(put(2).context(&[]).concurrent());
+            fixture.write(delete().context(fixture.either(&[1, 2], &[1])));
+            fixture.ends_with(&[]);
         },
     },
     Trial {
-        way: "a removal takes what its context had not seen, and its receipt says so",
-        said: &[
+        anomaly: "a removal takes what its context had not seen, and its receipt says so",
+        expected: &[
             ("b: swallowed", "the removal of client 1 at 21 ms"),
             ("b: swallowed", "covered [v2] of key 0, which its context had not seen"),
         ],
-        story: |story| {
-            story.does(put(1).seen(&[]));
-            story.does(put(2).seen(&[]).meanwhile());
-            story.does(delete().seen(story.either(&[1, 2], &[1])).covering(&[1, 2]));
-            story.ends_with(&[]);
+        build: |fixture| {
+            fixture.write(put(1).context(&[]));
+            fixture.write(put(2).context(&[]).concurrent());
+            fixture.write(delete().context(fixture.either(&[1, 2], &[1])).superseding(&[1, 2]));
+            fixture.ends_with(&[]);
         },
     },
     Trial {
-        way: "a removal that was refused has removed",
-        said: &[("a", "LOST v1, acknowledged")],
-        story: |story| {
-            story.does(put(1));
-            story.does(story.either(delete().seen(&[1]).unanswered(), delete().seen(&[1]).refused()));
-            story.ends_with(&[]);
+        anomaly: "a removal that was refused has removed",
+        expected: &[("a", "LOST v1, acknowledged")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(fixture.either(delete().context(&[1]).unanswered(), delete().context(&[1]).refused()));
+            fixture.ends_with(&[]);
         },
     },
     Trial {
-        way: "a chain of replacements lacks a link",
-        said: &[("a", "LOST v1, acknowledged")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).seen(story.either(&[1], &[])).unanswered());
-            story.does(put(3).seen(&[2]));
-            story.ends_with(&[3]);
+        anomaly: "a chain of replacements lacks a link",
+        expected: &[("a", "LOST v1, acknowledged")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(fixture.either(&[1], &[])).unanswered());
+            fixture.write(put(3).context(&[2]));
+            fixture.ends_with(&[3]);
         },
     },
     Trial {
-        way: "an unanswered blind write covers what began when it was over",
-        said: &[("a", "LOST v2, acknowledged")],
-        story: |story| {
-            story.does(story.either(put(1).pending_for_ever(), put(1).unanswered()));
-            story.does(put(2).seen(&[]));
-            story.ends_with(&[1]);
+        anomaly: "an unanswered blind write covers what began when it was over",
+        expected: &[("a", "LOST v2, acknowledged")],
+        build: |fixture| {
+            fixture.write(fixture.either(put(1).pending_forever(), put(1).unanswered()));
+            fixture.write(put(2).context(&[]));
+            fixture.ends_with(&[1]);
         },
     },
     Trial {
-        way: "a blind write swallows what its receipt does not list",
-        said: &[("a", "LOST v1, acknowledged")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).covering(story.either(&[1], &[])));
-            story.ends_with(&[2]);
+        anomaly: "a blind write swallows what its receipt does not list",
+        expected: &[("a", "LOST v1, acknowledged")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).superseding(fixture.either(&[1], &[])));
+            fixture.ends_with(&[2]);
         },
     },
     Trial {
-        way: "a patch takes the leaf beside it along",
-        said: &[("a", "LOST v2, acknowledged, of key 0 path `b`")],
-        story: |story| {
-            story.does(json(&[("a", 1), ("b", 2)]));
-            story.does(set("a", 3).seen(&[1, 2]).covering(&[1]));
-            story.ends_with(story.either(&[2, 3], &[3]));
+        anomaly: "a patch takes the leaf beside it along",
+        expected: &[("a", "LOST v2, acknowledged, of key 0 path `b`")],
+        build: |fixture| {
+            fixture.write(json(&[("a", 1), ("b", 2)]));
+            fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));
+            fixture.ends_with(fixture.either(&[2, 3], &[3]));
         },
     },
     Trial {
-        way: "a patch beside another is undone, and its leaf is empty",
-        said: &[("a", "LOST v4, acknowledged, of key 0 path `b`"), ("a", "LOST v2, acknowledged, of key 0 path `b`")],
-        story: |story| {
-            story.does(json(&[("a", 1), ("b", 2)]));
-            story.does(set("a", 3).seen(&[1, 2]).covering(&[1]));
-            story.does(set("b", 4).seen(&[1, 2]).covering(&[2]).meanwhile());
-            story.ends_with(story.either(&[3, 4], &[3]));
+        anomaly: "a patch beside another is undone, and its leaf is empty",
+        expected: &[("a", "LOST v4, acknowledged, of key 0 path `b`"), ("a", "LOST v2, acknowledged, of key 0 path `b`")],
+        build: |fixture| {
+            fixture.write(json(&[("a", 1), ("b", 2)]));
+            fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));
+            fixture.write(set("b", 4).context(&[1, 2]).superseding(&[2]).concurrent());
+            fixture.ends_with(fixture.either(&[3, 4], &[3]));
         },
     },
     Trial {
-        way: "the removal of a path takes another path",
-        said: &[("a", "LOST v2, acknowledged, of key 0 path `c.x`")],
-        story: |story| {
-            story.does(json(&[("a", 1), ("c.x", 2)]));
-            story.does(remove(story.either("c", "ca")).seen(&[1, 2]));
-            story.ends_with(&[1]);
+        anomaly: "the removal of a path takes another path",
+        expected: &[("a", "LOST v2, acknowledged, of key 0 path `c.x`")],
+        build: |fixture| {
+            fixture.write(json(&[("a", 1), ("c.x", 2)]));
+            fixture.write(remove(fixture.either("c", "ca")).context(&[1, 2]));
+            fixture.ends_with(&[1]);
         },
     },
     Trial {
-        way: "half of a document has arrived",
-        said: &[("a", "LOST v2, acknowledged, of key 0 path `b`")],
-        story: |story| {
-            story.does(json(&[("a", 1), ("b", 2)]));
-            story.ends_with(story.either(&[1, 2], &[1]));
+        anomaly: "half of a document has arrived",
+        expected: &[("a", "LOST v2, acknowledged, of key 0 path `b`")],
+        build: |fixture| {
+            fixture.write(json(&[("a", 1), ("b", 2)]));
+            fixture.ends_with(fixture.either(&[1, 2], &[1]));
         },
     },
     Trial {
-        way: "a lost disk takes what others had acknowledged too",
-        said: &[("a", "LOST v1, acknowledged")],
-        story: |story| {
-            story.a_disk_is_lost(true);
-            story.does(put(1));
-            story.ends_with(story.either(&[1], &[]));
+        anomaly: "a lost disk takes what others had acknowledged too",
+        expected: &[("a", "LOST v1, acknowledged")],
+        build: |fixture| {
+            fixture.set_disk_lost(true);
+            fixture.write(put(1));
+            fixture.ends_with(fixture.either(&[1], &[]));
         },
     },
 ];

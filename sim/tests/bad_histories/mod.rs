@@ -18,16 +18,16 @@ mod views;
 
 use sim::oracle::Violation;
 use std::collections::BTreeSet;
-use testing::Story;
+use testing::Fixture;
 
 /// One anomaly that the oracles must detect.
 pub struct Trial {
     /// Description of the anomaly.
-    pub way: &'static str,
+    pub anomaly: &'static str,
     /// Expected violations, as (oracle, message substring). Any other violation fails the trial.
-    pub said: &'static [(&'static str, &'static str)],
+    pub expected: &'static [(&'static str, &'static str)],
     /// Builds the history.
-    pub story: fn(&mut Story),
+    pub build: fn(&mut Fixture),
 }
 
 fn trials() -> impl Iterator<Item = &'static Trial> {
@@ -48,47 +48,49 @@ fn trials() -> impl Iterator<Item = &'static Trial> {
 }
 
 fn verdict(trial: &Trial, is_wrong: bool) -> Vec<Violation> {
-    let mut story = Story::new(is_wrong);
-    (trial.story)(&mut story);
-    assert_eq!(story.choices(), 1, "a good history and a bad one differ in one fact: {}", trial.way);
-    story.judge()
+    let mut fixture = Fixture::new(is_wrong);
+    (trial.build)(&mut fixture);
+    assert_eq!(fixture.choices(), 1, "a good history and a bad one differ in one fact: {}", trial.anomaly);
+    fixture.check()
 }
 
 /// Describes any missing or unexpected violations for the trial's invalid history.
-fn misjudged(trial: &Trial) -> Option<String> {
+fn mismatch(trial: &Trial) -> Option<String> {
     let violations = verdict(trial, true);
-    let says = |violation: &Violation, (oracle, what): &(&str, &str)| violation.oracle == *oracle && violation.what.contains(what);
-    let unsaid = trial.said.iter().filter(|said| !violations.iter().any(|violation| says(violation, said))).count();
-    let besides = violations.iter().filter(|violation| !trial.said.iter().any(|said| says(violation, said))).count();
-    let is_right = unsaid == 0 && besides == 0;
-    (!is_right).then(|| format!("{}: {unsaid} things unsaid, {besides} said besides: {violations:?}", trial.way))
+    let matches =
+        |violation: &Violation, (oracle, what): &(&str, &str)| violation.oracle == *oracle && violation.what.contains(what);
+    let missing = trial.expected.iter().filter(|expected| !violations.iter().any(|violation| matches(violation, expected))).count();
+    let unexpected =
+        violations.iter().filter(|violation| !trial.expected.iter().any(|expected| matches(violation, expected))).count();
+    let is_valid = missing == 0 && unexpected == 0;
+    (!is_valid).then(|| format!("{}: {missing} things unsaid, {unexpected} said besides: {violations:?}", trial.anomaly))
 }
 
 #[test]
 fn valid_histories_are_accepted() {
     for trial in trials() {
         let violations = verdict(trial, false);
-        assert!(violations.is_empty(), "the good twin of: {}: {violations:#?}", trial.way);
+        assert!(violations.is_empty(), "the good twin of: {}: {violations:#?}", trial.anomaly);
     }
 }
 
 #[test]
 fn invalid_histories_produce_exactly_the_expected_violations() {
-    let failed: Vec<String> = trials().filter_map(misjudged).collect();
+    let failed: Vec<String> = trials().filter_map(mismatch).collect();
     assert!(failed.is_empty(), "{failed:#?}");
 }
 
 #[test]
 fn there_are_at_least_thirty_distinct_trials() {
-    let ways: BTreeSet<_> = trials().map(|trial| trial.way).collect();
-    assert_eq!(ways.len(), trials().count());
-    assert!(ways.len() >= 30 && trials().all(|trial| !trial.said.is_empty()), "{}", ways.len());
+    let anomalies: BTreeSet<_> = trials().map(|trial| trial.anomaly).collect();
+    assert_eq!(anomalies.len(), trials().count());
+    assert!(anomalies.len() >= 30 && trials().all(|trial| !trial.expected.is_empty()), "{}", anomalies.len());
 }
 
 #[test]
 fn every_history_oracle_has_a_trial() {
-    let heard: BTreeSet<_> = trials().flat_map(|trial| trial.said).map(|(oracle, _)| *oracle).collect();
-    let judges = [
+    let covered: BTreeSet<_> = trials().flat_map(|trial| trial.expected).map(|(oracle, _)| *oracle).collect();
+    let oracles = [
         "a",
         "a′",
         "a″",
@@ -104,5 +106,5 @@ fn every_history_oracle_has_a_trial() {
         "m",
         "x",
     ];
-    assert_eq!(heard, BTreeSet::from(judges));
+    assert_eq!(covered, BTreeSet::from(oracles));
 }

@@ -5,169 +5,172 @@ use super::testing::{delete, json, put, read, remove, set};
 
 pub const TRIALS: &[Trial] = &[
     Trial {
-        way: "a deleted value is back",
-        said: &[("b: resurrected", "[v1] of key 0 is live, though the removal of client 1 at 20 ms")],
-        story: |story| {
-            story.does(put(1));
-            story.does(delete().seen(&[1]));
-            story.ends_with(story.either(&[], &[1]));
+        anomaly: "a deleted value is back",
+        expected: &[("b: resurrected", "[v1] of key 0 is live, though the removal of client 1 at 20 ms")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(delete().context(&[1]));
+            fixture.ends_with(fixture.either(&[], &[1]));
         },
     },
     Trial {
-        way: "a value deleted without a context is back",
-        said: &[("b: resurrected", "[v1] of key 0 is live"), ("b: blind write", "v1 of key 0 was acknowledged before the removal")],
-        story: |story| {
-            story.does(put(1));
-            story.does(delete().covering(&[1]));
-            story.ends_with(story.either(&[], &[1]));
+        anomaly: "a value deleted without a context is back",
+        expected: &[
+            ("b: resurrected", "[v1] of key 0 is live"),
+            ("b: blind write", "v1 of key 0 was acknowledged before the removal"),
+        ],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(delete().superseding(&[1]));
+            fixture.ends_with(fixture.either(&[], &[1]));
         },
     },
     Trial {
-        way: "a removed path is back",
-        said: &[("b: resurrected", "[v2] of key 0 is live")],
-        story: |story| {
-            story.does(json(&[("a", 1), ("c.x", 2)]));
-            story.does(remove("c").seen(&[1, 2]));
-            story.ends_with(story.either(&[1], &[1, 2]));
+        anomaly: "a removed path is back",
+        expected: &[("b: resurrected", "[v2] of key 0 is live")],
+        build: |fixture| {
+            fixture.write(json(&[("a", 1), ("c.x", 2)]));
+            fixture.write(remove("c").context(&[1, 2]));
+            fixture.ends_with(fixture.either(&[1], &[1, 2]));
         },
     },
     Trial {
-        way: "a deleted value is back where a disk was lost",
-        said: &[("b: resurrected", "[v1] of key 0 is live")],
-        story: |story| {
-            story.a_disk_is_lost(true);
-            story.does(put(1));
-            story.does(delete().seen(&[1]));
-            story.ends_with(story.either(&[], &[1]));
+        anomaly: "a deleted value is back where a disk was lost",
+        expected: &[("b: resurrected", "[v1] of key 0 is live")],
+        build: |fixture| {
+            fixture.set_disk_lost(true);
+            fixture.write(put(1));
+            fixture.write(delete().context(&[1]));
+            fixture.ends_with(fixture.either(&[], &[1]));
         },
     },
     Trial {
-        way: "a replaced value stands beside what replaced it",
-        said: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `` of client 1 at 20 ms")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).seen(&[1]));
-            story.ends_with(story.either(&[2], &[1, 2]));
+        anomaly: "a replaced value stands beside what replaced it",
+        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `` of client 1 at 20 ms")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(&[1]));
+            fixture.ends_with(fixture.either(&[2], &[1, 2]));
         },
     },
     Trial {
-        way: "a replaced value is back in the place of what replaced it",
-        said: &[("b: false sibling", "[v1] of key 0 is live"), ("a", "LOST v2")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).seen(&[1]));
-            story.ends_with(story.either(&[2], &[1]));
+        anomaly: "a replaced value is back in the place of what replaced it",
+        expected: &[("b: false sibling", "[v1] of key 0 is live"), ("a", "LOST v2")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(&[1]));
+            fixture.ends_with(fixture.either(&[2], &[1]));
         },
     },
     Trial {
-        way: "two values stand side by side, and the context of one had seen the other",
-        said: &[("b: false sibling", "[v1] of key 0 is live")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).seen(story.either(&[], &[1])));
-            story.ends_with(&[1, 2]);
+        anomaly: "two values stand side by side, and the context of one had seen the other",
+        expected: &[("b: false sibling", "[v1] of key 0 is live")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(fixture.either(&[], &[1])));
+            fixture.ends_with(&[1, 2]);
         },
     },
     Trial {
-        way: "what an unanswered write replaced is back, though a client was shown that write",
-        said: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).seen(&[1]).unanswered());
-            story.reads(read(story.either(&[1], &[2])));
-            story.ends_with(&[1]);
+        anomaly: "what an unanswered write replaced is back, though a client was shown that write",
+        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(&[1]).unanswered());
+            fixture.read(read(fixture.either(&[1], &[2])));
+            fixture.ends_with(&[1]);
         },
     },
     Trial {
-        way: "what a receipt lists as covered is back",
-        said: &[("b: false sibling", "[v1] of key 0 is live")],
-        story: |story| {
-            story.does(put(1).by(1));
-            story.does(put(2).covering(story.either(&[], &[1])));
-            story.ends_with(&[1, 2]);
+        anomaly: "what a receipt lists as covered is back",
+        expected: &[("b: false sibling", "[v1] of key 0 is live")],
+        build: |fixture| {
+            fixture.write(put(1).acked_by(1));
+            fixture.write(put(2).superseding(fixture.either(&[], &[1])));
+            fixture.ends_with(&[1, 2]);
         },
     },
     Trial {
-        way: "siblings too many, and no disk was lost",
-        said: &[("b: false sibling", "[v1] of key 0 is live")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).seen(&[1]));
-            story.a_disk_is_lost(story.either(true, false));
-            story.ends_with(&[1, 2]);
+        anomaly: "siblings too many, and no disk was lost",
+        expected: &[("b: false sibling", "[v1] of key 0 is live")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).context(&[1]));
+            fixture.set_disk_lost(fixture.either(true, false));
+            fixture.ends_with(&[1, 2]);
         },
     },
     Trial {
-        way: "a patch leaves what it replaced at its path",
-        said: &[("b: false sibling", "[v1] of key 0 is live, though the write of v3 at `a`")],
-        story: |story| {
-            story.does(json(&[("a", 1), ("b", 2)]));
-            story.does(set("a", 3).seen(&[1, 2]).covering(&[1]));
-            story.ends_with(story.either(&[2, 3], &[1, 2, 3]));
+        anomaly: "a patch leaves what it replaced at its path",
+        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v3 at `a`")],
+        build: |fixture| {
+            fixture.write(json(&[("a", 1), ("b", 2)]));
+            fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));
+            fixture.ends_with(fixture.either(&[2, 3], &[1, 2, 3]));
         },
     },
     Trial {
-        way: "a leaf is set above another, and that stays",
-        said: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `c`")],
-        story: |story| {
-            story.does(json(&[("c.x", 1)]));
-            story.does(set("c", 2).seen(&[1]));
-            story.ends_with(story.either(&[2], &[1, 2]));
+        anomaly: "a leaf is set above another, and that stays",
+        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `c`")],
+        build: |fixture| {
+            fixture.write(json(&[("c.x", 1)]));
+            fixture.write(set("c", 2).context(&[1]));
+            fixture.ends_with(fixture.either(&[2], &[1, 2]));
         },
     },
     Trial {
-        way: "a leaf is set below another, and that stays",
-        said: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `c.x`")],
-        story: |story| {
-            story.does(json(&[("c", 1)]));
-            story.does(set("c.x", 2).seen(&[1]));
-            story.ends_with(story.either(&[2], &[1, 2]));
+        anomaly: "a leaf is set below another, and that stays",
+        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `c.x`")],
+        build: |fixture| {
+            fixture.write(json(&[("c", 1)]));
+            fixture.write(set("c.x", 2).context(&[1]));
+            fixture.ends_with(fixture.either(&[2], &[1, 2]));
         },
     },
     Trial {
-        way: "a blind write leaves what was acknowledged before it began",
-        said: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
-        story: |story| {
-            story.does(put(1));
-            story.does(story.either(put(2).meanwhile(), put(2).afterwards()));
-            story.ends_with(&[1, 2]);
+        anomaly: "a blind write leaves what was acknowledged before it began",
+        expected: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(fixture.either(put(2).concurrent(), put(2).sequential()));
+            fixture.ends_with(&[1, 2]);
         },
     },
     Trial {
-        way: "a blind removal leaves what was acknowledged before it began",
-        said: &[("b: blind write", "v1 of key 0 was acknowledged before the removal")],
-        story: |story| {
-            story.does(put(1));
-            story.does(story.either(delete().meanwhile(), delete().afterwards()));
-            story.ends_with(&[1]);
+        anomaly: "a blind removal leaves what was acknowledged before it began",
+        expected: &[("b: blind write", "v1 of key 0 was acknowledged before the removal")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(fixture.either(delete().concurrent(), delete().sequential()));
+            fixture.ends_with(&[1]);
         },
     },
     Trial {
-        way: "a blind patch leaves what was acknowledged at its path before it began",
-        said: &[("b: blind write", "v2 of key 0 was acknowledged before the write of v3 at `b`")],
-        story: |story| {
-            story.does(json(&[("a", 1), ("b", 2)]));
-            story.does(set(story.either("c", "b"), 3));
-            story.ends_with(&[1, 2, 3]);
+        anomaly: "a blind patch leaves what was acknowledged at its path before it began",
+        expected: &[("b: blind write", "v2 of key 0 was acknowledged before the write of v3 at `b`")],
+        build: |fixture| {
+            fixture.write(json(&[("a", 1), ("b", 2)]));
+            fixture.write(set(fixture.either("c", "b"), 3));
+            fixture.ends_with(&[1, 2, 3]);
         },
     },
     Trial {
-        way: "a blind write leaves what a quorum that meets its own had acknowledged",
-        said: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2).by(story.either(1, 2)));
-            story.ends_with(&[1, 2]);
+        anomaly: "a blind write leaves what a quorum that meets its own had acknowledged",
+        expected: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2).acked_by(fixture.either(1, 2)));
+            fixture.ends_with(&[1, 2]);
         },
     },
     Trial {
-        way: "a blind write leaves an older value, and no clock ever jumped",
-        said: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
-        story: |story| {
-            story.does(put(1));
-            story.does(put(2));
-            story.a_clock_jumps(story.either(true, false));
-            story.ends_with(&[1, 2]);
+        anomaly: "a blind write leaves an older value, and no clock ever jumped",
+        expected: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
+        build: |fixture| {
+            fixture.write(put(1));
+            fixture.write(put(2));
+            fixture.set_clock_jumped(fixture.either(true, false));
+            fixture.ends_with(&[1, 2]);
         },
     },
 ];

@@ -4,7 +4,7 @@ use super::Trial;
 use henge::message::{MemberRecord, Rank};
 use henge::ring::MemberId;
 use henge::vclock::{Actor, Start};
-use sim::oracle::views::{Belief, Beliefs, differs};
+use sim::oracle::views::{MemberView, ViewTracker, differs};
 
 const MEMBER: MemberId = MemberId(1);
 
@@ -20,40 +20,40 @@ fn record(incarnation: u32) -> MemberRecord {
 
 pub const TRIALS: &[Trial] = &[
     Trial {
-        way: "an older record takes the place of a newer one",
-        said: &[("m", "of 00000000000000000000000000000001 it knew")],
-        story: |story| {
-            let mut beliefs = Beliefs::default();
-            story.noted.extend(beliefs.note(MEMBER, (rank(5, 1), rank(5, 1))));
-            let next = story.either(rank(6, 0), rank(5, 0));
-            story.noted.extend(beliefs.note(MEMBER, (next, rank(6, 0))));
+        anomaly: "an older record takes the place of a newer one",
+        expected: &[("m", "of 00000000000000000000000000000001 it knew")],
+        build: |fixture| {
+            let mut view_tracker = ViewTracker::default();
+            fixture.violations.extend(view_tracker.record(MEMBER, (rank(5, 1), rank(5, 1))));
+            let next = fixture.either(rank(6, 0), rank(5, 0));
+            fixture.violations.extend(view_tracker.record(MEMBER, (next, rank(6, 0))));
         },
     },
     Trial {
-        way: "a member is believed by what was said of an earlier start",
-        said: &[("m", "of 00000000000000000000000000000001 it knew")],
-        story: |story| {
-            let mut beliefs = Beliefs::default();
-            story.noted.extend(beliefs.note(MEMBER, (rank(5, 1), rank(5, 2))));
-            let next = story.either(rank(5, 2), rank(4, 9));
-            story.noted.extend(beliefs.note(MEMBER, (rank(5, 1), next)));
+        anomaly: "a member is believed by what was said of an earlier start",
+        expected: &[("m", "of 00000000000000000000000000000001 it knew")],
+        build: |fixture| {
+            let mut view_tracker = ViewTracker::default();
+            fixture.violations.extend(view_tracker.record(MEMBER, (rank(5, 1), rank(5, 2))));
+            let next = fixture.either(rank(5, 2), rank(4, 9));
+            fixture.violations.extend(view_tracker.record(MEMBER, (rank(5, 1), next)));
         },
     },
     Trial {
-        way: "after healing a member is believed to be what it was before",
-        said: &[("m", "A says")],
-        story: |story| {
-            let known = story.either(record(2), record(1));
-            let belief = Belief { rank: known.rank(), record: Some(known), is_dead: false };
-            story.noted.extend(differs(&record(2), &belief));
+        anomaly: "after healing a member is believed to be what it was before",
+        expected: &[("m", "A says")],
+        build: |fixture| {
+            let known = fixture.either(record(2), record(1));
+            let member_view = MemberView { rank: known.rank(), record: Some(known), is_dead: false };
+            fixture.violations.extend(differs(&record(2), &member_view));
         },
     },
     Trial {
-        way: "after healing a member that lives is believed to be dead",
-        said: &[("m", "A says")],
-        story: |story| {
-            let belief = Belief { rank: rank(5, 2), record: Some(record(2)), is_dead: story.either(false, true) };
-            story.noted.extend(differs(&record(2), &belief));
+        anomaly: "after healing a member that lives is believed to be dead",
+        expected: &[("m", "A says")],
+        build: |fixture| {
+            let member_view = MemberView { rank: rank(5, 2), record: Some(record(2)), is_dead: fixture.either(false, true) };
+            fixture.violations.extend(differs(&record(2), &member_view));
         },
     },
 ];

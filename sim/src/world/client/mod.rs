@@ -6,13 +6,13 @@
 
 mod responses;
 
-use crate::history::crdt::{self, Deed, Done};
+use crate::history::crdt::{self, CrdtOp, CrdtWrite};
 use crate::history::{Expiry, KeyId, Outcome, Scope, Values, Write, WriteId};
 use crate::node::Node;
 use crate::node::clock::EPOCH_MS;
 use crate::plan::schedule::Kind;
-use crate::rng::Dice;
-use crate::workload::{Wish, Workload};
+use crate::rng::SimRng;
+use crate::workload::{Operation, Workload};
 use crate::world::{Event, World};
 use bytes::Bytes;
 use henge::message::{Attempt, FailureKind, Put, Reply, Request, Retry, TTL_ABSOLUTE};
@@ -22,20 +22,20 @@ use std::collections::{BTreeMap, VecDeque};
 /// Maximum attempts per request.
 const TRIES_MAX: u32 = 6;
 /// Causal contexts kept per key. Using the older ones creates conflicts.
-const TOKENS_MAX: usize = 3;
+const CONTEXTS_MAX: usize = 3;
 
 /// A causal context returned to a client.
 #[derive(Clone, Debug)]
-struct Token {
+struct SavedContext {
     context: Bytes,
     /// The values that it covers.
     covers: Values,
     /// The subset of `covers` that was live in the response.
     live: Values,
     /// Whether it came from a path operation, and so covers only that response's values and not the rest of the key's history.
-    of_path: bool,
+    is_partial: bool,
     /// For a counter client, the number of its own increments that the context has seen.
-    own: u64,
+    own_increments: u64,
 }
 
 /// A client.
@@ -47,16 +47,16 @@ pub(crate) struct Client {
     number: u64,
     /// Attempt counter, used as the request id.
     tries: u64,
-    tokens: BTreeMap<KeyId, VecDeque<Token>>,
+    contexts: BTreeMap<KeyId, VecDeque<SavedContext>>,
     pending: Option<Pending>,
     /// The remaining requests; `None` generates random requests indefinitely.
-    script: Option<VecDeque<Wish>>,
+    script: Option<VecDeque<Operation>>,
     workload: Workload,
-    dice: Dice,
+    rng: SimRng,
     /// RNG that picks the requests sent without a context or retry id.
-    haste: Dice,
+    contextless_rng: SimRng,
     /// If set, all requests go to this peer.
-    only: Option<usize>,
+    pinned_peer: Option<usize>,
     /// The latest read result for each key.
     pub found: BTreeMap<KeyId, Values>,
     /// The keys that it listed, page by page.
@@ -65,7 +65,7 @@ pub(crate) struct Client {
 
 #[derive(Debug)]
 struct Pending {
-    wish: Wish,
+    operation: Operation,
     write: Option<WriteId>,
     session: Values,
     /// Whether the context is non-empty. For counters and sets, `session` does not track its values.
@@ -77,21 +77,21 @@ struct Pending {
     target: usize,
     attempt: Option<Attempt>,
     /// The request has no retry id, so retrying an uncertain attempt could apply it twice.
-    is_hasty: bool,
+    is_contextless: bool,
     /// Whether an attempt may have been applied.
     uncertain: bool,
     /// The first uncertain attempt, if its coordinator is known.
     first: Option<Attempt>,
     counts_as_healed: bool,
     /// Whether the request overlapped a corruption repair.
-    met_healing: bool,
+    overlapped_repair: bool,
     /// The number of the client's own increments that the request's context has seen.
-    own: u64,
+    own_increments: u64,
 }
 
 impl Pending {
     /// Whether this is the final attempt of a request with a context, and no attempt was uncertain.
-    fn is_last_try(&self) -> bool {
+    fn is_last_attempt(&self) -> bool {
         self.tries >= TRIES_MAX && self.has_session && !self.uncertain
     }
 }
@@ -100,47 +100,47 @@ impl World {
     /// Starts the plan's clients.
     pub(crate) fn start_clients(&mut self) {
         for id in 0..self.plan.clients.count {
-            let strike = self.schedule.strikes(Kind::Client);
-            if let Some(strike) = strike {
-                self.note(strike.name, |_| format!("client {id}"));
+            let injection = self.schedule.next_injection(Kind::Client);
+            if let Some(injection) = injection {
+                self.record(injection.name, |_| format!("client {id}"));
                 self.add_client(id, None);
             }
         }
-        self.start_counting();
+        self.start_crdt_clients();
     }
 
     /// Starts the counter and set clients.
-    fn start_counting(&mut self) {
-        for digit in 0..if self.plan.tallies { crdt::CLIENTS } else { 0 } {
+    fn start_crdt_clients(&mut self) {
+        for digit in 0..if self.plan.crdts { crdt::CLIENTS } else { 0 } {
             let client = self.add_client(crdt::FIRST_CLIENT + digit, None);
-            self.clients[client].workload.count(digit as usize);
+            self.clients[client].workload.use_crdts(digit as usize);
         }
     }
 
     /// Adds a client and returns its index.
-    pub(crate) fn add_client(&mut self, id: u64, script: Option<VecDeque<Wish>>) -> usize {
-        let mut dice = Dice::of(self.plan.seed, 1_000 + id);
-        let mut workload = Workload::new(Dice::of(self.plan.seed, 2_000 + id), self.plan.clients.keys);
+    pub(crate) fn add_client(&mut self, id: u64, script: Option<VecDeque<Operation>>) -> usize {
+        let mut rng = SimRng::new(self.plan.seed, 1_000 + id);
+        let mut workload = Workload::new(SimRng::new(self.plan.seed, 2_000 + id), self.plan.clients.keys);
         if self.plan.disasters.interval.is_some() {
-            workload.write_with_care();
+            workload.require_majority_writes();
         }
         if let Some(expiry) = &self.plan.expiry {
-            workload.let_expire(Dice::of(self.plan.seed, 3_000 + id), expiry.clone());
+            workload.enable_ttls(SimRng::new(self.plan.seed, 3_000 + id), expiry.clone());
         }
         workload.begin_values_at(id << 20);
-        let first = dice.below(self.plan.clients.think);
+        let first = rng.below(self.plan.clients.think_time);
         self.clients.push(Client {
             id,
-            session: dice.number(),
+            session: rng.next_u64(),
             number: 0,
             tries: 0,
-            tokens: BTreeMap::new(),
+            contexts: BTreeMap::new(),
             pending: None,
             script,
             workload,
-            dice,
-            haste: Dice::of(self.plan.seed, 4_000 + id),
-            only: None,
+            rng,
+            contextless_rng: SimRng::new(self.plan.seed, 4_000 + id),
+            pinned_peer: None,
             found: BTreeMap::new(),
             listed: Vec::new(),
         });
@@ -150,22 +150,22 @@ impl World {
     }
 
     /// Adds a client for a directed run. It sends only scripted requests, using the contexts that it has received.
-    pub(crate) fn add_teller(&mut self) -> usize {
+    pub(crate) fn add_scripted_client(&mut self) -> usize {
         let id = self.clients.len() as u64;
         self.add_client(id, Some(VecDeque::new()))
     }
 
     /// Adds a counter client with index `digit` for a directed run.
-    pub(crate) fn add_counter(&mut self, digit: u64) -> usize {
+    pub(crate) fn add_counter_client(&mut self, digit: u64) -> usize {
         self.add_client(crdt::FIRST_CLIENT + digit, Some(VecDeque::new()))
     }
 
     /// Makes a scripted client send one request to `peer`.
-    pub(crate) fn ask_for(&mut self, client: usize, peer: usize, wish: impl FnOnce(&mut Workload) -> Wish) {
-        let teller = &mut self.clients[client];
-        teller.only = Some(peer);
-        let wish = wish(&mut teller.workload);
-        teller.script = Some(VecDeque::from([wish]));
+    pub(crate) fn submit(&mut self, client: usize, peer: usize, generate: impl FnOnce(&mut Workload) -> Operation) {
+        let scripted = &mut self.clients[client];
+        scripted.pinned_peer = Some(peer);
+        let operation = generate(&mut scripted.workload);
+        scripted.script = Some(VecDeque::from([operation]));
         self.on_next(client);
     }
 
@@ -176,31 +176,31 @@ impl World {
     }
 
     /// Stops a client, abandoning its pending request.
-    pub(crate) fn leave_client(&mut self, client: usize) {
-        let teller = &mut self.clients[client];
-        (teller.pending, teller.script) = (None, Some(VecDeque::new()));
+    pub(crate) fn stop_client(&mut self, client: usize) {
+        let scripted = &mut self.clients[client];
+        (scripted.pending, scripted.script) = (None, Some(VecDeque::new()));
     }
 
-    /// Marks a scripted client's attempt as uncertain and suspends the client until `ask_again`.
-    pub(crate) fn hold_client(&mut self, client: usize) {
-        let teller = &mut self.clients[client];
-        teller.tries += 1;
-        if let Some(pending) = &mut teller.pending {
-            pending.origin = Origin { client: teller.id, request: teller.tries };
+    /// Marks a scripted client's attempt as uncertain and suspends the client until `retry_request`.
+    pub(crate) fn suspend_client(&mut self, client: usize) {
+        let scripted = &mut self.clients[client];
+        scripted.tries += 1;
+        if let Some(pending) = &mut scripted.pending {
+            pending.origin = Origin { client: scripted.id, request: scripted.tries };
             pending.first = pending.first.or(pending.attempt);
             pending.uncertain = true;
         }
     }
 
     /// Makes a scripted client retry.
-    pub(crate) fn ask_again(&mut self, client: usize) {
+    pub(crate) fn retry_request(&mut self, client: usize) {
         self.try_request(client);
     }
 
     /// Limits each client to `requests` more requests.
     pub(crate) fn limit_clients(&mut self, requests: u32) {
         for client in &mut self.clients {
-            client.script = Some((0..requests).map(|_| client.workload.wish()).collect());
+            client.script = Some((0..requests).map(|_| client.workload.next_operation()).collect());
         }
         for client in 0..self.clients.len() {
             self.after(1_000, Event::Next { client });
@@ -215,7 +215,7 @@ impl World {
     /// The key of a pending request.
     pub(crate) fn key_of_request(&self, origin: Origin) -> Option<KeyId> {
         let pending = self.clients.iter().find(|client| client.id == origin.client)?.pending.as_ref()?;
-        (pending.origin == origin).then_some(pending.wish.key)
+        (pending.origin == origin).then_some(pending.operation.key)
     }
 
     pub(crate) fn on_next(&mut self, c: usize) {
@@ -223,52 +223,54 @@ impl World {
         if client.pending.is_some() {
             return;
         }
-        let wish = match &mut client.script {
+        let operation = match &mut client.script {
             Some(script) => script.pop_front(),
-            None => Some(client.workload.wish()),
+            None => Some(client.workload.next_operation()),
         };
-        if let Some(wish) = wish {
-            self.begin(c, wish);
+        if let Some(operation) = operation {
+            self.begin(c, operation);
         }
     }
 
-    fn begin(&mut self, c: usize, mut wish: Wish) {
+    fn begin(&mut self, c: usize, mut operation: Operation) {
         let (plan, time) = (&self.plan, self.time);
         let client = &mut self.clients[c];
-        let deadline_ms = client.dice.spread(300, 3_000) as u32;
-        let is_blind = client.dice.chance(plan.clients.blind);
-        let is_whole = matches!(wish.scope, Some(Scope::Whole));
-        let token = client.tokens.get(&wish.key).filter(|_| !is_blind).map(|tokens| {
-            let at = if client.dice.chance(0.7) { tokens.len() - 1 } else { client.dice.below(tokens.len() as u64) as usize };
-            tokens[at].clone()
+        let deadline_ms = client.rng.log_uniform(300, 3_000) as u32;
+        let is_blind = client.rng.chance(plan.clients.blind);
+        let is_whole = matches!(operation.scope, Some(Scope::Whole));
+        let saved = client.contexts.get(&operation.key).filter(|_| !is_blind).map(|contexts| {
+            let at = if client.rng.chance(0.7) { contexts.len() - 1 } else { client.rng.below(contexts.len() as u64) as usize };
+            contexts[at].clone()
         });
         // Set operations use no context, since it could predate the addition of the member being removed.
-        let token = token.filter(|token| !(is_whole && token.of_path) && wish.key != crdt::SET);
-        let is_hasty = client.haste.chance(plan.clients.hasty) && !crdt::is_tally(wish.key) && be_hasty(&mut wish.request);
-        let token = token.filter(|_| !is_hasty);
-        let own = token.as_ref().map_or(0, |token| token.own);
-        let context = token.as_ref().map(|token| token.context.clone()).unwrap_or_default();
-        set_context(&mut wish.request, context, deadline_ms);
-        let ttl_ms = wish.ttl_ms();
+        let saved = saved.filter(|saved| !(is_whole && saved.is_partial) && operation.key != crdt::SET);
+        let is_contextless = client.contextless_rng.chance(plan.clients.contextless)
+            && !crdt::is_crdt(operation.key)
+            && make_contextless(&mut operation.request);
+        let saved = saved.filter(|_| !is_contextless);
+        let own_increments = saved.as_ref().map_or(0, |saved| saved.own_increments);
+        let context = saved.as_ref().map(|saved| saved.context.clone()).unwrap_or_default();
+        set_context(&mut operation.request, context, deadline_ms);
+        let ttl_ms = operation.ttl_ms();
         // Without clock faults, this is a lower bound on the expiry at any coordinator. Setting a clock can lose up to 1 ms.
         let at_ms = if plan.process.clock_interval.is_none() { EPOCH_MS + time / 1_000 + ttl_ms - 1 } else { 0 };
         // Half of the expiring puts name that time instead, and must expire exactly then.
-        let is_absolute = at_ms > 0 && ttl_ms % 2 == 1 && matches!(wish.request, Request::Put(_));
-        if is_absolute && let Request::Put(Put { ttl_ms, .. }) = &mut wish.request {
+        let is_absolute = at_ms > 0 && ttl_ms % 2 == 1 && matches!(operation.request, Request::Put(_));
+        if is_absolute && let Request::Put(Put { ttl_ms, .. }) = &mut operation.request {
             *ttl_ms = TTL_ABSOLUTE | at_ms;
         }
-        let deed = crdt::deed_of(&wish.request);
-        let write = wish.scope.clone().map(|scope| {
+        let op = crdt::op_of(&operation.request);
+        let write = operation.scope.clone().map(|scope| {
             client.number += 1;
             self.history.invoke(Write {
                 client: client.id,
-                key: wish.key,
+                key: operation.key,
                 scope,
-                values: wish.values.clone(),
+                values: operation.values.clone(),
                 // Only set removals need acknowledgements from owners, like blind deletes. An empty context exempts the others.
-                context: match deed {
-                    Some(Deed::Add | Deed::PutIn(_)) => Some(Values::new()),
-                    _ => token.as_ref().map(|token| token.covers.clone()),
+                context: match op {
+                    Some(CrdtOp::Increment | CrdtOp::Insert(_)) => Some(Values::new()),
+                    _ => saved.as_ref().map(|saved| saved.covers.clone()),
                 },
                 expiry: Expiry { ttl_ms, at_ms: if ttl_ms > 0 { at_ms } else { 0 }, is_known: is_absolute },
                 invoked: time,
@@ -278,21 +280,21 @@ impl World {
                 covered: Values::new(),
             })
         });
-        if let (Some(deed), Some(write)) = (deed, write) {
+        if let (Some(op), Some(write)) = (op, write) {
             let digit = (client.id - crdt::FIRST_CLIENT) as usize;
-            self.tallies.writes.push(Done { write, digit, key: wish.key, deed });
+            self.crdts.writes.push(CrdtWrite { write, digit, key: operation.key, op });
         }
-        let counts_as_healed = self.is_settled;
+        let counts_as_healed = self.is_recovered;
         match counts_as_healed {
-            true => self.stats.asked_healed += 1,
-            false => self.stats.asked += 1,
+            true => self.stats.requests_healed += 1,
+            false => self.stats.requests += 1,
         }
-        let is_tally = crdt::is_tally(wish.key);
-        let has_session = token.as_ref().is_some_and(|token| is_tally || !token.live.is_empty());
-        let session = token.map(|token| token.live).unwrap_or_default();
+        let is_crdt = crdt::is_crdt(operation.key);
+        let has_session = saved.as_ref().is_some_and(|saved| is_crdt || !saved.live.is_empty());
+        let session = saved.map(|saved| saved.live).unwrap_or_default();
         let origin = Origin { client: client.id, request: 0 };
         client.pending = Some(Pending {
-            wish,
+            operation,
             write,
             session,
             has_session,
@@ -302,34 +304,34 @@ impl World {
             origin,
             target: 0,
             attempt: None,
-            is_hasty,
+            is_contextless,
             uncertain: false,
             first: None,
             counts_as_healed,
-            met_healing: false,
-            own,
+            overlapped_repair: false,
+            own_increments,
         });
         self.try_request(c);
     }
 
     /// Sends an attempt to the first attempt's coordinator, an owner or a random peer.
     fn try_request(&mut self, c: usize) {
-        let owners = match self.clients[c].pending.as_ref().map(|pending| pending.wish.key) {
+        let owners = match self.clients[c].pending.as_ref().map(|pending| pending.operation.key) {
             Some(key) => self.owners(key),
             None => return,
         };
-        let stray = self.plan.clients.stray;
+        let misrouted = self.plan.clients.misrouted;
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.as_mut() else { return };
-        let anybody = client.dice.below(self.nodes.len() as u64) as usize;
-        let owner = if owners.is_empty() { anybody } else { *client.dice.pick(&owners) };
-        let mut target = if client.dice.chance(stray) { anybody } else { owner };
+        let random_peer = client.rng.below(self.nodes.len() as u64) as usize;
+        let owner = if owners.is_empty() { random_peer } else { *client.rng.pick(&owners) };
+        let mut target = if client.rng.chance(misrouted) { random_peer } else { owner };
         if let Some(first) = pending.first
-            && client.dice.chance(0.6)
+            && client.rng.chance(0.6)
         {
             target = self.nodes.iter().position(|node| node.member == first.member).unwrap_or(target);
         }
-        target = client.only.unwrap_or(target);
+        target = client.pinned_peer.unwrap_or(target);
         client.tries += 1;
         pending.tries += 1;
         if pending.tries > 1 {
@@ -342,23 +344,23 @@ impl World {
         // Only an owner is sure to coordinate the write itself.
         pending.attempt = owners.contains(&target).then_some(Attempt { member: node.member, start: node.start });
         let retry = Retry { session: client.session, number: client.number, first: pending.first.filter(|_| pending.uncertain) };
-        let request = match pending.is_hasty {
-            true => pending.wish.request.clone(),
-            false => with_retry(pending.wish.request.clone(), retry),
+        let request = match pending.is_contextless {
+            true => pending.operation.request.clone(),
+            false => with_retry(pending.operation.request.clone(), retry),
         };
-        let patience = u64::from(pending.deadline_ms) * 1_000 + 300_000;
+        let timeout = u64::from(pending.deadline_ms) * 1_000 + 300_000;
         if let Some(write) = pending.write {
             let write = self.history.write_mut(write);
             // A peer that is paused or has a slow clock may start the write arbitrarily late.
             write.until = match self.requests_may_wait {
                 true => u64::MAX,
-                false => self.time + 2 * patience + 3_000_000,
+                false => self.time + 2 * timeout + 3_000_000,
             };
         }
         let is_down = node.peer.is_none() || node.stopping;
-        let (name, usual) = (client.id, self.plan.network.usual_delay(&mut client.dice));
+        let (name, base_delay) = (client.id, self.plan.network.base_delay(&mut client.rng));
         let target_name = node.name.clone();
-        let delay = self.delay(usual, |_| format!("slow: a request of client {name} to {target_name}"));
+        let delay = self.delay(base_delay, |_| format!("slow: a request of client {name} to {target_name}"));
         if is_down {
             // Connection refused, so the request definitely had no effect.
             let kind = FailureKind::Unavailable;
@@ -366,31 +368,31 @@ impl World {
             return self.send_reply(delay, origin, &Reply::Failed(failure));
         }
         self.send_request(delay, target, origin, &request);
-        self.after(patience, Event::Patience { origin });
+        self.after(timeout, Event::Timeout { origin });
     }
 
-    pub(crate) fn on_again(&mut self, origin: Origin) {
+    pub(crate) fn on_retry(&mut self, origin: Origin) {
         if let Some(c) = self.waiting(origin) {
             self.try_request(c);
         }
     }
 
-    pub(crate) fn on_broken(&mut self, origin: Origin) {
-        self.on_no_answer(origin);
+    pub(crate) fn on_disconnected(&mut self, origin: Origin) {
+        self.on_no_response(origin);
     }
 
-    pub(crate) fn on_patience(&mut self, origin: Origin) {
-        self.on_no_answer(origin);
+    pub(crate) fn on_timeout(&mut self, origin: Origin) {
+        self.on_no_response(origin);
     }
 
     /// Breaks the connections of all clients waiting for this peer.
     pub(crate) fn break_connections(&mut self, node: usize) {
         let broken = self.clients.iter_mut().filter_map(|client| {
             let origin = client.pending.as_ref().filter(|pending| pending.target == node)?.origin;
-            Some((client.dice.spread(100, 100_000), origin))
+            Some((client.rng.log_uniform(100, 100_000), origin))
         });
         for (delay, origin) in broken.collect::<Vec<_>>() {
-            self.after(delay, Event::Broken { origin });
+            self.after(delay, Event::Disconnected { origin });
         }
     }
 
@@ -400,43 +402,43 @@ impl World {
         self.clients.iter().position(is_waiting)
     }
 
-    fn on_no_answer(&mut self, origin: Origin) {
+    fn on_no_response(&mut self, origin: Origin) {
         let Some(c) = self.waiting(origin) else { return };
         let Some(pending) = self.clients[c].pending.as_mut() else { return };
         if !pending.uncertain {
             pending.first = pending.attempt;
         }
         pending.uncertain = true;
-        let may_retry = pending.write.is_none() || (pending.first.is_some() && !pending.is_hasty);
+        let may_retry = pending.write.is_none() || (pending.first.is_some() && !pending.is_contextless);
         self.give_up_or_retry(c, may_retry);
     }
 
     fn give_up_or_retry(&mut self, c: usize, may_retry: bool) {
-        let waits_for_healing = self.nodes.iter().any(Node::is_healing);
+        let waits_for_repair = self.nodes.iter().any(Node::is_repairing);
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.as_mut() else { return };
         // Repairing a record that other replicas cannot fully supply blocks its owner for a while, even on a healthy network.
-        pending.met_healing |= self.is_settled && self.healed_at >= pending.invoked;
-        if self.is_settled && waits_for_healing {
+        pending.overlapped_repair |= self.is_recovered && self.last_repair_at >= pending.invoked;
+        if self.is_recovered && waits_for_repair {
             // Count only attempts made after the repair, since a rejection may still be in flight when it ends.
             pending.tries = 0;
         }
         if may_retry && pending.tries < TRIES_MAX {
-            let delay = client.dice.spread(5_000, 300_000);
+            let delay = client.rng.log_uniform(5_000, 300_000);
             // Change the request id, so that late responses to this attempt are ignored.
             client.tries += 1;
             pending.origin = Origin { client: client.id, request: client.tries };
             let origin = pending.origin;
-            return self.after(delay, Event::Again { origin });
+            return self.after(delay, Event::Retry { origin });
         }
-        let (write, uncertain, met_healing) = (pending.write, pending.uncertain, pending.met_healing);
+        let (write, uncertain, overlapped_repair) = (pending.write, pending.uncertain, pending.overlapped_repair);
         if let Some(write) = write {
             let outcome = if uncertain { Outcome::Unknown } else { Outcome::Refused };
             self.stats.unknown += u64::from(uncertain);
             self.history.write_mut(write).outcome = outcome;
         }
         // A blind delete that a repairing owner did not acknowledge in time stays unknown, which counts as a valid response.
-        self.finish(c, uncertain && met_healing);
+        self.finish(c, uncertain && overlapped_repair);
     }
 
     fn finish(&mut self, c: usize, is_answered: bool) {
@@ -446,9 +448,9 @@ impl World {
             true => self.stats.answered_healed += u64::from(is_answered),
             false => self.stats.answered += u64::from(is_answered),
         }
-        let think = client.dice.below(2 * self.plan.clients.think);
-        let think = if self.time < self.idle_until { 200 * think } else { think };
-        self.after(think, Event::Next { client: c });
+        let think_time = client.rng.below(2 * self.plan.clients.think_time);
+        let think_time = if self.time < self.idle_until { 200 * think_time } else { think_time };
+        self.after(think_time, Event::Next { client: c });
     }
 
     /// N, capped at the number of peers.
@@ -462,19 +464,19 @@ impl World {
     }
 }
 
-fn set_context(request: &mut Request, sealed: Bytes, deadline: u32) {
+fn set_context(request: &mut Request, context: Bytes, deadline: u32) {
     match request {
-        Request::Put(put) => (put.context, put.deadline_ms) = (sealed, deadline),
-        Request::Remove(remove) => (remove.context, remove.deadline_ms) = (sealed, deadline),
-        Request::Update(update) => (update.context, update.deadline_ms) = (sealed, deadline),
-        Request::Get(get) => (get.session, get.deadline_ms) = (sealed, deadline),
+        Request::Put(put) => (put.context, put.deadline_ms) = (context, deadline),
+        Request::Remove(remove) => (remove.context, remove.deadline_ms) = (context, deadline),
+        Request::Update(update) => (update.context, update.deadline_ms) = (context, deadline),
+        Request::Get(get) => (get.session, get.deadline_ms) = (context, deadline),
         Request::List(list) => list.deadline_ms = deadline,
         _ => {}
     }
 }
 
 /// Makes a put or get request no context. Returns false for other requests.
-fn be_hasty(request: &mut Request) -> bool {
+fn make_contextless(request: &mut Request) -> bool {
     match request {
         Request::Put(put) => put.wants_context = false,
         Request::Get(get) => get.wants_context = false,

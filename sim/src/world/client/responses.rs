@@ -1,9 +1,9 @@
 //! Response handling: records each response in the history and runs the immediate oracle checks.
 
-use super::{TOKENS_MAX, Token};
-use crate::history::crdt::{self, Look};
+use super::{CONTEXTS_MAX, SavedContext};
+use crate::history::crdt::{self, CrdtRead};
 use crate::history::{KeyId, Outcome, Read, Scope, ValueId, Values, key_of, typed_values, values_in};
-use crate::oracle::receipts::{self, Takers};
+use crate::oracle::receipts::{self, Participants};
 use crate::oracle::{Violation, dots};
 use crate::world::World;
 use bytes::Bytes;
@@ -13,18 +13,18 @@ use henge::vclock::Dot;
 use std::collections::BTreeSet;
 
 impl World {
-    pub(crate) fn on_answer(&mut self, origin: Origin, reply: Reply) {
-        if self.is_answer_to_forming(origin, &reply) {
+    pub(crate) fn on_response(&mut self, origin: Origin, reply: Reply) {
+        if self.handle_bootstrap_response(origin, &reply) {
             return;
         }
         let Some(c) = self.waiting(origin) else { return };
         match reply {
             Reply::Written(receipt) => self.on_written(c, &receipt),
-            Reply::Found(found) if !self.is_counting(c) => self.on_found(c, found),
-            Reply::Missing(missing) if self.is_counting(c) => {
-                self.on_tally(c, (None, &[]), missing.context, missing.answered.into())
+            Reply::Found(found) if !self.is_crdt_request(c) => self.on_found(c, found),
+            Reply::Missing(missing) if self.is_crdt_request(c) => {
+                self.on_crdt_read(c, (None, &[]), missing.context, missing.answered.into())
             }
-            Reply::Found(found) if self.is_counting(c) => self.on_tally_found(c, found),
+            Reply::Found(found) if self.is_crdt_request(c) => self.on_crdt_found(c, found),
             Reply::Missing(missing) => self.on_read(c, Values::new(), missing.context, (missing.answered, 0)),
             Reply::Listed(listed) => {
                 let keys: Vec<Option<KeyId>> = listed.keys.iter().map(|key| key_of(key)).collect();
@@ -35,7 +35,7 @@ impl World {
                 self.clients[c].listed.extend(keys.into_iter().flatten());
                 if listed.more
                     && let Some(pending) = &mut self.clients[c].pending
-                    && let Request::List(list) = &mut pending.wish.request
+                    && let Request::List(list) = &mut pending.operation.request
                 {
                     list.after = listed.resume_after;
                     pending.tries = 0;
@@ -48,9 +48,9 @@ impl World {
                 match failure.kind {
                     // The session saw a value whose only copy was on a lost disk, so `Unavailable` is the correct response from now
                     // on.
-                    FailureKind::Unavailable if self.disks_lost > 0 && self.is_settled && pending.is_last_try() => {
-                        let key = pending.wish.key;
-                        self.clients[c].tokens.remove(&key);
+                    FailureKind::Unavailable if self.disks_lost > 0 && self.is_recovered && pending.is_last_attempt() => {
+                        let key = pending.operation.key;
+                        self.clients[c].contexts.remove(&key);
                         self.finish(c, true);
                     }
                     FailureKind::Unavailable
@@ -66,10 +66,10 @@ impl World {
                             let what = format!("a read is unknown: {}", failure.message);
                             self.violations.push(Violation::new("i", what));
                         }
-                        self.on_no_answer(origin);
+                        self.on_no_response(origin);
                     }
                     FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext => {
-                        let what = format!("{:?} is refused as {:?}: {}", pending.wish.request, failure.kind, failure.message);
+                        let what = format!("{:?} is refused as {:?}: {}", pending.operation.request, failure.kind, failure.message);
                         self.violations.push(Violation::new("i", what));
                     }
                 }
@@ -80,25 +80,25 @@ impl World {
 
     fn on_written(&mut self, c: usize, receipt: &Receipt) {
         let Some(pending) = self.clients[c].pending.as_ref() else { return };
-        let (Some(id), key) = (pending.write, pending.wish.key) else {
+        let (Some(id), key) = (pending.write, pending.operation.key) else {
             return self.violations.push(Violation::new("i", "a read is answered as a write"));
         };
-        let own = pending.own;
-        let (w, is_retried) = (size(pending.wish.quorum, self.replicas()), pending.uncertain);
+        let own_increments = pending.own_increments;
+        let (w, is_retried) = (quorum_size(pending.operation.quorum, self.replicas()), pending.uncertain);
         let members: BTreeSet<_> = receipt.acks.iter().map(|ack| ack.member).collect();
         let owners: BTreeSet<_> = self.owners(key).into_iter().map(|owner| self.nodes[owner].member).collect();
-        let takers = Takers { owners: &owners, acked: &members, stood_in: &receipt.stood_in };
-        self.violations.extend(receipts::judge_acks(self.history.write(id), w, &takers));
+        let participants = Participants { owners: &owners, acked: &members, stood_in: &receipt.stood_in };
+        self.violations.extend(receipts::check_acks(self.history.write(id), w, &participants));
         // Quorum overlap guarantees count only owners.
         let w = w.min(members.intersection(&owners).count());
         let partition = self.partition(key).0;
-        self.violations.extend(self.dots.note_receipt(self.history.write(id), partition, &receipt.dots));
+        self.violations.extend(self.dots.record_receipt(self.history.write(id), partition, &receipt.dots));
         let covered = self.dots.values(partition, &receipt.covered);
         let all_known = receipt.covered.iter().all(|dot| self.dots.is_known(partition, *dot));
         self.stats.acked += 1;
         self.stats.expiring += u64::from(self.history.write(id).expiry.ttl_ms > 0);
         self.stats.retried += u64::from(is_retried);
-        self.stats.stood_in += u64::from(!receipt.stood_in.is_empty());
+        self.stats.fallback_writes += u64::from(!receipt.stood_in.is_empty());
         let time = self.time;
         let write = self.history.write_mut(id);
         write.outcome = Outcome::Acked { at: time, w };
@@ -107,20 +107,26 @@ impl World {
         write.is_retried |= is_retried || !all_known;
         write.covered = covered;
         let write = write.clone();
-        self.violations.extend(receipts::judge_scope(&self.history, &write));
+        self.violations.extend(receipts::check_scope(&self.history, &write));
         let live: Values = write.values.iter().map(|(_, value)| *value).collect();
         let mut covers: Values = live.union(&write.covered).copied().collect();
         covers.extend(write.context.iter().flatten());
-        self.keep_token(
+        self.save_context(
             c,
             key,
-            Token { context: receipt.context.clone(), covers, live, of_path: !matches!(write.scope, Scope::Whole), own: own + 1 },
+            SavedContext {
+                context: receipt.context.clone(),
+                covers,
+                live,
+                is_partial: !matches!(write.scope, Scope::Whole),
+                own_increments: own_increments + 1,
+            },
         );
         self.finish(c, true);
     }
 
     fn on_found(&mut self, c: usize, found: Found) {
-        let Some(key) = self.clients[c].pending.as_ref().map(|pending| pending.wish.key) else { return };
+        let Some(key) = self.clients[c].pending.as_ref().map(|pending| pending.operation.key) else { return };
         let partition = self.partition(key).0;
         let mut shown = values_of(found.value.as_ref());
         found.conflicts.iter().flat_map(|conflict| &conflict.values).for_each(|value| shown.extend(values_of(Some(value))));
@@ -129,31 +135,31 @@ impl World {
         self.stats.conflicts += u64::from(!found.conflicts.is_empty());
         self.stats.versions_max = self.stats.versions_max.max(found.dots.len() as u64);
         let hides = found.hidden > 0;
-        self.violations.extend(all_known.then(|| dots::judge_answer(key, &shown, &named, hides)).flatten());
+        self.violations.extend(all_known.then(|| dots::check_response(key, &shown, &named, hides)).flatten());
         shown.extend(named);
         // Fallback nodes hold only hints, so regular reads count only owners.
         self.on_read(c, shown, found.context, (found.answered, found.stood_in));
     }
 
-    /// `answered` is the number of responders; `stood_in` is how many of them are not complete owners.
-    fn on_read(&mut self, c: usize, shown: Values, context: Bytes, (answered, stood_in): (u8, u8)) {
+    /// `answered` is the number of responders; `fallbacks` is how many of them are not complete owners.
+    fn on_read(&mut self, c: usize, shown: Values, context: Bytes, (answered, fallbacks): (u8, u8)) {
         let (replicas, wall_ms) = (self.replicas(), self.latest_wall());
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.as_ref() else { return };
-        let key = pending.wish.key;
-        let Request::Get(get) = &pending.wish.request else {
+        let key = pending.operation.key;
+        let Request::Get(get) = &pending.operation.request else {
             return self.violations.push(Violation::new("i", "a write is answered as a read"));
         };
-        let (of_path, wanted) = (!get.path.is_empty(), size(pending.wish.quorum, replicas));
+        let (is_partial, wanted) = (!get.path.is_empty(), quorum_size(pending.operation.quorum, replicas));
         if usize::from(answered) < wanted {
             let what = format!("a read of key {} with R={wanted} is answered by {answered}", key.0);
             self.violations.push(Violation::new("e", what));
         }
-        self.history.note_read(Read {
+        self.history.record_read(Read {
             client: client.id,
             key,
             path: get.path.clone(),
-            r: wanted.min(usize::from(answered.saturating_sub(stood_in))),
+            r: wanted.min(usize::from(answered.saturating_sub(fallbacks))),
             invoked: pending.invoked,
             ended: self.time,
             wall_ms,
@@ -161,62 +167,67 @@ impl World {
             session: pending.session.clone(),
         });
         client.found.insert(key, shown.clone());
-        self.keep_token(c, key, Token { context, covers: shown.clone(), live: shown, of_path, own: 0 });
+        self.save_context(c, key, SavedContext { context, covers: shown.clone(), live: shown, is_partial, own_increments: 0 });
         self.finish(c, true);
     }
 
     /// Whether the client's pending request is for a counter or set.
-    fn is_counting(&self, c: usize) -> bool {
-        self.clients[c].pending.as_ref().is_some_and(|pending| crdt::is_tally(pending.wish.key))
+    fn is_crdt_request(&self, c: usize) -> bool {
+        self.clients[c].pending.as_ref().is_some_and(|pending| crdt::is_crdt(pending.operation.key))
     }
 
-    fn on_tally_found(&mut self, c: usize, found: Found) {
+    fn on_crdt_found(&mut self, c: usize, found: Found) {
         if !found.conflicts.is_empty() {
             let what = format!("a counter or a set is in conflict with itself: {:?}", found.conflicts);
             self.violations.push(Violation::new("n", what));
         }
         let owners = usize::from(found.answered.saturating_sub(found.stood_in));
-        self.on_tally(c, (found.value.as_ref(), &found.dots), found.context, owners);
+        self.on_crdt_read(c, (found.value.as_ref(), &found.dots), found.context, owners);
     }
 
     /// `owners` is the number of complete owners that responded.
-    fn on_tally(&mut self, c: usize, (value, dots): (Option<&Value>, &[Dot]), context: Bytes, owners: usize) {
+    fn on_crdt_read(&mut self, c: usize, (value, dots): (Option<&Value>, &[Dot]), context: Bytes, owners: usize) {
         let replicas = self.replicas();
         let client = &self.clients[c];
         let Some(pending) = client.pending.as_ref() else { return };
-        let (key, digit) = (pending.wish.key, (client.id - crdt::FIRST_CLIENT) as usize);
+        let (key, digit) = (pending.operation.key, (client.id - crdt::FIRST_CLIENT) as usize);
         let shown = match crdt::read(key, value) {
             Ok(shown) => shown,
             Err(what) => return self.violations.push(Violation::new("n", format!("key {}: {what}", key.0))),
         };
         // A response that may double-count gives no lower bound on the increments that the session has seen.
-        let own = if crdt::may_count_twice(dots) { pending.own } else { pending.own.max(shown.digit(digit)) };
-        self.tallies.looks.push(Look {
+        let own_increments =
+            if crdt::may_count_twice(dots) { pending.own_increments } else { pending.own_increments.max(shown.digit(digit)) };
+        self.crdts.reads.push(CrdtRead {
             key,
-            r: size(pending.wish.quorum, replicas).min(owners),
+            r: quorum_size(pending.operation.quorum, replicas).min(owners),
             invoked: pending.invoked,
             ended: self.time,
-            own: (digit, pending.own),
+            own_increments: (digit, pending.own_increments),
             shown,
         });
-        self.keep_token(c, key, Token { context, covers: Values::new(), live: Values::new(), of_path: true, own });
+        self.save_context(
+            c,
+            key,
+            SavedContext { context, covers: Values::new(), live: Values::new(), is_partial: true, own_increments },
+        );
         self.finish(c, true);
     }
 
-    fn keep_token(&mut self, c: usize, key: KeyId, token: Token) {
-        if token.context.is_empty() {
+    fn save_context(&mut self, c: usize, key: KeyId, saved: SavedContext) {
+        if saved.context.is_empty() {
             // The request did not ask for a context.
             return;
         }
-        let tokens = self.clients[c].tokens.entry(key).or_default();
-        tokens.push_back(token);
-        if tokens.len() > TOKENS_MAX {
-            tokens.pop_front();
+        let contexts = self.clients[c].contexts.entry(key).or_default();
+        contexts.push_back(saved);
+        if contexts.len() > CONTEXTS_MAX {
+            contexts.pop_front();
         }
     }
 }
 
-fn size(quorum: Quorum, replicas: usize) -> usize {
+fn quorum_size(quorum: Quorum, replicas: usize) -> usize {
     match quorum {
         Quorum::Default => replicas / 2 + 1,
         Quorum::Exactly(n) => usize::from(n),

@@ -7,17 +7,17 @@ use sim::chaos::verdict::{self, Aftermath};
 use sim::history::{Expiry, History, KeyId, Outcome, Read, Scope, Target, ValueId, Values, Write, WriteId};
 use sim::oracle::dots::Dots;
 use sim::oracle::durability::Shadow;
-use sim::oracle::siblings::{self, Healed};
+use sim::oracle::siblings::{self, FinalState};
 use sim::oracle::{Violation, reads};
 use std::cell::Cell;
 
 /// The replication factor N.
 pub const REPLICAS: usize = 3;
 const STEP: u64 = 10_000;
-const LASTS: u64 = 5_000;
+const DURATION: u64 = 5_000;
 
 /// A history under construction.
-pub struct Story {
+pub struct Fixture {
     is_wrong: bool,
     choices: Cell<usize>,
     time: u64,
@@ -26,7 +26,7 @@ pub struct Story {
     pub shadow: Shadow,
     pub aftermath: Aftermath,
     /// Violations reported by checks that run immediately.
-    pub noted: Vec<Violation>,
+    pub violations: Vec<Violation>,
     disks_lost: bool,
     clocks_jumped: bool,
     wall_ms: u64,
@@ -34,20 +34,20 @@ pub struct Story {
 }
 
 /// Write builder. Defaults: key 0, no context, acknowledged by two replicas.
-pub struct Deed(Write, Pace);
+pub struct WriteBuilder(Write, Timing);
 
 /// Read builder. Defaults: all of key 0, two replicas, no session.
-pub struct Look(Read, Pace);
+pub struct ReadBuilder(Read, Timing);
 
 #[derive(Clone, Copy, PartialEq)]
-enum Pace {
+enum Timing {
     After,
-    Meanwhile,
+    Concurrent,
 }
 
-impl Story {
-    pub fn new(is_wrong: bool) -> Story {
-        Story {
+impl Fixture {
+    pub fn new(is_wrong: bool) -> Fixture {
+        Fixture {
             is_wrong,
             choices: Cell::new(0),
             time: 0,
@@ -55,7 +55,7 @@ impl Story {
             dots: Dots::default(),
             shadow: Shadow::default(),
             aftermath: Aftermath::default(),
-            noted: Vec::new(),
+            violations: Vec::new(),
             disks_lost: false,
             clocks_jumped: false,
             wall_ms: 0,
@@ -75,25 +75,25 @@ impl Story {
     }
 
     /// A client writes.
-    pub fn does(&mut self, Deed(mut write, pace): Deed) -> WriteId {
-        write.invoked = self.begin(pace);
-        write.until = write.until.max(write.invoked + LASTS);
+    pub fn write(&mut self, WriteBuilder(mut write, timing): WriteBuilder) -> WriteId {
+        write.invoked = self.begin(timing);
+        write.until = write.until.max(write.invoked + DURATION);
         if let Outcome::Acked { at, .. } = &mut write.outcome {
-            *at = write.invoked + LASTS;
+            *at = write.invoked + DURATION;
         }
         self.history.invoke(write)
     }
 
     /// A client reads.
-    pub fn reads(&mut self, Look(mut read, pace): Look) {
-        read.invoked = self.begin(pace);
-        read.ended = read.invoked + LASTS;
-        self.history.note_read(read);
+    pub fn read(&mut self, ReadBuilder(mut read, timing): ReadBuilder) {
+        read.invoked = self.begin(timing);
+        read.ended = read.invoked + DURATION;
+        self.history.record_read(read);
     }
 
     /// Start time of the next operation. A concurrent one starts 1 ms after the previous one.
-    fn begin(&mut self, pace: Pace) -> u64 {
-        self.time += if pace == Pace::After { STEP } else { 1_000 };
+    fn begin(&mut self, timing: Timing) -> u64 {
+        self.time += if timing == Timing::After { STEP } else { 1_000 };
         self.time
     }
 
@@ -104,93 +104,93 @@ impl Story {
 
     /// After healing, every peer returns these values for `key`.
     pub fn key_ends_with(&mut self, key: u16, live: &[u64]) {
-        ["A", "B"].into_iter().for_each(|who| self.says(who, key, live));
+        ["A", "B"].into_iter().for_each(|peer| self.peer_returns(peer, key, live));
     }
 
-    /// After healing, `who` returns these values for `key`.
-    pub fn says(&mut self, who: &str, key: u16, live: &[u64]) {
-        self.aftermath.note(who.to_string(), KeyId(key), ids(live));
+    /// After healing, `peer` returns these values for `key`.
+    pub fn peer_returns(&mut self, peer: &str, key: u16, live: &[u64]) {
+        self.aftermath.note(peer.to_string(), KeyId(key), ids(live));
     }
 
-    /// After healing, `who` lists these keys. Without this call, a correct listing is assumed.
-    pub fn lists(&mut self, who: &str, names: &[&'static str]) {
+    /// After healing, `peer` lists these keys. Without this call, a correct listing is assumed.
+    pub fn lists(&mut self, peer: &str, names: &[&'static str]) {
         self.has_listings = true;
-        self.aftermath.listings.push((who.to_string(), names.iter().map(|name| Bytes::from_static(name.as_bytes())).collect()));
+        self.aftermath.listings.push((peer.to_string(), names.iter().map(|name| Bytes::from_static(name.as_bytes())).collect()));
     }
 
     /// A disk was lost.
-    pub fn a_disk_is_lost(&mut self, is_lost: bool) {
+    pub fn set_disk_lost(&mut self, is_lost: bool) {
         self.disks_lost = is_lost;
     }
 
     /// A clock jumped.
-    pub fn a_clock_jumps(&mut self, jumps: bool) {
+    pub fn set_clock_jumped(&mut self, jumps: bool) {
         self.clocks_jumped = jumps;
     }
 
     /// Sets the final wall-clock time.
-    pub fn it_is(&mut self, wall_ms: u64) {
+    pub fn set_wall_ms(&mut self, wall_ms: u64) {
         self.wall_ms = wall_ms;
     }
 
     /// Runs all oracles and returns the distinct violations.
-    pub fn judge(mut self) -> Vec<Violation> {
+    pub fn check(mut self) -> Vec<Violation> {
         if !self.has_listings {
-            let there = self.aftermath.states.iter().filter(|(_, said)| said.iter().any(|(_, live)| !live.is_empty()));
-            let names = there.map(|(key, _)| format!("key:{}", key.0).into()).collect();
+            let live_keys = self.aftermath.states.iter().filter(|(_, found)| found.iter().any(|(_, live)| !live.is_empty()));
+            let names = live_keys.map(|(key, _)| format!("key:{}", key.0).into()).collect();
             self.aftermath.listings.push(("A".into(), names));
         }
-        let (history, mut said) = (&self.history, self.noted);
+        let (history, mut found) = (&self.history, self.violations);
         let (disks_lost, clocks_agree, wall_ms) = (self.disks_lost, !self.clocks_jumped, self.wall_ms);
         // The simulator's checks.
-        let least = if disks_lost { REPLICAS / 2 + 1 } else { 1 };
-        said.extend(reads::judge(history, REPLICAS, least));
+        let min_acks = if disks_lost { REPLICAS / 2 + 1 } else { 1 };
+        found.extend(reads::check(history, REPLICAS, min_acks));
         for (key, states) in &self.aftermath.states {
             let healed =
-                |live: &Values| Healed { key: *key, live: live.clone(), replicas: REPLICAS, disks_lost, clocks_agree, wall_ms };
-            said.extend(states.iter().flat_map(|(_, live)| siblings::judge(history, &healed(live))));
+                |live: &Values| FinalState { key: *key, live: live.clone(), replicas: REPLICAS, disks_lost, clocks_agree, wall_ms };
+            found.extend(states.iter().flat_map(|(_, live)| siblings::check(history, &healed(live))));
         }
         // The chaos harness's checks, which here make no allowance for faults or expiry.
         if !disks_lost && clocks_agree && wall_ms == 0 {
-            said.extend(verdict::judge(history, &self.aftermath, REPLICAS));
+            found.extend(verdict::judge(history, &self.aftermath, REPLICAS));
         }
-        let mut once: Vec<Violation> = Vec::new();
-        said.into_iter().for_each(|violation| {
-            if !once.contains(&violation) {
-                once.push(violation)
+        let mut distinct: Vec<Violation> = Vec::new();
+        found.into_iter().for_each(|violation| {
+            if !distinct.contains(&violation) {
+                distinct.push(violation)
             }
         });
-        once
+        distinct
     }
 }
 
 /// A value is written to the whole key.
-pub fn put(value: u64) -> Deed {
+pub fn put(value: u64) -> WriteBuilder {
     json(&[("", value)])
 }
 
 /// A document is written.
-pub fn json(leaves: &[(&str, u64)]) -> Deed {
-    deed(Scope::Whole, leaves)
+pub fn json(leaves: &[(&str, u64)]) -> WriteBuilder {
+    write_builder(Scope::Whole, leaves)
 }
 
 /// A leaf is set.
-pub fn set(path: &str, value: u64) -> Deed {
-    deed(target(path, false), &[(path, value)])
+pub fn set(path: &str, value: u64) -> WriteBuilder {
+    write_builder(target(path, false), &[(path, value)])
 }
 
 /// A path is removed.
-pub fn remove(path: &str) -> Deed {
-    deed(target(path, true), &[])
+pub fn remove(path: &str) -> WriteBuilder {
+    write_builder(target(path, true), &[])
 }
 
 /// The key is deleted.
-pub fn delete() -> Deed {
-    deed(Scope::Whole, &[])
+pub fn delete() -> WriteBuilder {
+    write_builder(Scope::Whole, &[])
 }
 
 /// A read that returns these values.
-pub fn read(shown: &[u64]) -> Look {
+pub fn read(shown: &[u64]) -> ReadBuilder {
     let read = Read {
         client: 2,
         key: KeyId(0),
@@ -202,7 +202,7 @@ pub fn read(shown: &[u64]) -> Look {
         shown: ids(shown),
         session: Values::new(),
     };
-    Look(read, Pace::After)
+    ReadBuilder(read, Timing::After)
 }
 
 /// Converts numbers to value IDs.
@@ -214,7 +214,7 @@ fn target(path: &str, is_removal: bool) -> Scope {
     Scope::Paths(vec![Target { path: path.into(), is_removal }])
 }
 
-fn deed(scope: Scope, leaves: &[(&str, u64)]) -> Deed {
+fn write_builder(scope: Scope, leaves: &[(&str, u64)]) -> WriteBuilder {
     let write = Write {
         client: 1,
         key: KeyId(0),
@@ -228,115 +228,115 @@ fn deed(scope: Scope, leaves: &[(&str, u64)]) -> Deed {
         outcome: Outcome::Acked { at: 0, w: 2 },
         covered: Values::new(),
     };
-    Deed(write, Pace::After)
+    WriteBuilder(write, Timing::After)
 }
 
-impl Deed {
+impl WriteBuilder {
     /// Uses a context that includes these values.
-    pub fn seen(mut self, values: &[u64]) -> Deed {
+    pub fn context(mut self, values: &[u64]) -> WriteBuilder {
         self.0.context = Some(ids(values));
         self
     }
 
     /// The receipt reports these values as superseded.
-    pub fn covering(mut self, values: &[u64]) -> Deed {
+    pub fn superseding(mut self, values: &[u64]) -> WriteBuilder {
         self.0.covered = ids(values);
         self
     }
 
     /// Acknowledged by `w` replicas.
-    pub fn by(mut self, w: usize) -> Deed {
+    pub fn acked_by(mut self, w: usize) -> WriteBuilder {
         self.0.outcome = Outcome::Acked { at: 0, w };
         self
     }
 
     /// The outcome is unknown.
-    pub fn unanswered(mut self) -> Deed {
+    pub fn unanswered(mut self) -> WriteBuilder {
         self.0.outcome = Outcome::Unknown;
         self
     }
 
     /// The outcome is unknown, and the write may take effect at any later time.
-    pub fn pending_for_ever(mut self) -> Deed {
+    pub fn pending_forever(mut self) -> WriteBuilder {
         self.0.until = u64::MAX;
         self.unanswered()
     }
 
     /// The write was rejected.
-    pub fn refused(mut self) -> Deed {
+    pub fn refused(mut self) -> WriteBuilder {
         self.0.outcome = Outcome::Refused;
         self
     }
 
     /// Sets the key.
-    pub fn of_key(mut self, key: u16) -> Deed {
+    pub fn of_key(mut self, key: u16) -> WriteBuilder {
         self.0.key = KeyId(key);
         self
     }
 
     /// Expires at exactly `at_ms`.
-    pub fn until_ms(mut self, at_ms: u64) -> Deed {
+    pub fn until_ms(mut self, at_ms: u64) -> WriteBuilder {
         self.0.expiry = Expiry { ttl_ms: 10, at_ms, is_known: true };
         self
     }
 
     /// Expires no earlier than `at_ms`; the exact time has not been observed.
-    pub fn not_before_ms(mut self, at_ms: u64) -> Deed {
+    pub fn not_before_ms(mut self, at_ms: u64) -> WriteBuilder {
         self.0.expiry = Expiry { ttl_ms: 10, at_ms, is_known: false };
         self
     }
 
     /// Overlaps the previous operation.
-    pub fn meanwhile(mut self) -> Deed {
-        self.1 = Pace::Meanwhile;
+    pub fn concurrent(mut self) -> WriteBuilder {
+        self.1 = Timing::Concurrent;
         self
     }
 
     /// Starts after the previous operation ends (the default).
-    pub fn afterwards(self) -> Deed {
+    pub fn sequential(self) -> WriteBuilder {
         self
     }
 }
 
-impl Look {
+impl ReadBuilder {
     /// Answered by `r` replicas.
-    pub fn from(mut self, r: usize) -> Look {
+    pub fn from(mut self, r: usize) -> ReadBuilder {
         self.0.r = r;
         self
     }
 
     /// The session has already seen these values.
-    pub fn in_session(mut self, values: &[u64]) -> Look {
+    pub fn in_session(mut self, values: &[u64]) -> ReadBuilder {
         self.0.session = ids(values);
         self
     }
 
     /// Reads only this path.
-    pub fn at(mut self, path: &str) -> Look {
+    pub fn at(mut self, path: &str) -> ReadBuilder {
         self.0.path = path.into();
         self
     }
 
     /// Sets the key.
-    pub fn of_key(mut self, key: u16) -> Look {
+    pub fn of_key(mut self, key: u16) -> ReadBuilder {
         self.0.key = KeyId(key);
         self
     }
 
     /// Sets the upper bound on all wall clocks at the time of the response.
-    pub fn when_it_is(mut self, wall_ms: u64) -> Look {
+    pub fn at_wall_ms(mut self, wall_ms: u64) -> ReadBuilder {
         self.0.wall_ms = wall_ms;
         self
     }
 
     /// Overlaps the previous operation.
-    pub fn meanwhile(mut self) -> Look {
-        self.1 = Pace::Meanwhile;
+    pub fn concurrent(mut self) -> ReadBuilder {
+        self.1 = Timing::Concurrent;
         self
     }
 
     /// Starts after the previous operation ends (the default).
-    pub fn afterwards(self) -> Look {
+    pub fn sequential(self) -> ReadBuilder {
         self
     }
 }

@@ -1,6 +1,6 @@
 //! Helpers that build versions and record them as observed in messages.
 
-use super::Story;
+use super::Fixture;
 use bytes::Bytes;
 use henge::vclock::{Actor, Dot, Entry, Kind, Path, Timestamp, Version};
 use sim::history::{KeyId, ValueId};
@@ -29,27 +29,27 @@ pub fn entry(live: &[u64], gone: &[u64]) -> Entry {
     Entry::new(live.collect::<Vec<_>>(), gone.iter().map(|counter| dot(*counter)).collect())
 }
 
-impl Story {
+impl Fixture {
     /// A message carries this version of key 0 in partition 0.
-    pub fn tells(&mut self, version: &Version) {
-        self.tells_in(0, version);
+    pub fn observe(&mut self, version: &Version) {
+        self.observe_in(0, version);
     }
 
     /// A message carries this version of key 0 in `partition`.
-    pub fn tells_in(&mut self, partition: u16, version: &Version) {
-        self.noted.extend(self.dots.note_version(&self.history, partition, KeyId(0), version).err());
+    pub fn observe_in(&mut self, partition: u16, version: &Version) {
+        self.violations.extend(self.dots.record_version(&self.history, partition, KeyId(0), version).err());
     }
 
     /// A response for key 0 returns the values `shown` and the dots `listed`.
-    pub fn answers(&mut self, shown: &[u64], listed: &[u64], hides: bool) {
+    pub fn check_response(&mut self, shown: &[u64], listed: &[u64], hides: bool) {
         let dots: Vec<Dot> = listed.iter().map(|counter| dot(*counter)).collect();
         let named = self.dots.values(0, &dots);
-        self.noted.extend(dots::judge_answer(KeyId(0), &super::ids(shown), &named, hides));
+        self.violations.extend(dots::check_response(KeyId(0), &super::ids(shown), &named, hides));
     }
 
     /// A version of `value` is observed with this expiry time.
     pub fn expires(&mut self, value: u64, at_ms: u64) {
-        let said = self.history.note_expiry(ValueId(value), at_ms).err();
-        self.noted.extend(said.map(|what| sim::oracle::Violation::new("x", what)));
+        let found = self.history.record_expiry(ValueId(value), at_ms).err();
+        self.violations.extend(found.map(|what| sim::oracle::Violation::new("x", what)));
     }
 }
