@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 #[derive(Parser)]
-#[command(category = "Tries what henge must survive, from seeds")]
+#[command(category = "Deterministic simulation and fault injection for henge")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -92,7 +92,7 @@ fn crash(arguments: &CrashArguments) -> ExitCode {
     let started = Instant::now();
     let mut line = LedgerEntry::default();
     if !lying_disk_is_noticed() {
-        line.add_violations(["the control failed: a disk that lies about its syncs was not noticed".to_string()]);
+        line.add_violations(["the control failed: a disk that ignores syncs was not detected".to_string()]);
     }
     let slice = |seconds: u64| CRASH_SLICES.iter().find(|(takes, _)| *takes <= seconds).map(|(_, slice)| *slice);
     let (histories, every) = arguments.seconds.and_then(slice).unwrap_or((arguments.histories, arguments.every.max(1)));
@@ -103,7 +103,7 @@ fn crash(arguments: &CrashArguments) -> ExitCode {
         Ok(counts) => {
             let seconds = started.elapsed().as_secs_f64();
             println!("{counts:#?}");
-            println!("{} states in {seconds:.1} s: {:.0} a minute", counts.total(), counts.total() as f64 / seconds * 60.0);
+            println!("{} states in {seconds:.1} s: {:.0} per minute", counts.total(), counts.total() as f64 / seconds * 60.0);
             line.crash_states = counts.total();
         }
         Err(violation) => line.add_violations([violation.to_string()]),

@@ -28,7 +28,7 @@ impl SimRng {
 
     /// A uniform number in `low..=high`. Requires `low <= high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
-        assert!(low <= high, "a range runs upwards");
+        assert!(low <= high, "low must not exceed high");
         low + self.below((high - low).saturating_add(1))
     }
 
@@ -50,14 +50,14 @@ impl SimRng {
 
     /// A random element. Panics if `from` is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        assert!(!from.is_empty(), "there is something to pick from");
+        assert!(!from.is_empty(), "cannot pick from an empty slice");
         &from[self.below(from.len() as u64) as usize]
     }
 
     /// An index chosen with probability proportional to its weight. Panics if all weights are zero.
     pub fn weighted(&mut self, weights: &[u32]) -> usize {
         let total: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
-        assert!(total > 0, "something can be drawn");
+        assert!(total > 0, "all weights are zero");
         let mut left = self.below(total);
         for (at, weight) in weights.iter().enumerate() {
             match left.checked_sub(u64::from(*weight)) {

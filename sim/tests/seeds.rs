@@ -8,8 +8,8 @@ use sim::runner::case::run;
 fn fifty_seeds_pass() {
     let summary = run_seeds(0..50, 2, EnvBug::None, false, false);
     assert!(summary.failure_reasons().is_empty(), "{:?}: {:#?}", summary.failure_reasons(), summary.failures);
-    assert!(summary.stats.conflicts > 0 && summary.stats.retried > 0 && summary.tracked_dots > 0, "too little was tried");
-    assert!(summary.stats.expiring > 0 && summary.stats.dropped > 0, "too little has expired");
+    assert!(summary.stats.conflicts > 0 && summary.stats.retried > 0 && summary.tracked_dots > 0, "too little coverage");
+    assert!(summary.stats.expiring > 0 && summary.stats.dropped > 0, "too few values expired");
 }
 
 #[test]
@@ -33,6 +33,6 @@ fn every_injected_bug_is_found() {
     for (name, env_bug) in EnvBug::ALL {
         // Anti-entropy masks much of the damage, so some injected bugs need more seeds.
         let is_found = |first: u64| !run_seeds(first..first + 40, 2, env_bug, false, true).failures.is_empty();
-        assert!((0..400).step_by(40).any(is_found), "nothing was noticed of {name}");
+        assert!((0..400).step_by(40).any(is_found), "{name} was not detected");
     }
 }

@@ -25,7 +25,7 @@ fn shrinks(env_bug: EnvBug) {
     let mut left = Vec::new();
     for case in failing(env_bug).take(3) {
         let before = case.run(TraceFilter::Nothing);
-        let shrunk = shrink(&case, LIMIT).expect("it fails");
+        let shrunk = shrink(&case, LIMIT).expect("the case fails");
         assert_eq!(shrunk.report.violations[0].oracle, before.violations[0].oracle);
         assert!(shrunk.faults().all(|fault| !fault.description.is_empty()) && shrunk.runs <= LIMIT.runs);
         left.push((shrunk.faults().count(), shrunk.faults_before));

@@ -72,12 +72,16 @@ pub struct ChaosArguments {
 
 fn cut(name: &str) -> Result<Cut, String> {
     let known = || Cut::ALL.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-    Cut::ALL.iter().find(|(known, _)| *known == name).map(|(_, cut)| *cut).ok_or_else(|| format!("there are {}", known()))
+    Cut::ALL.iter().find(|(known, _)| *known == name).map(|(_, cut)| *cut).ok_or_else(|| format!("expected one of: {}", known()))
 }
 
 fn network(name: &str) -> Result<Network, String> {
     let known = || NETWORKS.map(|(name, _)| name).join(", ");
-    NETWORKS.iter().find(|(known, _)| *known == name).map(|(_, network)| *network).ok_or_else(|| format!("there are {}", known()))
+    NETWORKS
+        .iter()
+        .find(|(known, _)| *known == name)
+        .map(|(_, network)| *network)
+        .ok_or_else(|| format!("expected one of: {}", known()))
 }
 
 fn sync(text: &str) -> Result<SyncMode, String> {
@@ -85,7 +89,7 @@ fn sync(text: &str) -> Result<SyncMode, String> {
         ("always", _) => Ok(SyncMode::Always),
         ("never", _) => Ok(SyncMode::Never),
         (_, Some(Ok(ms @ 1..=SYNC_INTERVAL_MS_MAX))) => Ok(SyncMode::Interval(ms)),
-        _ => Err(format!("it is always, never, or interval:MS with 1 to {SYNC_INTERVAL_MS_MAX} milliseconds")),
+        _ => Err(format!("expected always, never, or interval:MS with 1 to {SYNC_INTERVAL_MS_MAX} milliseconds")),
     }
 }
 
@@ -139,7 +143,10 @@ fn program(arguments: &ChaosArguments) -> Result<Program, String> {
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| format!("no runtime: {error}"))
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| format!("cannot start the async runtime: {error}"))
 }
 
 /// Returns true if there were no violations or, with `--control`, if the bug was detected.
@@ -182,7 +189,7 @@ fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, Str
         None => Ok(summary.violations.is_empty()),
         Some(bug) => {
             let is_found = !summary.violations.is_empty();
-            eprintln!("{}: {bug}", if is_found { "found, as it has to be" } else { "NOT FOUND" });
+            eprintln!("{}: {bug}", if is_found { "detected as expected" } else { "NOT FOUND" });
             Ok(is_found)
         }
     }
@@ -194,7 +201,7 @@ fn show_progress(summary: &Summary, is_verbose: bool) {
     }
     let count = |kinds: &[&str]| kinds.iter().filter_map(|kind| summary.faults.get(kind)).sum::<u64>();
     let line = format!(
-        "{:.1} min: {} rounds, {} writes acknowledged, {} reads judged, {} kills, {} power cuts, {} violations",
+        "{:.1} min: {} rounds, {} writes acknowledged, {} reads checked, {} kills, {} power cuts, {} violations",
         summary.took.as_secs_f64() / 60.0,
         summary.rounds,
         summary.acked,
@@ -213,12 +220,12 @@ fn show_progress(summary: &Summary, is_verbose: bool) {
 fn run_partition(arguments: &ChaosArguments, program: &Program) -> Result<bool, String> {
     let runtime = runtime()?;
     let namespaces = match arguments.network {
-        Network::Proxy => Err("they are not to be (--network proxy)".to_string()),
+        Network::Proxy => Err("disabled by --network proxy".to_string()),
         _ => runtime.block_on(namespaces()),
     };
     match (&namespaces, arguments.network) {
         (Ok(()), _) => println!("network: namespaces"),
-        (Err(reason), Network::Namespaces) => return Err(format!("there are no namespaces for the network: {reason}")),
+        (Err(reason), Network::Namespaces) => return Err(format!("network namespaces are unavailable: {reason}")),
         (Err(reason), _) => println!("network: proxies; no namespaces: {reason}"),
     }
     let shape = Shape { in_namespaces: namespaces.is_ok(), ..Shape::default() };
@@ -231,7 +238,7 @@ fn run_partition(arguments: &ChaosArguments, program: &Program) -> Result<bool, 
             let failure_reasons = report.as_ref().map_or_else(|reason| vec![reason.clone()], |report| report.objections.clone());
             println!(
                 "{}: {} / {name}, run {iteration} of {}, {} keys ({:.1} s)",
-                if failure_reasons.is_empty() { "holds" } else { "FAILED" },
+                if failure_reasons.is_empty() { "passed" } else { "FAILED" },
                 arguments.scenario,
                 arguments.times,
                 arguments.keys,

@@ -36,7 +36,7 @@ pub struct FuzzArguments {
 
 fn target(name: &str) -> Result<Target, String> {
     let known = || targets::all().iter().map(|target| target.name).collect::<Vec<_>>().join(", ");
-    targets::named(name).ok_or_else(|| format!("there are {}", known()))
+    targets::named(name).ok_or_else(|| format!("expected one of: {}", known()))
 }
 
 /// Runs the command.
@@ -66,8 +66,8 @@ fn report_failure(target: &Target, report: &Report) -> Option<String> {
     let (input, failure) = report.failure.as_ref()?;
     println!("FAILED: {}: {failure}", target.name);
     let shortest = shrink(target, input, failure.law);
-    println!("  in short: {}", hex(&shortest));
-    println!("  try it again with: {}", retry_line(target.name, &shortest));
+    println!("  shrunk input: {}", hex(&shortest));
+    println!("  replay it with: {}", retry_line(target.name, &shortest));
     Some(format!("{}: {failure}", target.name))
 }
 
@@ -80,7 +80,7 @@ fn try_one(target: &Target, input: &[u8]) -> ExitCode {
         }
         (Err(failure), _) => {
             println!("FAILED: {}: {failure}", target.name);
-            println!("  in short: {}", hex(&shrink(target, input, failure.law)));
+            println!("  shrunk input: {}", hex(&shrink(target, input, failure.law)));
             ExitCode::FAILURE
         }
     }

@@ -56,7 +56,7 @@ mod forwarding {
             Ok(status) if status.success() => ExitCode::SUCCESS,
             Ok(_) => ExitCode::FAILURE,
             Err(error) => {
-                eprintln!("cargo, which is to build the mutants, cannot be started: {error}");
+                eprintln!("cannot run cargo to build the mutants: {error}");
                 ExitCode::FAILURE
             }
         }
@@ -153,7 +153,7 @@ mod enabled {
         let Ok(rule) = parse_rule(name) else { return unknown(name) };
         break_rule(rule);
         let Some(directed) = DIRECTED.iter().find(|directed| Some(directed.rule) == rule) else {
-            eprintln!("no directed run is for {name}");
+            eprintln!("the mutant {name} has no directed run");
             return ExitCode::from(2);
         };
         let violations = (directed.run)(seed, true);
@@ -175,14 +175,14 @@ mod enabled {
 
     fn unknown(name: &str) -> ExitCode {
         let known: Vec<&str> = Rule::ALL.iter().map(|(name, ..)| *name).collect();
-        eprintln!("{name:?} is no mutant; there are {} and none", known.join(", "));
+        eprintln!("unknown mutant {name:?}; expected one of: {}, none", known.join(", "));
         ExitCode::from(2)
     }
 
     /// Runs each mutant in its own process.
     fn run_each(options: &MutantOptions) -> ExitCode {
         let Ok(program) = std::env::current_exe() else {
-            eprintln!("this program cannot be found");
+            eprintln!("cannot locate the current executable");
             return ExitCode::FAILURE;
         };
         let started = Instant::now();
@@ -195,14 +195,14 @@ mod enabled {
         let first = options.first.checked_rem(chosen.len()).unwrap_or_default();
         let order = chosen[first..].iter().chain(&chosen[..first]).copied();
         let mut line = LedgerEntry::default();
-        println!("| mutant | module | found by | seeds | seconds | in the words of the oracle |\n|---|---|---|---|---|---|");
+        println!("| mutant | module | found by | seeds | seconds | violation |\n|---|---|---|---|---|---|");
         for name in std::iter::once("none").chain(order) {
             if options.seconds.is_some_and(|seconds| started.elapsed().as_secs() >= seconds) {
                 break;
             }
             let output = Command::new(&program).args(["mutants", "--only", name, "--seeds", &seeds]).output();
             let Ok(output) = output else {
-                line.add_violations([format!("a process for {name} cannot be started")]);
+                line.add_violations([format!("cannot start a process for {name}")]);
                 break;
             };
             print!("{}", String::from_utf8_lossy(&output.stdout));
@@ -221,7 +221,7 @@ mod enabled {
             if !is_valid {
                 eprint!("{stderr}");
                 line.add_violations([match name {
-                    "none" => "something was found where no bug is planted".to_string(),
+                    "none" => "the control failed: a violation occurred without a mutant".to_string(),
                     name => format!("the mutant {name} was not found"),
                 }]);
             }
@@ -258,7 +258,7 @@ mod enabled {
             let violation = (0..DIRECTED_SEEDS).find_map(|seed| Some((seed, (directed.run)(seed, false).into_iter().next()?)));
             let seconds = started.elapsed().as_secs_f64();
             let tried = if is_found { String::new() } else { format!("none of {seeds}") };
-            match violation.filter(|(_, violation)| violation.oracle != "story") {
+            match violation.filter(|(_, violation)| violation.oracle != "scenario") {
                 Some((seed, violation)) => {
                     is_found = true;
                     let description = truncate(&violation.to_string());
@@ -291,7 +291,7 @@ mod enabled {
             if is_clean {
                 return Some((*seed, violations[0].clone()));
             }
-            eprintln!("seed {seed} fails while every rule is kept");
+            eprintln!("seed {seed} fails without a mutant");
             first = seed + 1;
         }
     }
@@ -309,7 +309,7 @@ mod enabled {
         let description = failures.first().map(|description| truncate(description)).unwrap_or_default();
         let seconds = started.elapsed().as_secs_f64();
         let is_clean = failures.is_empty();
-        println!("| none | | {} | {seeds} | {seconds:.1} | {description} |", if is_clean { "nothing is found" } else { "FOUND" });
+        println!("| none | | {} | {seeds} | {seconds:.1} | {description} |", if is_clean { "no violations" } else { "FOUND" });
         if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 

@@ -99,13 +99,13 @@ pub fn replay(arguments: &ReplayArguments) -> ExitCode {
     println!("\n{} events, fingerprint {:016x}", report.events, report.hash);
     println!("{:.1} % of {} requests answered", report.answered_fraction() * 100.0, report.stats.requests);
     println!(
-        "\nwhat went wrong, but for messages ({} more):",
+        "\ninjected faults (plus {} message and latency faults):",
         report.schedule.iter().filter(|it| is_minor_fault(it.name.0)).count()
     );
     let kept = report.schedule.iter().filter(|occurrence| !is_minor_fault(occurrence.name.0) || report.schedule.len() < 40);
     kept.filter(|occurrence| occurrence.name.0 != Kind::Client).for_each(|occurrence| println!("{occurrence}"));
     if !report.writes.is_empty() {
-        println!("\nthe writes of that key, as the oracles know them:");
+        println!("\nrecorded writes of that key:");
         report.writes.iter().for_each(|write| println!("{write}"));
     }
     println!();
@@ -125,7 +125,7 @@ pub fn shrink_one(arguments: &ShrinkArguments) -> ExitCode {
     if shrink_and_print(&case, limit, &arguments.case.mutant_option()) {
         return ExitCode::SUCCESS;
     }
-    eprintln!("seed {} breaks no promise", case.seed);
+    eprintln!("seed {} has no violations", case.seed);
     ExitCode::FAILURE
 }
 
@@ -143,13 +143,13 @@ pub fn shrink_and_print(case: &Case, limit: Limit, mutant_option: &str) -> bool 
         shrunk.clients(),
         shrunk.runs,
         started.elapsed().as_secs_f64(),
-        if shrunk.budget_exhausted { ", and then there was no more time" } else { "" }
+        if shrunk.budget_exhausted { ", budget exhausted" } else { "" }
     );
     shrunk.faults().for_each(|fault| println!("{fault}"));
     println!("{violation}");
     println!("replay it with: {}{mutant_option}", replay_line(&shrunk.case));
     if case.env_bug == EnvBug::None && mutant_option.is_empty() {
-        println!("keep it in sim/regressions.txt: {}", regressions::line(&shrunk.case, &violation.to_string()));
+        println!("add it to sim/regressions.txt: {}", regressions::line(&shrunk.case, &violation.to_string()));
     }
     true
 }

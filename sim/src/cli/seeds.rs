@@ -113,10 +113,10 @@ pub struct RunArguments {
 }
 
 pub fn seeds(text: &str) -> Result<Range<u64>, String> {
-    let (first, end) = text.split_once("..").ok_or("seeds are given as A..B")?;
-    let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text:?} is no seed: {error}"));
+    let (first, end) = text.split_once("..").ok_or("expected a seed range A..B")?;
+    let number = |text: &str| text.parse::<u64>().map_err(|error| format!("invalid seed {text:?}: {error}"));
     let (first, end) = (number(first)?, number(end)?);
-    if first < end { Ok(first..end) } else { Err(format!("{first}..{end} are no seeds")) }
+    if first < end { Ok(first..end) } else { Err(format!("the seed range {first}..{end} is empty")) }
 }
 
 pub fn env_bug(name: &str) -> Result<EnvBug, String> {
@@ -125,7 +125,7 @@ pub fn env_bug(name: &str) -> Result<EnvBug, String> {
         .iter()
         .find(|(known, _)| *known == name)
         .map(|(_, env_bug)| *env_bug)
-        .ok_or_else(|| format!("there are {}", known()))
+        .ok_or_else(|| format!("expected one of: {}", known()))
 }
 
 /// Runs a command.
@@ -187,7 +187,7 @@ fn run_many(arguments: RunArguments) -> ExitCode {
 pub fn append_to_ledger(line: &LedgerEntry) {
     println!("{}", line.json());
     if let Err(error) = ledger::append(line) {
-        eprintln!("the ledger {} cannot be written: {error}", ledger::LEDGER);
+        eprintln!("cannot write the ledger {}: {error}", ledger::LEDGER);
     }
 }
 
@@ -212,18 +212,18 @@ fn regressions(is_json: bool) -> ExitCode {
     }
     drop(progress);
     line.seconds = started.elapsed().as_secs();
-    println!("{} seeds that once found something: {} fail", line.regressions, line.violations);
+    println!("{} regression seeds: {} failed", line.regressions, line.violations);
     finish(&line, &line.violated, is_json)
 }
 
 fn repeat(seeds: Range<u64>, is_json: bool) -> ExitCode {
     let started = Instant::now();
     let hashes = || -> Result<String, String> {
-        let program = std::env::current_exe().map_err(|error| format!("this program cannot be found: {error}"))?;
+        let program = std::env::current_exe().map_err(|error| format!("cannot locate the current executable: {error}"))?;
         let output = Command::new(program)
             .args(["hashes", "--seeds", &format!("{}..{}", seeds.start, seeds.end)])
             .output()
-            .map_err(|error| format!("a second process cannot be started: {error}"))?;
+            .map_err(|error| format!("cannot start a child process: {error}"))?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
     let (first, second) = match (hashes(), hashes()) {
@@ -237,9 +237,9 @@ fn repeat(seeds: Range<u64>, is_json: bool) -> ExitCode {
     let expected = (seeds.end - seeds.start) as usize;
     println!("{expected} seeds, run twice in two processes: {} differ", differing.len());
     let mut line = LedgerEntry { repeated: expected as u64, seconds: started.elapsed().as_secs(), ..LedgerEntry::default() };
-    line.add_violations(differing.iter().map(|(a, b)| format!("a seed and its fingerprint, twice: {a} and {b}")));
+    line.add_violations(differing.iter().map(|(a, b)| format!("fingerprints differ between runs: {a} and {b}")));
     if first.lines().count() != expected || second.lines().count() != expected {
-        line.add_violations(["a process has not run all seeds".to_string()]);
+        line.add_violations(["a child process did not run all seeds".to_string()]);
     }
     finish(&line, &line.violated, is_json)
 }
@@ -252,7 +252,7 @@ fn scenarios(seeds: u64) -> ExitCode {
         let failures: Vec<&(u64, Vec<Violation>)> = stderr.iter().filter(|(_, violations)| !violations.is_empty()).collect();
         println!(
             "{}: {name} ({seeds} seeds, {:.1} s)",
-            if failures.is_empty() { "holds" } else { "FAILED" },
+            if failures.is_empty() { "passed" } else { "FAILED" },
             started.elapsed().as_secs_f64()
         );
         failures.iter().for_each(|(seed, violations)| println!("  seed {seed}: {}", violations[0]));

@@ -34,7 +34,7 @@ impl Stage {
         println!("\n== {}: cargo sim {}", self.name, self.arguments.join(" "));
         let mut line = match self.run_child() {
             Ok((last, succeeded)) => self.parse_summary(&last, succeeded),
-            Err(error) => self.failure(format!("its process cannot be run: {error}")),
+            Err(error) => self.failure(format!("cannot run the child process: {error}")),
         };
         line.seconds = started.elapsed().as_secs();
         line
@@ -45,7 +45,7 @@ impl Stage {
         let program = std::env::current_exe()?;
         let mut child = Command::new(program).args(&self.arguments).arg("--json").stdout(Stdio::piped()).spawn()?;
         let mut last: Option<String> = None;
-        for line in BufReader::new(child.stdout.take().expect("it is a pipe")).split(b'\n') {
+        for line in BufReader::new(child.stdout.take().expect("stdout is piped")).split(b'\n') {
             // Withhold the last line, which is the JSON summary.
             last.replace(String::from_utf8_lossy(&line?).into_owned()).inspect(|line| println!("{line}"));
         }
@@ -61,12 +61,12 @@ impl Stage {
         match line {
             Ok(line) if succeeded || line.violations > 0 => line,
             Ok(mut line) => {
-                line.add_violations([format!("{}: it failed, and did not say why", self.name)]);
+                line.add_violations([format!("{}: failed without reporting a violation", self.name)]);
                 line
             }
             Err(_) => {
                 println!("{last}");
-                self.failure("it ended without saying what it has tried".to_string())
+                self.failure("exited without a JSON summary".to_string())
             }
         }
     }
@@ -104,7 +104,7 @@ pub fn run_all(stages: &[Stage]) -> LedgerEntry {
         all.add(line);
     }
     all.seconds = started.elapsed().as_secs();
-    println!("\n{:<12} {:>7}  {:<10} tried", "stage", "seconds", "violations");
+    println!("\n{:<12} {:>7}  {:<10} coverage", "stage", "seconds", "violations");
     rows.iter().for_each(|row| println!("{row}"));
     all.violated.iter().for_each(|violation| println!("VIOLATED {violation}"));
     println!(
@@ -112,7 +112,7 @@ pub fn run_all(stages: &[Stage]) -> LedgerEntry {
         stages.len(),
         all.seconds,
         match all.violations {
-            0 => "every promise was kept".to_string(),
+            0 => "no violations".to_string(),
             count => format!("FAILED, {count} violations"),
         }
     );
@@ -122,21 +122,21 @@ pub fn run_all(stages: &[Stage]) -> LedgerEntry {
 fn row(name: &str, line: &LedgerEntry) -> String {
     let (mutants, faults) = (format!("{} of ", line.planted_found), line.real_faults.values().sum::<u64>());
     let counts = [
-        (line.regressions, "seeds that once failed"),
+        (line.regressions, "regression seeds"),
         (line.asked, "requests"),
         (line.acked, "writes acknowledged"),
-        (line.reads, "reads judged"),
+        (line.reads, "reads checked"),
         (line.faults.values().sum(), "faults"),
-        (line.repeated, "seeds twice"),
-        (line.crash_states, "states of a disk"),
-        (line.fuzz_runs, "inputs for decoders"),
+        (line.repeated, "seeds repeated"),
+        (line.crash_states, "crash states"),
+        (line.fuzz_runs, "fuzz inputs"),
         (line.real_acked, "writes acknowledged by real processes"),
-        (line.real_reads, "reads of them judged"),
-        (faults, "faults of them"),
+        (line.real_reads, "real-process reads checked"),
+        (faults, "real-process faults"),
     ];
     let mut tried: Vec<String> = counts.iter().filter(|(count, _)| *count > 0).map(|(n, what)| format!("{n} {what}")).collect();
     if line.planted_tried > 0 {
-        tried.push(format!("{mutants}{} planted bugs found", line.planted_tried));
+        tried.push(format!("{mutants}{} mutants found", line.planted_tried));
     }
     if !line.seeds.is_empty() {
         tried.insert(0, format!("seeds {}", line.seeds));

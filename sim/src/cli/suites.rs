@@ -42,10 +42,8 @@ impl StageKind {
 
 /// Arguments of `night`.
 #[derive(Args)]
-#[command(
-    after_help = "Of the minutes, 35 % are for fresh seeds, 20 % for planted bugs (after they have been built), 25 % for real processes, 10 % for \
-                        decoders, 5 % for crash states and 5 % for repeating seeds; where only some stages are chosen, they share in the same proportions."
-)]
+#[command(after_help = "Time budget: 35 % fresh seeds, 20 % mutants (excluding their build), 25 % real processes, 10 % fuzzing, \
+                  5 % crash states, 5 % determinism. With --stages, the selected stages keep these proportions.")]
 pub struct NightArguments {
     /// Time budget.
     #[arg(long, default_value_t = 60)]

@@ -106,7 +106,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics while it holds the lock")
+        self.state.lock().expect("lock poisoned")
     }
 
     /// Replaces the faults, resets the call counter and revives a crashed disk.
@@ -349,7 +349,7 @@ impl State {
     fn snapshot(&mut self, call: Call) {
         if self.snapshots.is_some() {
             let copy = State { snapshots: None, ..self.clone_without_snapshots() };
-            self.snapshots.as_mut().expect("it was just there").push((call, copy));
+            self.snapshots.as_mut().expect("recording is enabled").push((call, copy));
         }
     }
 

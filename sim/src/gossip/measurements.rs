@@ -54,7 +54,7 @@ pub struct FalsePositives {
 fn settled(count: usize, config: Pace, seed: u64) -> World {
     let mut world = World::new(count, config, seed);
     world.run(60_000);
-    assert!(world.has_converged(), "a minute is enough for all to know all");
+    assert!(world.has_converged(), "membership did not converge within a minute");
     world
 }
 
@@ -106,7 +106,7 @@ pub fn false_positives(count: usize, disturbance: Disturbance, local_health: boo
 
 /// Measures everything and prints it.
 pub fn print_table(experiment: &Experiment, seed: u64) {
-    println!("| peers | quiet, bytes per peer and second | death known to all: p50 | p99 | of |");
+    println!("| peers | idle bytes per peer per second | failure detected by all: p50 | p99 | failures |");
     println!("|---|---|---|---|---|");
     for count in &experiment.sizes {
         let bytes = idle_bandwidth(*count, seed);
@@ -115,7 +115,7 @@ pub fn print_table(experiment: &Experiment, seed: u64) {
         println!("| {count} | {bytes:.0} | {} | {} | {detected} |", seconds(p50_ms), seconds(p99_ms));
     }
     println!();
-    println!("Declared dead though they were there, in {} peer-hours, with local health and without:", experiment.peer_hours);
+    println!("False positives in {} peer-hours, with local health and without:", experiment.peer_hours);
     println!();
     println!(
         "| peers | 5 % loss | without | 20 % loss | without | a tenth starved: healthy ones | without | starved ones | without |"

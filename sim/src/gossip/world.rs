@@ -232,7 +232,7 @@ impl World {
             match event {
                 SwimEvent::Died(subject) => self.on_declared_dead(node_of(subject), node),
                 SwimEvent::Returned(_) => {}
-                SwimEvent::Copy(reason) => panic!("nobody runs twice here: {reason}"),
+                SwimEvent::Copy(reason) => panic!("unexpected duplicate member: {reason}"),
             }
         }
         let start = self.nodes[node].start;
@@ -268,7 +268,7 @@ impl World {
     fn count(&mut self, message: &Gossip) {
         if self.counts_bytes {
             self.frame.clear();
-            encode_message(&Message::Gossip(Box::new(message.clone())), &mut self.frame).expect("it fits a frame");
+            encode_message(&Message::Gossip(Box::new(message.clone())), &mut self.frame).expect("a gossip message fits in a frame");
             self.bytes += self.frame.len() as u64;
         }
     }

@@ -111,14 +111,17 @@ pub fn read(key: KeyId, value: Option<&Value>) -> Result<CrdtValue, String> {
         (SET, Some(Value::Set(members))) => {
             let number = |member: Bytes| std::str::from_utf8(&member).ok()?.parse().ok();
             let all: Option<BTreeSet<u64>> = members.iter().map(number).collect();
-            all.map(CrdtValue::Members).ok_or_else(|| format!("a member that nobody put in: {members:?}"))
+            all.map(CrdtValue::Members).ok_or_else(|| format!("a member that was never added: {members:?}"))
         }
         (PLAIN | INNER, None) => Ok(CrdtValue::Digits([0; CLIENTS as usize])),
         (PLAIN | INNER, Some(Value::Counter(text))) => {
-            let sum: i128 = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or("no number")?;
+            let sum: i128 =
+                std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or("the counter is not a number")?;
             let digit = |n: usize| (sum >> (DIGIT * n as u32)) as u64 & ((1 << DIGIT) - 1);
             let is_whole = sum >= 0 && sum >> (DIGIT * CLIENTS as u32) == 0;
-            is_whole.then(|| CrdtValue::Digits(std::array::from_fn(digit))).ok_or_else(|| format!("{sum} is no sum of increments"))
+            is_whole
+                .then(|| CrdtValue::Digits(std::array::from_fn(digit)))
+                .ok_or_else(|| format!("{sum} is not a sum of increments"))
         }
         (_, other) => Err(format!("neither a counter nor a set: {other:?}")),
     }

@@ -337,10 +337,10 @@ mod tests {
         let mut short = history(5, 100);
         assert!(
             short.record_expiry(ValueId(1), 0).is_err() && short.record_expiry(ValueId(1), 99).is_err(),
-            "never, and too early"
+            "a missing or early expiry is rejected"
         );
         assert!(short.record_expiry(ValueId(1), 103).is_ok() && short.record_expiry(ValueId(2), 103).is_ok());
-        assert!(short.record_expiry(ValueId(2), 104).is_err(), "another moment");
+        assert!(short.record_expiry(ValueId(2), 104).is_err(), "a different expiry is rejected");
         assert!(!short.writes()[0].may_have_expired(102) && short.writes()[0].may_have_expired(103));
     }
 

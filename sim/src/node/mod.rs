@@ -253,7 +253,7 @@ impl Node {
         let (mut store, found) = opened.map_err(|error| error.to_string())?;
         // A crash must not invalidate the checkpoint: once segments are freed, there is nothing to fall back on.
         if found.is_checkpoint_hurt && !self.was_corrupted && !has_failed {
-            return Err("its checkpoint is not believed, though nothing has hurt the disk".to_string());
+            return Err("its checkpoint was rejected, although no corruption was injected".to_string());
         }
         self.loaded_checkpoint = found.has_images;
         if found.has_images {
@@ -272,7 +272,7 @@ impl Node {
             (self.disk_damage, self.quarantine) = (None, false);
         }
         if store.start() <= self.start && !is_broken(Rule::NoStart) {
-            return Err(format!("start {} comes after start {}", store.start().0, self.start.0));
+            return Err(format!("generation {} is not above the previous generation {}", store.start().0, self.start.0));
         }
         (self.member, self.actor, self.start) = (store.member(), store.actor(), store.start());
         self.incarnation += 1;
@@ -356,11 +356,11 @@ impl Node {
 fn check_no_corruption(disk: &SimDisk) -> Result<(), String> {
     match check(disk) {
         Err(CheckError::NoStore) => Ok(()),
-        Err(error) => Err(format!("nobody can look at its folder: {error}")),
+        Err(error) => Err(format!("cannot check its data directory: {error}")),
         Ok(checked) => match checked.findings.first() {
             None => Ok(()),
             Some(Finding { file, what, .. }) => {
-                Err(format!("a look at its folder finds that {file} is damaged, though nothing has hurt the disk: {what}"))
+                Err(format!("`henge check` reports {file} as corrupt, although no corruption was injected: {what}"))
             }
         },
     }
@@ -374,7 +374,7 @@ fn check_matches_full_replay(store: &Store, before: &SimDisk, options: &StoreOpt
     }
     match Store::open(before, options) {
         Ok((all, _)) if (all.digest(), all.appended()) != (store.digest(), store.appended()) => {
-            Err("a start that reads images comes to something else than one that reads all of the log".to_string())
+            Err("recovery from the checkpoint differs from a full WAL replay".to_string())
         }
         _ => Ok(()),
     }

@@ -122,7 +122,7 @@ mod tests {
     fn hint_targets(request: Vec<PeerRequest>) -> Option<Vec<u128>> {
         match request.into_iter().next()? {
             PeerRequest::StoreHint(_, _, targets) => Some(targets.iter().map(|member| member.0).collect()),
-            other => panic!("another question: {other:?}"),
+            other => panic!("unexpected request: {other:?}"),
         }
     }
 
@@ -133,11 +133,11 @@ mod tests {
         for message in [hint(5, &[1]), hint(5, &[1, 2]), hint(6, &[3]), hint(0, &[4])] {
             pending.record(coordinator, &message);
         }
-        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(5))), Some(vec![1]), "it has not promised anything to 2 yet");
+        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(5))), Some(vec![1]), "the hint for 2 is not acknowledged yet");
         assert_eq!(hint_targets(pending.resolve(coordinator, &ack(5))), Some(vec![1, 2]));
         assert_eq!(hint_targets(pending.resolve(coordinator, &ack(5))), None);
-        assert_eq!(hint_targets(pending.resolve(MemberId(8), &ack(6))), None, "somebody else asked");
-        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(0))), None, "nobody waits for that");
+        assert_eq!(hint_targets(pending.resolve(MemberId(8), &ack(6))), None, "the request came from another peer");
+        assert_eq!(hint_targets(pending.resolve(coordinator, &ack(0))), None, "id 0 is not tracked");
         assert_eq!(hint_targets(pending.resolve(coordinator, &ack(6))), Some(vec![3]));
     }
 
@@ -145,10 +145,7 @@ mod tests {
     fn hint_delivered_before_its_ack_is_not_tracked() {
         let mut request = PeerRequest::StoreHint(KEY, Entry::default(), members(&[1, 2]));
         request.mark_delivered(MemberId(1), |_| true);
-        assert!(
-            matches!(&request, PeerRequest::StoreHint(_, _, targets) if targets.len() == 2),
-            "it owes that member something all the same"
-        );
+        assert!(matches!(&request, PeerRequest::StoreHint(_, _, targets) if targets.len() == 2), "the hint is still pending");
         request.mark_delivered(MemberId(1), |_| false);
         assert_eq!(hint_targets(vec![request]), Some(vec![2]));
     }

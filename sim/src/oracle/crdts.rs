@@ -84,7 +84,7 @@ fn check(history: &History, crdts: &CrdtHistory, guarantees: Guarantees, observe
                     errors.push(format!("{shown} increments of client {digit}, of which {min_count} were acknowledged"));
                 }
                 if *shown > max_count && is_bounded {
-                    errors.push(format!("{shown} increments of client {digit}, who has made {max_count}"));
+                    errors.push(format!("{shown} increments of client {digit}, which sent only {max_count}"));
                 }
             }
             let (digit, own_increments) = observed.own_increments;
@@ -115,7 +115,7 @@ fn check(history: &History, crdts: &CrdtHistory, guarantees: Guarantees, observe
                 let (put, removed) = updates_of(member);
                 let is_put = put.is_some_and(|put| put.must);
                 if is_put && !removed.as_ref().is_some_and(|removed| removed.may) && !members.contains(&member) {
-                    errors.push(format!("not the member {member}, which was put in"));
+                    errors.push(format!("no member {member}, although it was added"));
                 }
                 // A removal affects only what W owners hold. It may miss an addition that is unknown or still in hints.
                 let quorums_overlap = of_key().find(|other| other.op == CrdtOp::Remove(member)).is_some_and(|removal| {
@@ -126,15 +126,15 @@ fn check(history: &History, crdts: &CrdtHistory, guarantees: Guarantees, observe
                     by_owners(update) >= guarantees.min_acks && by_owners(update) + by_owners(removal) > guarantees.replicas
                 });
                 if quorums_overlap && removed.is_some_and(|removed| removed.must) && members.contains(&member) {
-                    errors.push(format!("the member {member}, which was taken out"));
+                    errors.push(format!("the member {member}, which was removed"));
                 }
             }
             let is_phantom = |member: &&u64| !updates_of(**member).0.is_some_and(|put| put.may);
-            errors.extend(members.iter().find(is_phantom).map(|member| format!("the member {member}, which nobody put in")));
+            errors.extend(members.iter().find(is_phantom).map(|member| format!("the member {member}, which was never added")));
         }
     }
     let kind = if observed.key == SET { "set" } else { "counter" };
-    let violation = |what| Violation::new("n", format!("the {kind} of key {} shows {what} ({when})", observed.key.0));
+    let violation = |what| Violation::new("n", format!("the {kind} of key {} has {what} ({when})", observed.key.0));
     errors.into_iter().map(violation).collect()
 }
 
@@ -195,7 +195,7 @@ mod tests {
         }
         let found = [1, 2, 3, 4].map(|n| fixture.errors(PLAIN, &digits(n)));
         assert_eq!(found, [1, 0, 0, 1]);
-        assert_eq!(fixture.errors(PLAIN, &CrdtValue::Digits([1, 2, 0])), 1, "somebody else's");
+        assert_eq!(fixture.errors(PLAIN, &CrdtValue::Digits([1, 2, 0])), 1, "an increment of another client");
     }
 
     #[test]

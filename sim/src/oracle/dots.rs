@@ -62,7 +62,7 @@ impl Dots {
     /// Records a dot's value. Fails if the dot or the value is already mapped differently.
     pub fn record(&mut self, partition: u16, dot: Dot, named: DotValue) -> Result<(), Violation> {
         if let Some(known) = self.named.get(&(partition, dot)) {
-            let what = format!("dot {dot} of partition {partition} names {known:?} and {named:?}");
+            let what = format!("dot {dot} of partition {partition} maps to both {known:?} and {named:?}");
             return if *known == named { Ok(()) } else { Err(Violation::new("a″", what)) };
         }
         if let Some(other) = self.dot_of.insert(named.value, (partition, dot)) {
@@ -109,7 +109,7 @@ impl Dots {
 /// known.
 pub fn check_response(key: KeyId, shown: &Values, named: &Values, hides: bool) -> Option<Violation> {
     let is_valid = if hides { shown.is_subset(named) } else { shown == named };
-    let what = || format!("an answer for key {} shows {shown:?}, and its dots name {named:?}", key.0);
+    let what = || format!("a response for key {} contains {shown:?}, but its dots map to {named:?}", key.0);
     (!is_valid).then(|| Violation::new("b: phantom", what()))
 }
 
@@ -124,7 +124,7 @@ mod tests {
         let dot = |counter| Dot { actor: Actor(1), counter };
         let named = |value| DotValue { key: KeyId(0), path: String::new(), value: ValueId(value) };
         assert!(dots.record(0, dot(1), named(1)).is_ok() && dots.record(0, dot(1), named(1)).is_ok());
-        assert!(dots.record(1, dot(1), named(2)).is_ok(), "dots are counted for each partition apart");
+        assert!(dots.record(1, dot(1), named(2)).is_ok(), "each partition has its own dots");
         assert_eq!(dots.record(0, dot(1), named(3)).map_err(|violation| violation.oracle), Err("a″"));
         assert_eq!(dots.record(0, dot(2), named(1)).map_err(|violation| violation.oracle), Err("a″"));
         assert_eq!(dots.values(0, &[dot(1), dot(9)]), Values::from([ValueId(1)]));

@@ -104,7 +104,7 @@ impl Shadow {
             let missing = hint.at_crash.iter().find(|dot| !targets.contains(member) || !held.has_seen(**dot));
             violations.extend(missing.map(|dot| {
                 let key = String::from_utf8_lossy(key);
-                Violation::new("a′", format!("dot {dot} of {key}, promised to be kept for {member}: not recovered"))
+                Violation::new("a′", format!("dot {dot} of {key}, acknowledged as a hint for {member}: not recovered"))
             }));
         }
         violations
@@ -118,11 +118,11 @@ impl Shadow {
             let Some(entry) = fetch(key) else { continue };
             let key = String::from_utf8_lossy(key);
             let mut report =
-                |dot: Dot, what: &str| violations.push(Violation::new("a′", format!("dot {dot} of {key}, promised: {what}")));
+                |dot: Dot, what: &str| violations.push(Violation::new("a′", format!("dot {dot} of {key}, acknowledged: {what}")));
             acked.seen.iter().filter(|dot| !entry.has_seen(**dot)).for_each(|dot| report(*dot, "not recovered"));
             let lost = acked.live_at_crash.iter().filter(|dot| entry.has_seen(**dot) && !entry.is_live(**dot));
-            lost.for_each(|dot| report(*dot, "its value is gone, and was live"));
-            entry.dots().filter(|dot| acked.superseded.contains(*dot)).for_each(|dot| report(dot, "was gone, and is back"));
+            lost.for_each(|dot| report(*dot, "live before the crash, missing after it"));
+            entry.dots().filter(|dot| acked.superseded.contains(*dot)).for_each(|dot| report(dot, "resurrected"));
         }
         violations
     }
@@ -194,17 +194,13 @@ mod tests {
             shadow.hints_after_recovery(|_| Some((after.0.clone(), after.1.to_vec()))).len()
         };
         let both = [one, two];
-        assert_eq!(check(&mut with_hint(&both), &both, (entry(&[1], &[]), &both)), 0, "it never promised the second dot");
+        assert_eq!(check(&mut with_hint(&both), &both, (entry(&[1], &[]), &both)), 0, "the second dot was never acknowledged");
         assert_eq!(check(&mut with_hint(&both), &both, (entry(&[], &[]), &both)), 2, "the dot is missing");
-        assert_eq!(check(&mut with_hint(&both), &both, (entry(&[1], &[]), &[two])), 1, "it has forgotten one of them");
-        assert_eq!(check(&mut with_hint(&[one]), &both, (entry(&[1], &[]), &[one])), 0, "it never promised that to the other");
+        assert_eq!(check(&mut with_hint(&both), &both, (entry(&[1], &[]), &[two])), 1, "one target is missing");
+        assert_eq!(check(&mut with_hint(&[one]), &both, (entry(&[1], &[]), &[one])), 0, "the other target was never acknowledged");
         let mut shadow = with_hint(&both);
         shadow.on_hint_delivered(one, |_| false);
-        assert_eq!(
-            check(&mut shadow, &both, (entry(&[], &[]), &[])),
-            1,
-            "one of them has it: what came after that is not promised"
-        );
-        assert_eq!(check(&mut with_hint(&both), &[two], (entry(&[1], &[]), &[two])), 0, "handed over before the crash");
+        assert_eq!(check(&mut shadow, &both, (entry(&[], &[]), &[])), 1, "a delivered hint is no longer tracked");
+        assert_eq!(check(&mut with_hint(&both), &[two], (entry(&[1], &[]), &[two])), 0, "delivered before the crash");
     }
 }

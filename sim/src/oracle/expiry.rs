@@ -11,7 +11,7 @@ pub fn check_response(history: &History, (peer, wall_ms): (&str, u64), key: KeyI
     let check = |value| {
         let (write, path) = history.write_of(value)?;
         let (is_expired, at_ms) = (write.expiry.is_known && write.may_have_expired(wall_ms), write.expiry.at_ms);
-        let what = || format!("{peer} shows {value} of key {} path `{path}` at {wall_ms} ms, expired at {at_ms} ms", key.0);
+        let what = || format!("{peer} returned {value} of key {} path `{path}` at {wall_ms} ms, expired at {at_ms} ms", key.0);
         is_expired.then(|| Violation::new("x", what()))
     };
     values.iter().filter_map(|value| check(*value)).collect()
@@ -22,7 +22,7 @@ pub fn check_purged(peer: &str, key: KeyId, entry: &Entry, due_ms: u64) -> Vec<V
     let kept = entry.versions().iter().filter(|version| version.expiry_ms != 0 && version.expiry_ms <= due_ms);
     let what = |version: &henge::vclock::Version| {
         let since = (due_ms - version.expiry_ms) / 1_000;
-        format!("{peer} keeps {} of key {}, to be dropped {since} s ago", version.dot, key.0)
+        format!("{peer} keeps {} of key {}, due for purging {since} s ago", version.dot, key.0)
     };
     kept.map(|version| Violation::new("x", what(version))).collect()
 }

@@ -126,7 +126,7 @@ mod tests {
     fn key_is_parsed_from_the_violation_text() {
         let key = |what: &str| Violation::new("a", what).key();
         assert_eq!(key("LOST v3, acknowledged, of key 12 path ``; left {}"), Some(KeyId(12)));
-        assert_eq!(key("E: dot 50:1.5 of key5, promised: not recovered"), Some(KeyId(5)));
+        assert_eq!(key("E: dot 50:1.5 of key5, acknowledged: not recovered"), Some(KeyId(5)));
         assert_eq!(key("a keyboard keeps 3 keys of partition 7"), None);
     }
 }

@@ -27,7 +27,7 @@ pub fn check(history: &History, (key, live): (KeyId, &Values), owners: &[OwnerSt
     let mut first: Option<(&str, &Entry)> = None;
     for OwnerState { owner, entry, values } in owners {
         let Some(entry) = entry else {
-            report(format!("{owner} does not tell what it holds of key {}", key.0));
+            report(format!("{owner} did not return its entry for key {}", key.0));
             continue;
         };
         if values.symmetric_difference(live).any(|value| !is_expired(value)) {

@@ -12,17 +12,17 @@ pub fn check(placement: &Placement) -> Vec<Violation> {
 fn check_partition(placement: &Placement, partition: PartitionId) -> Vec<Violation> {
     let (owners, fallbacks) = (placement.owners(partition), placement.stand_ins(partition));
     let names = |members: &[MemberIndex]| members.iter().map(|member| placement.member(*member).name.clone()).collect::<Vec<_>>();
-    let summary = format!("partition {}: owners {:?}, stand-ins {:?}", partition.0, names(owners), names(fallbacks));
+    let summary = format!("partition {}: owners {:?}, fallback nodes {:?}", partition.0, names(owners), names(fallbacks));
     let violation = |what: &str| Violation::new("g", format!("{summary}: {what}"));
     let mut violations = Vec::new();
     let wanted = usize::from(placement.replicas_wanted()).min(placement.members().len());
     let distinct: BTreeSet<usize> = owners.iter().map(|owner| owner.place()).collect();
     if owners.len() != wanted || distinct.len() != wanted {
-        violations.push(violation(&format!("there are to be {wanted} owners")));
+        violations.push(violation(&format!("expected {wanted} owners")));
     }
     let all: BTreeSet<usize> = owners.iter().chain(fallbacks).map(|member| member.place()).collect();
     if all.len() != owners.len() + fallbacks.len() || all.len() != placement.members().len() {
-        violations.push(violation("every member is to be listed once"));
+        violations.push(violation("every member must be listed exactly once"));
     }
     // By zone: its members, and how many of them are owners.
     let mut zones: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
@@ -30,7 +30,7 @@ fn check_partition(placement: &Placement, partition: PartitionId) -> Vec<Violati
     owners.iter().for_each(|owner| zones.entry(&placement.member(*owner).zone).or_default().1 += 1);
     let max_owners = zones.values().map(|zone| zone.1).max().unwrap_or_default();
     if zones.values().any(|(members, owners)| owners + 1 < max_owners && owners < members) {
-        violations.push(violation(&format!("the zones are not even: {zones:?}")));
+        violations.push(violation(&format!("the zones are unbalanced: {zones:?}")));
     }
     violations
 }
@@ -51,7 +51,7 @@ mod tests {
         let founders = zones.iter().enumerate().map(founder).collect();
         let change =
             Change::Formed { cluster: ClusterId(1), secret: [7; 16], partitions: 64, replicas, placement_rule: 1, founders };
-        Placement::from_changes(&[change]).expect("a cluster that can be")
+        Placement::from_changes(&[change]).expect("the membership is valid")
     }
 
     #[test]

@@ -44,7 +44,8 @@ fn check_read(history: &History, read: &Read, (replicas, min_acks): (usize, usiz
         }
         for value in superseded_by(history, write).intersection(&read.shown) {
             let key = read.key.0;
-            let what = format!("{value} of key {key}, replaced by a write acknowledged at {} ms, was shown ({when})", at / 1_000);
+            let what =
+                format!("{value} of key {key}, replaced by a write acknowledged at {} ms, was returned ({when})", at / 1_000);
             violations.push(Violation::new("e", what));
         }
     }
@@ -52,7 +53,8 @@ fn check_read(history: &History, read: &Read, (replicas, min_acks): (usize, usiz
         let Some((_, path)) = history.write_of(*value) else { continue };
         let is_lost = || history.may_be_lost(*value, read.ended, min_acks);
         if contains(&read.path, path) && !explained.contains(value) && !is_lost() {
-            let what = format!("the session had seen {value} of key {}, the answer has not ({when}): {:?}", read.key.0, read.shown);
+            let what =
+                format!("the session had seen {value} of key {}, but the response lacks it ({when}): {:?}", read.key.0, read.shown);
             violations.push(Violation::new("d", what));
         }
     }
@@ -70,7 +72,7 @@ fn superseded_by(history: &History, write: &Write) -> Values {
 
 fn check_not_from_future(history: &History, read: &Read, when: &str) -> Option<Violation> {
     let early = read.shown.iter().find(|value| history.write_of(**value).is_some_and(|(write, _)| write.invoked > read.ended))?;
-    Some(Violation::new("b: phantom", format!("{early} was shown before it was written ({when})")))
+    Some(Violation::new("b: phantom", format!("{early} was returned before it was written ({when})")))
 }
 
 /// A path read may return only values at, below or above that path.
@@ -78,7 +80,7 @@ fn check_within_path(history: &History, read: &Read, when: &str) -> Vec<Violatio
     let check = |value: &ValueId| {
         let (_, path) = history.write_of(*value)?;
         let is_outside = !contains(&read.path, path) && !contains(path, &read.path);
-        let what = || format!("{value} of key {} path `{path}` was shown at `{}` ({when})", read.key.0, read.path);
+        let what = || format!("{value} of key {} path `{path}` was returned at `{}` ({when})", read.key.0, read.path);
         is_outside.then(|| Violation::new("b: phantom", what()))
     };
     read.shown.iter().filter_map(check).collect()

@@ -49,7 +49,7 @@ pub fn check_scope(history: &History, write: &Write) -> Vec<Violation> {
     let covered = write.covered.iter().filter_map(|value| Some((value, history.write_of(*value)?)));
     let outside = covered.filter(|(_, (other, path))| !write.scope.may_replace(path) || other.key != write.key);
     let what = |(value, (other, path)): (_, (&Write, &str))| {
-        format!("{value} at `{path}` of key {} is covered by a write of {:?}", other.key.0, write.scope)
+        format!("{value} at `{path}` of key {} was superseded by a write of {:?}", other.key.0, write.scope)
     };
     outside.map(|found: (&crate::history::ValueId, _)| Violation::new("b: scope", what(found))).collect()
 }

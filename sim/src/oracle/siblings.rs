@@ -45,7 +45,7 @@ pub fn phantoms(history: &History, key: KeyId, live: &Values, when: &str) -> Vec
             Some(format!("{value} was written to key {} and is in key {} ({when})", write.key.0, key.0))
         }
         Some((write, _)) if write.outcome == Outcome::Refused => {
-            Some(format!("{value} of key {} is there, though its client was told that nothing was done ({when})", key.0))
+            Some(format!("{value} of key {} is live, although its write was rejected ({when})", key.0))
         }
         Some(_) => None,
     };
@@ -100,7 +100,7 @@ fn superseded_unseen(history: &History, state: &FinalState) -> Vec<Violation> {
         let seen = explained(history, (state.key, ""), context, write.invoked, state.wall_ms);
         let unseen: Vec<_> = write.covered.difference(&seen).collect();
         if !unseen.is_empty() {
-            let what = format!("{} covered {unseen:?} of key {}, which its context had not seen", describe(write), state.key.0);
+            let what = format!("{} superseded {unseen:?} of key {}, which its context had not seen", describe(write), state.key.0);
             violations.push(Violation::new("b: swallowed", what));
         }
     }
@@ -129,7 +129,7 @@ fn blind_write_survivors(history: &History, state: &FinalState) -> Vec<Violation
             violations.extend(left.map(|(_, value)| {
                 let by = describe(write);
                 let what = format!(
-                    "{value} of key {} was acknowledged before {by}, without a context, began, and both stand",
+                    "{value} of key {} was acknowledged before {by}, a blind write that failed to supersede it",
                     state.key.0
                 );
                 Violation::new("b: blind write", what)
@@ -214,7 +214,7 @@ mod tests {
         fixture.put(2, Some(&[1]), Some(true), &[1]);
         fixture.put(3, None, None, &[]);
         assert!(fixture.check(&[2]).is_empty() && fixture.check(&[3]).is_empty());
-        assert!(fixture.check(&[2, 3]).is_empty(), "an unknown write may stand beside");
+        assert!(fixture.check(&[2, 3]).is_empty(), "an unknown write may remain as a sibling");
     }
 
     #[test]
@@ -223,7 +223,7 @@ mod tests {
         fixture.put(1, None, Some(true), &[]);
         assert_eq!(fixture.check(&[]), ["a"]);
         fixture.put(2, Some(&[]), Some(true), &[]);
-        assert_eq!(fixture.check(&[2]), ["a"], "a write that has not seen it is no excuse");
+        assert_eq!(fixture.check(&[2]), ["a"], "a concurrent write does not supersede it");
         assert!(fixture.check(&[1, 2]).is_empty());
     }
 
@@ -262,12 +262,12 @@ mod tests {
         fixture.history.write_mut(WriteId(1)).expiry = Expiry { ttl_ms: 10, at_ms: 1_000, is_known: true };
         assert!(
             fixture.check_at(&[2, 3], 999).is_empty() && fixture.check_at(&[2, 3], 5_000).is_empty(),
-            "shown or not is asked elsewhere"
+            "oracle x checks visibility"
         );
-        assert_eq!(fixture.check_at(&[3], 999), ["a", "a"], "too early: and what it had replaced is not explained either");
-        assert!(fixture.check_at(&[3], 1_000).is_empty(), "what it had replaced stays replaced");
-        assert_eq!(fixture.check_at(&[], 1_000), ["a"], "another one is gone with it");
-        assert_eq!(fixture.check_at(&[1, 3], 1_000), ["b: false sibling"], "what it had replaced is back");
+        assert_eq!(fixture.check_at(&[3], 999), ["a", "a"], "before the expiry, it and the value that it superseded count as lost");
+        assert!(fixture.check_at(&[3], 1_000).is_empty(), "the superseded value stays superseded");
+        assert_eq!(fixture.check_at(&[], 1_000), ["a"], "the sibling is lost");
+        assert_eq!(fixture.check_at(&[1, 3], 1_000), ["b: false sibling"], "the superseded value is resurrected");
     }
 
     #[test]

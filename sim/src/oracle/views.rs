@@ -28,7 +28,7 @@ impl ViewTracker {
         let (last_record, last_rank) = self.ranks.insert(member, (record, rank)).unwrap_or_default();
         let is_older = record < last_record || rank < last_rank;
         is_older.then(|| {
-            let what = format!("of {member} it knew {last_record:?} and {last_rank:?}, and now {record:?} and {rank:?}");
+            let what = format!("its view of {member} regressed from {last_record:?} and {last_rank:?} to {record:?} and {rank:?}");
             Violation::new("m", what)
         })
     }
@@ -37,5 +37,6 @@ impl ViewTracker {
 /// Checks, after healing, that a view matches the member's own record and does not mark it dead.
 pub fn differs(own: &MemberRecord, member_view: &MemberView) -> Option<Violation> {
     let is_valid = member_view.record.as_ref() == Some(own) && !member_view.is_dead;
-    (!is_valid).then(|| Violation::new("m", format!("{} says {own:?} of itself, and is believed {member_view:?}", own.name)))
+    (!is_valid)
+        .then(|| Violation::new("m", format!("{} has the record {own:?}, but a peer's view of it is {member_view:?}", own.name)))
 }

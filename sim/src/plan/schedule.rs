@@ -217,7 +217,7 @@ impl FromStr for OccurrenceList {
         let item = |item: &str| {
             let (name, numbers) = item.split_once(':').map_or((item, None), |(name, numbers)| (name, Some(numbers)));
             let known = || Kind::ALL.map(|(name, _)| name).join(", ");
-            let kind = Kind::ALL.iter().find(|(known, _)| *known == name).ok_or_else(|| format!("there are {}", known()))?.1;
+            let kind = Kind::ALL.iter().find(|(known, _)| *known == name).ok_or_else(|| format!("expected one of: {}", known()))?.1;
             Ok((kind, numbers.map_or(Ok(Numbers::All), numbers_in)?))
         };
         text.split(',').map(item).collect::<Result<_, String>>().map(OccurrenceList)
@@ -228,10 +228,10 @@ fn numbers_in(text: &str) -> Result<Numbers, String> {
     let mut numbers = BTreeSet::new();
     for part in text.split('+') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text:?} is no number of an occurrence: {error}"));
+        let number = |text: &str| text.parse::<u64>().map_err(|error| format!("invalid occurrence number {text:?}: {error}"));
         let (first, last) = (number(first)?, number(last)?);
         if first > last || last - first > RANGE_MAX {
-            return Err(format!("{part:?} is no range"));
+            return Err(format!("invalid range {part:?}"));
         }
         numbers.extend(first..=last);
     }
@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn selection_round_trips() {
         for text in ["none", "loss", "client:1+3,crash:3,cut:1+4-6,loss:17", "late-duplicate:2-3"] {
-            let listed: OccurrenceList = text.parse().expect("it is a list");
+            let listed: OccurrenceList = text.parse().expect("the list parses");
             assert_eq!(Selection { only: Some(listed.0), ..Selection::default() }.options(), format!(" --only {text}"));
         }
         for text in ["", "crash:", "crash:x", "loose", "cut:3-1", "cut:0-99999999"] {

@@ -101,7 +101,7 @@ pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
                     SEED.set(Some(seed));
                     let report = run(seed, env_bug, false);
                     SEED.set(None);
-                    let mut summary = summary.lock().expect("nobody panics while he counts");
+                    let mut summary = summary.lock().expect("lock poisoned");
                     if let Some(violation) = report.violations.first()
                         && batch.shows_progress
                         && summary.failures.len() < REPORTED_MAX
@@ -117,14 +117,14 @@ pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
                     let time_used = batch.time.map_or(0.0, |time| elapsed / time.as_secs_f64().max(1.0));
                     progress.show(seeds_done.max(time_used), || {
                         let rate = summary.seeds as f64 / elapsed;
-                        format!("{} seeds, {rate:.1} a second, {} failing", summary.seeds, summary.failures.len())
+                        format!("{} seeds, {rate:.1} per second, {} failing", summary.seeds, summary.failures.len())
                     });
                 }
             });
         }
     });
     drop(progress);
-    summary.into_inner().expect("nobody panicked while he counted")
+    summary.into_inner().expect("lock poisoned")
 }
 
 /// The command that replays a case and prints its trace.
@@ -153,7 +153,7 @@ impl Summary {
     pub fn failure_reasons(&self) -> Vec<String> {
         let mut failure_reasons = Vec::new();
         if !self.failures.is_empty() {
-            failure_reasons.push(format!("{} of {} seeds broke a promise", self.failures.len(), self.seeds));
+            failure_reasons.push(format!("{} of {} seeds had violations", self.failures.len(), self.seeds));
         }
         if self.discarded as f64 > DISCARDED_MAX * self.seeds as f64 {
             let what =
@@ -175,7 +175,7 @@ impl Summary {
             let case = Case::new(*seed, env_bug);
             println!("  replay it with: {}", replay_line(&case));
             if env_bug == EnvBug::None {
-                println!("  keep it in sim/regressions.txt: {}", regressions::line(&case, &violations[0]));
+                println!("  add it to sim/regressions.txt: {}", regressions::line(&case, &violations[0]));
             }
         }
         if self.failures.len() > REPORTED_MAX {
@@ -186,21 +186,24 @@ impl Summary {
         let share = |part: u64, whole: u64| part as f64 / whole.max(1) as f64 * 100.0;
         let stats = &self.stats;
         let row = |name: &str, value: String| println!("{name:<28} {value}");
-        row("seeds", format!("{} ({} discarded), {:.1} a second", self.seeds, self.discarded, self.seeds as f64 / seconds));
-        row("events", format!("{} ({:.0} a second)", self.events, self.events as f64 / seconds));
+        row("seeds", format!("{} ({} discarded), {:.1} per second", self.seeds, self.discarded, self.seeds as f64 / seconds));
+        row("events", format!("{} ({:.0} per second)", self.events, self.events as f64 / seconds));
         row("simulated time", format!("{:.0} s in {seconds:.1} s", self.time as f64 / 1e6));
-        row("requests during chaos", format!("{}, answered {:.1} %", stats.requests, share(stats.answered, stats.requests)));
+        row("requests during faults", format!("{}, answered {:.1} %", stats.requests, share(stats.answered, stats.requests)));
         row(
             "requests after healing",
             format!("{}, answered {:.2} %", stats.requests_healed, share(stats.answered_healed, stats.requests_healed)),
         );
         row("writes", format!("{} acknowledged, {} unknown", stats.acked, stats.unknown));
-        row("writes that expire", format!("{}; {} of their values were dropped by the end", stats.expiring, stats.dropped));
-        row("writes with stand-ins", stats.fallback_writes.to_string());
-        row("tries again", format!("{}; {} writes acknowledged by one", stats.retries, stats.retried));
-        row("reads judged", format!("{}; {} with conflicts, at most {} versions", self.reads, stats.conflicts, stats.versions_max));
+        row("writes with a TTL", format!("{}; {} of their values were purged by the end", stats.expiring, stats.dropped));
+        row("writes with fallback nodes", stats.fallback_writes.to_string());
+        row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
+        row(
+            "reads checked",
+            format!("{}; {} with conflicts, at most {} versions", self.reads, stats.conflicts, stats.versions_max),
+        );
         row("keys with siblings at the end", self.siblings.to_string());
-        row("promises shadowed", self.tracked_dots.to_string());
+        row("dots tracked for durability", self.tracked_dots.to_string());
         for (fault, count) in &stats.faults {
             row(&format!("  fault: {fault}"), count.to_string());
         }

@@ -156,7 +156,7 @@ impl LedgerEntry {
 
     /// As JSON, on one line.
     pub fn json(&self) -> String {
-        serde_json::to_string(self).expect("numbers and texts are JSON")
+        serde_json::to_string(self).expect("a ledger entry is serializable")
     }
 }
 
@@ -201,7 +201,7 @@ mod tests {
     fn json_omits_zero_counts_and_round_trips() {
         let line = LedgerEntry { seeds: "1..2".into(), acked: 3, ..LedgerEntry::default() };
         assert_eq!(line.json(), r#"{"seeds":"1..2","acked":3,"violations":0,"seconds":0}"#);
-        assert_eq!(serde_json::from_str::<LedgerEntry>(&line.json()).expect("it is a line"), line);
+        assert_eq!(serde_json::from_str::<LedgerEntry>(&line.json()).expect("the line parses"), line);
     }
 
     #[test]

@@ -27,16 +27,16 @@ pub fn all() -> Vec<Regression> {
 
 /// `SEED [--only LIST] [--without LIST] # words`, as [`line()`] writes it.
 fn read(line: &str) -> Result<Regression, String> {
-    let (case, description) = line.split_once('#').ok_or("words behind a # are missing")?;
+    let (case, description) = line.split_once('#').ok_or("missing `# description`")?;
     let mut parts = case.split_whitespace();
-    let seed = parts.next().and_then(|seed| seed.parse().ok()).ok_or("it begins with no seed")?;
+    let seed = parts.next().and_then(|seed| seed.parse().ok()).ok_or("expected a seed")?;
     let mut selection = Selection::default();
     while let Some(option) = parts.next() {
-        let list = parts.next().ok_or("an option without its list")?.parse::<OccurrenceList>()?.0;
+        let list = parts.next().ok_or("missing list after an option")?.parse::<OccurrenceList>()?.0;
         match option {
             "--only" => selection.only = Some(list),
             "--without" => selection.without = list,
-            _ => return Err(format!("{option} is no option here")),
+            _ => return Err(format!("unknown option {option}")),
         }
     }
     Ok(Regression { case: Case { selection, ..Case::new(seed, EnvBug::None) }, description: description.trim().to_string() })
@@ -50,7 +50,7 @@ pub fn line(case: &Case, description: &str) -> String {
 impl Regression {
     /// The message reported when this case fails again.
     pub fn failure_message(&self, violation: &str) -> String {
-        format!("{violation}; replay it with: {} (it once found: {})", replay_line(&self.case), self.description)
+        format!("{violation}; replay it with: {} (original failure: {})", replay_line(&self.case), self.description)
     }
 }
 
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn line_round_trips() {
         let text = "12 --only crash:3,loss:1-2 --without client:1 # a write was lost";
-        let regression = read(text).expect("it is a line");
+        let regression = read(text).expect("the line parses");
         assert_eq!(line(&regression.case, &regression.description), text);
         for wrong in ["12", "x # y", "12 --only # y", "12 --loud none # y"] {
             assert!(read(wrong).is_err(), "{wrong}");

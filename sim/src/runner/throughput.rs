@@ -42,13 +42,13 @@ pub fn measure(seeds: &Range<u64>, peers: usize) -> bool {
     let seconds = started.elapsed().as_secs_f64();
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     println!(
-        "{peers} peers, {} seeds, one thread: {events} events ({:.0} a second), {acked} writes acknowledged ({:.0} a second), \
+        "{peers} peers, {} seeds, one thread: {events} events ({:.0} per second), {acked} writes acknowledged ({:.0} per second), \
          {:.0} s simulated in {seconds:.1} s; load {}",
         seeds.end - seeds.start,
         events as f64 / seconds,
         acked as f64 / seconds,
         time as f64 / 1e6,
-        load.split(' ').next().unwrap_or("not known")
+        load.split(' ').next().unwrap_or("unknown")
     );
     failed == 0
 }

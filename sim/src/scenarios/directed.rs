@@ -35,17 +35,17 @@ pub const DIRECTED: [Directed; 11] = [
     },
     Directed {
         rule: Rule::LateTakeover,
-        name: "a late copy of what is deleted arrives in the middle of a comparison",
+        name: "a late duplicate of a deleted write arrives during an anti-entropy exchange",
         run: late_arrival,
     },
     Directed {
         rule: Rule::SkipContexts,
-        name: "a delete comes to owners before the write that only stand-ins hold",
+        name: "a delete reaches the owners before a write held only by fallback nodes",
         run: delete_before_write,
     },
     Directed {
         rule: Rule::NoFence,
-        name: "a write of a start that is over arrives when its gap has been closed",
+        name: "a write from an ended generation arrives after its clock gap is sealed",
         run: write_from_ended_generation,
     },
     Directed {
@@ -55,27 +55,27 @@ pub const DIRECTED: [Directed; 11] = [
     },
     Directed {
         rule: Rule::StaleTakeover,
-        name: "the disk of a peer is lost while another one compares with it",
+        name: "a peer loses its disk while another pulls from it",
         run: source_wiped_during_exchange,
     },
     Directed {
         rule: Rule::CloseEarly,
-        name: "a gap is closed while only a stand-in holds a write of that start",
+        name: "a clock gap is sealed while only a fallback node holds a write of that generation",
         run: seal_with_pending_hint,
     },
     Directed {
         rule: Rule::PromiseMissing,
-        name: "the stand-in that alone holds a write of that start has not promised anything",
+        name: "the fallback node that holds the only copy of a write has not acknowledged the fence",
         run: seal_without_fence_ack,
     },
     Directed {
         rule: Rule::FoldsAlone,
-        name: "a fold that comes to nobody is folded by one that all others get",
+        name: "an unreplicated counter compaction is absorbed by a replicated one",
         run: unreplicated_counter_compaction,
     },
     Directed {
         rule: Rule::LossesForgotten,
-        name: "a write is tried again when the only record of the first try has been given up",
+        name: "a write is retried after the only record of its first attempt is lost",
         run: retry_after_record_loss,
     },
     Directed { rule: Rule::DrainSkipped, name: "an owner stops while it coordinates a forwarded write", run: stop_during_forward },
@@ -99,9 +99,9 @@ pub(crate) fn wait(world: &mut World, length: u64) {
 /// Sends a request to `peer` and waits for it. An unacknowledged write is a violation.
 fn request(world: &mut World, client: usize, peer: usize, operation: impl FnOnce(&mut Workload) -> Operation) {
     world.submit(client, peer, operation);
-    world.wait_until("a request of the story is answered", World::clients_are_done);
+    world.wait_until("the scripted request is answered", World::clients_are_done);
     if world.violations.is_empty() && !world.has_all_acknowledged(client) {
-        world.violations.push(Violation::new("story", "a write of the story was not acknowledged"));
+        world.violations.push(Violation::new("scenario", "a scripted write was not acknowledged"));
     }
 }
 
@@ -171,7 +171,7 @@ fn late_arrival(seed: u64, print_trace: bool) -> Vec<Violation> {
         _ => Action::Send,
     });
     world.lose_disk(b);
-    world.wait_until("b compares with a", |world| !world.held_messages.is_empty());
+    world.wait_until("b pulls from a", |world| !world.held_messages.is_empty());
     world.deliver_held(late);
     wait(&mut world, SECOND / 10);
     let entries = world.take_held_messages();
@@ -211,7 +211,7 @@ fn delete_before_write(seed: u64, print_trace: bool) -> Vec<Violation> {
         false => Action::Send,
     });
     world.network.heal();
-    world.wait_until("all are linked again", World::is_fully_connected);
+    world.wait_until("all peers reconnect", World::is_fully_connected);
     request(&mut world, client, a, |_| remove(key, "", Quorum::Default));
     wipe_and_restore(&mut world, c);
     wipe_and_restore(&mut world, a);
@@ -231,11 +231,11 @@ fn write_from_ended_generation(seed: u64, print_trace: bool) -> Vec<Violation> {
     wait(&mut world, SECOND);
     let unknown = Dot { actor: world.nodes[a].actor, counter: world.nodes[a].start.base() + 2 };
     write_then_cut_power(&mut world, client, a, key, move |to| if to == b { Action::Hold } else { Action::Drop });
-    world.wait_until("somebody was sent the write", |world| !world.held_messages.is_empty());
+    world.wait_until("the replication message is intercepted", |world| !world.held_messages.is_empty());
     world.stop_intercepting();
     let is_sealed =
         move |world: &World| world.nodes[b].peer.as_ref().is_some_and(|peer| peer.store().clock(partition).contains(unknown));
-    world.wait_until("the start that is over is closed", is_sealed);
+    world.wait_until("the ended generation is sealed", is_sealed);
     // A peer that has reconnected to a knows that the generation has ended. Restart b, so that it has had no handshake yet.
     world.go_down(b, Down::Kill);
     world.start_node(b);
@@ -296,7 +296,7 @@ fn source_wiped_during_exchange(seed: u64, print_trace: bool) -> Vec<Violation> 
         _ => Action::Send,
     });
     request(&mut world, client, b, |workload| workload.put_plain(key, Quorum::Default));
-    world.wait_until("a compares with b", |world| !world.held_messages.is_empty());
+    world.wait_until("a pulls from b", |world| !world.held_messages.is_empty());
     world.lose_disk(b);
     world.wait_until("b is up again", World::is_fully_connected);
     world.intercept(move |from, to, message| if is_blocked(from, to, message) { Action::Drop } else { Action::Send });
@@ -325,7 +325,7 @@ fn write_held_only_by_fallback(seed: u64, print_trace: bool, is_lost: fn(&Messag
     let key = KeyId(0);
     let owners = world.owners(key);
     let (a, c) = (owners[0], owners[2]);
-    let fallback = (0..4).find(|n| !owners.contains(n)).expect("of four peers three are owners");
+    let fallback = (0..4).find(|n| !owners.contains(n)).expect("three of four peers own the key");
     let client = world.add_scripted_client();
     request(&mut world, client, a, |workload| workload.put_plain(key, Quorum::Default));
     world.nodes[c].stays_down = true;
@@ -333,7 +333,7 @@ fn write_held_only_by_fallback(seed: u64, print_trace: bool, is_lost: fn(&Messag
     wait(&mut world, 20 * SECOND);
     write_then_cut_power(&mut world, client, a, key, move |to| if to == fallback { Action::Send } else { Action::Drop });
     if world.violations.is_empty() && !world.has_all_acknowledged(client) {
-        world.violations.push(Violation::new("story", "the stand-in alone has not acknowledged the write"));
+        world.violations.push(Violation::new("scenario", "the fallback node did not acknowledge the write"));
     }
     world.intercept(move |from, _, message| match from == fallback && (is_apply_of(message, key) || is_lost(message)) {
         true => Action::Drop,
@@ -341,7 +341,7 @@ fn write_held_only_by_fallback(seed: u64, print_trace: bool, is_lost: fn(&Messag
     });
     world.nodes[c].stays_down = false;
     world.start_node(c);
-    world.wait_until("all are linked again", World::is_fully_connected);
+    world.wait_until("all peers reconnect", World::is_fully_connected);
     wait(&mut world, 60 * SECOND);
     world.stop_intercepting();
     world.heal_and_check();
@@ -367,10 +367,10 @@ fn unreplicated_counter_compaction(seed: u64, print_trace: bool) -> Vec<Violatio
         }
     });
     world.submit(adder, a, |_| increment(PLAIN, 0, Quorum::Default));
-    world.wait_until("nobody acknowledges the first fold", World::clients_are_done);
+    world.wait_until("the first compaction times out", World::clients_are_done);
     wait(&mut world, SECOND);
     world.submit(adder, a, |_| increment(PLAIN, 0, Quorum::Default));
-    world.wait_until("the second fold is acknowledged", World::clients_are_done);
+    world.wait_until("the second compaction is acknowledged", World::clients_are_done);
     wait(&mut world, SECOND);
     world.intercept(move |from, to, _| if from == a || to == a { Action::Drop } else { Action::Send });
     // Wait until no write can be in flight, since the oracle would then tolerate an overcount.
@@ -404,7 +404,7 @@ fn retry_after_record_loss(seed: u64, print_trace: bool) -> Vec<Violation> {
     // Let the first attempt time out.
     wait(&mut world, 5 * SECOND);
     if !world.damage_record_of(a, key) {
-        world.violations.push(Violation::new("story", "the record of the first try cannot be damaged"));
+        world.violations.push(Violation::new("scenario", "cannot corrupt the record of the first attempt"));
     }
     // This retry detects the corruption and blocks on a repair that cannot succeed.
     world.retry_request(client);

@@ -15,9 +15,9 @@ pub type Scenario = (&'static str, fn(u64) -> Vec<Violation>);
 
 /// All scenarios.
 pub const SCENARIOS: [Scenario; 3] = [
-    ("a thousand kills with writes between them leave one interval an actor, and deleted keys cost nothing", repeated_crashes),
-    ("a peer that was away, and for which nobody kept a hint, is made whole, and brings nothing back", outage_without_hints),
-    ("two halves that both took writes and deletes lose nothing, and bring nothing back", network_partition),
+    ("a thousand crashes under load leave one clock interval per actor and no trace of deleted keys", repeated_crashes),
+    ("a peer that was down without hints catches up and resurrects nothing", outage_without_hints),
+    ("writes and deletes on both sides of a network partition merge without loss or resurrection", network_partition),
 ];
 
 const SECOND: u64 = 1_000_000;

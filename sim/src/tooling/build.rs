@@ -18,14 +18,14 @@ impl Build {
     /// # Errors
     /// The binary is not in a cargo target directory.
     pub fn current() -> Result<Build, String> {
-        let executable = std::env::current_exe().map_err(|error| format!("this program cannot be found: {error}"))?;
+        let executable = std::env::current_exe().map_err(|error| format!("cannot locate the current executable: {error}"))?;
         // target/release/sim, or target/debug/deps/processes-0123.
         let profile_dir =
             executable.ancestors().skip(1).find(|profile_dir| profile_dir.file_name().is_some_and(|name| name != "deps"));
         let name = profile_dir.and_then(|profile_dir| profile_dir.file_name()?.to_str());
         match (profile_dir.and_then(Path::parent), name) {
             (Some(target), Some(name)) => Ok(Build { target: target.to_path_buf(), profile_dir: name.to_string() }),
-            _ => Err(format!("{} does not stand in a target folder of cargo", executable.display())),
+            _ => Err(format!("{} is not in a cargo target directory", executable.display())),
         }
     }
 

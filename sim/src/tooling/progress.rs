@@ -35,7 +35,7 @@ impl Progress {
         if !self.is_shown {
             return;
         }
-        let mut shown = self.shown.lock().expect("nobody panics while he prints");
+        let mut shown = self.shown.lock().expect("lock poisoned");
         if shown.elapsed() >= REDRAW_INTERVAL {
             *shown = Instant::now();
             eprint!("\r{:WIDTH$}\r{}", "", line(share, &description()));

@@ -123,12 +123,14 @@ fn describe_write(write: &Write) -> String {
         .iter()
         .map(|(path, value)| if path.is_empty() { value.to_string() } else { format!("{path}={value}") })
         .collect();
-    let what = if values.is_empty() { "a removal".to_string() } else { values.join(" ") };
-    let context = write.context.as_ref().map_or("without a context".to_string(), |seen| format!("having seen {seen:?}"));
+    let what = if values.is_empty() { "a delete".to_string() } else { values.join(" ") };
+    let context = write.context.as_ref().map_or("without a context".to_string(), |seen| format!("with context {seen:?}"));
     let outcome = match write.outcome {
-        Outcome::Acked { at, w } => format!("acknowledged at {:.3} ms by {w}, covering {:?}", at as f64 / 1_000.0, write.covered),
+        Outcome::Acked { at, w } => {
+            format!("acknowledged at {:.3} ms by {w}, superseding {:?}", at as f64 / 1_000.0, write.covered)
+        }
         Outcome::Unknown => "unknown".to_string(),
-        Outcome::Refused => "refused".to_string(),
+        Outcome::Refused => "rejected".to_string(),
     };
     let lifetime = if write.expiry.ttl_ms > 0 { format!(" for {} ms", write.expiry.ttl_ms) } else { String::new() };
     format!("{:>12.3} ms  client {}: {what}{lifetime}, {context}: {outcome}", write.invoked as f64 / 1_000.0, write.client)

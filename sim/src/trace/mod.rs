@@ -49,7 +49,7 @@ impl Trace {
         self.events += 1;
         self.hasher.write_u64(time);
         let mut sink = Sink(&mut self.hasher);
-        sink.write_fmt(hashed).expect("a hasher takes everything");
+        sink.write_fmt(hashed).expect("hashing cannot fail");
         if self.filter.accepts(category) {
             println!("{:>12.3} ms  {}", time as f64 / 1_000.0, description());
         }
@@ -99,60 +99,62 @@ pub fn message(message: &Message) -> String {
             let operations = operations.join(" ");
             match &applied.refused {
                 Some(reason) => format!("refused: {reason} {operations}"),
-                None if applied.uncovered.is_empty() => format!("taken {operations}"),
-                None => format!("taken, leaving {:?} {operations}", applied.uncovered),
+                None if applied.uncovered.is_empty() => format!("applied {operations}"),
+                None => format!("applied, siblings {:?} {operations}", applied.uncovered),
             }
         }
-        Message::Fetch(fetch) => format!("what of {}? ({:?}) #{}", text(&fetch.key), fetch.mode, short(fetch.operation.0)),
+        Message::Fetch(fetch) => format!("fetch {} ({:?}) #{}", text(&fetch.key), fetch.mode, short(fetch.operation.0)),
         Message::Fetched(fetched) => {
-            format!("this: {} ({:?}) #{}", packed(&fetched.entry), fetched.mode, short(fetched.operation.0))
+            format!("fetched {} ({:?}) #{}", packed(&fetched.entry), fetched.mode, short(fetched.operation.0))
         }
-        Message::Agreed(agreed) => format!("the same as you #{}", short(agreed.operation.0)),
+        Message::Agreed(agreed) => format!("digest match #{}", short(agreed.operation.0)),
         Message::Confirm(confirm) => {
-            format!("is all you hold of {} partitions what I do? #{}", confirm.sums.len(), short(confirm.operation.0))
+            format!("digest read of {} partitions #{}", confirm.sums.len(), short(confirm.operation.0))
         }
         Message::Confirmed(confirmed) => {
-            format!("it is, but for {} of them #{}", confirmed.others.len(), short(confirmed.operation.0))
+            format!("digest response, {} mismatches #{}", confirmed.others.len(), short(confirmed.operation.0))
         }
-        Message::ScanAsk(ask) => format!("which keys from {}? #{}", text(&ask.after), short(ask.operation.0)),
+        Message::ScanAsk(ask) => format!("scan after {} #{}", text(&ask.after), short(ask.operation.0)),
         Message::ScanPage(page) => {
             let keys: Vec<String> = page.items.iter().map(|item| text(&item.key)).collect();
             format!("keys {} #{}", keys.join(" "), short(page.operation.0))
         }
-        Message::Forward(forward) => format!("for you: {} #{}", request(&forward.request), short(forward.operation.0)),
+        Message::Forward(forward) => format!("forward: {} #{}", request(&forward.request), short(forward.operation.0)),
         Message::FenceAsk(ask) => {
-            format!("promise to hear {} below {} no more #{}", ask.actor, ask.below.0, short(ask.operation.0))
+            format!("fence {} below {} #{}", ask.actor, ask.below.0, short(ask.operation.0))
         }
         Message::FencePromise(promise) => {
-            format!("promised, of {} below {} #{}", promise.actor, promise.below.0, short(promise.operation.0))
+            format!("fenced {} below {} #{}", promise.actor, promise.below.0, short(promise.operation.0))
         }
         Message::Comparing(exchange) => summarize_anti_entropy(exchange),
-        Message::ActorAsk(ask) => format!("is {} yours?", ask.actor),
-        Message::ActorDenial(denial) => format!("{} is not mine", denial.actor),
-        Message::Forwarded(forwarded) => format!("done for you: {} #{}", reply(&forwarded.reply), short(forwarded.operation.0)),
+        Message::ActorAsk(ask) => format!("actor query {}", ask.actor),
+        Message::ActorDenial(denial) => format!("actor denial {}", denial.actor),
+        Message::Forwarded(forwarded) => format!("forward response: {} #{}", reply(&forwarded.reply), short(forwarded.operation.0)),
         other => format!("{other:?}").chars().take(160).collect(),
     }
 }
 
 fn summarize_apply(apply: &Apply) -> String {
-    let naming = if apply.naming == Naming::Nothing { "" } else { ", name what it leaves" };
-    format!("take {} {}{naming} #{}", text(&apply.key), packed(&apply.entry), short(apply.operation.0))
+    let naming = if apply.naming == Naming::Nothing { "" } else { ", report siblings" };
+    format!("apply {} {}{naming} #{}", text(&apply.key), packed(&apply.entry), short(apply.operation.0))
 }
 
 /// Summarizes an anti-entropy message.
 fn summarize_anti_entropy(exchange: &Comparing) -> String {
     let keys = |keys: &[Bytes]| keys.iter().map(|key| text(key)).collect::<Vec<_>>().join(" ");
     match exchange {
-        Comparing::Compare(compare) => format!("what do you hold of partition {}? #{}", compare.partition, short(compare.pull.0)),
-        Comparing::Compared(compared) => format!("{} keys, sum {:x} #{}", compared.count, compared.sum, short(compared.pull.0)),
-        Comparing::Walk(walk) => {
-            format!("what lies below {} prefixes of partition {}? #{}", walk.prefixes.len(), walk.partition, short(walk.pull.0))
+        Comparing::Compare(compare) => format!("compare partition {} #{}", compare.partition, short(compare.pull.0)),
+        Comparing::Compared(compared) => {
+            format!("{} keys, Merkle hash {:x} #{}", compared.count, compared.sum, short(compared.pull.0))
         }
-        Comparing::Walked(walked) => format!("what lies below {} prefixes #{}", walked.steps.len(), short(walked.pull.0)),
-        Comparing::FetchEntries(fetch) => format!("what do you hold of {}? #{}", keys(&fetch.keys), short(fetch.pull.0)),
+        Comparing::Walk(walk) => {
+            format!("walk {} prefixes of partition {} #{}", walk.prefixes.len(), walk.partition, short(walk.pull.0))
+        }
+        Comparing::Walked(walked) => format!("walked {} prefixes #{}", walked.steps.len(), short(walked.pull.0)),
+        Comparing::FetchEntries(fetch) => format!("fetch entries {} #{}", keys(&fetch.keys), short(fetch.pull.0)),
         Comparing::Entries(entries) => {
             let held = entries.entries.iter().map(|(place, bytes)| format!("{place}: {}", packed(bytes)));
-            format!("this of them: {} #{}", held.collect::<Vec<_>>().join(", "), short(entries.pull.0))
+            format!("entries {} #{}", held.collect::<Vec<_>>().join(", "), short(entries.pull.0))
         }
         other => format!("{other:?}").chars().take(160).collect(),
     }
@@ -201,7 +203,7 @@ pub fn reply(reply: &Reply) -> String {
             let conflicts = if found.conflicts.is_empty() { String::new() } else { format!(" conflicts {:?}", found.conflicts) };
             format!("found {:?}{conflicts} as {:?}, {} of {} agreed", found.value, found.dots, found.agreed, found.answered)
         }
-        Reply::Missing(missing) => format!("nothing there, say {}", missing.answered),
+        Reply::Missing(missing) => format!("not found on {} replicas", missing.answered),
         Reply::Failed(failure) => format!("{:?}: {}", failure.kind, failure.message),
         other => format!("{other:?}").chars().take(120).collect(),
     }
@@ -244,7 +246,7 @@ pub fn entry(entry: &Entry) -> String {
             })
         })
         .collect();
-    format!("{{{}}} seen [{}]", versions.join(" "), context.join(" "))
+    format!("{{{}}} context [{}]", versions.join(" "), context.join(" "))
 }
 
 fn text(bytes: &[u8]) -> String {

@@ -311,13 +311,13 @@ mod tests {
                     Body::Bytes(bytes) | Body::Json(bytes) => bytes.clone(),
                     Body::Typed(it) => {
                         typed += 1;
-                        assert_eq!(typed_values(it).len(), 1, "its type names its value");
+                        assert_eq!(typed_values(it).len(), 1, "the content type contains the value id");
                         it.bytes()
                     }
                 },
                 Request::Update(update) => match &update.patch {
                     PatchBody::Set { json, .. } | PatchBody::Merge { json } => json.clone(),
-                    other => panic!("this workload does not count: {other:?}"),
+                    other => panic!("unexpected counter or set update: {other:?}"),
                 },
                 _ => Bytes::new(),
             };

@@ -21,7 +21,7 @@ impl World {
     pub(crate) fn begin_bootstrap(&mut self) {
         let change = self.bootstrap_change();
         self.placement = Placement::from_changes(std::slice::from_ref(&change)).ok();
-        let placement = self.placement.as_ref().expect("the plan is a cluster that can be");
+        let placement = self.placement.as_ref().expect("the plan's membership is valid");
         self.violations.extend(placement::check(placement));
         self.change = Some(change);
         for node in 0..self.nodes.len() {
@@ -53,7 +53,7 @@ impl World {
         match reply {
             Reply::Formed => self.nodes[n as usize].is_bootstrapped = true,
             other => {
-                let what = format!("{} is handed change 0 and answers {other:?}", self.nodes[n as usize].name);
+                let what = format!("{} responded to bootstrap with {other:?}", self.nodes[n as usize].name);
                 self.violations.push(Violation::new("i", what));
             }
         }

@@ -174,20 +174,20 @@ impl World {
         let keys = u64::from(self.plan.clients.keys) + crdt::KEYS.len() as u64;
         let writes = self.history.writes().len();
         let measured = [
-            ("outputs held back", node.held.len() as u64, HELD_MAX as u64),
-            ("bytes that wait for the log", store.pending_bytes() as u64, PENDING_BYTES_MAX as u64),
+            ("held outputs", node.held.len() as u64, HELD_MAX as u64),
+            ("bytes queued for the WAL", store.pending_bytes() as u64, PENDING_BYTES_MAX as u64),
             ("keys", store.keys(), keys),
             ("contexts", store.contexts(), keys),
-            ("operations under way", load.operations as u64, self.operations_max()),
-            ("pulls under way", load.pulls as u64, PULLS_MAX as u64),
+            ("operations in flight", load.operations as u64, self.operations_max()),
+            ("pulls in flight", load.pulls as u64, PULLS_MAX as u64),
             ("pulls that wait for the disk", load.settling as u64, PULLS_SETTLING_MAX as u64),
-            ("writes remembered for retries", load.retries as u64, writes.min(RETRY_MEMORY_MAX) as u64),
+            ("dedup table entries", load.retries as u64, writes.min(RETRY_MEMORY_MAX) as u64),
             ("hints", load.hints as u64, keys.min(HINTS_MAX as u64)),
             ("bytes of hints", load.hint_bytes, HINT_BYTES_MAX.min(keys * HINT_BYTES_OF_KEY_MAX)),
         ];
         let over = measured.iter().find(|(_, value, bound)| value > bound);
         if let Some((what, value, bound)) = over {
-            let what = format!("{} has {value} {what}, and {bound} are the bound", node.name);
+            let what = format!("{} has {value} {what}, above the limit of {bound}", node.name);
             self.violations.push(Violation::new("h", what));
         }
     }

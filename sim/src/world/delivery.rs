@@ -15,7 +15,7 @@ use henge::vclock::{Dots, Entry, Seen, Start, pack, unpack};
 impl World {
     pub(super) fn send(&mut self, from: usize, to: MemberId, message: Message) {
         let Some(to) = self.index_of(to) else {
-            self.violations.push(Violation::new("i", format!("{} sends to {to:?}, which is nobody", self.nodes[from].name)));
+            self.violations.push(Violation::new("i", format!("{} sends to {to:?}, which is not a member", self.nodes[from].name)));
             return;
         };
         let frame = match frames::of_message(&message) {
@@ -43,11 +43,11 @@ impl World {
         let is_sent = is_open && lost.is_none();
         let duplicate = self.message_fault(Kind::Duplicate, duplicates).filter(|_| may_repeat && is_sent);
         if let Some(injection) = &duplicate {
-            self.record(injection.name, |world| describe(world, "twice"));
+            self.record(injection.name, |world| describe(world, "duplicated"));
         }
         let late = self.message_fault(Kind::LateDuplicate, late_duplicates).filter(|_| may_repeat).map(|mut injection| {
             let late = injection.rng.log_uniform(100_000, 20_000_000);
-            self.record(injection.name, |world| describe(world, &format!("once more after {} ms", late / 1_000)));
+            self.record(injection.name, |world| describe(world, &format!("redelivered after {} ms", late / 1_000)));
             late
         });
         let delay = self.delay(base_delay, |world| describe(world, "slow"));
@@ -118,7 +118,7 @@ impl World {
         self.tamper_with_expiry(&mut message);
         let names = (&self.nodes[from].name, &self.nodes[to].name);
         self.trace.event_in(&Category::Message(&message), self.time, format_args!("deliver {from} {to} {session:?}"), || {
-            let late = if session.is_none() { " (long ago)" } else { "" };
+            let late = if session.is_none() { " (late duplicate)" } else { "" };
             format!("{} ⇢ {}{late}: {}", names.0, names.1, trace::message(&message))
         });
         let member = self.nodes[from].member;

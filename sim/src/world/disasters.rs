@@ -198,11 +198,11 @@ impl World {
             // The result is irrelevant: the replacement is repeated below.
             let _ = self.nodes[n].replace(self.time, (&change, last), Some(call), &mut injection.rng);
             self.stats.count_fault("crash in a replacement");
-            self.record(injection.name, |world| format!("the replacement of {} is cut short", world.nodes[n].name));
+            self.record(injection.name, |world| format!("the replacement of {} is interrupted", world.nodes[n].name));
         }
         let mut rng = self.rng_for(Stream::Replacements, n);
         if let Err(reason) = self.nodes[n].replace(self.time, (&change, last), None, &mut rng) {
-            let what = format!("{} cannot take its place with an empty disk: {reason}", self.nodes[n].name);
+            let what = format!("{} cannot rejoin with an empty disk: {reason}", self.nodes[n].name);
             self.violations.push(Violation::new("i", what));
         }
     }
@@ -220,14 +220,14 @@ impl World {
 
     pub(super) fn record_disaster(&mut self, n: usize, kind: Disaster, name: Option<OccurrenceId>) {
         if let Some(name) = name {
-            self.record(name, |world| format!("the disk of {} is hurt: {kind:?}", world.nodes[n].name));
+            self.record(name, |world| format!("the disk of {} is damaged: {kind:?}", world.nodes[n].name));
         }
         self.record_lost_values(n);
         self.disks_lost += 1;
         self.disk_rolled_back |= kind == Disaster::Old;
         self.stats.count_fault(&format!("{kind:?} disk"));
         self.trace.event(self.time, format_args!("disaster {n} {kind:?}"), || {
-            format!("the disk of {} is hurt: {kind:?}", self.nodes[n].name)
+            format!("the disk of {} is damaged: {kind:?}", self.nodes[n].name)
         });
     }
 
@@ -264,7 +264,7 @@ impl World {
         // Free disk space, as an operator would, so that the rejection can be recorded.
         self.free_disk(n);
         if let Err(error) = self.nodes[n].record_rejection(reason) {
-            self.violations.push(Violation::new("i", format!("{} cannot note why it was refused: {error}", self.nodes[n].name)));
+            self.violations.push(Violation::new("i", format!("{} cannot record its rejection: {error}", self.nodes[n].name)));
         }
     }
 }

@@ -81,7 +81,7 @@ impl World {
     pub(super) fn expect_halt(&mut self, n: usize) {
         let node = &self.nodes[n];
         if node.has_failed && !node.is_halted && node.peer.is_some() {
-            let what = format!("{} goes on, though a call of its disk has failed", node.name);
+            let what = format!("{} did not halt after an I/O error", node.name);
             self.violations.push(Violation::new("a′", what));
         }
     }
@@ -182,7 +182,8 @@ impl World {
         let node = &mut self.nodes[n];
         if node.capacity.take().is_some() {
             node.reset_disk_faults();
-            self.trace.event(self.time, format_args!("room {n}"), || format!("the disk of {} has room again", self.nodes[n].name));
+            self.trace
+                .event(self.time, format_args!("room {n}"), || format!("the disk of {} has free space again", self.nodes[n].name));
         }
     }
 

@@ -157,8 +157,8 @@ impl World {
                     format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, to.client, to.request, trace::reply(&reply))
                 });
                 let base_delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
-                let delay =
-                    self.delay(base_delay, |world| format!("slow: an answer of {} to client {}", world.nodes[n].name, to.client));
+                let delay = self
+                    .delay(base_delay, |world| format!("slow: a response from {} to client {}", world.nodes[n].name, to.client));
                 self.send_reply(delay, to, &reply);
                 self.maybe_cut_power_after_ack(n, &reply);
             }
@@ -168,7 +168,7 @@ impl World {
             | Output::StartAnew { .. }
             | Output::Halt { .. }
             | Output::Refused { .. } => {
-                unreachable!("only what names a position is held")
+                unreachable!("only outputs with an LSN are held")
             }
         }
         if self.faults_active
@@ -303,7 +303,7 @@ impl World {
                 Ok(Started::Up | Started::DiskFull) => break,
                 Ok(_) => {
                     self.stats.count_fault("crash in recovery");
-                    self.record(*name, |world| format!("the start of {} is cut short", world.nodes[n].name));
+                    self.record(*name, |world| format!("the startup of {} is interrupted", world.nodes[n].name));
                 }
                 Err(reason) => self.on_start_failure(n, reason),
             }
@@ -313,7 +313,7 @@ impl World {
         while self.nodes[n].peer.is_none() && self.violations.is_empty() {
             match self.nodes[n].start(self.time, self.plan.sync, Faults::default(), &mut rng) {
                 Ok(Started::DiskFull) => return self.retry_start_later(n),
-                Ok(started) => assert_eq!(started, Started::Up, "nothing was to go wrong"),
+                Ok(started) => assert_eq!(started, Started::Up, "no fault was injected"),
                 Err(reason) => self.on_start_failure(n, reason),
             }
         }
@@ -334,7 +334,7 @@ impl World {
             self.stats.count_fault(if is_healed { "came up with a healed log" } else { "came up with what could be read" });
         }
         self.trace.event(self.time, format_args!("start {n} {:?}", node.start), || {
-            format!("{} comes up, start {}", node.name, node.start.0)
+            format!("{} starts, generation {}", node.name, node.start.0)
         });
         if self.plan.env_bug == EnvBug::LyingSync {
             node.disable_syncs();

@@ -83,7 +83,7 @@ impl World {
         let acked = self.history.of_key(key).filter(|write| write.is_acked());
         let missing: Vec<_> = acked.flat_map(|write| &write.values).filter(|(_, value)| !explained.contains(value)).collect();
         if let Some((path, value)) = missing.first() {
-            let what = format!("{value} of key {} path `{path}` was dropped, and was not to be for a while; left {held:?}", key.0);
+            let what = format!("{value} of key {} path `{path}` was purged early; left {held:?}", key.0);
             self.violations.push(Violation::new("x", what));
         }
     }

@@ -157,22 +157,22 @@ impl World {
             Fault::Pause => {
                 let length = rng.log_uniform(10_000, 3_000_000);
                 self.nodes[n].paused_until = self.time + length;
-                self.record(name, |world| format!("{} stands still for {} ms", world.nodes[n].name, length / 1_000));
+                self.record(name, |world| format!("{} is paused for {} ms", world.nodes[n].name, length / 1_000));
                 self.trace.event(self.time, format_args!("pause {n} {length}"), || {
-                    format!("{} stands still for {} ms", self.nodes[n].name, length / 1_000)
+                    format!("{} is paused for {} ms", self.nodes[n].name, length / 1_000)
                 });
             }
             Fault::LongPause => {
                 let Some(length) = self.plan.process.long_pause.take() else { return };
                 self.idle_until = self.time + length;
-                self.record(name, |world| format!("{} does nothing for {} s", world.nodes[n].name, length / 1_000_000));
+                self.record(name, |world| format!("{} is unresponsive for {} s", world.nodes[n].name, length / 1_000_000));
                 if self.is_power_outage(length) {
                     self.go_down_for(n, Down::PowerCut, length);
                     return;
                 }
                 self.nodes[n].paused_until = self.time + length;
                 self.trace.event(self.time, format_args!("pause {n} {length}"), || {
-                    format!("{} stands still for {} s", self.nodes[n].name, length / 1_000_000)
+                    format!("{} is paused for {} s", self.nodes[n].name, length / 1_000_000)
                 });
             }
             Fault::Clock => self.disturb_clock(n, name, rng),
@@ -193,7 +193,7 @@ impl World {
         let is_up = self.nodes[n].peer.is_some();
         if rng.chance(process.clean_stops) {
             if is_up {
-                self.record(name, |world| format!("{} is asked to stop", world.nodes[n].name));
+                self.record(name, |world| format!("{} stops gracefully", world.nodes[n].name));
             }
             self.stop(n);
         } else {
@@ -250,7 +250,7 @@ impl World {
         if !directions.is_empty() {
             self.record(name, |world| {
                 let times = if flaps > 1 { format!(", {flaps} times") } else { String::new() };
-                format!("nothing passes for {} ms{times}: {}", length / 1_000, format_directions(&world.nodes, &directions))
+                format!("links cut for {} ms{times}: {}", length / 1_000, format_directions(&world.nodes, &directions))
             });
         }
         self.cut_links(directions, length, flaps - 1, rng);

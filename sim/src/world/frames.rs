@@ -48,8 +48,8 @@ fn parse_frame(frame: Bytes) -> Result<Frame, String> {
     let mut buffer = BytesMut::from(frame);
     match take_frame(&mut buffer, FRAME_BYTES_MAX) {
         Ok(Some(frame)) if buffer.is_empty() => Ok(frame),
-        Ok(Some(_)) => Err(format!("{} bytes follow behind the frame", buffer.len())),
-        Ok(None) => Err("the frame is not whole".to_string()),
+        Ok(Some(_)) => Err(format!("{} trailing bytes after the frame", buffer.len())),
+        Ok(None) => Err("the frame is truncated".to_string()),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -271,7 +271,7 @@ impl World {
         self.time = at;
         let events_max = EVENTS_MAX * (1 + self.plan.peers as u64 / 8).pow(2);
         if self.trace.events() > events_max {
-            let what = format!("{events_max} events, and no end: something goes round in a circle; now {event:?}");
+            let what = format!("livelock: more than {events_max} events; the next is {event:?}");
             self.violations.push(Violation::new("i", what));
             return;
         }
@@ -339,7 +339,7 @@ impl World {
             Event::CutAgain { directions, length, repeats, rng } => self.cut_links(directions, length, repeats, *rng),
             Event::Heal { directions } => {
                 self.trace.event(self.time, format_args!("mend {directions:?}"), || {
-                    format!("mended: {}", faults::format_directions(&self.nodes, &directions))
+                    format!("healed: {}", faults::format_directions(&self.nodes, &directions))
                 });
                 directions.into_iter().for_each(|(from, to)| self.network.set_cut(from, to, false));
             }

@@ -115,22 +115,22 @@ impl World {
         self.detect_corrupt_checkpoints();
         self.wait_until("the peers are up and linked again", |world| world.is_fully_connected());
         self.wait_until("every owner is complete again", |world| world.all_owners_complete());
-        self.wait_until("what the disks began while they were slow is done", World::has_done_slow_jobs);
-        self.wait_until("every peer notices that its disk has room", World::has_space);
+        self.wait_until("disk jobs from the fault phase finish", World::has_done_slow_jobs);
+        self.wait_until("no peer reports a full disk", World::has_space);
         if self.plan.expiry.is_some() {
             if self.clocks_jumped {
                 // Offsets measured before the clocks were corrected are stale.
                 self.idle_until = self.time + CLOCK_PROBE_TIME;
                 self.run_to(self.idle_until);
             }
-            self.wait_until("no peer takes its clock for wrong when all are right again", World::clocks_are_trusted);
+            self.wait_until("every peer trusts its corrected clock", World::clocks_are_trusted);
         }
         self.is_recovered = true;
         self.limit_clients(self.plan.clients.healed_requests);
         self.wait_until("every request is answered after healing", |world| world.clients_are_done());
-        self.wait_until("all hints are paid after healing", |world| world.no_hints_pending());
+        self.wait_until("all hints are delivered after healing", |world| world.no_hints_pending());
         self.converge();
-        self.poll_until(CONVERGENCE, "m", "all believe the same of every member", |world| world.find_stale_view().is_none());
+        self.poll_until(CONVERGENCE, "m", "membership views converge", |world| world.find_stale_view().is_none());
         if self.violations.last().is_some_and(|last| last.oracle == "m") {
             self.violations.extend(self.find_stale_view());
         }
@@ -151,12 +151,12 @@ impl World {
 
     /// Oracle c: replicas converge within a time limit without read repair. After an idle minute their causal metadata is minimal.
     fn converge(&mut self) {
-        self.poll_until(CONVERGENCE, "c", "all owners hold the same", World::roots_are_equal);
+        self.poll_until(CONVERGENCE, "c", "replicas converge", World::roots_are_equal);
         let minute = if self.plan.idles_after_healing { self.time + QUIET } else { self.time };
         self.run_to(minute.max(self.purge_deadline()));
         self.expect_roots();
         if self.plan.idles_after_healing {
-            self.poll_until(CONVERGENCE, "c", "contexts and clocks are as small as they can be", World::metadata_is_minimal);
+            self.poll_until(CONVERGENCE, "c", "contexts and clocks are minimal", World::metadata_is_minimal);
             let excess_metadata: Vec<String> = self.excess_metadata().take(3).collect();
             if let Some(violation) =
                 self.violations.last_mut().filter(|violation| violation.oracle == "c" && !excess_metadata.is_empty())
@@ -180,7 +180,7 @@ impl World {
     /// Waits for matching Merkle roots, since owners may purge a recently expired value at different times.
     fn expect_roots(&mut self) {
         if self.plan.expiry.is_some() {
-            self.poll_until(PURGE_LAG_MAX, "c", "all owners have dropped the same", World::roots_are_equal);
+            self.poll_until(PURGE_LAG_MAX, "c", "all owners purge the same expired values", World::roots_are_equal);
         }
     }
 
@@ -204,14 +204,14 @@ impl World {
 
     /// Waits until no messages, jobs or operations are in flight and all owners have purged the same expired values.
     fn quiesce(&mut self) {
-        self.wait_until("every operation and every pull comes to its end", World::is_idle);
+        self.wait_until("all operations and pulls finish", World::is_idle);
         if let Some(violation) = self.violations.last_mut().filter(|violation| violation.oracle == "i") {
             let busy = self.nodes.iter().filter_map(|node| Some((&node.name, node.peer.as_ref()?.load())));
             let busy: Vec<String> = busy.map(|(name, load)| format!("{name}: {load:?}")).collect();
             violation.what = format!("{}; {}", violation.what, busy.join("; "));
         }
         let has_expiries = self.plan.expiry.is_some();
-        self.wait_until("everything is at rest, and all owners hold the same", |world| {
+        self.wait_until("the cluster is quiescent and converged", |world| {
             world.is_idle() && world.is_quiet() && (!has_expiries || world.roots_are_equal())
         });
     }
@@ -221,7 +221,7 @@ impl World {
         let end = self.time + limit;
         while self.violations.is_empty() && !condition(self) {
             if self.time >= end {
-                let what = format!("not within {} s of simulated time: {what}", limit / 1_000_000);
+                let what = format!("timed out after {} s of simulated time waiting until {what}", limit / 1_000_000);
                 return self.violations.push(Violation::new(oracle, what));
             }
             self.run_to(self.time + 100_000);
@@ -230,7 +230,7 @@ impl World {
 
     pub(crate) fn wait_until(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
         if self.violations.is_empty() && !self.run_until(TIMEOUT, condition) && self.violations.is_empty() {
-            let what = format!("not within {} s of simulated time: {what}", TIMEOUT / 1_000_000);
+            let what = format!("timed out after {} s of simulated time waiting until {what}", TIMEOUT / 1_000_000);
             self.violations.push(Violation::new("i", what));
         }
     }
@@ -239,7 +239,7 @@ impl World {
     /// other peers finish during the run.
     fn form(&mut self) {
         self.begin_bootstrap();
-        self.wait_until("somebody acknowledges change 0", |world| world.bootstrapped_count() > 0);
+        self.wait_until("a peer acknowledges bootstrap", |world| world.bootstrapped_count() > 0);
         let limit = if self.faults_active { 1_000_000 } else { TIMEOUT };
         self.run_until(limit, |world| world.bootstrapped_count() == world.nodes.len());
     }
@@ -250,8 +250,8 @@ impl World {
         let mut finals = Vec::new();
         for round in 0..ROUNDS {
             if round > 0 {
-                self.wait_until("all that is under way arrives", |world| world.is_quiet());
-                self.wait_until("what it has made stand-ins owe is paid", |world| world.no_hints_pending());
+                self.wait_until("all messages in flight arrive", |world| world.is_quiet());
+                self.wait_until("hints from late messages are delivered", |world| world.no_hints_pending());
             }
             let script: VecDeque<Operation> = self.keys().map(|key| self.read_all(key)).collect();
             let auditor = self.add_client(AUDITOR + u64::from(round), Some(script));
@@ -259,7 +259,7 @@ impl World {
             let found = &self.clients[auditor].found;
             finals = found.iter().map(|(key, values)| (*key, values.clone())).collect();
         }
-        self.wait_until("all that is under way arrives", |world| world.is_quiet());
+        self.wait_until("all messages in flight arrive", |world| world.is_quiet());
         finals
     }
 

@@ -37,7 +37,7 @@ impl World {
         {
             node.stopping = true;
             peer.stop();
-            self.trace.event(self.time, format_args!("stop {n}"), || format!("{} is asked to stop", node.name));
+            self.trace.event(self.time, format_args!("stop {n}"), || format!("{} stops gracefully", node.name));
             self.flush(n);
         }
     }

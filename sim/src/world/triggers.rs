@@ -26,7 +26,7 @@ impl World {
             && self.schedule.chance(Kind::CutAcknowledgement, self.plan.triggers.power_cut_after_ack)
             && let Some(injection) = self.schedule.next_injection(Kind::CutAcknowledgement)
         {
-            self.record(injection.name, |world| format!("{} loses power behind an acknowledgement", world.nodes[n].name));
+            self.record(injection.name, |world| format!("{} loses power after an acknowledgement", world.nodes[n].name));
             self.stats.count_fault("power cut behind an acknowledgement");
             self.hint_cut_armed = true;
             let incarnation = self.nodes[n].incarnation;
@@ -42,7 +42,7 @@ impl World {
         let Some(mut injection) = self.schedule.next_injection(Kind::StalledDisk) else { return 0 };
         self.stats.count_fault("stalled disk");
         let length = injection.rng.log_uniform(STALL / 50, STALL);
-        self.record(injection.name, |world| format!("the disk of {} stands still for {} ms", world.nodes[n].name, length / 1_000));
+        self.record(injection.name, |world| format!("the disk of {} stalls for {} ms", world.nodes[n].name, length / 1_000));
         length
     }
 
@@ -67,7 +67,7 @@ impl World {
             self.idle_until = self.idle_until.max(self.time + length);
             self.record(injection.name, |world| {
                 let names = (&world.nodes[n].name, &world.nodes[to].name);
-                format!("{} and {} are cut off from each other for {} ms, before a hint is paid", names.0, names.1, length / 1_000)
+                format!("{} and {} are cut off from each other for {} ms, before hint delivery", names.0, names.1, length / 1_000)
             });
             self.cut_links(vec![(n, to), (to, n)], length, 0, injection.rng);
         }

@@ -60,8 +60,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a dot names two values",
-        expected: &[("a″", "of partition 0 names Named { key: KeyId(0), path: \"\", value: v1 } and")],
+        anomaly: "a dot maps to two values",
+        expected: &[("a″", "of partition 0 maps to both DotValue { key: KeyId(0), path: \"\", value: v1 } and")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -70,8 +70,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a receipt tells a dot that names another value",
-        expected: &[("a″", "of partition 0 names Named { key: KeyId(0), path: \"\", value: v1 } and")],
+        anomaly: "a receipt reuses the dot of another value",
+        expected: &[("a″", "of partition 0 maps to both DotValue { key: KeyId(0), path: \"\", value: v1 } and")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.observe(&version(1, "", "v1"));
@@ -97,8 +97,11 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "the dots of a receipt do not stand in the order of the paths",
-        expected: &[("a″", "names Named { key: KeyId(0), path: \"b\", value: v2 } and"), ("a″", "path: \"a\", value: v1 } and")],
+        anomaly: "the dots of a receipt are not in path order",
+        expected: &[
+            ("a″", "maps to both DotValue { key: KeyId(0), path: \"b\", value: v2 } and"),
+            ("a″", "path: \"a\", value: v1 } and"),
+        ],
         build: |fixture| {
             let write = fixture.write(json(&[("b", 2), ("a", 1)]));
             fixture.observe(&version(1, "a", "v1"));
@@ -115,7 +118,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a write is acknowledged by somebody who is neither owner nor stand-in",
+        anomaly: "a write is acknowledged by a peer that is neither owner nor fallback node",
         expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
@@ -123,7 +126,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "an owner stands in for an owner",
+        anomaly: "an owner acts as a fallback node",
         expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
@@ -131,7 +134,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "somebody stands in for a peer that is no owner",
+        anomaly: "a hint target is not an owner",
         expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
@@ -139,7 +142,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a stand-in and the owner that it stood in for count as two",
+        anomaly: "a fallback node and its hint target count as two copies",
         expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
@@ -147,7 +150,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a removal without a context counts a stand-in",
+        anomaly: "a removal without a context counts a fallback node",
         expected: &[("a", "a removal of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             fixture.write(put(1));
@@ -156,8 +159,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a patch covers a leaf beside its path",
-        expected: &[("b: scope", "v2 at `b` of key 0 is covered by a write of Paths")],
+        anomaly: "a patch supersedes a leaf outside its path",
+        expected: &[("b: scope", "v2 at `b` of key 0 was superseded by a write of Paths")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             let patch = fixture.write(set("a", 3).superseding(fixture.either(&[1], &[1, 2])));
@@ -165,8 +168,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "the removal of a path covers one beside it",
-        expected: &[("b: scope", "v2 at `ca` of key 0 is covered by a write of Paths")],
+        anomaly: "the removal of a path supersedes another path",
+        expected: &[("b: scope", "v2 at `ca` of key 0 was superseded by a write of Paths")],
         build: |fixture| {
             fixture.write(json(&[("c.x", 1), ("ca", 2)]));
             let removal = fixture.write(remove("c").superseding(fixture.either(&[1], &[1, 2])));
@@ -174,8 +177,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a write covers a value of another key",
-        expected: &[("b: scope", "v1 at `` of key 1 is covered by a write of Whole")],
+        anomaly: "a write supersedes a value of another key",
+        expected: &[("b: scope", "v1 at `` of key 1 was superseded by a write of Whole")],
         build: |fixture| {
             fixture.write(put(1).of_key(fixture.either(0, 1)));
             let write = fixture.write(put(2).superseding(&[1]));

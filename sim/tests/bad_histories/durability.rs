@@ -42,8 +42,8 @@ impl Fixture {
 
 pub const TRIALS: &[Trial] = &[
     Trial {
-        anomaly: "a peer recovers without what it had acknowledged",
-        expected: &[("a′", "of key:0, promised: not recovered")],
+        anomaly: "a peer recovers without an acknowledged value",
+        expected: &[("a′", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.crashes_with(entry(&[1], &[]));
@@ -51,8 +51,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a peer recovers without what it had told",
-        expected: &[("a′", "of key:0, promised: not recovered")],
+        anomaly: "a peer recovers without a value that it returned",
+        expected: &[("a′", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.shadow.on_reported(&KEY, [dot(1)]);
             fixture.crashes_with(entry(&[1], &[]));
@@ -61,7 +61,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer recovers as an older state of itself",
-        expected: &[("a′", "1:0.2 of key:0, promised: not recovered"), ("a′", "1:0.1 of key:0, promised: was gone, and is back")],
+        expected: &[("a′", "1:0.2 of key:0, acknowledged: not recovered"), ("a′", "1:0.1 of key:0, acknowledged: resurrected")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.acknowledges(entry(&[2], &[1]));
@@ -70,8 +70,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "what a peer had acknowledged as replaced is back when it recovers",
-        expected: &[("a′", "of key:0, promised: was gone, and is back")],
+        anomaly: "recovery resurrects a value superseded by an acknowledged write",
+        expected: &[("a′", "of key:0, acknowledged: resurrected")],
         build: |fixture| {
             fixture.acknowledges(entry(&[2], &[1]));
             fixture.crashes_with(entry(&[2], &[1]));
@@ -79,8 +79,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "what a peer had told to be gone is back when it recovers",
-        expected: &[("a′", "of key:0, promised: was gone, and is back")],
+        anomaly: "recovery resurrects a value reported as superseded",
+        expected: &[("a′", "of key:0, acknowledged: resurrected")],
         build: |fixture| {
             fixture.shadow.on_superseded(&KEY, [dot(1)]);
             fixture.crashes_with(entry(&[], &[1]));
@@ -88,8 +88,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "what a peer had told to be gone is not known to it when it recovers",
-        expected: &[("a′", "of key:0, promised: not recovered")],
+        anomaly: "recovery loses a dot reported as superseded",
+        expected: &[("a′", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.shadow.on_superseded(&KEY, [dot(1)]);
             fixture.crashes_with(entry(&[], &[1]));
@@ -97,8 +97,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a peer recovers what it had seen, but not the value that was live",
-        expected: &[("a′", "of key:0, promised: its value is gone, and was live")],
+        anomaly: "a peer recovers a dot without its live value",
+        expected: &[("a′", "of key:0, acknowledged: live before the crash, missing after it")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.crashes_with(entry(&[1], &[]));
@@ -106,8 +106,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a value that nobody had replaced when the peer died is gone when it recovers",
-        expected: &[("a′", "of key:0, promised: its value is gone, and was live")],
+        anomaly: "a value that was live at the crash is superseded after recovery",
+        expected: &[("a′", "of key:0, acknowledged: live before the crash, missing after it")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.crashes_with(fixture.either(entry(&[2], &[1]), entry(&[1, 2], &[])));
@@ -115,8 +115,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a peer that was never told to drop a key has dropped it",
-        expected: &[("a′", "of key:0, promised: not recovered")],
+        anomaly: "a peer drops a key that it still owns",
+        expected: &[("a′", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             let dropped = fixture.either(KEY, Bytes::from_static(b"key:1"));
@@ -125,16 +125,16 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a peer that listens again has lost what it had promised",
-        expected: &[("a′", "of key:0, promised: not recovered")],
+        anomaly: "a peer resumes serving without an acknowledged value",
+        expected: &[("a′", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.recovers(fixture.either(None, Some(entry(&[], &[]))));
         },
     },
     Trial {
-        anomaly: "a peer has forgotten at a start what it had promised to keep for another one",
-        expected: &[("a′", "of key:0, promised to be kept for")],
+        anomaly: "recovery loses an acknowledged hint",
+        expected: &[("a′", "of key:0, acknowledged as a hint for")],
         build: |fixture| {
             fixture.acknowledges_hint(entry(&[1], &[]));
             let found = fixture.either(Some(entry(&[1], &[])), None);
@@ -142,8 +142,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a peer keeps an older state for another one than it had promised to",
-        expected: &[("a′", "1:0.2 of key:0, promised to be kept for")],
+        anomaly: "a peer recovers a stale hint",
+        expected: &[("a′", "1:0.2 of key:0, acknowledged as a hint for")],
         build: |fixture| {
             fixture.acknowledges_hint(entry(&[1], &[]));
             fixture.acknowledges_hint(entry(&[2], &[1]));
@@ -152,8 +152,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a peer that has handed nothing over has lost what it kept",
-        expected: &[("a′", "of key:0, promised to be kept for")],
+        anomaly: "a peer loses an undelivered hint",
+        expected: &[("a′", "of key:0, acknowledged as a hint for")],
         build: |fixture| {
             fixture.acknowledges_hint(entry(&[1], &[]));
             let is_pending = fixture.either(false, true);

@@ -31,7 +31,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "what expires takes along what it had not replaced",
+        anomaly: "expiry removes a sibling",
         expected: &[("a", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
@@ -51,7 +51,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "what expires uncovers what it had replaced",
+        anomaly: "expiry resurrects a superseded value",
         expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2")],
         build: |fixture| {
             fixture.write(put(1));
@@ -61,7 +61,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read misses what has not expired yet",
+        anomaly: "a read misses a value that has not expired yet",
         expected: &[("e", "v1 of key 0 path ``, acknowledged")],
         build: |fixture| {
             fixture.write(put(1).until_ms(1_000));
@@ -69,16 +69,16 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a peer shows what has expired by its own clock",
-        expected: &[("x", "A shows v1 of key 0 path `` at 1000 ms, expired at 1000 ms")],
+        anomaly: "a peer returns a value that has expired by its own clock",
+        expected: &[("x", "A returned v1 of key 0 path `` at 1000 ms, expired at 1000 ms")],
         build: |fixture| {
             fixture.write(put(1).until_ms(1_000));
             fixture.shows(&[1], fixture.either(999, 1_000));
         },
     },
     Trial {
-        anomaly: "an owner keeps what expired long ago",
-        expected: &[("x", "A keeps 0000000000000001:0.1 of key 0, to be dropped 4 s ago")],
+        anomaly: "an owner keeps a value that expired long ago",
+        expected: &[("x", "A keeps 0000000000000001:0.1 of key 0, due for purging 4 s ago")],
         build: |fixture| fixture.keeps_until(fixture.either(5_001, 1_000), 5_000),
     },
     Trial {
@@ -107,7 +107,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a copy of what was written for ever expires",
+        anomaly: "a copy of a value without a TTL expires",
         expected: &[("x", "a version of v1 expires at 1000 ms")],
         build: |fixture| {
             fixture.write(put(1));

@@ -47,7 +47,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a listing lacks a key that is there",
+        anomaly: "a scan misses a live key",
         expected: &[("c", "B does not list a key that is there: 0")],
         build: |fixture| {
             fixture.write(put(1));
@@ -56,7 +56,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a listing names a key that is gone",
+        anomaly: "a scan returns a key that is gone",
         expected: &[("c", "B lists a key that is gone: 1")],
         build: |fixture| {
             fixture.write(put(1));
@@ -66,7 +66,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a listing names a key that nobody wrote",
+        anomaly: "a scan returns a key that was never written",
         expected: &[("b: phantom", "B lists b\"nonsense\", which nobody wrote")],
         build: |fixture| {
             fixture.write(put(1));
@@ -75,7 +75,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a listing names a key twice",
+        anomaly: "a scan returns a key twice",
         expected: &[("c", "B lists a key twice: 0")],
         build: |fixture| {
             fixture.write(put(1));
@@ -84,7 +84,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "an owner holds another value than was read from all",
+        anomaly: "an owner differs from the R=all read",
         expected: &[("c", "B holds {} of key 0, and R=all read {v1}"), ("c", "B and A differ in key 0")],
         build: |fixture| {
             fixture.write(put(1));
@@ -92,7 +92,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "all owners hold what was not read from all",
+        anomaly: "all owners hold a value that the R=all read missed",
         expected: &[("c", "A holds {v1} of key 0, and R=all read {}"), ("c", "B holds {v1} of key 0, and R=all read {}")],
         build: |fixture| {
             fixture.write(put(1));
@@ -108,15 +108,15 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "an owner does not tell what it holds",
-        expected: &[("c", "B does not tell what it holds of key 0")],
+        anomaly: "an owner does not return its entry",
+        expected: &[("c", "B did not return its entry for key 0")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.owners_hold(&[1], [Some(entry(&[1], &[])), fixture.either(Some(entry(&[1], &[])), None)], 0);
         },
     },
     Trial {
-        anomaly: "an owner has dropped what has not expired",
+        anomaly: "an owner has dropped a value that has not expired",
         expected: &[("c", "B holds {} of key 0, and R=all read {v1}"), ("c", "B and A differ in key 0")],
         build: |fixture| {
             fixture.write(put(1).until_ms(1_000));

@@ -13,7 +13,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "of two concurrent writes one is swallowed",
+        anomaly: "one of two concurrent writes is lost",
         expected: &[("a", "LOST v3, acknowledged, of key 0")],
         build: |fixture| {
             fixture.write(put(1));
@@ -23,7 +23,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a write replaces what its context had not seen",
+        anomaly: "a write replaces a value outside its context",
         expected: &[("a", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
@@ -32,7 +32,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a removal takes what its context had not seen",
+        anomaly: "a removal deletes a value outside its context",
         expected: &[("a", "LOST v2, acknowledged")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
@@ -42,10 +42,10 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a removal takes what its context had not seen, and its receipt says so",
+        anomaly: "a removal deletes a value outside its context, and its receipt lists it",
         expected: &[
             ("b: swallowed", "the removal of client 1 at 21 ms"),
-            ("b: swallowed", "covered [v2] of key 0, which its context had not seen"),
+            ("b: swallowed", "superseded [v2] of key 0, which its context had not seen"),
         ],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
@@ -55,7 +55,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a removal that was refused has removed",
+        anomaly: "a rejected delete takes effect",
         expected: &[("a", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
@@ -74,7 +74,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "an unanswered blind write covers what began when it was over",
+        anomaly: "an unknown blind write supersedes a later write",
         expected: &[("a", "LOST v2, acknowledged")],
         build: |fixture| {
             fixture.write(fixture.either(put(1).pending_forever(), put(1).unanswered()));
@@ -83,7 +83,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a blind write swallows what its receipt does not list",
+        anomaly: "a blind write supersedes a value that its receipt does not list",
         expected: &[("a", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
@@ -92,7 +92,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a patch takes the leaf beside it along",
+        anomaly: "a patch deletes an unrelated leaf",
         expected: &[("a", "LOST v2, acknowledged, of key 0 path `b`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
@@ -101,7 +101,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a patch beside another is undone, and its leaf is empty",
+        anomaly: "one of two concurrent patches is lost",
         expected: &[("a", "LOST v4, acknowledged, of key 0 path `b`"), ("a", "LOST v2, acknowledged, of key 0 path `b`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
@@ -128,7 +128,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a lost disk takes what others had acknowledged too",
+        anomaly: "a disk loss destroys a replicated value",
         expected: &[("a", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.set_disk_lost(true);

@@ -63,14 +63,14 @@ fn mismatch(trial: &Trial) -> Option<String> {
     let unexpected =
         violations.iter().filter(|violation| !trial.expected.iter().any(|expected| matches(violation, expected))).count();
     let is_valid = missing == 0 && unexpected == 0;
-    (!is_valid).then(|| format!("{}: {missing} things unsaid, {unexpected} said besides: {violations:?}", trial.anomaly))
+    (!is_valid).then(|| format!("{}: {missing} violations missing, {unexpected} unexpected: {violations:?}", trial.anomaly))
 }
 
 #[test]
 fn valid_histories_are_accepted() {
     for trial in trials() {
         let violations = verdict(trial, false);
-        assert!(violations.is_empty(), "the good twin of: {}: {violations:#?}", trial.anomaly);
+        assert!(violations.is_empty(), "valid history rejected: {}: {violations:#?}", trial.anomaly);
     }
 }
 

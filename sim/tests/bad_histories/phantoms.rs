@@ -6,7 +6,7 @@ use super::testing::{json, put, read, set};
 
 pub const TRIALS: &[Trial] = &[
     Trial {
-        anomaly: "a value is there that nobody wrote",
+        anomaly: "a value is live that was never written",
         expected: &[("b: phantom", "v77 of key 0 was never written (after healing)")],
         build: |fixture| {
             fixture.write(put(1));
@@ -14,7 +14,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a value is there that was written to another key",
+        anomaly: "a value is live that was written to another key",
         expected: &[("b: phantom", "v1 was written to key 0 and is in key 1 (after healing)")],
         build: |fixture| {
             fixture.write(put(1));
@@ -24,15 +24,15 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a value is there whose writer was told that nothing was done",
-        expected: &[("b: phantom", "v1 of key 0 is there, though its client was told that nothing was done (after healing)")],
+        anomaly: "a rejected write is live",
+        expected: &[("b: phantom", "v1 of key 0 is live, although its write was rejected (after healing)")],
         build: |fixture| {
             fixture.write(fixture.either(put(1).unanswered(), put(1).refused()));
             fixture.ends_with(&[1]);
         },
     },
     Trial {
-        anomaly: "a read shows a value that nobody wrote",
+        anomaly: "a read returns a value that was never written",
         expected: &[("b: phantom", "v77 of key 0 was never written (read by client 2 at 20 ms)")],
         build: |fixture| {
             fixture.write(put(1));
@@ -40,7 +40,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read shows a value of another key",
+        anomaly: "a read returns a value of another key",
         expected: &[("b: phantom", "v1 was written to key 0 and is in key 1 (read by client 2")],
         build: |fixture| {
             fixture.write(put(1));
@@ -48,24 +48,24 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read shows what was refused",
-        expected: &[("b: phantom", "v1 of key 0 is there, though its client was told that nothing was done (read by client 2")],
+        anomaly: "a read returns a value that was refused",
+        expected: &[("b: phantom", "v1 of key 0 is live, although its write was rejected (read by client 2")],
         build: |fixture| {
             fixture.write(put(1).refused());
             fixture.read(read(fixture.either(&[], &[1])));
         },
     },
     Trial {
-        anomaly: "a read shows a value before it was written",
-        expected: &[("b: phantom", "v1 was shown before it was written (read by client 2 at 10 ms)")],
+        anomaly: "a read returns a value before it was written",
+        expected: &[("b: phantom", "v1 was returned before it was written (read by client 2 at 10 ms)")],
         build: |fixture| {
             fixture.read(read(&[1]));
             fixture.write(fixture.either(put(1).concurrent(), put(1).sequential()));
         },
     },
     Trial {
-        anomaly: "a read of a path shows a leaf that lies beside it",
-        expected: &[("b: phantom", "v2 of key 0 path `b` was shown at `a` (read by client 2")],
+        anomaly: "a read of a path returns a leaf that lies beside it",
+        expected: &[("b: phantom", "v2 of key 0 path `b` was returned at `a` (read by client 2")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.read(read(fixture.either(&[1], &[1, 2])).at("a"));
@@ -88,7 +88,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a message holds what is no value",
+        anomaly: "a message holds a malformed value",
         expected: &[("b: phantom", "of key 0 holds \"rubbish\"")],
         build: |fixture| {
             fixture.write(put(1));
@@ -105,8 +105,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "an answer shows what its dots do not name",
-        expected: &[("b: phantom", "an answer for key 0 shows {v1, v2}, and its dots name {v1}")],
+        anomaly: "a response contains a value without its dot",
+        expected: &[("b: phantom", "a response for key 0 contains {v1, v2}, but its dots map to {v1}")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
             fixture.write(put(2).context(&[]));
@@ -116,8 +116,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "an answer does not show what its dots name, and says that it hides nothing",
-        expected: &[("b: phantom", "an answer for key 0 shows {v1}, and its dots name {v1, v2}")],
+        anomaly: "a response omits a value without reporting it as hidden",
+        expected: &[("b: phantom", "a response for key 0 contains {v1}, but its dots map to {v1, v2}")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
             fixture.write(put(2).context(&[]));

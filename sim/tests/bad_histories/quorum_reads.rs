@@ -13,7 +13,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read misses what was acknowledged before it began, and not while it was under way",
+        anomaly: "a read misses a write acknowledged before it began",
         expected: &[("e", "v1 of key 0 path ``, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
@@ -21,7 +21,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read from a quorum that meets that of the write misses it",
+        anomaly: "a read with an overlapping quorum misses a write",
         expected: &[("e", "v1 of key 0 path ``, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
@@ -29,7 +29,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a disk was lost, and a read misses what a majority had acknowledged",
+        anomaly: "a disk was lost, and a read misses a value that a majority had acknowledged",
         expected: &[("e", "v1 of key 0 path ``, acknowledged")],
         build: |fixture| {
             fixture.set_disk_lost(true);
@@ -38,7 +38,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read shows the past",
+        anomaly: "a read is stale",
         expected: &[("e", "v2 of key 0 path ``, acknowledged at 25 ms, was not seen"), ("e", "v1 of key 0, replaced by a write")],
         build: |fixture| {
             fixture.write(put(1));
@@ -47,8 +47,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read shows a replaced value beside what replaced it",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was shown")],
+        anomaly: "a read returns a replaced value alongside its successor",
+        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -56,8 +56,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read shows what was deleted",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was shown")],
+        anomaly: "a read returns a value that was deleted",
+        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(delete().context(&[1]));
@@ -65,8 +65,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read shows what a blind write covered, as its receipt says",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was shown")],
+        anomaly: "a read returns a value that a blind write superseded",
+        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(put(1).acked_by(1));
             fixture.write(put(2).superseding(fixture.either(&[], &[1])));
@@ -82,8 +82,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read shows the leaf that a patch replaced",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was shown")],
+        anomaly: "a read returns the leaf that a patch replaced",
+        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));
@@ -99,7 +99,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read of a path misses its leaf, and what was set beside it is no excuse",
+        anomaly: "a read of a path misses its leaf after an unrelated patch",
         expected: &[("e", "v1 of key 0 path `c.x`, acknowledged")],
         build: |fixture| {
             fixture.write(json(&[("c.x", 1)]));
@@ -108,8 +108,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a read of a path shows the leaf that a patch replaced",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was shown")],
+        anomaly: "a read of a path returns the leaf that a patch replaced",
+        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));

@@ -5,7 +5,7 @@ use super::testing::{delete, json, put, read, remove, set};
 
 pub const TRIALS: &[Trial] = &[
     Trial {
-        anomaly: "a deleted value is back",
+        anomaly: "a deleted value is resurrected",
         expected: &[("b: resurrected", "[v1] of key 0 is live, though the removal of client 1 at 20 ms")],
         build: |fixture| {
             fixture.write(put(1));
@@ -14,7 +14,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a value deleted without a context is back",
+        anomaly: "a value deleted without a context is resurrected",
         expected: &[
             ("b: resurrected", "[v1] of key 0 is live"),
             ("b: blind write", "v1 of key 0 was acknowledged before the removal"),
@@ -26,7 +26,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a removed path is back",
+        anomaly: "a removed path is resurrected",
         expected: &[("b: resurrected", "[v2] of key 0 is live")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("c.x", 2)]));
@@ -35,7 +35,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a deleted value is back where a disk was lost",
+        anomaly: "a deleted value is resurrected where a disk was lost",
         expected: &[("b: resurrected", "[v1] of key 0 is live")],
         build: |fixture| {
             fixture.set_disk_lost(true);
@@ -45,7 +45,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a replaced value stands beside what replaced it",
+        anomaly: "a superseded value remains as a sibling",
         expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `` of client 1 at 20 ms")],
         build: |fixture| {
             fixture.write(put(1));
@@ -54,7 +54,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a replaced value is back in the place of what replaced it",
+        anomaly: "a superseded value survives instead of its successor",
         expected: &[("b: false sibling", "[v1] of key 0 is live"), ("a", "LOST v2")],
         build: |fixture| {
             fixture.write(put(1));
@@ -63,7 +63,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "two values stand side by side, and the context of one had seen the other",
+        anomaly: "one sibling is in the causal context of the other",
         expected: &[("b: false sibling", "[v1] of key 0 is live")],
         build: |fixture| {
             fixture.write(put(1));
@@ -72,7 +72,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "what an unanswered write replaced is back, though a client was shown that write",
+        anomaly: "a value superseded by an unknown write survives after that write was read",
         expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2")],
         build: |fixture| {
             fixture.write(put(1));
@@ -82,7 +82,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "what a receipt lists as covered is back",
+        anomaly: "a value that a receipt lists as superseded survives",
         expected: &[("b: false sibling", "[v1] of key 0 is live")],
         build: |fixture| {
             fixture.write(put(1).acked_by(1));
@@ -91,7 +91,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "siblings too many, and no disk was lost",
+        anomaly: "an extra sibling exists without disk loss",
         expected: &[("b: false sibling", "[v1] of key 0 is live")],
         build: |fixture| {
             fixture.write(put(1));
@@ -101,7 +101,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a patch leaves what it replaced at its path",
+        anomaly: "a patch leaves a value that it replaced at its path",
         expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v3 at `a`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
@@ -128,7 +128,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a blind write leaves what was acknowledged before it began",
+        anomaly: "a blind write leaves a value that was acknowledged before it began",
         expected: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
         build: |fixture| {
             fixture.write(put(1));
@@ -137,7 +137,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a blind removal leaves what was acknowledged before it began",
+        anomaly: "a blind removal leaves a value that was acknowledged before it began",
         expected: &[("b: blind write", "v1 of key 0 was acknowledged before the removal")],
         build: |fixture| {
             fixture.write(put(1));
@@ -146,7 +146,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a blind patch leaves what was acknowledged at its path before it began",
+        anomaly: "a blind patch leaves a value that was acknowledged at its path before it began",
         expected: &[("b: blind write", "v2 of key 0 was acknowledged before the write of v3 at `b`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
@@ -155,7 +155,7 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a blind write leaves what a quorum that meets its own had acknowledged",
+        anomaly: "a blind write leaves a value acknowledged by an overlapping quorum",
         expected: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
         build: |fixture| {
             fixture.write(put(1));

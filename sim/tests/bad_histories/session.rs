@@ -6,7 +6,7 @@ use super::testing::{json, put, read, set};
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a session goes backwards",
-        expected: &[("d", "the session had seen v1 of key 0, the answer has not")],
+        expected: &[("d", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.read(read(&[]).from(1).in_session(fixture.either(&[], &[1])));
@@ -14,7 +14,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a session does not find its own write",
-        expected: &[("d", "the session had seen v2 of key 0, the answer has not")],
+        expected: &[("d", "the session had seen v2 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(put(1).acked_by(1));
             fixture.write(put(2).context(&[1]).acked_by(1));
@@ -22,8 +22,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a session does not find what was never acknowledged, but shown to it",
-        expected: &[("d", "the session had seen v1 of key 0, the answer has not")],
+        anomaly: "a session loses an unacknowledged value that it has read",
+        expected: &[("d", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(put(1).unanswered());
             fixture.read(read(&[1]).from(1));
@@ -32,15 +32,15 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a session asks for a path, and its leaf is gone",
-        expected: &[("d", "the session had seen v1 of key 0, the answer has not")],
+        expected: &[("d", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]).acked_by(1));
             fixture.read(read(fixture.either(&[1], &[])).at("a").from(1).in_session(&[1, 2]));
         },
     },
     Trial {
-        anomaly: "a session finds its leaf gone, and a patch of another leaf is no excuse",
-        expected: &[("d", "the session had seen v1 of key 0, the answer has not")],
+        anomaly: "a session finds its leaf gone after an unrelated patch",
+        expected: &[("d", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]).acked_by(1));
             fixture.write(set(fixture.either("a", "b"), 3).context(&[1, 2]).acked_by(1));

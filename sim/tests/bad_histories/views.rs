@@ -21,7 +21,7 @@ fn record(incarnation: u32) -> MemberRecord {
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "an older record takes the place of a newer one",
-        expected: &[("m", "of 00000000000000000000000000000001 it knew")],
+        expected: &[("m", "of 00000000000000000000000000000001 regressed")],
         build: |fixture| {
             let mut view_tracker = ViewTracker::default();
             fixture.violations.extend(view_tracker.record(MEMBER, (rank(5, 1), rank(5, 1))));
@@ -30,8 +30,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "a member is believed by what was said of an earlier start",
-        expected: &[("m", "of 00000000000000000000000000000001 it knew")],
+        anomaly: "a member's state regresses to an earlier generation",
+        expected: &[("m", "of 00000000000000000000000000000001 regressed")],
         build: |fixture| {
             let mut view_tracker = ViewTracker::default();
             fixture.violations.extend(view_tracker.record(MEMBER, (rank(5, 1), rank(5, 2))));
@@ -40,8 +40,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "after healing a member is believed to be what it was before",
-        expected: &[("m", "A says")],
+        anomaly: "a stale member record remains after healing",
+        expected: &[("m", "A has the record")],
         build: |fixture| {
             let known = fixture.either(record(2), record(1));
             let member_view = MemberView { rank: known.rank(), record: Some(known), is_dead: false };
@@ -49,8 +49,8 @@ pub const TRIALS: &[Trial] = &[
         },
     },
     Trial {
-        anomaly: "after healing a member that lives is believed to be dead",
-        expected: &[("m", "A says")],
+        anomaly: "a live member is marked dead after healing",
+        expected: &[("m", "A has the record")],
         build: |fixture| {
             let member_view = MemberView { rank: rank(5, 2), record: Some(record(2)), is_dead: fixture.either(false, true) };
             fixture.violations.extend(differs(&record(2), &member_view));

@@ -29,8 +29,10 @@ impl World {
             Reply::Listed(listed) => {
                 let keys: Vec<Option<KeyId>> = listed.keys.iter().map(|key| key_of(key)).collect();
                 if keys.iter().any(|key| key.is_none_or(|key| key.0 >= self.plan.clients.keys)) {
-                    self.violations
-                        .push(Violation::new("b: phantom", format!("a key that nobody wrote is listed: {:?}", listed.keys)));
+                    self.violations.push(Violation::new(
+                        "b: phantom",
+                        format!("a scan returned a key that was never written: {:?}", listed.keys),
+                    ));
                 }
                 self.clients[c].listed.extend(keys.into_iter().flatten());
                 if listed.more
@@ -63,25 +65,28 @@ impl World {
                     FailureKind::TooManySiblings => self.give_up_or_retry(c, false),
                     FailureKind::Unknown => {
                         if pending.write.is_none() {
-                            let what = format!("a read is unknown: {}", failure.message);
+                            let what = format!("a read failed with an unknown outcome: {}", failure.message);
                             self.violations.push(Violation::new("i", what));
                         }
                         self.on_no_response(origin);
                     }
                     FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext => {
-                        let what = format!("{:?} is refused as {:?}: {}", pending.operation.request, failure.kind, failure.message);
+                        let what =
+                            format!("{:?} was rejected as {:?}: {}", pending.operation.request, failure.kind, failure.message);
                         self.violations.push(Violation::new("i", what));
                     }
                 }
             }
-            other => self.violations.push(Violation::new("i", format!("client {} is answered {other:?}", origin.client))),
+            other => {
+                self.violations.push(Violation::new("i", format!("client {} got the unexpected response {other:?}", origin.client)))
+            }
         }
     }
 
     fn on_written(&mut self, c: usize, receipt: &Receipt) {
         let Some(pending) = self.clients[c].pending.as_ref() else { return };
         let (Some(id), key) = (pending.write, pending.operation.key) else {
-            return self.violations.push(Violation::new("i", "a read is answered as a write"));
+            return self.violations.push(Violation::new("i", "a read got a write response"));
         };
         let own_increments = pending.own_increments;
         let (w, is_retried) = (quorum_size(pending.operation.quorum, self.replicas()), pending.uncertain);
@@ -148,7 +153,7 @@ impl World {
         let Some(pending) = client.pending.as_ref() else { return };
         let key = pending.operation.key;
         let Request::Get(get) = &pending.operation.request else {
-            return self.violations.push(Violation::new("i", "a write is answered as a read"));
+            return self.violations.push(Violation::new("i", "a write got a read response"));
         };
         let (is_partial, wanted) = (!get.path.is_empty(), quorum_size(pending.operation.quorum, replicas));
         if usize::from(answered) < wanted {
@@ -178,7 +183,7 @@ impl World {
 
     fn on_crdt_found(&mut self, c: usize, found: Found) {
         if !found.conflicts.is_empty() {
-            let what = format!("a counter or a set is in conflict with itself: {:?}", found.conflicts);
+            let what = format!("a counter or set has siblings: {:?}", found.conflicts);
             self.violations.push(Violation::new("n", what));
         }
         let owners = usize::from(found.answered.saturating_sub(found.stood_in));
