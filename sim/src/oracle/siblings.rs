@@ -5,7 +5,7 @@ use crate::history::{History, KeyId, Outcome, Scope, Values, Write};
 
 /// The final state of one key, and the run conditions that affect its checks.
 #[derive(Clone, Debug)]
-pub struct FinalState {
+pub struct HealedKey {
     /// The key.
     pub key: KeyId,
     /// The values that are live.
@@ -21,7 +21,7 @@ pub struct FinalState {
 }
 
 /// Checks the final state of a key.
-pub fn check(history: &History, state: &FinalState) -> Vec<Violation> {
+pub fn check(history: &History, state: &HealedKey) -> Vec<Violation> {
     let mut violations = Vec::new();
     violations.extend(phantoms(history, state.key, &state.live, "after healing"));
     violations.extend(lost(history, state));
@@ -53,7 +53,7 @@ pub fn phantoms(history: &History, key: KeyId, live: &Values, when: &str) -> Vec
 }
 
 /// Oracle a: every acknowledged value is live or may have been superseded.
-fn lost(history: &History, state: &FinalState) -> Vec<Violation> {
+fn lost(history: &History, state: &HealedKey) -> Vec<Violation> {
     let explained = explained(history, (state.key, ""), &state.live, u64::MAX, state.wall_ms);
     let acked = history.of_key(state.key).filter(|write| write.is_acked());
     let missing = acked.flat_map(|write| &write.values).filter(|(_, value)| !explained.contains(value));
@@ -66,7 +66,7 @@ fn lost(history: &History, state: &FinalState) -> Vec<Violation> {
 ///
 /// A write took effect if it was acknowledged, or if one of its values is live or was read. Each write is checked against the
 /// values that it superseded directly, which covers a chain of writes link by link.
-fn resurrected(history: &History, state: &FinalState) -> Vec<Violation> {
+fn resurrected(history: &History, state: &HealedKey) -> Vec<Violation> {
     let shown: Values =
         history.reads().iter().filter(|read| read.key == state.key).flat_map(|read| read.shown.iter().copied()).collect();
     let has_effect = |write: &&Write| {
@@ -90,7 +90,7 @@ fn resurrected(history: &History, state: &FinalState) -> Vec<Violation> {
 
 /// A write supersedes only values in its causal context, including those already superseded there. Without this check, a receipt
 /// could excuse the loss of a concurrent write.
-fn superseded_unseen(history: &History, state: &FinalState) -> Vec<Violation> {
+fn superseded_unseen(history: &History, state: &HealedKey) -> Vec<Violation> {
     let mut violations = Vec::new();
     for write in history.of_key(state.key).filter(|write| write.scope == Scope::Whole && !write.is_retried) {
         let (Some(context), true) = (&write.context, write.is_acked()) else { continue };
@@ -110,7 +110,7 @@ fn superseded_unseen(history: &History, state: &FinalState) -> Vec<Violation> {
 /// A blind write supersedes every write acknowledged earlier by an overlapping quorum. This is checked only for deletes and for
 /// writes whose values are all still live, since a replica where the write is already superseded reports no siblings. Clocks must
 /// also agree: a write never supersedes a later timestamp, or two writes could supersede each other.
-fn blind_write_survivors(history: &History, state: &FinalState) -> Vec<Violation> {
+fn blind_write_survivors(history: &History, state: &HealedKey) -> Vec<Violation> {
     let mut violations = Vec::new();
     for write in history.of_key(state.key).filter(|write| write.context.is_none()) {
         let Outcome::Acked { w, .. } = write.outcome else { continue };
@@ -194,7 +194,7 @@ mod tests {
         }
 
         fn check_at(&self, live: &[u64], wall_ms: u64) -> Vec<&'static str> {
-            let state = FinalState { key: KEY, live: ids(live), replicas: 3, disks_lost: false, clocks_agree: true, wall_ms };
+            let state = HealedKey { key: KEY, live: ids(live), replicas: 3, disks_lost: false, clocks_agree: true, wall_ms };
             check(&self.history, &state).into_iter().map(|violation| violation.oracle).collect()
         }
     }

@@ -6,7 +6,7 @@ use crate::history::{KeyId, Values, key_name};
 use crate::node::clock::EPOCH_MS;
 use crate::oracle::crdts::{self, Guarantees};
 use crate::oracle::owners::{self, OwnerState};
-use crate::oracle::siblings::{self, FinalState};
+use crate::oracle::siblings::{self, HealedKey};
 use crate::oracle::{Violation, reads};
 use crate::plan::schedule::Occurrence;
 use crate::trace::filter::writes_of;
@@ -291,7 +291,7 @@ impl World {
         }
         for (key, live) in finals {
             let healed =
-                FinalState { key: *key, live: live.clone(), replicas, disks_lost: self.disks_lost > 0, clocks_agree, wall_ms };
+                HealedKey { key: *key, live: live.clone(), replicas, disks_lost: self.disks_lost > 0, clocks_agree, wall_ms };
             self.violations.extend(siblings::check(&self.history, &healed));
             let paths =
                 live.iter().filter_map(|value| Some(self.history.write_of(*value)?.1)).collect::<std::collections::BTreeSet<_>>();

@@ -7,7 +7,7 @@ use sim::chaos::verdict::{self, Aftermath};
 use sim::history::{Expiry, History, KeyId, Outcome, Read, Scope, Target, ValueId, Values, Write, WriteId};
 use sim::oracle::dots::Dots;
 use sim::oracle::durability::Shadow;
-use sim::oracle::siblings::{self, FinalState};
+use sim::oracle::siblings::{self, HealedKey};
 use sim::oracle::{Violation, reads};
 use std::cell::Cell;
 
@@ -147,7 +147,7 @@ impl Fixture {
         found.extend(reads::check(history, REPLICAS, min_acks));
         for (key, states) in &self.aftermath.states {
             let healed =
-                |live: &Values| FinalState { key: *key, live: live.clone(), replicas: REPLICAS, disks_lost, clocks_agree, wall_ms };
+                |live: &Values| HealedKey { key: *key, live: live.clone(), replicas: REPLICAS, disks_lost, clocks_agree, wall_ms };
             found.extend(states.iter().flat_map(|(_, live)| siblings::check(history, &healed(live))));
         }
         // The chaos harness's checks, which here make no allowance for faults or expiry.
