@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 #[derive(Parser)]
-#[command(category = "Deterministic simulation and fault injection for henge")]
+#[command(about = "Deterministic simulation and fault injection for henge")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

@@ -12,7 +12,7 @@ fn idle_gossip_traffic_does_not_grow_with_cluster_size() {
 fn all_peers_detect_a_failure() {
     for count in [5, 40] {
         let deaths = detection_times(count, 10, 1);
-        assert!(deaths.known >= 9, "{deaths:?}: at most one peer may restart undetected");
+        assert!(deaths.detected >= 9, "{deaths:?}: at most one peer may restart undetected");
         assert!(deaths.p99_ms < 30_000, "{deaths:?}");
     }
 }
