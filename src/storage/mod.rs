@@ -8,7 +8,7 @@
 //! | `trie` | The Merkle trie of one partition |
 //! | `log` | Records, segments, the WAL writer and its flush policy |
 //! | `meta` | Identity, member records, completeness, fences |
-//! | `coded` | Public codecs for the on-disk structures |
+//! | `codec` | Public codecs for the on-disk structures |
 //! | `index` | Partitions, hints, expiries and live bytes |
 //! | `cache` | The record cache and the memory budget |
 //! | `checkpoint` | Checkpoint files and their schedule |
@@ -23,7 +23,8 @@
 mod cache;
 mod check;
 mod checkpoint;
-pub mod coded;
+pub mod codec;
+mod compat;
 mod index;
 mod io;
 mod job;
@@ -34,11 +35,14 @@ mod recovery;
 mod store;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;
 pub mod trie;
 
 pub use cache::budget::Memory;
 pub use check::{CheckError, Checked, CheckedSegment, Finding, Holds, check, repair};
 pub use checkpoint::{BlockPlace, StoreImage, StoreManifest};
+pub use compat::*;
 pub use index::expiry::{Expiry, has_expired};
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};
 pub use job::{DiskDone, DiskJob, execute, read_at_once};

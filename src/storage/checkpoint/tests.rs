@@ -4,7 +4,7 @@ use super::manifest::{Copies, Manifest, Part};
 use super::{CHECKPOINT_DIR, HEADER_BYTES};
 use crate::message::SyncMode;
 use crate::ring::PartitionId;
-use crate::storage::coded::mend_checksum;
+use crate::storage::codec::mend_checksum;
 use crate::storage::log::frame;
 use crate::storage::log::segment::TMP_DIR;
 use crate::storage::testing::harness::{Harness, WALL_MS, check_property, copy, open, state, steps, with_checkpoint};

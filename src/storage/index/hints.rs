@@ -274,5 +274,4 @@ impl TargetQueue {
 }
 
 #[cfg(test)]
-#[path = "hints_tests.rs"]
 mod tests;

@@ -568,5 +568,4 @@ impl Reader<'_> {
 }
 
 #[cfg(test)]
-#[path = "record_tests.rs"]
 mod tests;

@@ -296,5 +296,4 @@ pub(in crate::storage) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>
 }
 
 #[cfg(test)]
-#[path = "scrub_tests.rs"]
 mod tests;

@@ -141,5 +141,4 @@ pub(in crate::storage) fn load<D: Disk>(disk: &D, job: &LoadPartition) -> Partit
 }
 
 #[cfg(test)]
-#[path = "unload_tests.rs"]
 mod tests;

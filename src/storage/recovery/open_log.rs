@@ -223,5 +223,4 @@ fn writable_segments<D: Disk>(
 }
 
 #[cfg(test)]
-#[path = "open_log_tests.rs"]
 mod tests;

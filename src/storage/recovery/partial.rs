@@ -83,5 +83,4 @@ impl PartialPartition {
 }
 
 #[cfg(test)]
-#[path = "partial_tests.rs"]
 mod tests;

@@ -12,7 +12,7 @@ use crate::message::Position;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
 use crate::storage::checkpoint::schedule::{DirtyParts, parts_of};
-use crate::storage::coded::decode_change;
+use crate::storage::codec::decode_change;
 use crate::storage::index::Index;
 use crate::storage::io::disk::Disk;
 use crate::storage::log::corrupt_range::Gap;

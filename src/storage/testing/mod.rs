@@ -1,5 +1,4 @@
-//! Test support, and the check of the documented formats.
+//! Test support.
 
-mod formats;
 pub(super) mod harness;
 pub(crate) mod memory_disk;

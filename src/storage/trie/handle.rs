@@ -55,7 +55,7 @@ impl Kind {
         self.0 as usize & 15
     }
 
-    /// Slot size in bytes. See node.rs, leaf.rs and text.rs for the layouts.
+    /// Slot size in bytes. See node.rs, leaf.rs and label.rs for the layouts.
     #[inline]
     pub(super) const fn bytes(self) -> usize {
         const BYTES: [u16; KINDS] = [0, 48, 108, 192, 320, 576, 1052, 32, 40, 48, 64, 96, 64, 0, 0, 0];

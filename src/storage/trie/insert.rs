@@ -1,7 +1,7 @@
 //! Insertion: descend, make one change, then update the counts and Merkle hashes along the path.
 
 use super::handle::Handle;
-use super::{Place, Slot, Summary, Trie, node, text};
+use super::{Place, Slot, Summary, Trie, label, node};
 use crate::limits::KEY_BYTES_MAX;
 
 impl Trie {
@@ -48,7 +48,7 @@ impl Trie {
         loop {
             let kind = handle.kind();
             let bytes = self.slabs.get(handle);
-            let below = self.slabs.text_strip(bytes, text::place(kind), rest);
+            let below = self.slabs.text_strip(bytes, label::place(kind), rest);
             if kind.is_leaf() {
                 if below.is_some_and(<[u8]>::is_empty) {
                     return Some(self.slabs.leaf_replace(handle, slot));

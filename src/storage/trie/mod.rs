@@ -18,17 +18,17 @@
 //! All traversals are iterative, since a 4,096-byte key can be 4,096 nodes deep.
 
 mod check;
-mod compare;
+mod codec;
 mod handle;
-mod image;
 mod insert;
+mod label;
 mod leaf;
+mod merkle;
 mod nibbles;
 mod node;
 mod remove;
 mod scan;
 mod slab;
-mod text;
 
 #[cfg(test)]
 mod tests;
@@ -38,8 +38,8 @@ use handle::{Handle, Kind};
 use slab::Slabs;
 
 pub use check::Contradiction;
-pub use compare::Children;
-pub(in crate::storage) use image::TrieDecoder;
+pub(in crate::storage) use codec::TrieDecoder;
+pub use merkle::Children;
 pub use nibbles::Nibbles;
 pub use scan::Scan;
 

@@ -1,7 +1,7 @@
 //! Removal. A node left with one entry is collapsed, so the shape is as if the key had never been inserted.
 
 use super::handle::Handle;
-use super::{Slot, Trie, node, text};
+use super::{Slot, Trie, label, node};
 
 impl Trie {
     /// Removes the key and returns its value.
@@ -34,7 +34,7 @@ impl Trie {
                 return None;
             }
             let bytes = self.slabs.get(handle);
-            rest = self.slabs.text_strip(bytes, text::place(kind), rest)?;
+            rest = self.slabs.text_strip(bytes, label::place(kind), rest)?;
             if kind.is_leaf() {
                 return rest.is_empty().then_some(handle);
             }

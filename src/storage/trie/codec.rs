@@ -10,7 +10,7 @@
 
 use super::handle::{CHUNKS_MAX, Handle, Kind};
 use super::slab::{Slabs, u32_at};
-use super::{Slot, Summary, Trie, leaf, node, text};
+use super::{Slot, Summary, Trie, label, leaf, node};
 use crate::limits::KEY_BYTES_MAX;
 use crate::storage::io::varint::Reader;
 use bytes::{BufMut, BytesMut};
@@ -220,9 +220,9 @@ impl TrieDecoder {
 
     /// Validates the label of a node or leaf and returns its length.
     fn check_text(&mut self, handle: Handle) -> Result<usize, BadTrie> {
-        let (at, fits) = text::field(handle.kind());
+        let (at, fits) = label::field(handle.kind());
         let slot = self.slabs.get(handle);
-        if slot[at] != text::LONG {
+        if slot[at] != label::LONG {
             let length = usize::from(slot[at]);
             return if length <= fits { Ok(length) } else { Err(BadTrie("a text overflows its slot")) };
         }
@@ -231,7 +231,7 @@ impl TrieDecoder {
             return Err(BadTrie("a long text has an invalid length"));
         }
         let mut piece = Handle::from_bits(u32_at(slot, at + 3));
-        for _ in 0..length.div_ceil(text::PIECE_TEXT_BYTES) {
+        for _ in 0..length.div_ceil(label::PIECE_TEXT_BYTES) {
             self.reach(piece)?;
             if piece.kind() != Kind::PIECE {
                 return Err(BadTrie("a text continues in a slot that is not a text fragment"));
