@@ -1,7 +1,7 @@
 //! The hint index: each hinted key's targets and record location.
 
 use super::usage::Usage;
-use crate::broken::{Rule, is_broken, mutant};
+use crate::broken::mutant;
 use crate::limits::{HINT_BYTES_MAX, HINTS_MAX};
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
@@ -124,10 +124,10 @@ impl Hints {
 
     /// Inserts or replaces a key's hint. Returns the location of the replaced record.
     pub fn set(&mut self, place: &Place, hint: Hint, dots: impl Iterator<Item = Dot>) -> Option<Location> {
-        if is_broken(Rule::StandInClock) {
+        mutant!(StandInClock, {
             let ghost = self.ghosts.entry(place.0).or_default();
             dots.for_each(|dot| ghost.insert(dot));
-        }
+        });
         let old = self.remove(place);
         self.bytes += hint.bytes;
         self.usage.add(hint.location);
@@ -262,8 +262,7 @@ impl Hints {
 
     /// The clock from which the mutant `standin_clock` fills hint contexts.
     pub fn ghost(&self, partition: PartitionId) -> Option<&Seen> {
-        mutant!(StandInClock, return self.ghosts.get(&partition));
-        None
+        self.ghosts.get(&partition)
     }
 }
 

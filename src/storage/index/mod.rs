@@ -6,7 +6,7 @@ pub(super) mod hints;
 pub(super) mod partition;
 pub(super) mod usage;
 
-use crate::broken::{Rule, is_broken, mutant};
+use crate::broken::mutant;
 use crate::message::Position;
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::log::fields::decode_targets;
@@ -207,9 +207,8 @@ impl Index {
         };
         self.usage.add(location);
         let old = self.release(old);
-        if !is_broken(Rule::ExpiryUnindexed) {
-            self.set_expiry(partition, key, Expiry::of_plain(plain.expiry_ms));
-        }
+        mutant!(ExpiryUnindexed, return Ok(old));
+        self.set_expiry(partition, key, Expiry::of_plain(plain.expiry_ms));
         Ok(old)
     }
 

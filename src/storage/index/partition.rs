@@ -1,7 +1,7 @@
 //! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
 
 use super::expiry::Expiry;
-use crate::broken::{Rule, is_broken, mutant};
+use crate::broken::mutant;
 use crate::message::Position;
 use crate::storage::meta::completeness::Standing;
 use crate::storage::trie::{Summary, Trie};
@@ -103,9 +103,12 @@ impl Partition {
 
     /// Issues a run of `count` dots and returns the first; they enter the clock with their versions. Requires that many to be left.
     pub fn mint(&mut self, actor: Actor, start: Start, count: u32) -> Dot {
-        if is_broken(Rule::DotsWrap) && count > self.dots_left() {
-            self.issued = 0;
-        }
+        mutant!(
+            DotsWrap,
+            if count > self.dots_left() {
+                self.issued = 0
+            }
+        );
         assert!(count <= self.dots_left(), "the coordinator checks that enough dots are left");
         let first = self.issued + 1;
         self.issued += count;

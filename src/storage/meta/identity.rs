@@ -13,7 +13,7 @@
 //!                                  128  ...   zeros, up to 4,096
 //! ```
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::ring::{ClusterId, MemberId};
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::io::varint::Reader;
@@ -158,7 +158,9 @@ fn store_slot<D: Disk>(disk: &D, identity: Identity) -> Result<Identity, DiskErr
         opened => (opened?, false),
     };
     disk.write_at(&file, 0, &encode(&identity))?;
-    if !is_broken(Rule::IdentityUnsynced) {
+    let mut must_sync = true;
+    mutant!(IdentityUnsynced, must_sync = false);
+    if must_sync {
         disk.sync(&file)?;
     }
     if fresh {

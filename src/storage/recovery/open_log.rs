@@ -2,7 +2,7 @@
 
 use super::rebuild::{REFUSED_FILE, quarantine_old_segments, rebuild};
 use super::scan::{Recovered, ScanBounds, read_log};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::message::Position;
 use crate::ring::MemberId;
@@ -180,9 +180,12 @@ fn advance_generation<D: Disk>(
         },
     };
     let mut start = next_start(identity.start, options.wall_ms);
-    if is_broken(Rule::NoStart) && loaded.is_some() {
-        start = Some(identity.start);
-    }
+    mutant!(
+        NoStart,
+        if loaded.is_some() {
+            start = Some(identity.start)
+        }
+    );
     let start = start.ok_or(OpenError::Starts)?;
     let identity = if exists(disk, REFUSED_FILE)? { identity.begin_after_refusal(start) } else { identity.begin(start) };
     let identity = store_identity(disk, identity)?;

@@ -7,7 +7,7 @@
 use super::open_log::{OpenError, OpenOptions, newest_segment};
 use super::replay::replay_log;
 use super::salvage::{Salvaged, read_hint};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::Position;
 use crate::ring::{self, Change, MemberId};
 use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
@@ -78,11 +78,12 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         let owed = encode_targets(owed);
         log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, owed: &owed, key, entry: &entry })?;
     }
-    if is_broken(Rule::HoleClock) {
+    mutant!(
+        HoleClock,
         for (partition, clock) in &salvaged.clocks {
             log.append(&Record::Clock { partition: *partition, epoch: 0, clock: &encode_dots(clock) })?;
         }
-    }
+    );
     let segment = log.finish()?;
     let actor = Actor(random.next_u64());
     tracing::warn!(

@@ -7,7 +7,7 @@ use super::load_checkpoint::{Corruption, Loaded, load};
 use super::partial::PartialPartition;
 use super::repair_marker::digest;
 use super::scan::{Recovered, ScanBounds, read_log};
-use crate::broken::{Rule, is_broken, mutant};
+use crate::broken::mutant;
 use crate::message::Position;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
@@ -389,15 +389,17 @@ impl Replay {
             };
             let clock = &mut index.partition_mut(partition).clock;
             entry.dots().for_each(|dot| clock.insert(dot));
-            if is_broken(Rule::RemovalUnreplayed) && packed.is_empty() {
-                clock.union_with(&gone);
-                return Ok(());
-            }
+            mutant!(
+                RemovalUnreplayed,
+                if packed.is_empty() {
+                    clock.union_with(&gone);
+                    return Ok(());
+                }
+            );
             index.update(partition, &Bytes::copy_from_slice(key), &entry, location);
         }
-        if !is_broken(Rule::GoneUnreplayed) {
-            index.partition_mut(partition).clock.union_with(&gone);
-        }
+        mutant!(GoneUnreplayed, return Ok(()));
+        index.partition_mut(partition).clock.union_with(&gone);
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 //! Each key keeps its latest readable record. That may not be the last one written, so only its live dots and explicit context are
 //! used. The partition clock, and the deletions it implies, are discarded (mutants `hole_clock`, `hole_fill`).
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::Position;
 use crate::ring::MemberId;
 use crate::storage::checkpoint::reader::salvage_tables;
@@ -125,7 +125,8 @@ impl Salvaged {
         match record {
             Record::Membership { index, change } => drop(self.changes.insert(*index, change.to_vec())),
             Record::Entry { partition, key, entry, gone, .. } => {
-                self.remember_clock(*partition, entry, gone);
+                mutant!(HoleClock, self.remember_clock(*partition, entry, gone));
+                mutant!(HoleFill, self.remember_clock(*partition, entry, gone));
                 let key = (*partition, key.to_vec());
                 // Compacted records keep their LSNs, so records are not visited in LSN order.
                 if self.entries.get(&key).is_some_and(|(.., known)| *known > position) {
@@ -155,15 +156,16 @@ impl Salvaged {
             Record::Fence { actor, member, below } => drop(self.fences.insert(*actor, (*member, *below))),
             Record::Member(note) => self.members.replay_or_warn(note),
             Record::Batch(batch) => batch.iter().for_each(|record| self.take(&record, place, position)),
-            Record::Clock { partition, clock, .. } => self.remember_clock(*partition, &[], clock),
+            Record::Clock { partition, clock, .. } => {
+                mutant!(HoleClock, self.remember_clock(*partition, &[], clock));
+                mutant!(HoleFill, self.remember_clock(*partition, &[], clock));
+            }
             Record::Standing { .. } | Record::Mark { .. } | Record::Seal { .. } | Record::Healed { .. } | Record::Moved { .. } => {}
         }
     }
 
+    /// Collects the partition clocks for the mutants `hole_clock` and `hole_fill`.
     fn remember_clock(&mut self, partition: u16, entry: &[u8], seen: &[u8]) {
-        if !is_broken(Rule::HoleClock) && !is_broken(Rule::HoleFill) {
-            return;
-        }
         let clock = self.clocks.entry(partition).or_default();
         if let Ok(seen) = decode_dots(seen) {
             clock.union_with(&seen);
@@ -185,11 +187,12 @@ impl Salvaged {
         let mut packed: &[u8] = &[];
         entry_of(&record, (partition, key), &mut packed);
         let Ok(mut entry) = unpack(&Bytes::copy_from_slice(packed)) else { return Ok(None) };
-        if is_broken(Rule::HoleFill)
-            && let Some(clock) = self.clocks.get(&partition)
-        {
-            entry.fill(clock);
-        }
+        mutant!(
+            HoleFill,
+            if let Some(clock) = self.clocks.get(&partition) {
+                entry.fill(clock)
+            }
+        );
         Ok(Some(entry))
     }
 }

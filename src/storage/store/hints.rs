@@ -115,15 +115,15 @@ impl Store {
             Some(location) => Some((self.entry_at(location)?, self.unsynced.position_of(location))),
             None => None,
         };
-        // `Some` only under the mutant `standin_clock`.
-        match self.index.hints.ghost(partition) {
-            Some(ghost) => {
+        mutant!(
+            StandInClock,
+            if let Some(ghost) = self.index.hints.ghost(partition) {
                 let (mut entry, position) = held.unwrap_or_default();
                 entry.fill(ghost);
-                Ok(Some((entry, position)))
+                return Ok(Some((entry, position)));
             }
-            None => Ok(held),
-        }
+        );
+        Ok(held)
     }
 
     /// The remaining targets of a key's hint.

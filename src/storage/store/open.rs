@@ -1,7 +1,7 @@
 //! Opening a store: the log is replayed into tries and clocks.
 
 use super::Store;
-use crate::broken::{Rule, is_broken, mutant};
+use crate::broken::mutant;
 use crate::limits::{
     CHECKPOINT_BYTES_MIN, COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES, HINT_BYTES_MAX, HINTS_MAX, LOG_PENDING_BYTES_FULL,
     RETRY_MEMORY_MS, SCRUB_PAUSE_MS_MAX, UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN,
@@ -151,9 +151,12 @@ impl Store {
             let gaps = opened.recovered.gaps.len();
             tracing::warn!(gaps, "skipped corrupt log regions whose live records were already rewritten");
         }
-        if is_broken(Rule::SkipSeen) && !opened.stopped_cleanly {
-            store.skip_seen();
-        }
+        mutant!(
+            SkipSeen,
+            if !opened.stopped_cleanly {
+                store.skip_seen()
+            }
+        );
         store.strip_contexts();
         mutant!(
             NoStart,

@@ -1,6 +1,6 @@
 //! Compaction's disk jobs: scan part of a segment, copy records, drop segments.
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::io::quarantine::quarantine;
@@ -208,10 +208,10 @@ fn copy_into<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &CopyRecords) -> 
     }
     let file = files.get(disk, id)?;
     disk.write_at(file, job.at, &out)?;
-    if !is_broken(Rule::CopyUnsynced) {
-        disk.sync(file)?;
-    }
-    Ok(Copied { locations, end: job.at + out.len() as u64 })
+    let copied = Copied { locations, end: job.at + out.len() as u64 };
+    mutant!(CopyUnsynced, return Ok(copied));
+    disk.sync(file)?;
+    Ok(copied)
 }
 
 fn make_cold<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<(), DiskError> {
