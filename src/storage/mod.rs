@@ -9,7 +9,7 @@
 //! | `log` | Records, segments, the WAL writer and its flush policy |
 //! | `meta` | Identity, member records, completeness, fences |
 //! | `codec` | Public codecs for the on-disk structures |
-//! | `index` | Partitions, hints, expiries and live bytes |
+//! | `index` | Partitions, hints, expiries, live bytes and pull watches |
 //! | `cache` | The record cache and the memory budget |
 //! | `checkpoint` | Checkpoint files and their schedule |
 //! | `maintenance` | Compaction, scrubbing, repair, disk space, unloading |
@@ -44,6 +44,7 @@ pub use check::{CheckError, Checked, CheckedSegment, Finding, Holds, check, repa
 pub use checkpoint::{BlockPlace, StoreImage, StoreManifest};
 pub use compat::*;
 pub use index::expiry::{Expiry, has_expired};
+pub use index::watches::Late;
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};
 pub use job::{DiskDone, DiskJob, execute, read_at_once};
 pub use log::corrupt_range::{Gap, Reached, SegmentSurveyed, SurveySegment, Surveyed};
@@ -58,13 +59,14 @@ pub use maintenance::compaction::{ColdSegment, Copied, CopyRecords, DropSegments
 pub use maintenance::repair::Lost;
 pub use maintenance::scrub::{FileScrubbed, ScrubFile, Scrubbed};
 pub use maintenance::unload::{LoadPartition, PartitionLoaded};
-pub use meta::completeness::{Fence, Progress as Completeness, Standing};
+pub use meta::completeness::{Progress as Completeness, Standing};
 pub use meta::dedup::RetryNote;
+pub use meta::fences::Fence;
 pub use meta::identity::{Identity, IdentityError, load_identity, store_identity};
 pub use recovery::open_log::{OpenError, OpenOptions, Opened, open};
 pub use recovery::rebuild::{REFUSED_FILE, replace, store_refusal};
 pub use recovery::scan::Recovered;
-pub use store::exchange::{Late, clock_digest};
+pub use store::exchange::clock_digest;
 pub use store::hints::{Debt, LostHint, OwedHint};
 pub use store::jobs::{DiskEvent, Unread};
 pub use store::open::{Found, StoreBounds, StoreOpenError, StoreOptions};

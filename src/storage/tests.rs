@@ -17,7 +17,7 @@ use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
 use crate::storage::log::record::{Batch, MemberNote, Record, RetryRecord};
 use crate::storage::log::segment::{HEADER_BYTES, SegmentInfo, cold, decode_header, encode_header};
-use crate::storage::meta::completeness::Fence;
+use crate::storage::meta::fences::Fences;
 use crate::storage::meta::identity::{Identity, decode, encode};
 use crate::storage::meta::members::Members;
 use crate::vclock::{
@@ -201,10 +201,10 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     tables.take_membership(change());
     let location = Location { segment: 7, offset: 512, class: 1 };
     tables.update(partition, &key, &entry_with_context(), location);
-    tables.partition_mut(partition).clock = some_dots();
+    *tables.partition_mut(partition).clock_mut() = some_dots();
     let packed = pack(&plain_entry());
     let hint = Hint { location, position: Position(41), ..Hint::new(&key, &plain_entry(), &packed, vec![MEMBER], WALL_MS) };
-    tables.hints.set(&(partition, key), hint, std::iter::empty());
+    tables.hints_mut().set(&(partition, key), hint, std::iter::empty());
     let image = encode_partition(&image_header(FileKind::Partition(PARTITION), 9), &tables, partition);
     examples.insert("image-header", image[..IMAGE_HEADER_BYTES].to_vec());
     blocks(examples, &image, &["image-facts", "image-chunks", "image-contexts", "image-expiries", "image-hints"]);
@@ -223,9 +223,9 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     };
     retries.push(partition, &retry);
     let gap = Gap { segment: 6, from: 5_000, to: 5_128, first: Position(30), next: Position(32) };
-    let (fence, members) = (Fence { member: MEMBER, below: START, position: Position(0) }, Members::default());
-    let view =
-        TablesView { membership: &[], fences: &[(BOB, fence)].into(), members: &members, healed: &[gap].into(), retries: &retries };
+    let (mut fences, members) = (Fences::default(), Members::default());
+    fences.insert(BOB, MEMBER, START, Position(0));
+    let view = TablesView { membership: &[], fences: &fences, members: &members, healed: &[gap].into(), retries: &retries };
     let image = encode_tables(&image_header(FileKind::Tables, 10), &view);
     blocks(examples, &image, &["image-fences", "image-retries", "image-gaps"]);
 

@@ -19,7 +19,6 @@ use crate::storage::log::record::Record;
 use crate::storage::log::segment::{SegmentInfo, segment_path};
 use crate::storage::maintenance::compaction::ColdSegment;
 use crate::storage::maintenance::compaction::cold::find;
-use crate::storage::meta::completeness::Standing;
 use crate::storage::meta::identity::{Identity, IdentityError, load_identity, slots};
 use crate::storage::recovery::open_log::{OpenError, OpenOptions, begin};
 use crate::storage::recovery::rebuild::REFUSED_FILE;
@@ -188,8 +187,8 @@ impl Checked {
         };
         if let Some(index) = &replay.index {
             holds.members = index.founders();
-            holds.partitions = index.partitions.len();
-            holds.incomplete = index.partitions.iter().filter(|place| place.standing != Standing::Complete).count();
+            holds.partitions = index.partitions().len();
+            holds.incomplete = index.partitions().iter().filter(|place| !place.is_complete()).count();
             let segments = recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info));
             self.read_records(disk, (index, segments.collect()), &mut holds)?;
         }
@@ -204,7 +203,7 @@ impl Checked {
         holds: &mut Holds,
     ) -> Result<(), DiskError> {
         let mut records = Records { disk, segments, files: BTreeMap::new() };
-        for partition in (0..index.partitions.len()).map(|partition| PartitionId(partition as u16)) {
+        for partition in (0..index.partitions().len()).map(|partition| PartitionId(partition as u16)) {
             let mut places: Vec<(Location, Vec<u8>, bool)> = Vec::new();
             let mut scan = index.partition(partition).trie().scan(&[], None);
             let mut key = Vec::new();
@@ -213,7 +212,7 @@ impl Checked {
                 places.push((location, key.clone(), false));
             }
             holds.keys += places.len() as u64;
-            let hints = index.hints.of(partition).map(|(key, hint)| (hint.location, key.to_vec(), true));
+            let hints = index.hints().of(partition).map(|(key, hint)| (hint.location, key.to_vec(), true));
             places.extend(hints.inspect(|_| holds.hints += 1));
             places.sort_unstable();
             for (location, key, is_hint) in places {

@@ -12,16 +12,15 @@ use crate::ring::Change;
 use crate::storage::io::varint::{Reader, put_slice};
 use crate::storage::log::corrupt_range::Gap;
 use crate::storage::log::record::{Batch, Record};
-use crate::storage::meta::completeness::Fence;
+use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::{Members, with_note};
-use crate::vclock::Actor;
 use bytes::{BufMut, Bytes};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The store-wide state to checkpoint.
 pub(in crate::storage) struct TablesView<'a> {
     pub membership: &'a [Change],
-    pub fences: &'a BTreeMap<Actor, Fence>,
+    pub fences: &'a Fences,
     pub members: &'a Members,
     pub healed: &'a BTreeSet<Gap>,
     pub retries: &'a DedupLog,

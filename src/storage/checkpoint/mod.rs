@@ -42,7 +42,7 @@ mod partition;
 pub(super) mod reader;
 pub(super) mod schedule;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;
 
 pub use file::BlockPlace;
 pub(super) use file::{BadFile, read_blocks};

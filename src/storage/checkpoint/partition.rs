@@ -16,7 +16,6 @@
 use super::file::{BadFile, Header, Writer, block, damaged};
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::index::aliases::AuthorAliases;
 use crate::storage::index::expiry::Expiry;
 use crate::storage::index::hints::{Hint, Place};
 use crate::storage::index::partition::Partition;
@@ -39,22 +38,22 @@ pub(in crate::storage) fn encode_partition(header: &Header, index: &Index, parti
     let mut writer = Writer::new(header);
     writer.block(block::FACTS, |out| {
         out.put_u32_le(place.trie().root_bits());
-        out.put_u8(u8::from(place.standing != Standing::Complete));
-        put_slice(out, &place.standing.coded());
-        put_slice(out, &encode_dots(&place.clock));
-        put_authors(out, index.authors.all());
+        out.put_u8(u8::from(!place.is_complete()));
+        put_slice(out, &place.completeness().coded());
+        put_slice(out, &encode_dots(place.clock()));
+        put_authors(out, index.authors());
     });
     writer.rows(block::CHUNKS, 0..place.trie().chunks(), |out, chunk| place.trie().put_chunk(chunk, out));
-    writer.rows(block::CONTEXTS, place.contexts.iter(), |out, (key, context)| {
+    writer.rows(block::CONTEXTS, place.contexts().iter(), |out, (key, context)| {
         put_slice(out, key);
         put_slice(out, &encode_dots(context));
     });
-    writer.rows(block::EXPIRIES, place.expiries.iter(), |out, (key, expiry)| {
+    writer.rows(block::EXPIRIES, place.expiries().iter(), |out, (key, expiry)| {
         put_slice(out, key);
         put_varint(out, expiry.first_ms);
         put_varint(out, expiry.hidden_ms);
     });
-    writer.rows(block::HINTS, index.hints.of(partition), |out, (key, hint)| put_hint(out, key, hint));
+    writer.rows(block::HINTS, index.hints().of(partition), |out, (key, hint)| put_hint(out, key, hint));
     writer.finish()
 }
 
@@ -140,8 +139,8 @@ impl PartitionDecoder {
         if flags > 1 || !compared.len().is_multiple_of(COMPARED_BYTES) || (flags == 0 && !compared.is_empty()) {
             return None;
         }
-        self.rest.standing = Standing::decoded(flags == 1, compared);
-        self.rest.clock = decoded_whole(reader.slice()?)?;
+        self.rest.set_completeness(Standing::decoded(flags == 1, compared));
+        *self.rest.clock_mut() = decoded_whole(reader.slice()?)?;
         self.authors = take_authors(reader)?.into_iter().map(|author| (author, false)).collect();
         self.root = Some(root);
         Some(())
@@ -149,13 +148,13 @@ impl PartitionDecoder {
 
     fn take_context(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let (key, context) = (reader.slice()?, decoded_whole(reader.slice()?)?);
-        self.rest.contexts.insert(Bytes::copy_from_slice(key), context);
+        self.rest.restore_context(key, context);
         Some(())
     }
 
     fn take_expiry(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let (key, expiry) = (reader.slice()?, Expiry { first_ms: reader.varint()?, hidden_ms: reader.varint()? });
-        self.rest.expiries.insert(Bytes::copy_from_slice(key), expiry);
+        self.rest.replace_expiry(&Bytes::copy_from_slice(key), Some(expiry));
         Some(())
     }
 
@@ -199,9 +198,9 @@ impl PartitionDecoder {
         if is_known { Ok(()) } else { Err(damaged("a slot names an author that is not listed")) }
     }
 
-    /// Takes the trie, remapping author aliases to those in `known`. Requires a successful `check`.
-    pub(in crate::storage) fn take_keys(&mut self, known: &mut AuthorAliases) -> Trie {
-        let mut alias = |(author, is_needed): &(Author, bool)| is_needed.then(|| known.alias_of(*author)).flatten();
+    /// Takes the trie, remapping author aliases to those in `index`. Requires a successful `check`.
+    pub(in crate::storage) fn take_keys(&mut self, index: &mut Index) -> Trie {
+        let mut alias = |(author, is_needed): &(Author, bool)| is_needed.then(|| index.alias_of(*author)).flatten();
         let aliases: Vec<Option<u16>> = self.authors.iter().map(&mut alias).collect();
         let is_same = |(at, (_, is_needed)): (usize, &(Author, bool))| !is_needed || aliases[at].map(usize::from) == Some(at);
         if !self.authors.iter().enumerate().all(is_same) {
@@ -217,15 +216,14 @@ impl PartitionDecoder {
 
     /// Installs the partition in the index, where it must exist and be empty. Requires a successful `check`.
     pub(in crate::storage) fn finish(mut self, index: &mut Index) -> Result<(), BadFile> {
-        let trie = self.take_keys(&mut index.authors);
-        if let Some(key) = self.rest.expiries.keys().find(|key| trie.get(key).is_none()) {
+        let trie = self.take_keys(index);
+        if let Some(key) = self.rest.expiries().keys().find(|key| trie.get(key).is_none()) {
             return Err(damaged(format!("expiry for nonexistent key {key:?}")));
         }
         self.rest.replace_trie(trie);
-        index.usage.absorb(self.usage);
-        index.put_partition(self.partition, self.rest);
+        index.put_partition(self.partition, self.rest, self.usage);
         for (place, hint) in self.hints {
-            index.hints.set(&place, hint, std::iter::empty());
+            index.hints_mut().set(&place, hint, std::iter::empty());
         }
         Ok(())
     }

@@ -17,9 +17,9 @@ use crate::storage::index::Index;
 use crate::storage::io::disk::{DiskError, Reason};
 use crate::storage::log::corrupt_range::Gap;
 use crate::storage::log::flush::FlushPolicy;
-use crate::storage::log::record::Record;
+use crate::storage::log::record::{Record, RetryRecord};
 use crate::storage::log::writer::Log;
-use crate::storage::meta::completeness::Fence;
+use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::Members;
 use crate::vclock::{Actor, Start};
 use rand::rngs::ChaCha8Rng;
@@ -106,7 +106,7 @@ pub(in crate::storage) struct Snapshot<'a> {
     pub writer: (Actor, Start),
     pub position: Position,
     pub index: &'a Index,
-    pub fences: &'a BTreeMap<Actor, Fence>,
+    pub fences: &'a Fences,
     pub members: &'a Members,
     pub healed: &'a BTreeSet<Gap>,
 }
@@ -145,7 +145,7 @@ pub(in crate::storage) struct Checkpoints {
     written_bytes: u64,
     /// The minimum reflected LSN of the durable manifest, and of the manifest in flight.
     reflected: (Position, Position),
-    pub retries: DedupLog,
+    retries: DedupLog,
     random: ChaCha8Rng,
 }
 
@@ -189,6 +189,18 @@ impl Checkpoints {
             Record::Healed { .. } => self.expedite(),
             _ => {}
         }
+    }
+
+    /// Keeps a dedup record for the next checkpoint.
+    #[inline]
+    pub fn push_dedup(&mut self, partition: PartitionId, retry: &RetryRecord<'_>) {
+        self.retries.push(partition, retry);
+    }
+
+    /// The dedup records that the next checkpoint will contain.
+    #[inline]
+    pub fn dedup_log(&self) -> &DedupLog {
+        &self.retries
     }
 
     /// Tracks an appended record that modifies `part`.
@@ -295,7 +307,7 @@ impl Checkpoints {
 
     /// Recomputes the round length, trading write amplification against replay time at startup.
     pub fn update_round(&mut self, index: &Index) {
-        let keys = index.partitions.iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
+        let keys = index.partitions().iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
         let replay_limit = (index.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
         let amplification_target = self.image_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
         self.round_bytes = amplification_target.min(replay_limit).max(self.round_bytes_min);
@@ -338,11 +350,11 @@ impl Checkpoints {
     /// Encodes the file that [`Checkpoints::next_file`] chose.
     pub fn make_image(&mut self, snapshot: Snapshot<'_>, part: usize, (bytes, images): (u64, usize)) -> StoreImage {
         let Snapshot { writer, position, index, fences, members, healed } = snapshot;
-        let parts = index.partitions.len() + 1;
+        let parts = index.partitions().len() + 1;
         let (header, image, spare) = match part.checked_sub(1) {
             None => {
                 let header = self.header(FileKind::Tables, writer, position);
-                let view = TablesView { membership: &index.membership, fences, members, healed, retries: &self.retries };
+                let view = TablesView { membership: index.membership(), fences, members, healed, retries: &self.retries };
                 let spare = encode_tables(&header, &TablesView { retries: &DedupLog::default(), ..view });
                 (header, encode_tables(&header, &view), Some(spare))
             }
@@ -428,7 +440,7 @@ impl Checkpoints {
 
     /// A lower bound on the number of WAL records that a restart would replay now.
     pub fn lag(&self, log: &Log, index: &Index) -> u64 {
-        let parts = index.partitions.len() + 1;
+        let parts = index.partitions().len() + 1;
         let lags = (0..parts).filter_map(|part| self.lags.of(part));
         lags.map(|first| log.last().0 + 1 - first.0).max().unwrap_or(0)
     }

@@ -1,13 +1,13 @@
 //! Tests that recovery from a checkpoint equals a full replay, and that corrupt checkpoint files are rejected.
 
-use super::manifest::{Copies, Manifest, Part};
+use super::manifest::Part;
 use super::{CHECKPOINT_DIR, HEADER_BYTES};
 use crate::message::SyncMode;
 use crate::ring::PartitionId;
 use crate::storage::codec::mend_checksum;
 use crate::storage::log::frame;
 use crate::storage::log::segment::TMP_DIR;
-use crate::storage::testing::harness::{Harness, WALL_MS, check_property, copy, open, state, steps, with_checkpoint};
+use crate::storage::testing::harness::{Harness, WALL_MS, check_property, copy, manifest_of, open, state, steps, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
 use crate::storage::{DiskJob, Found, OpenError, OpenOptions, Store, StoreOpenError, StoreOptions, execute, store_refusal};
 use proptest::collection::vec;
@@ -87,12 +87,6 @@ fn replay_length_is_independent_of_total_writes() {
     let all = open(&without_checkpoint(&harness.disk), 900).1.records;
     let most = read[3..].iter().max().copied().unwrap_or_default();
     assert!(most * 4 < all, "of {all} records up to {most} are read: {read:?}");
-}
-
-pub(in crate::storage) fn manifest_of(disk: &MemoryDisk) -> Manifest {
-    let copies = Copies::read(disk);
-    assert!(copies.bad.is_empty() && copies.are_same, "{copies:?}");
-    copies.manifest.expect("it is there")
 }
 
 /// How startup handles corruption of a checkpoint file.
@@ -302,7 +296,7 @@ fn malformed_checkpoint_with_valid_checksums_never_panics() {
             if let Ok((store, found)) = Store::open(&disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }) {
                 let count = if found.records == all { &refused } else { &taken };
                 count.set(count.get() + 1);
-                store.index.partitions.iter().for_each(|place| {
+                store.index().partitions().iter().for_each(|place| {
                     place.trie().check().expect("a trie that was taken is sound");
                     assert_eq!(place.trie().scan(&[], None).count() as u64, place.trie().len());
                 });

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// Interns authors as 16-bit aliases, assigned sequentially and never reclaimed while the process runs.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct AuthorAliases {
+pub(super) struct AuthorAliases {
     aliases: BTreeMap<(Actor, Start), u16>,
     authors: Vec<(Actor, Start)>,
     /// Caches the last lookup, because writes come in runs from one author.

@@ -55,7 +55,7 @@ pub(in crate::storage) struct Hint {
 pub(in crate::storage) struct TargetQueue {
     /// In log order.
     by_position: BTreeSet<(Position, Place)>,
-    pub bytes: u64,
+    bytes: u64,
 }
 
 impl Default for Hints {
@@ -267,6 +267,10 @@ impl Hints {
 }
 
 impl TargetQueue {
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub fn count(&self) -> u64 {
         self.by_position.len() as u64
     }

@@ -1,10 +1,11 @@
 //! The in-memory index: the membership list, and each partition's trie, clock and contexts.
 
-pub(super) mod aliases;
+mod aliases;
 pub(super) mod expiry;
 pub(super) mod hints;
 pub(super) mod partition;
 pub(super) mod usage;
+pub(super) mod watches;
 
 use crate::broken::mutant;
 use crate::message::Position;
@@ -26,17 +27,17 @@ use usage::Usage;
 /// A store's in-memory index. Derived entirely from the log and rebuilt at startup.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    pub membership: Vec<Change>,
-    pub partitions: Vec<Partition>,
+    membership: Vec<Change>,
+    partitions: Vec<Partition>,
     /// Hints for owners that are down.
-    pub hints: Hints,
+    hints: Hints,
     /// The expiry index: keys ordered by their earliest expiry time, in Unix milliseconds.
     due: BTreeSet<(u64, PartitionId, Bytes)>,
     /// Total length of the keys in `due`.
     due_key_bytes: usize,
-    pub authors: AuthorAliases,
+    authors: AuthorAliases,
     /// Bytes per segment that the tries reference.
-    pub usage: Usage,
+    usage: Usage,
     hash_key: [u8; 16],
 }
 
@@ -44,6 +45,45 @@ pub(super) struct Index {
 pub(super) const PLAIN: u8 = 1;
 
 impl Index {
+    /// The membership list; empty until the cluster is formed.
+    #[inline]
+    pub fn membership(&self) -> &[Change] {
+        &self.membership
+    }
+
+    /// All partitions, indexed by ID.
+    #[inline]
+    pub fn partitions(&self) -> &[Partition] {
+        &self.partitions
+    }
+
+    #[inline]
+    pub fn partitions_mut(&mut self) -> &mut [Partition] {
+        &mut self.partitions
+    }
+
+    #[inline]
+    pub fn hints(&self) -> &Hints {
+        &self.hints
+    }
+
+    #[inline]
+    pub fn hints_mut(&mut self) -> &mut Hints {
+        &mut self.hints
+    }
+
+    /// All authors, indexed by alias.
+    #[inline]
+    pub fn authors(&self) -> &[(Actor, Start)] {
+        self.authors.all()
+    }
+
+    /// An author's alias, assigned on first use; `None` if aliases are exhausted.
+    #[inline]
+    pub fn alias_of(&mut self, author: (Actor, Start)) -> Option<u16> {
+        self.authors.alias_of(author)
+    }
+
     pub fn take_membership(&mut self, change: Change) {
         let Change::Formed { secret, partitions, .. } = &change;
         self.hash_key = *secret;
@@ -76,7 +116,7 @@ impl Index {
     /// Drops a partition's state, including its hints.
     pub fn clear(&mut self, partition: PartitionId) {
         let place = &mut self.partitions[usize::from(partition.0)];
-        for (key, expiry) in &place.expiries {
+        for (key, expiry) in place.expiries() {
             self.due.remove(&(expiry.first_ms, partition, key.clone()));
             self.due_key_bytes -= key.len();
         }
@@ -118,9 +158,10 @@ impl Index {
     }
 
     /// Installs a partition loaded from its checkpoint file. The existing partition must be empty.
-    pub fn put_partition(&mut self, partition: PartitionId, mut place: Partition) {
-        self.due_key_bytes += place.expiries.keys().map(Bytes::len).sum::<usize>();
-        self.due.extend(place.expiries.iter().map(|(key, expiry)| (expiry.first_ms, partition, key.clone())));
+    pub fn put_partition(&mut self, partition: PartitionId, mut place: Partition, usage: Usage) {
+        self.usage.absorb(usage);
+        self.due_key_bytes += place.expiries().keys().map(Bytes::len).sum::<usize>();
+        self.due.extend(place.expiries().iter().map(|(key, expiry)| (expiry.first_ms, partition, key.clone())));
         let before = &mut self.partitions[usize::from(partition.0)];
         place.succeed(before);
         *before = place;
@@ -157,7 +198,7 @@ impl Index {
 
     /// The explicit context of a key.
     pub fn context(&self, partition: PartitionId, key: &[u8]) -> Seen {
-        let contexts = &self.partition(partition).contexts;
+        let contexts = self.partition(partition).contexts();
         if contexts.is_empty() { Seen::new() } else { contexts.get(key).cloned().unwrap_or_default() }
     }
 
@@ -197,9 +238,7 @@ impl Index {
         let author = self.authors.alias(plain.dot).ok_or(AliasesExhausted)?;
         let hash = plain_leaf_hash(key, plain.dot, plain.kind, plain.expiry_ms, value, &self.hash_key);
         let place = self.partition_mut(partition);
-        if !place.contexts.is_empty() {
-            place.contexts.remove(key);
-        }
+        place.remove_context(key);
         let slot = slot(location, hash, author, plain.dot, PLAIN);
         let old = match found {
             Some(found) => Some(place.trie_mut().replace(found, slot)),
@@ -214,19 +253,15 @@ impl Index {
 
     #[inline]
     fn set_expiry(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
-        if expiry.is_some() || !self.partition(partition).expiries.is_empty() {
+        if expiry.is_some() || !self.partition(partition).expiries().is_empty() {
             self.replace_expiry(partition, key, expiry);
         }
     }
 
     fn replace_expiry(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
-        let expiries = &mut self.partitions[usize::from(partition.0)].expiries;
         // Copy the key to avoid pinning a large buffer.
         let key = Bytes::copy_from_slice(key);
-        let old = match expiry {
-            Some(expiry) => expiries.insert(key.clone(), expiry),
-            None => expiries.remove(&key),
-        };
+        let old = self.partition_mut(partition).replace_expiry(&key, expiry);
         if let Some(old) = old {
             self.due.remove(&(old.first_ms, partition, key.clone()));
             self.due_key_bytes -= key.len();

@@ -17,20 +17,20 @@ pub(in crate::storage) struct Partition {
     /// While unloaded: the key count and Merkle hash, and the bytes of memory reserved for reloading.
     unloaded: Option<(Summary, usize)>,
     /// True if its keys were accessed since the last unload check.
-    pub is_used: bool,
+    is_used: bool,
     /// Every dot that has been seen here.
-    pub clock: Seen,
+    clock: Seen,
     /// LSN of the last clock merged from another owner. Reads depend on it, since it may be what marks a dot as deleted.
-    pub clock_at: Position,
+    clock_at: Position,
     /// Explicit contexts of live and deleted keys: the dots in a key's causal context that are not in the clock.
     /// Few keys have one, so a side table keeps trie slots at 24 bytes.
-    pub contexts: BTreeMap<Bytes, Seen>,
+    contexts: BTreeMap<Bytes, Seen>,
     /// Approximate memory of `contexts`: its size at the last strip plus all insertions since.
     context_bytes: usize,
     /// Every key with an expiring version. Empty in most stores.
-    pub expiries: BTreeMap<Bytes, Expiry>,
+    expiries: BTreeMap<Bytes, Expiry>,
     /// Whether this replica is complete.
-    pub standing: Standing,
+    standing: Standing,
     /// Dots issued in this generation. Never reset within it (mutant `drop_counter`).
     issued: u32,
     /// The value of `issued` when the partition was last reset.
@@ -38,6 +38,55 @@ pub(in crate::storage) struct Partition {
 }
 
 impl Partition {
+    #[inline]
+    pub fn clock(&self) -> &Seen {
+        &self.clock
+    }
+
+    /// The clock, for adding dots.
+    #[inline]
+    pub fn clock_mut(&mut self) -> &mut Seen {
+        &mut self.clock
+    }
+
+    /// LSN of the last clock merged from another owner.
+    #[inline]
+    pub fn clock_lsn(&self) -> Position {
+        self.clock_at
+    }
+
+    #[inline]
+    pub fn set_clock_lsn(&mut self, lsn: Position) {
+        self.clock_at = lsn;
+    }
+
+    #[inline]
+    pub fn completeness(&self) -> &Standing {
+        &self.standing
+    }
+
+    #[inline]
+    pub fn set_completeness(&mut self, standing: Standing) {
+        self.standing = standing;
+    }
+
+    #[inline]
+    pub fn is_complete(&self) -> bool {
+        self.standing == Standing::Complete
+    }
+
+    /// Records an access, which postpones unloading.
+    #[inline]
+    pub fn mark_used(&mut self) {
+        self.is_used = true;
+    }
+
+    /// True if the partition was accessed since the last call.
+    #[inline]
+    pub fn take_used(&mut self) -> bool {
+        std::mem::take(&mut self.is_used)
+    }
+
     /// The live keys. Panics if unloaded; see `Store::ensure_loaded`.
     #[inline]
     pub fn trie(&self) -> &Trie {
@@ -145,14 +194,46 @@ impl Partition {
         *self = Partition { trie, issued, issued_before: issued, ..Partition::default() };
     }
 
+    #[inline]
+    pub fn expiries(&self) -> &BTreeMap<Bytes, Expiry> {
+        &self.expiries
+    }
+
+    /// Replaces a key's expiry times and returns the old ones. Does not update the expiry order in `Index`.
+    #[inline]
+    pub fn replace_expiry(&mut self, key: &Bytes, expiry: Option<Expiry>) -> Option<Expiry> {
+        match expiry {
+            Some(expiry) => self.expiries.insert(key.clone(), expiry),
+            None => self.expiries.remove(key),
+        }
+    }
+
+    #[inline]
+    pub fn contexts(&self) -> &BTreeMap<Bytes, Seen> {
+        &self.contexts
+    }
+
+    /// Adds a context from a checkpoint file. Its memory is counted by the next `strip_contexts`.
+    #[inline]
+    pub fn restore_context(&mut self, key: &[u8], context: Seen) {
+        self.contexts.insert(Bytes::copy_from_slice(key), context);
+    }
+
+    #[inline]
+    pub fn remove_context(&mut self, key: &[u8]) {
+        if !self.contexts.is_empty() {
+            self.contexts.remove(key);
+        }
+    }
+
     /// Replaces the explicit context of a key.
     pub fn set_context(&mut self, key: &Bytes, context: Seen) {
         if !context.is_empty() {
             // Copy the key to avoid pinning a large buffer.
             self.context_bytes += context_bytes(key, &context);
             self.contexts.insert(Bytes::copy_from_slice(key), context);
-        } else if !self.contexts.is_empty() {
-            self.contexts.remove(key);
+        } else {
+            self.remove_context(key);
         }
     }
 

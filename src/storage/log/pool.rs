@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Tracks the log's segments and plans new ones.
 #[derive(Debug)]
-pub(in crate::storage) struct SegmentPool {
+pub(super) struct SegmentPool {
     /// Existing and planned segments by ID.
     segments: BTreeMap<u32, SegmentInfo>,
     /// The first LSN of each segment that has been active.

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 /// The latest log batches, and buffers for the next ones.
 #[derive(Debug)]
-pub(in crate::storage) struct TailCache {
+pub(super) struct TailCache {
     /// Oldest first.
     batches: VecDeque<Batch>,
     /// Memory used by `batches`.

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub struct Log {
     start: Start,
     /// The segment pool.
-    pub(in crate::storage) pool: SegmentPool,
+    pool: SegmentPool,
     /// The active segment.
     current: SegmentInfo,
     /// Byte offset of the next record in the active segment.
@@ -45,7 +45,7 @@ pub struct Log {
     stop: Stop,
     failed: bool,
     /// The log tail cache, which also provides batch buffers.
-    pub(in crate::storage) tail: TailCache,
+    tail: TailCache,
 }
 
 #[derive(Debug)]
@@ -269,6 +269,66 @@ impl Log {
     /// preceding seal may refer to them.
     pub(in crate::storage) fn full_segments(&self) -> impl Iterator<Item = (SegmentInfo, Position)> {
         self.pool.before(self.current.id)
+    }
+
+    /// The existing or planned segment with this ID.
+    #[inline]
+    pub(in crate::storage) fn segment(&self, id: u32) -> Option<SegmentInfo> {
+        self.pool.get(id)
+    }
+
+    /// The segments from `id` onwards, in order.
+    #[inline]
+    pub(in crate::storage) fn segments_from(&self, id: u32) -> impl Iterator<Item = SegmentInfo> {
+        self.pool.from(id)
+    }
+
+    /// A segment's first LSN, if it has been active.
+    #[inline]
+    pub(in crate::storage) fn first_lsn(&self, id: u32) -> Option<Position> {
+        self.pool.first_of(id)
+    }
+
+    /// Total size of all segments, including spares.
+    #[inline]
+    pub(in crate::storage) fn disk_bytes(&self) -> u64 {
+        self.pool.bytes()
+    }
+
+    /// The limit up to which segment sizes double.
+    #[inline]
+    pub(in crate::storage) fn segment_bytes_max(&self) -> u64 {
+        self.pool.bytes_max()
+    }
+
+    /// Allocates a number for a cold segment.
+    #[inline]
+    pub(in crate::storage) fn allocate_segment_number(&mut self) -> u32 {
+        self.pool.take_number()
+    }
+
+    /// Removes an obsolete segment. Returns true if it is kept for recycling; otherwise the caller must delete its file.
+    #[inline]
+    pub(in crate::storage) fn release_segment(&mut self, id: u32, may_recycle: bool) -> bool {
+        self.pool.release(id, may_recycle)
+    }
+
+    /// The tail cache's bytes from `location` to the end of its batch.
+    #[inline]
+    pub(in crate::storage) fn tail_at(&self, location: Location) -> Option<&[u8]> {
+        self.tail.at(location)
+    }
+
+    /// Memory used by the tail cache.
+    #[inline]
+    pub(in crate::storage) fn tail_bytes(&self) -> usize {
+        self.tail.bytes()
+    }
+
+    /// Sets the tail cache's size limit and evicts any excess.
+    #[inline]
+    pub(in crate::storage) fn set_tail_bytes_max(&mut self, bytes_max: usize) {
+        self.tail.set_bytes_max(bytes_max)
     }
 
     /// The ID of the active segment.

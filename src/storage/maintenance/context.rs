@@ -2,13 +2,12 @@
 
 use super::repair::Repair;
 use super::space::DiskSpace;
-use crate::message::Position;
 use crate::storage::cache::Cache;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
 use crate::storage::log::flush::FlushPolicy;
 use crate::storage::log::writer::Log;
-use crate::storage::meta::identity::Identity;
+use crate::storage::meta::identity::IdentityState;
 
 pub(in crate::storage) struct Cx<'a> {
     pub log: &'a mut Log,
@@ -18,9 +17,7 @@ pub(in crate::storage) struct Cx<'a> {
     pub checkpoints: &'a mut Checkpoints,
     pub repair: &'a mut Repair,
     pub space: &'a DiskSpace,
-    pub identity: &'a Identity,
-    /// An identity to store once the log is durable up to this LSN.
-    pub identity_due: &'a mut Option<(Position, Identity)>,
+    pub identity: &'a mut IdentityState,
 }
 
 impl Cx<'_> {

@@ -158,7 +158,7 @@ impl Repair {
     /// Records that only `keys` remain corrupt, and returns the open ranges that hold no live data.
     pub fn rewritten_ranges(&mut self, index: &Index, keys: Vec<(PartitionId, Bytes)>) -> Vec<Gap> {
         let of_keys = keys.iter().filter_map(|(partition, key)| index.location(*partition, key));
-        let of_hints = index.hints.iter().map(|(_, hint)| hint.location);
+        let of_hints = index.hints().iter().map(|(_, hint)| hint.location);
         let held: Vec<Location> = of_keys.chain(of_hints).chain(self.unrepairable.iter().copied()).collect();
         let is_closed = |gap: &&Gap| !held.iter().any(|location| gap.holds(*location));
         let closed: Vec<Gap> = self.open.iter().filter(is_closed).copied().collect();

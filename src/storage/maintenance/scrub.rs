@@ -109,13 +109,13 @@ impl Scrub {
 
     /// The next scrub job, if one is due.
     pub fn take_job(&mut self, cx: &Cx<'_>, compaction: &Compaction, monotonic_ms: u64) -> Option<Slice> {
-        if cx.repair.is_scanning() || self.is_in_flight || !cx.log.is_running() || cx.identity.cluster.is_none() {
+        if cx.repair.is_scanning() || self.is_in_flight || !cx.log.is_running() || cx.identity.current().cluster.is_none() {
             return None;
         }
         if self.due_ms.is_some_and(|due_ms| monotonic_ms < due_ms) {
             return None;
         }
-        let bytes = (cx.log.pool.bytes() + compaction.bytes() + cx.checkpoints.bytes()).max(1);
+        let bytes = (cx.log.disk_bytes() + compaction.bytes() + cx.checkpoints.bytes()).max(1);
         let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SURVEY_BYTES) / bytes).clamp(1, self.pause_ms_max);
         let due_ms = *self.due_ms.get_or_insert(monotonic_ms + pause_ms);
         if monotonic_ms < due_ms {
@@ -130,7 +130,7 @@ impl Scrub {
     /// The job for the slice at the cursor; `None` while waiting for an identity rewrite.
     fn next_slice(&mut self, cx: &Cx<'_>, compaction: &Compaction) -> Option<Slice> {
         if let Cursor::Segment(id, from) = self.next {
-            let segment = cx.log.pool.from(id).next().map(|segment| segment.id);
+            let segment = cx.log.segments_from(id).next().map(|segment| segment.id);
             if let Some(mut job) = segment.and_then(|segment| cx.log.survey_job(segment)) {
                 // The saved offset is valid only for the same segment.
                 job.from = from.filter(|_| job.segment.id == id);
@@ -162,7 +162,7 @@ impl Scrub {
             }
             self.next = Cursor::Identity;
         }
-        (cx.identity.sequence >= self.due_sequence).then_some(Slice::File(ScrubFile::Identity))
+        (cx.identity.current().sequence >= self.due_sequence).then_some(Slice::File(ScrubFile::Identity))
     }
 
     /// Handles a scrubbed slice of a log segment.
@@ -240,8 +240,8 @@ impl Scrub {
                 Err(bad) => {
                     tracing::warn!("{bad}: rewriting it");
                     self.metrics.damaged += 1;
-                    self.due_sequence = cx.identity.sequence + 1;
-                    *cx.identity_due = Some((Position(0), *cx.identity));
+                    self.due_sequence = cx.identity.current().sequence + 1;
+                    cx.identity.schedule_rewrite();
                 }
             },
         }

@@ -86,7 +86,7 @@ impl Unloader {
     /// Installs a loaded partition and returns its ID, or an error message.
     pub fn on_loaded(&mut self, index: &mut Index, done: PartitionLoaded) -> Result<PartitionId, String> {
         self.wanted.remove(&done.partition);
-        let trie = done.result?.take_keys(&mut index.authors);
+        let trie = done.result?.take_keys(index);
         match index.partition_mut(done.partition).load(trie) {
             true => Ok(done.partition),
             false => Err("its checkpoint file does not match the unloaded index".to_string()),
@@ -124,9 +124,9 @@ impl Unloader {
         let index = self.next % partitions.len();
         self.next = index + 1;
         let place = &mut partitions[index];
-        let was_used = std::mem::take(&mut place.is_used);
+        let was_used = place.take_used();
         // Anti-entropy needs the keys to exchange explicit contexts.
-        if was_used || !place.is_loaded() || place.trie_bytes() < self.bytes_min || !place.contexts.is_empty() {
+        if was_used || !place.is_loaded() || place.trie_bytes() < self.bytes_min || !place.contexts().is_empty() {
             return None;
         }
         Some(index)

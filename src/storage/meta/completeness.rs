@@ -1,13 +1,11 @@
-//! Per-partition completeness, and fences.
+//! Per-partition completeness.
 //!
 //! A replica that has lost an unknown set of data is *incomplete*. It does not count towards reads, deletes without a context, or
 //! another replica's completeness. Anti-entropy exchanges make it complete again (see `docs/consistency.md`).
 
 use crate::broken::mutant;
-use crate::message::Position;
 use crate::ring::MemberId;
 use crate::storage::log::record::COMPARED_BYTES;
-use crate::vclock::Start;
 use std::collections::BTreeMap;
 
 /// The completeness of a partition's local replica.
@@ -100,17 +98,6 @@ fn needed(owners: usize) -> usize {
     let majority = owners / 2 + 1;
     mutant!(WholeAfterOne, return 1);
     owners - majority + 1
-}
-
-/// A durable commitment to reject messages from an actor's ended generations.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Fence {
-    /// The member that the actor belongs or belonged to; 0 if unknown.
-    pub member: MemberId,
-    /// The lowest generation still accepted.
-    pub below: Start,
-    /// LSN of the fence record; 0 if restored by replay.
-    pub(in crate::storage) position: Position,
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@
 //! ```
 
 use crate::broken::mutant;
+use crate::message::Position;
 use crate::ring::{ClusterId, MemberId};
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::io::varint::Reader;
@@ -69,6 +70,51 @@ impl Identity {
             begun.past[PAST_STARTS - 1] = oldest;
         }
         begun
+    }
+}
+
+/// The identity of an open store, and its next update.
+#[derive(Debug)]
+pub(in crate::storage) struct IdentityState {
+    current: Identity,
+    /// An identity to store once the log is durable up to this LSN.
+    pending: Option<(Position, Identity)>,
+}
+
+impl IdentityState {
+    pub fn new(current: Identity) -> IdentityState {
+        IdentityState { current, pending: None }
+    }
+
+    /// The identity as last stored.
+    #[inline]
+    pub fn current(&self) -> &Identity {
+        &self.current
+    }
+
+    /// Schedules storing the cluster ID once the membership record at `lsn` is durable.
+    pub fn schedule_cluster(&mut self, cluster: ClusterId, lsn: Position) {
+        self.pending = Some((lsn, Identity { cluster: Some(cluster), ..self.current }));
+    }
+
+    /// Schedules storing a newer segment, so that the recorded one can be dropped. Does nothing if an update is pending.
+    pub fn schedule_segment(&mut self, segment: u32) {
+        self.pending.get_or_insert((Position(0), Identity { segment, ..self.current }));
+    }
+
+    /// Schedules rewriting both slots, because one is corrupt.
+    pub fn schedule_rewrite(&mut self) {
+        self.pending = Some((Position(0), self.current));
+    }
+
+    /// The identity to store now, given the durable LSN.
+    pub fn take_due(&mut self, durable: Position) -> Option<Identity> {
+        self.pending.take_if(|(lsn, _)| *lsn <= durable).map(|(_, identity)| identity)
+    }
+
+    /// Completes an update.
+    pub fn on_stored(&mut self, identity: Identity) {
+        self.current = identity;
     }
 }
 

@@ -2,5 +2,6 @@
 
 pub(super) mod completeness;
 pub(super) mod dedup;
+pub(super) mod fences;
 pub(super) mod identity;
 pub(super) mod members;

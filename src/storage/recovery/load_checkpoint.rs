@@ -130,7 +130,7 @@ impl Loaded {
             }
             Err(newer) => return Err(newer),
         };
-        let partitions = replay.index.as_ref().map_or(0, |index| index.partitions.len());
+        let partitions = replay.index.as_ref().map_or(0, |index| index.partitions().len());
         if manifest.images.len() != partitions + 1
             || (0..partitions).any(|at| !manifest.images.contains_key(&Part::Partition(at as u16)))
         {

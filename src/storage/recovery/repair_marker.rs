@@ -13,9 +13,9 @@ use crate::storage::log::fields::encode_targets;
 use crate::storage::log::frame::{self, FRAME_BYTES, UNIT};
 use crate::storage::log::record::{HEALED_BYTES, Record, kind};
 use crate::storage::log::segment::{HEADER_BYTES, SegmentInfo, segment_path};
-use crate::storage::meta::completeness::{Fence, Standing};
+use crate::storage::meta::fences::Fences;
 use crate::storage::trie::Summary;
-use crate::vclock::{Actor, encode_seen};
+use crate::vclock::encode_seen;
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -74,19 +74,19 @@ fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
 /// A digest of the state that replay must restore: entries, clocks, contexts, hints and fences.
 ///
 /// Dots in the partition clock are excluded from contexts, because in-memory contexts are stripped lazily.
-pub(in crate::storage) fn digest(index: &Index, fences: &BTreeMap<Actor, Fence>) -> u64 {
+pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
     let mut hasher = SipHasher13::new_with_key(index.hash_key());
     let mut text = Vec::new();
-    hasher.write_usize_le(index.membership.len());
-    for partition in &index.partitions {
+    hasher.write_usize_le(index.membership().len());
+    for partition in index.partitions() {
         let Summary { count, sum } = partition.summary();
         hasher.write(&count.to_le_bytes());
         hasher.write(&sum.to_le_bytes());
-        encode_seen(&partition.clock, &mut text);
+        encode_seen(partition.clock(), &mut text);
         hasher.put(&mut text);
-        for (key, context) in &partition.contexts {
+        for (key, context) in partition.contexts() {
             let mut context = context.clone();
-            context.subtract(&partition.clock);
+            context.subtract(partition.clock());
             if !context.is_empty() {
                 hasher.write_usize_le(key.len());
                 hasher.write(key);
@@ -94,11 +94,11 @@ pub(in crate::storage) fn digest(index: &Index, fences: &BTreeMap<Actor, Fence>)
                 hasher.put(&mut text);
             }
         }
-        hasher.write(&[0xff, u8::from(partition.standing == Standing::Complete)]);
-        text.extend(partition.standing.coded());
+        hasher.write(&[0xff, u8::from(partition.is_complete())]);
+        text.extend(partition.completeness().coded());
         hasher.put(&mut text);
     }
-    for ((partition, key), hint) in index.hints.iter() {
+    for ((partition, key), hint) in index.hints().iter() {
         hasher.write(&partition.0.to_le_bytes());
         hasher.write_usize_le(key.len());
         hasher.write(key);
@@ -107,7 +107,7 @@ pub(in crate::storage) fn digest(index: &Index, fences: &BTreeMap<Actor, Fence>)
         text.extend(encode_targets(&hint.owed));
         hasher.put(&mut text);
     }
-    for (actor, fence) in fences {
+    for (actor, fence) in fences.iter() {
         hasher.write(&actor.0.to_le_bytes());
         hasher.write(&fence.below.0.to_le_bytes());
     }

@@ -21,8 +21,9 @@ use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{Batch, Record, RetryRecord};
 use crate::storage::log::segment::is_cold;
-use crate::storage::meta::completeness::{Fence, Standing};
+use crate::storage::meta::completeness::Standing;
 use crate::storage::meta::dedup::RetryNote;
+use crate::storage::meta::fences::Fences;
 use crate::storage::meta::identity::Identity;
 use crate::storage::meta::members::Members;
 use crate::storage::trie::LOOKED_FOR;
@@ -141,7 +142,7 @@ pub(in crate::storage) struct Replay {
     pub retries: Vec<(PartitionId, RetryNote)>,
     /// The error for the first invalid record, if any.
     pub invalid: Option<String>,
-    pub fences: BTreeMap<Actor, Fence>,
+    pub fences: Fences,
     pub members: Members,
     /// Repaired corrupt ranges.
     pub healed: BTreeSet<Gap>,
@@ -228,7 +229,7 @@ impl Replay {
     /// Marks a partition's checkpoint file as corrupt. The tables file must already be loaded.
     pub(in crate::storage) fn lose(&mut self, partition: PartitionId) {
         if let Some(index) = &mut self.index {
-            index.partition_mut(partition).standing = Standing::lost();
+            index.partition_mut(partition).set_completeness(Standing::lost());
         }
         self.reflects[usize::from(partition.0) + 1] = Position(0);
         self.lost.insert(partition, PartialPartition::default());
@@ -297,7 +298,7 @@ impl Replay {
             Record::Clock { partition, clock, .. } => {
                 mutant!(ClockUnreplayed, return Ok(()));
                 let clock = decode_dots(clock).map_err(|error| error.to_string())?;
-                self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock.union_with(&clock);
+                self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock_mut().union_with(&clock);
                 Ok(())
             }
             Record::Hint { partition, since_ms, owed, key, entry, .. } => {
@@ -321,14 +322,13 @@ impl Replay {
                 Ok(())
             }
             Record::Fence { actor, member, below } => {
-                let fence = Fence { member: *member, below: *below, position: Position(0) };
-                self.fences.insert(*actor, fence);
+                self.fences.insert(*actor, *member, *below, Position(0));
                 Ok(())
             }
             Record::Standing { partition, incomplete, compared, .. } => {
                 mutant!(StandingUnreplayed, return Ok(()));
                 let standing = Standing::decoded(*incomplete, compared);
-                self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).standing = standing;
+                self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).set_completeness(standing);
                 Ok(())
             }
             Record::Member(note) => {
@@ -339,8 +339,8 @@ impl Replay {
                 let index = self.index.as_mut().ok_or("it comes before the membership list")?;
                 let reflects = &self.reflects;
                 match (*hints, reflects.is_empty()) {
-                    (0, true) => index.hints.clear(),
-                    (0, false) => index.hints.clear_of(|partition| lacks(reflects, usize::from(partition.0) + 1, position)),
+                    (0, true) => index.hints_mut().clear(),
+                    (0, false) => index.hints_mut().clear_of(|partition| lacks(reflects, usize::from(partition.0) + 1, position)),
                     _ => {}
                 }
                 // A checkpoint may be newer than this record, which makes the digest meaningless. Only a full replay may skip the
@@ -381,13 +381,13 @@ impl Replay {
         if let Some(plain) = plain(packed)
             && index.update_plain(partition, (key, None), &plain, &packed[plain.value.clone()], location).is_ok()
         {
-            index.partition_mut(partition).clock.insert(plain.dot);
+            index.partition_mut(partition).clock_mut().insert(plain.dot);
         } else {
             let entry = match packed {
                 [] => Default::default(),
                 packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,
             };
-            let clock = &mut index.partition_mut(partition).clock;
+            let clock = index.partition_mut(partition).clock_mut();
             entry.dots().for_each(|dot| clock.insert(dot));
             mutant!(
                 RemovalUnreplayed,
@@ -399,7 +399,7 @@ impl Replay {
             index.update(partition, &Bytes::copy_from_slice(key), &entry, location);
         }
         mutant!(GoneUnreplayed, return Ok(()));
-        index.partition_mut(partition).clock.union_with(&gone);
+        index.partition_mut(partition).clock_mut().union_with(&gone);
         Ok(())
     }
 
@@ -412,7 +412,7 @@ impl Replay {
             digest: retry.digest,
             wall_ms: retry.wall_ms,
             // The actor is filled in later from the store's identity.
-            first: Dot { actor: crate::vclock::Actor(0), counter: retry.first_counter },
+            first: Dot { actor: Actor(0), counter: retry.first_counter },
             count: retry.count,
             covered,
         };

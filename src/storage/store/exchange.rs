@@ -1,38 +1,16 @@
 //! Storage support for anti-entropy: Merkle hashes, key listings, explicit contexts, and merging another owner's partition clock.
 
 use super::{Store, StoreError};
-use crate::limits::LATE_KEYS_MAX;
 use crate::message::Position;
 use crate::ring::PartitionId;
+use crate::storage::index::watches::Late;
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Children, Nibbles, Summary};
-use crate::vclock::{Dot, Entry, Seen, encode_seen};
+use crate::vclock::{Entry, Seen, encode_seen};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
-
-/// Tracks late arrivals during a pull: live dots contained in the remote clock that the pull will merge. The pull must recheck
-/// whether the remote owner still holds them.
-#[derive(Debug)]
-pub(super) struct Watch {
-    partition: PartitionId,
-    /// The remote clock minus the local one. Dots already seen locally are never applied again.
-    clock: Seen,
-    late: Late,
-}
-
-/// Keys that received dots during a pull and must be rechecked.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Late {
-    /// The keys; possibly empty.
-    Keys(BTreeSet<Bytes>),
-    /// The tracking limit was exceeded.
-    TooMany,
-}
-
-/// Watches by pull ID.
-pub(super) type Watches = BTreeMap<u64, Watch>;
 
 impl Store {
     /// Merkle hashes of the subtrees one nibble below a prefix.
@@ -64,7 +42,7 @@ impl Store {
     pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, Seen> {
         let place = self.index.partition_mut(partition);
         place.strip_contexts();
-        &place.contexts
+        place.contexts()
     }
 
     /// True if a partition exists.
@@ -75,12 +53,12 @@ impl Store {
     /// True if the partition clock and the key's explicit context together contain all of `dots`.
     pub fn has_seen_of(&self, partition: PartitionId, key: &[u8], dots: &Seen) -> bool {
         let place = self.index.partition(partition);
-        if dots.is_subset_of(&place.clock) {
+        if dots.is_subset_of(place.clock()) {
             return true;
         }
-        let Some(context) = place.contexts.get(key) else { return false };
+        let Some(context) = place.contexts().get(key) else { return false };
         let mut rest = dots.clone();
-        rest.subtract(&place.clock);
+        rest.subtract(place.clock());
         rest.is_subset_of(context)
     }
 
@@ -99,11 +77,11 @@ impl Store {
     pub fn take_clock(&mut self, partition: PartitionId, clock: &Seen) -> Position {
         if !clock.is_subset_of(self.clock(partition)) {
             let place = self.index.partition_mut(partition);
-            place.clock.union_with(clock);
+            place.clock_mut().union_with(clock);
             place.strip_contexts();
-            let whole = encode_dots(&place.clock);
+            let whole = encode_dots(place.clock());
             let (position, _) = self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &whole });
-            self.index.partition_mut(partition).clock_at = position;
+            self.index.partition_mut(partition).set_clock_lsn(position);
         }
         self.appended()
     }
@@ -115,50 +93,27 @@ impl Store {
 
     /// Starts tracking, for a pull, incoming live dots of the partition that `clock` contains.
     pub fn watch(&mut self, pull: u64, partition: PartitionId, clock: &Seen) {
-        let mut clock = clock.clone();
-        clock.subtract(self.clock(partition));
-        if !clock.is_empty() {
-            self.watches.insert(pull, Watch { partition, clock, late: Late::Keys(BTreeSet::new()) });
-        }
+        self.watches.insert(pull, partition, clock, self.index.partition(partition).clock());
     }
 
     /// Stops tracking for a pull.
     pub fn unwatch(&mut self, pull: u64) {
-        self.watches.remove(&pull);
+        self.watches.remove(pull);
     }
 
     /// The late arrivals that a pull still has to recheck.
     pub fn late(&self, pull: u64) -> Option<&Late> {
-        self.watches.get(&pull).map(|watch| &watch.late)
+        self.watches.late(pull)
     }
 
     /// Clears a key's late arrivals once the pull has applied the remote owner's state for it.
     pub fn settle_late(&mut self, pull: u64, key: &Bytes) {
-        if let Some(Watch { late: Late::Keys(keys), .. }) = self.watches.get_mut(&pull) {
-            keys.remove(key);
-        }
+        self.watches.clear_key(pull, key);
     }
 
     /// Clears all late arrivals because the pull is about to compare everything again.
     pub fn settle_all_late(&mut self, pull: u64) {
-        if let Some(watch) = self.watches.get_mut(&pull) {
-            watch.late = Late::Keys(BTreeSet::new());
-        }
-    }
-
-    /// Reports incoming live dots to the partition's watches.
-    #[cold]
-    pub(super) fn note_arrival(&mut self, partition: PartitionId, key: &Bytes, dots: &[Dot]) {
-        for watch in self.watches.values_mut().filter(|watch| watch.partition == partition) {
-            if let Late::Keys(keys) = &mut watch.late
-                && dots.iter().any(|dot| watch.clock.contains(*dot))
-            {
-                keys.insert(Bytes::copy_from_slice(key));
-                if keys.len() > LATE_KEYS_MAX {
-                    watch.late = Late::TooMany;
-                }
-            }
-        }
+        self.watches.clear_all(pull);
     }
 }
 

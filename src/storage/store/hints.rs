@@ -71,7 +71,7 @@ impl Store {
         let newest = arrived.versions().iter().map(|version| version.time).max().unwrap_or_default();
         // Copy the key to avoid pinning a large buffer.
         let place = (partition, Bytes::copy_from_slice(key));
-        let before = self.index.hints.get(&place).cloned();
+        let before = self.index.hints().get(&place).cloned();
         let (entry, packed) = match &before {
             // Copy the entry to avoid pinning a large buffer.
             None => (arrived, Bytes::copy_from_slice(incoming)),
@@ -96,7 +96,7 @@ impl Store {
             return Err(StoreError::Unreadable(message.to_string()));
         }
         let bytes = bytes_of(key, &packed, members.len());
-        if self.index.hints.would_overflow(before.as_ref().map(|hint| hint.bytes), bytes) {
+        if self.index.hints().would_overflow(before.as_ref().map(|hint| hint.bytes), bytes) {
             return Err(StoreError::HintsFull);
         }
         let since_ms = before.as_ref().map_or(wall_ms, |hint| hint.since_ms);
@@ -111,13 +111,13 @@ impl Store {
     /// `Cold` and `Unreadable`.
     pub fn read_hint(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<(Entry, Position)>, StoreError> {
         let place = (partition, Bytes::copy_from_slice(key));
-        let held = match self.index.hints.get(&place).map(|hint| hint.location) {
+        let held = match self.index.hints().get(&place).map(|hint| hint.location) {
             Some(location) => Some((self.entry_at(location)?, self.unsynced.position_of(location))),
             None => None,
         };
         mutant!(
             StandInClock,
-            if let Some(ghost) = self.index.hints.ghost(partition) {
+            if let Some(ghost) = self.index.hints().ghost(partition) {
                 let (mut entry, position) = held.unwrap_or_default();
                 entry.fill(ghost);
                 return Ok(Some((entry, position)));
@@ -129,7 +129,7 @@ impl Store {
     /// The remaining targets of a key's hint.
     pub fn hint_owed(&self, partition: PartitionId, key: &[u8]) -> Vec<MemberId> {
         let place = (partition, Bytes::copy_from_slice(key));
-        self.index.hints.get(&place).map(|hint| hint.owed.to_vec()).unwrap_or_default()
+        self.index.hints().get(&place).map(|hint| hint.owed.to_vec()).unwrap_or_default()
     }
 
     /// A key's packed hint for delivery, and the LSN that identifies it. `None` if the hint no longer exists.
@@ -137,7 +137,7 @@ impl Store {
     /// # Errors
     /// `Cold` and `Unreadable`.
     pub fn hint_to_pay(&mut self, partition: PartitionId, key: &Bytes) -> Result<Option<(Bytes, Position)>, StoreError> {
-        let Some(hint) = self.index.hints.get(&(partition, key.clone())) else { return Ok(None) };
+        let Some(hint) = self.index.hints().get(&(partition, key.clone())) else { return Ok(None) };
         let (location, position) = (hint.location, hint.position);
         Ok(Some((self.packed_at(location)?, position)))
     }
@@ -145,7 +145,7 @@ impl Store {
     /// Records that `member` has durably stored the hint with this LSN, and drops the hint if no target remains. Synced in every
     /// mode. Returns false without writing if `member` is not a target or the hint has since been updated.
     pub fn pay_hint(&mut self, partition: PartitionId, key: &Bytes, member: MemberId, position: Position) -> bool {
-        let (is_paid, needless) = self.index.hints.mark_delivered(&(partition, key.clone()), member, position);
+        let (is_paid, needless) = self.index.hints_mut().mark_delivered(&(partition, key.clone()), member, position);
         if let Some(location) = needless {
             self.cache.remove(location);
         }
@@ -159,7 +159,7 @@ impl Store {
 
     /// A hint's in-memory metadata; `None` if the key has no hint.
     pub fn lost_hint(&self, partition: PartitionId, key: &Bytes) -> Option<LostHint> {
-        let hint = self.index.hints.get(&(partition, key.clone()))?;
+        let hint = self.index.hints().get(&(partition, key.clone()))?;
         let (live, context) = hint.dots();
         Some(LostHint { location: hint.location, live, context })
     }
@@ -168,7 +168,7 @@ impl Store {
     /// record has since been replaced, no target remains, or the entry is too large for a record.
     pub fn mend_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Position> {
         let place = (partition, Bytes::copy_from_slice(key));
-        let hint = self.index.hints.get(&place).filter(|hint| hint.location == lost.location)?;
+        let hint = self.index.hints().get(&place).filter(|hint| hint.location == lost.location)?;
         let (owed, since_ms, packed) = (hint.owed.clone(), hint.since_ms, pack(entry));
         if packed.len() > RECORD_BYTES_MAX / 2 {
             return None;
@@ -192,49 +192,49 @@ impl Store {
         let owed = encode_targets(&hint.owed);
         let (position, location) =
             self.append(&Record::Hint { partition: partition.0, epoch: 0, since_ms, owed: &owed, key, entry: &packed });
-        let old = self.index.hints.set(place, Hint { location, position, ..hint }, entry.dots());
+        let old = self.index.hints_mut().set(place, Hint { location, position, ..hint }, entry.dots());
         self.evict(old);
         position
     }
 
     /// The first pending hint for `member` with an LSN above `after`.
     pub fn next_hint_for(&self, member: MemberId, after: Position) -> Option<OwedHint> {
-        let (position, place, hint) = self.index.hints.pending_for(member, after).next()?;
+        let (position, place, hint) = self.index.hints().pending_for(member, after).next()?;
         Some(OwedHint { partition: place.0, key: place.1.clone(), position, bytes: hint.bytes })
     }
 
     /// Summaries of pending hints per target, ordered by member ID.
     pub fn debts(&self) -> impl Iterator<Item = Debt> {
-        let hints = &self.index.hints;
+        let hints = self.index.hints();
         hints.targets().map(|(member, debts)| {
             let since_ms = hints.pending_for(member, Position(0)).next().map_or(0, |(_, _, hint)| hint.since_ms);
-            Debt { member, hints: debts.count(), bytes: debts.bytes, since_ms }
+            Debt { member, hints: debts.count(), bytes: debts.bytes(), since_ms }
         })
     }
 
     /// Targets with pending hints, ordered by member ID.
     pub fn debtors(&self) -> impl Iterator<Item = MemberId> {
-        self.index.hints.targets().map(|(member, _)| member)
+        self.index.hints().targets().map(|(member, _)| member)
     }
 
     /// Number of stored hints.
     pub fn hints(&self) -> usize {
-        self.index.hints.len()
+        self.index.hints().len()
     }
 
     /// Approximate total size of the hint records.
     pub fn hint_bytes(&self) -> u64 {
-        self.index.hints.bytes()
+        self.index.hints().bytes()
     }
 
     /// True if hint storage is full or nearly so.
     pub fn hints_full(&self) -> bool {
-        self.index.hints.is_full()
+        self.index.hints().is_full()
     }
 
     /// The partitions, in order, with a hint that holds a live dot of `actor` from a generation before `below`.
     pub fn hints_hold(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
-        self.index.hints.hold(actor, below)
+        self.index.hints().hold(actor, below)
     }
 
     fn entry_at(&mut self, location: Location) -> Result<Entry, StoreError> {

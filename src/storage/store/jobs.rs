@@ -94,13 +94,10 @@ impl Store {
     }
 
     fn find_background_job(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
-        if let Some((after, identity)) = self.identity_due
-            && after <= self.log.progress().durable
-        {
-            self.identity_due = None;
+        if let Some(identity) = self.identity.take_due(self.log.progress().durable) {
             return Some(DiskJob::StoreIdentity(identity));
         }
-        if let Some(load) = self.unloader.take_load(&self.checkpoints, &self.identity) {
+        if let Some(load) = self.unloader.take_load(&self.checkpoints, self.identity.current()) {
             return Some(DiskJob::Load(load));
         }
         let survey = self.take_repair_scan().map(DiskJob::Survey);
@@ -121,7 +118,7 @@ impl Store {
 
     /// True if the segment has been dropped. A key that still exists then has a new location.
     fn is_dropped(&self, location: Location) -> bool {
-        self.log.pool.get(location.segment).or(self.compaction.segment(location.segment)).is_none()
+        self.log.segment(location.segment).or(self.compaction.segment(location.segment)).is_none()
     }
 
     /// Handles a completed disk job.
@@ -143,7 +140,7 @@ impl Store {
                 Err(error) => failed("a log segment could not be created", &error),
             },
             DiskDone::IdentityStored(Ok(identity)) => {
-                self.identity = identity;
+                self.identity.on_stored(identity);
                 DiskEvent::Progress
             }
             DiskDone::IdentityStored(Err(error)) => failed("the identity could not be written", &error),
@@ -230,7 +227,7 @@ impl Store {
 
     /// Bytes of all segments on the disk.
     pub fn log_bytes(&self) -> u64 {
-        self.log.pool.bytes() + self.compaction.bytes()
+        self.log.disk_bytes() + self.compaction.bytes()
     }
 
     /// Begins a clean shutdown: appends stop, and the log ends with a clean mark carrying this generation.

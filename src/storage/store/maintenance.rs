@@ -17,17 +17,17 @@ impl Store {
     /// Splits the store into compaction, the scrub, and the state that they borrow.
     #[inline]
     pub(super) fn maintenance(&mut self) -> (Cx<'_>, &mut Compaction, &mut Scrub) {
-        let Store { log, flush, index, cache, checkpoints, repair, space, identity, identity_due, compaction, scrub, .. } = self;
-        (Cx { log, flush, index, cache, checkpoints, repair, space, identity, identity_due }, compaction, scrub)
+        let Store { log, flush, index, cache, checkpoints, repair, space, identity, compaction, scrub, .. } = self;
+        (Cx { log, flush, index, cache, checkpoints, repair, space, identity }, compaction, scrub)
     }
 
     /// The next checkpoint job, if one is due and none is in flight.
     pub(super) fn take_checkpoint_job(&mut self) -> Option<DiskJob> {
-        let parts = self.index.partitions.len() + 1;
+        let parts = self.index.partitions().len() + 1;
         if parts == 1 || !self.log.is_running() {
             return None;
         }
-        let writer = (self.identity.actor, self.identity.start);
+        let writer = (self.actor(), self.start());
         let Some((part, budget)) = self.checkpoints.next_file(&self.log, &mut self.flush, parts) else {
             return self.checkpoints.take_manifest(&self.log, writer, parts).map(DiskJob::StoreManifest);
         };
@@ -122,7 +122,7 @@ impl Store {
     /// Rewrites a live hint to the WAL rather than a cold segment, since hints are short-lived.
     fn move_hint(&mut self, partition: PartitionId, key: &Bytes, location: Location, piece: &Piece) {
         let place = (partition, Bytes::copy_from_slice(key));
-        let Some(hint) = self.index.hints.get(&place).filter(|hint| hint.location == location).cloned() else { return };
+        let Some(hint) = self.index.hints().get(&place).filter(|hint| hint.location == location).cloned() else { return };
         let at = (location.byte() - piece.from) as usize;
         if let Ok((_, Record::Hint { entry, .. })) = Record::read(&piece.bytes[at..]) {
             self.rewrite_hint(&place, Bytes::copy_from_slice(entry), hint);

@@ -18,11 +18,11 @@ impl Store {
 
     /// Recomputes memory usage and gives the remainder to the cache. `beside` is the process's usage outside the store, in bytes.
     pub fn weigh(&mut self, beside: usize) {
-        let sizes = self.index.partitions.iter().map(Partition::bytes);
+        let sizes = self.index.partitions().iter().map(Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
-        let index = partitions + self.index.expiry_bytes() + self.index.hints.memory_bytes();
+        let index = partitions + self.index.expiry_bytes() + self.index.hints().memory_bytes();
         let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
-        let held = index + waiting + self.checkpoints.retries.bytes() + beside;
+        let held = index + waiting + self.checkpoints.dedup_log().bytes() + beside;
         self.budget.account(held, largest, self.log.appended_bytes());
         self.resize_caches();
     }
@@ -30,12 +30,12 @@ impl Store {
     /// Divides the available memory between the record cache and the log tail cache.
     pub(super) fn resize_caches(&mut self) {
         let (records, tail) = self.budget.cache_limits();
-        self.log.tail.set_bytes_max(tail);
+        self.log.set_tail_bytes_max(tail);
         self.cache.set_bytes_max(records);
     }
 
     fn cached_bytes(&self) -> usize {
-        self.cache.bytes() + self.log.tail.bytes()
+        self.cache.bytes() + self.log.tail_bytes()
     }
 
     /// Resizes the cache given the process's resident size in bytes. Any excess over tracked usage is allocator fragmentation,
@@ -75,11 +75,11 @@ impl Store {
     /// unloaded.
     pub fn knows(&self, partition: PartitionId, key: &bytes::Bytes) -> bool {
         self.index.partition(partition).loaded().is_none_or(|trie| trie.get(key).is_some())
-            || self.index.hints.get(&(partition, key.clone())).is_some()
+            || self.index.hints().get(&(partition, key.clone())).is_some()
     }
 
     /// True if any version of the key has an expiry time.
     pub fn expires(&self, partition: PartitionId, key: &[u8]) -> bool {
-        self.index.partition(partition).expiries.contains_key(key)
+        self.index.partition(partition).expiries().contains_key(key)
     }
 }

@@ -4,7 +4,8 @@ use super::Store;
 use crate::message::{MemberRecord, Position};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::log::record::{Batch, Record};
-use crate::storage::meta::completeness::{Fence, Progress, Standing};
+use crate::storage::meta::completeness::{Progress, Standing};
+use crate::storage::meta::fences::Fence;
 use crate::storage::meta::members::with_note;
 use crate::vclock::{Actor, Interval, Seen, Start};
 use bytes::BytesMut;
@@ -12,12 +13,12 @@ use bytes::BytesMut;
 impl Store {
     /// True if this store has lost no write to the partition that it acknowledged.
     pub fn is_complete(&self, partition: PartitionId) -> bool {
-        !self.index.has(partition) || self.index.partition(partition).standing == Standing::Complete
+        !self.index.has(partition) || self.index.partition(partition).is_complete()
     }
 
     /// The partition's completeness.
     pub fn standing(&self, partition: PartitionId) -> &Standing {
-        &self.index.partition(partition).standing
+        self.index.partition(partition).completeness()
     }
 
     /// Records that a pull has durably copied all of an owner's data. `partner` is that owner and whether it was complete, or
@@ -28,19 +29,18 @@ impl Store {
         partner: Option<(MemberId, bool)>,
         others: &[MemberId],
     ) -> (Position, Progress) {
-        let standing = &mut self.index.partition_mut(partition).standing;
-        let before = standing.clone();
+        let mut standing = self.standing(partition).clone();
         if let Some((partner, is_complete)) = partner.filter(|(partner, _)| others.contains(partner)) {
             standing.note(partner, is_complete);
         }
         let progress = standing.evaluate(others);
         if matches!(progress, Progress::Restored | Progress::Doubtful) {
-            *standing = Standing::Complete;
+            standing = Standing::Complete;
         }
-        let standing = standing.clone();
-        if standing == before {
+        if standing == *self.standing(partition) {
             return (Position(0), progress);
         }
+        self.index.partition_mut(partition).set_completeness(standing.clone());
         (self.append_completeness(partition, &standing), progress)
     }
 
@@ -62,7 +62,7 @@ impl Store {
         Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &compared });
         let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
         self.index.clear(partition);
-        self.index.partition_mut(partition).standing = Standing::lost();
+        self.index.partition_mut(partition).set_completeness(Standing::lost());
         self.unsynced.forget_removed(partition);
         self.want_sync(position);
         position
@@ -70,21 +70,21 @@ impl Store {
 
     /// The explicit contexts of a partition, in the order of their keys.
     pub fn contexts_of(&self, partition: PartitionId) -> impl Iterator<Item = &Seen> {
-        self.index.partition(partition).contexts.values()
+        self.index.partition(partition).contexts().values()
     }
 
     /// Implements the mutant `skip_seen`: marks all of this store's dots from earlier generations as seen. This is wrong because
     /// other owners may hold writes that it lost.
     pub(super) fn skip_seen(&mut self) {
-        let (actor, start) = (self.identity.actor, self.identity.start);
-        for partition in &mut self.index.partitions {
-            partition.clock.insert_interval(Interval { actor, first: 1, last: start.base() });
+        let (actor, start) = (self.actor(), self.start());
+        for partition in self.index.partitions_mut() {
+            partition.clock_mut().insert_interval(Interval { actor, first: 1, last: start.base() });
         }
     }
 
     /// The lowest generation of `actor` whose messages are accepted; `None` if it is not fenced.
     pub fn fence(&self, actor: Actor) -> Option<Start> {
-        self.fences.get(&actor).map(|fence| fence.below)
+        self.fences.lowest_accepted(actor)
     }
 
     /// All fences.
@@ -95,16 +95,13 @@ impl Store {
     /// Fences off the generations of `actor` before `below`. A fence only rises. In every sync mode, it may be relied on only once
     /// the returned LSN is durable. A `member` of 0 means unknown and keeps the recorded member.
     pub fn raise_fence(&mut self, actor: Actor, member: MemberId, below: Start) -> Position {
-        if let Some(known) = self.fences.get(&actor)
-            && known.below >= below
-        {
-            return known.position;
+        if let Some(position) = self.fences.raised_at(actor, below) {
+            return position;
         }
-        let known = self.fences.get(&actor).map(|known| known.member);
-        let member = known.filter(|_| member == MemberId(0)).unwrap_or(member);
+        let member = self.fences.resolve_member(actor, member);
         let (position, _) = self.append(&Record::Fence { actor, member, below });
         self.want_sync(position);
-        self.fences.insert(actor, Fence { member, below, position });
+        self.fences.insert(actor, member, below, position);
         position
     }
 
@@ -116,7 +113,7 @@ impl Store {
     /// Stores a newer member record if it changes the address, generation, actor or ended actors. The local generation is already
     /// in the identity. Nothing depends on this record's durability, so no sync is requested.
     pub fn remember_member(&mut self, record: &MemberRecord) {
-        if self.members.update(record, record.member == self.identity.member) {
+        if self.members.update(record, record.member == self.member()) {
             with_note(record, |note| {
                 self.append(&Record::Member(note));
             });

@@ -11,6 +11,8 @@ pub(super) mod open;
 pub(super) mod read;
 mod repair;
 mod space;
+#[cfg(test)]
+mod testing;
 mod unload;
 
 use crate::broken::mutant;
@@ -24,6 +26,7 @@ use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
 use crate::storage::index::expiry::has_expired;
 use crate::storage::index::partition::Partition;
+use crate::storage::index::watches::Watches;
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::flush::FlushPolicy;
 use crate::storage::log::location::Location;
@@ -35,9 +38,9 @@ use crate::storage::maintenance::repair::Repair;
 use crate::storage::maintenance::scrub::Scrub;
 use crate::storage::maintenance::space::DiskSpace;
 use crate::storage::maintenance::unload::Unloader;
-use crate::storage::meta::completeness::Fence;
 use crate::storage::meta::dedup::RetryNote;
-use crate::storage::meta::identity::Identity;
+use crate::storage::meta::fences::Fences;
+use crate::storage::meta::identity::{Identity, IdentityState};
 use crate::storage::meta::members::Members;
 use crate::storage::trie::{Place, Summary};
 use crate::vclock::{
@@ -45,17 +48,15 @@ use crate::vclock::{
     plain_with_context, unpack, without_context,
 };
 use bytes::Bytes;
-use exchange::Watches;
 use read::Whereabouts;
-use std::collections::BTreeMap;
 
 /// A peer's open store. It performs no I/O itself and issues disk jobs instead.
 #[derive(Debug)]
 pub struct Store {
-    identity: Identity,
-    pub(super) flush: FlushPolicy,
-    pub(super) log: Log,
-    pub(super) index: Index,
+    identity: IdentityState,
+    flush: FlushPolicy,
+    log: Log,
+    index: Index,
     cache: Cache,
     budget: Budget,
     retries: Vec<RetryNote>,
@@ -63,20 +64,18 @@ pub struct Store {
     unsynced: Unsynced,
     /// Late-arrival tracking for running pulls.
     watches: Watches,
-    /// An identity to store once the log is durable up to this LSN.
-    identity_due: Option<(Position, Identity)>,
     /// The generations whose messages are rejected, by actor.
-    pub(super) fences: BTreeMap<Actor, Fence>,
+    fences: Fences,
     /// The members' persisted gossip records.
-    pub(super) members: Members,
+    members: Members,
     /// Corruption repair state.
-    pub(super) repair: Repair,
+    repair: Repair,
     /// The background scrub, which finds corruption that no read has hit.
     scrub: Scrub,
     /// Checkpoints, which bound log replay at startup.
-    pub(super) checkpoints: Checkpoints,
+    checkpoints: Checkpoints,
     /// Reclaims the space of superseded records.
-    pub(super) compaction: Compaction,
+    compaction: Compaction,
     /// Evicts idle partitions from memory and reloads them.
     unloader: Unloader,
     /// Disk space state.
@@ -148,7 +147,7 @@ impl Store {
         (index, checkpoints, compaction): (Index, Checkpoints, Compaction),
     ) -> Store {
         let mut store = Store {
-            identity,
+            identity: IdentityState::new(identity),
             flush: FlushPolicy::new(sync),
             log,
             index,
@@ -157,8 +156,7 @@ impl Store {
             retries: Vec::new(),
             unsynced: Unsynced::default(),
             watches: Default::default(),
-            identity_due: None,
-            fences: BTreeMap::new(),
+            fences: Fences::default(),
             members: Members::default(),
             repair: Default::default(),
             scrub: Scrub::default(),
@@ -175,29 +173,32 @@ impl Store {
     }
 
     /// The member that this store belongs to.
+    #[inline]
     pub fn member(&self) -> MemberId {
-        self.identity.member
+        self.identity.current().member
     }
 
     /// The actor under which it writes.
+    #[inline]
     pub fn actor(&self) -> Actor {
-        self.identity.actor
+        self.identity.current().actor
     }
 
     /// The current generation.
+    #[inline]
     pub fn start(&self) -> Start {
-        self.identity.start
+        self.identity.current().start
     }
 
     /// The previous generations recorded in the data directory, newest first.
     pub fn past_starts(&self) -> impl Iterator<Item = Start> {
-        self.identity.past.into_iter().take_while(|start| start.0 > 0)
+        self.identity.current().past.into_iter().take_while(|start| start.0 > 0)
     }
 
     /// The newest generation of `actor` that appears in any partition clock.
     pub fn newest_start_of(&self, actor: Actor) -> Option<Start> {
         let last = |clock: &Seen| clock.intervals(actor).last().map(|interval| Dot { actor, counter: interval.last }.start());
-        self.index.partitions.iter().filter_map(|partition| last(&partition.clock)).max()
+        self.index.partitions().iter().filter_map(|partition| last(partition.clock())).max()
     }
 
     /// The log's sync mode.
@@ -207,7 +208,7 @@ impl Store {
 
     /// The membership list; empty until the cluster is formed.
     pub fn membership(&self) -> &[Change] {
-        &self.index.membership
+        self.index.membership()
     }
 
     /// Moves the recovered dedup records, oldest first, out of the store for the coordinator.
@@ -217,19 +218,19 @@ impl Store {
 
     /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
     pub fn append_membership(&mut self, change: &Change) -> Position {
-        assert!(self.index.membership.is_empty(), "a peer is formed once");
+        assert!(self.index.membership().is_empty(), "a peer is formed once");
         let bytes = rmp_serde::to_vec(change).expect("a change is plain data");
         let (position, _) = self.append(&Record::Membership { index: 0, change: &bytes });
         self.want_sync(position);
         let Change::Formed { cluster, .. } = change;
-        self.identity_due = Some((position, Identity { cluster: Some(*cluster), ..self.identity }));
+        self.identity.schedule_cluster(*cluster, position);
         self.index.take_membership(change.clone());
         position
     }
 
     /// Every dot that has been seen in a partition.
     pub fn clock(&self, partition: PartitionId) -> &Seen {
-        &self.index.partition(partition).clock
+        self.index.partition(partition).clock()
     }
 
     /// A partition's live key count and Merkle root hash. Equal contents give equal results.
@@ -252,23 +253,23 @@ impl Store {
 
     /// Dots that this generation can still issue in its most written partition.
     pub(crate) fn dots_left(&self) -> u32 {
-        self.index.partitions.iter().map(|partition| partition.dots_left()).min().unwrap_or(u32::MAX)
+        self.index.partitions().iter().map(|partition| partition.dots_left()).min().unwrap_or(u32::MAX)
     }
 
     /// Skips dots until at most `left` remain in each partition.
     pub(crate) fn skip_dots(&mut self, left: u32) {
-        self.index.partitions.iter_mut().for_each(|partition| partition.skip_dots(left));
+        self.index.partitions_mut().iter_mut().for_each(|partition| partition.skip_dots(left));
     }
 
     /// Issues a run of dots for a write of this store and returns the first. Requires [`Store::can_mint`].
     pub fn mint(&mut self, partition: PartitionId, count: u32) -> Dot {
-        self.index.mint(partition, self.identity.actor, self.identity.start, count)
+        self.index.mint(partition, self.actor(), self.start(), count)
     }
 
     /// The last of its own dots that this replica may not have seen: the one before this generation began, or before the partition
     /// was last reset.
     pub fn began_behind(&self, partition: PartitionId) -> Dot {
-        self.index.partition(partition).began_behind(self.identity.actor, self.identity.start)
+        self.index.partition(partition).began_behind(self.actor(), self.start())
     }
 
     /// Applies an entry from any source, such as a coordinator or a repair. Only locally coordinated plain puts bypass this,
@@ -344,9 +345,9 @@ impl Store {
             .index
             .update_plain(partition, (key, held.found.as_ref()), plain, value, location)
             .expect("the author has an alias");
-        self.index.partition_mut(partition).clock.insert(plain.dot);
+        self.index.partition_mut(partition).clock_mut().insert(plain.dot);
         if !self.watches.is_empty() {
-            self.note_arrival(partition, key, &[plain.dot]);
+            self.watches.note_arrival(partition, key, &[plain.dot]);
         }
         self.evict(old);
         position
@@ -356,18 +357,18 @@ impl Store {
     /// lookup hint.
     pub fn plain_held(&self, partition: PartitionId, key: &Bytes, found: Whereabouts) -> Option<PlainHeld> {
         let place = self.index.partition(partition);
-        if !place.contexts.is_empty() && place.contexts.contains_key(key) {
+        if !place.contexts().is_empty() && place.contexts().contains_key(key) {
             return None;
         }
         let Some((slot, found)) = self.slot_at(partition, key, found) else { return Some(PlainHeld { dot: None, found: None }) };
         // After data loss, a surviving dot may be missing from the clock. A context equal to the clock would then not supersede it.
-        let dot = self.index.dot_of(slot).filter(|dot| place.clock.contains(*dot))?;
+        let dot = self.index.dot_of(slot).filter(|dot| place.clock().contains(*dot))?;
         Some(PlainHeld { dot: Some(dot), found })
     }
 
     /// True if local puts can use the fast path: the local author has an alias or can be assigned one.
     pub fn can_put_plain(&mut self) -> bool {
-        self.index.can_alias(Dot { actor: self.identity.actor, counter: self.identity.start.base() })
+        self.index.can_alias(Dot { actor: self.actor(), counter: self.start().base() })
     }
 
     /// Writes a locally coordinated value with a new dot and the partition clock as its context. Returns the dot, the packed entry
@@ -419,12 +420,12 @@ impl Store {
             // the same dots forever.
             let clock = self.clock(partition);
             let new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
-            self.note_arrival(partition, key, &new);
+            self.watches.note_arrival(partition, key, &new);
         }
         let mut entry = before.clone();
         let mut claimed = None;
         mutant!(AddContext, claimed = Some(incoming.context().clone()));
-        let clock = &mut self.index.partition_mut(partition).clock;
+        let clock = self.index.partition_mut(partition).clock_mut();
         let gone: Seen = entry.take(incoming, clock).into_iter().collect();
         claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
         let unchanged = gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
@@ -451,7 +452,7 @@ impl Store {
     /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
     /// key's context is unchanged.
     pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
-        if self.index.partition(partition).expiries.get(key).is_none_or(|expiry| expiry.first_ms > by_ms) {
+        if self.index.partition(partition).expiries().get(key).is_none_or(|expiry| expiry.first_ms > by_ms) {
             return Ok(());
         }
         // A plain version's dot is in its slot, so it needs no disk read.
@@ -490,7 +491,7 @@ impl Store {
         let covered = retry.map(|retry| encode_dots(&retry.covered)).unwrap_or_default();
         let retry = retry.map(|retry| retry.record(&covered));
         if let Some(retry) = &retry {
-            self.checkpoints.retries.push(partition, retry);
+            self.checkpoints.push_dedup(partition, retry);
         }
         self.append(&Record::Entry { partition: partition.0, epoch: 0, key, entry, gone: &gone, retry })
     }
@@ -531,27 +532,27 @@ impl Store {
 
     /// Live keys.
     pub fn keys(&self) -> u64 {
-        self.index.partitions.iter().map(|partition| partition.summary().count).sum()
+        self.index.partitions().iter().map(|partition| partition.summary().count).sum()
     }
 
     /// Keys with at least one version that has an expiry time.
     pub fn expiring_keys(&self) -> u64 {
-        self.index.partitions.iter().map(|partition| partition.expiries.len() as u64).sum()
+        self.index.partitions().iter().map(|partition| partition.expiries().len() as u64).sum()
     }
 
     /// Keys with an explicit context.
     pub fn contexts(&self) -> u64 {
-        self.index.partitions.iter().map(|partition| partition.contexts.len() as u64).sum()
+        self.index.partitions().iter().map(|partition| partition.contexts().len() as u64).sum()
     }
 
     /// Bytes of memory taken by the tries.
     pub fn trie_bytes(&self) -> usize {
-        self.index.partitions.iter().map(|partition| partition.trie_bytes()).sum()
+        self.index.partitions().iter().map(|partition| partition.trie_bytes()).sum()
     }
 
     /// Removes from all explicit contexts the dots that the partition clocks now contain.
     pub fn strip_contexts(&mut self) {
-        self.index.partitions.iter_mut().for_each(Partition::strip_contexts);
+        self.index.partitions_mut().iter_mut().for_each(Partition::strip_contexts);
     }
 }
 

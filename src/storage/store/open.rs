@@ -160,7 +160,7 @@ impl Store {
         store.strip_contexts();
         mutant!(
             NoStart,
-            store.index.partitions.iter_mut().for_each(|partition| partition.resume_counter(identity.actor, identity.start))
+            store.index.partitions_mut().iter_mut().for_each(|partition| partition.resume_counter(identity.actor, identity.start))
         );
         if corruption.tables {
             store.checkpoints.rewrite(0, Position(store.appended().0 + 1));
@@ -181,9 +181,9 @@ impl Store {
         for (partition, mut note) in retries {
             if note.wall_ms.saturating_add(RETRY_MEMORY_MS) > wall_ms {
                 // The actor cannot be inferred from the entry's dots, since other actors may use the same counter.
-                note.first.actor = self.identity.actor;
+                note.first.actor = self.actor();
                 let covered = encode_dots(&note.covered);
-                self.checkpoints.retries.push(partition, &note.record(&covered));
+                self.checkpoints.push_dedup(partition, &note.record(&covered));
                 self.retries.push(note);
             }
         }
@@ -191,7 +191,7 @@ impl Store {
 
     /// Overrides the default limits.
     pub fn set_bounds(&mut self, bounds: StoreBounds) {
-        self.index.hints.set_bounds(bounds.hint_bytes_max, bounds.hints_max);
+        self.index.hints_mut().set_bounds(bounds.hint_bytes_max, bounds.hints_max);
         self.space.set_waiting_bytes_max(bounds.waiting_bytes_full);
         self.checkpoints.set_bytes_min(&self.index, bounds.checkpoint_bytes_min);
         self.compaction.set_bounds(bounds.compaction_bytes_min, bounds.compaction_piece_bytes);

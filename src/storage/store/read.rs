@@ -95,7 +95,7 @@ impl Store {
 
     /// A record's bytes from the record cache or the log tail cache.
     fn in_memory(&self, location: Location) -> Option<&[u8]> {
-        let tail = || self.log.tail.at(location).map(|rest| &rest[..rest.len().min(location.bytes_max())]);
+        let tail = || self.log.tail_at(location).map(|rest| &rest[..rest.len().min(location.bytes_max())]);
         self.cache.peek(location).or_else(tail)
     }
 
@@ -180,7 +180,7 @@ impl Store {
                 Some(behind) => std::mem::replace(&mut *head, behind),
                 None => PeekMut::pop(head),
             };
-            let expiries = &places[at].expiries;
+            let expiries = places[at].expiries();
             let hidden_ms = if expiries.is_empty() { 0 } else { expiries.get(key.as_slice()).map_or(0, |expiry| expiry.hidden_ms) };
             listed.push(Listed { key, hash, hidden_ms });
         }
@@ -190,13 +190,13 @@ impl Store {
     fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Position) {
         let mut position = self.unsynced.removal_of(partition, key);
         mutant!(AbsentEarly, position = None);
-        let position = position.unwrap_or_default().max(self.index.partition(partition).clock_at);
+        let position = position.unwrap_or_default().max(self.index.partition(partition).clock_lsn());
         (Entry::new(Vec::new(), self.index.context(partition, key)), position)
     }
 
     /// The LSN at which both a key's record and the clock that completes its context are durable.
     fn read_barrier(&self, partition: PartitionId, location: Location) -> Position {
-        self.unsynced.position_of(location).max(self.index.partition(partition).clock_at)
+        self.unsynced.position_of(location).max(self.index.partition(partition).clock_lsn())
     }
 
     pub(super) fn packed_at(&mut self, location: Location) -> Result<Bytes, StoreError> {

@@ -78,7 +78,7 @@ impl Store {
 
     /// True if the key's entry or hint record is in a corrupt range.
     pub fn is_in_gap(&self, place: &(PartitionId, Bytes)) -> bool {
-        let of_hint = self.index.hints.get(place).map(|hint| hint.location);
+        let of_hint = self.index.hints().get(place).map(|hint| hint.location);
         let mut lies = self.index.location(place.0, &place.1).into_iter().chain(of_hint);
         lies.any(|location| self.is_corrupt(location))
     }
@@ -102,7 +102,7 @@ impl Store {
         }
         self.append_metadata();
         for gap in closed {
-            let (hints, digest) = (self.index.hints.len() as u64, self.digest());
+            let (hints, digest) = (self.index.hints().len() as u64, self.digest());
             let (position, _) = self.append(&Record::Healed { gap, hints, digest });
             self.want_sync(position);
             self.repair.mark_repaired(gap, position);
@@ -123,9 +123,9 @@ impl Store {
 
     /// Logs the current clocks, completeness states, fences and member records.
     fn append_metadata(&mut self) {
-        for partition in (0..self.index.partitions.len()).map(|index| PartitionId(index as u16)) {
+        for partition in (0..self.index.partitions().len()).map(|index| PartitionId(index as u16)) {
             let place = self.index.partition(partition);
-            let (clock, standing) = (encode_dots(&place.clock), place.standing.clone());
+            let (clock, standing) = (encode_dots(place.clock()), place.completeness().clone());
             if !clock.is_empty() {
                 self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &clock });
             }

@@ -31,7 +31,7 @@ impl Store {
 
     /// The most space that compacting one segment can need. Small stores have small segments.
     fn segment_bytes(&self) -> u64 {
-        self.log.pool.bytes_max().min(self.log_bytes())
+        self.log.segment_bytes_max().min(self.log_bytes())
     }
 
     /// The job that prepares the next log segment, if one is due.
@@ -41,7 +41,7 @@ impl Store {
         let with_zeros = self.flush.mode() == SyncMode::Always;
         // After startup on a full disk the first segment may use the reserve: neither deletes nor compaction can proceed without
         // it.
-        let is_first = self.log.pool.first_of(prepare.segment.id).is_some_and(|first| first.0 == self.durable().0 + 1);
+        let is_first = self.log.first_lsn(prepare.segment.id).is_some_and(|first| first.0 == self.durable().0 + 1);
         let leaves = if is_first { 0 } else { self.segment_bytes() };
         Some(DiskJob::Prepare(PrepareSegment { leaves, with_zeros, ..prepare }))
     }

@@ -9,7 +9,7 @@ impl Store {
     #[inline]
     pub fn ensure_loaded(&mut self, partition: PartitionId) -> bool {
         let place = self.index.partition_mut(partition);
-        place.is_used = true;
+        place.mark_used();
         place.is_loaded() || self.want(partition)
     }
 
@@ -20,7 +20,7 @@ impl Store {
     }
 
     pub(in crate::storage) fn ensure_all_loaded(&mut self) -> bool {
-        self.ensure_some_loaded((0..self.index.partitions.len()).map(|index| PartitionId(index as u16)))
+        self.ensure_some_loaded((0..self.index.partitions().len()).map(|index| PartitionId(index as u16)))
     }
 
     #[cold]
@@ -37,7 +37,7 @@ impl Store {
 
     /// Number of unloaded partitions.
     pub fn unloaded(&self) -> usize {
-        self.index.partitions.iter().filter(|partition| !partition.is_loaded()).count()
+        self.index.partitions().iter().filter(|partition| !partition.is_loaded()).count()
     }
 
     /// When [`Store::unload_unused`] is next due, in monotonic milliseconds.
@@ -49,9 +49,9 @@ impl Store {
     /// an operation depends on keys it has already looked up.
     pub fn unload_unused(&mut self, monotonic_ms: u64, may_unload: bool) {
         let may_unload = || may_unload && self.compaction.is_idle() && self.repair.is_idle();
-        let Some(index) = self.unloader.next_idle(&mut self.index.partitions, monotonic_ms, may_unload) else { return };
+        let Some(index) = self.unloader.next_idle(self.index.partitions_mut(), monotonic_ms, may_unload) else { return };
         if self.checkpoints.is_clean(index + 1) {
-            return self.index.partitions[index].unload();
+            return self.index.partitions_mut()[index].unload();
         }
         // The checkpoint this needs costs I/O, so force it only once writes have stopped, or within a quiet store's maintenance
         // budget.

@@ -3,6 +3,7 @@
 use super::memory_disk::MemoryDisk;
 use crate::message::{MemberRecord, SyncMode};
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
+use crate::storage::checkpoint::manifest::{Copies, Manifest};
 use crate::storage::{
     DiskDone, DiskJob, Found, Location, OpenFiles, OpenOptions, RetryNote, Store, StoreBounds, StoreError, StoreOptions, execute,
 };
@@ -47,6 +48,12 @@ pub fn copy(disk: &MemoryDisk) -> MemoryDisk {
     let copy = MemoryDisk::default();
     copy.restore(&disk.clone_files());
     copy
+}
+
+pub fn manifest_of(disk: &MemoryDisk) -> Manifest {
+    let copies = Copies::read(disk);
+    assert!(copies.bad.is_empty() && copies.are_same, "{copies:?}");
+    copies.manifest.expect("it is there")
 }
 
 impl Harness {
@@ -97,7 +104,7 @@ impl Harness {
             self.ms += 1_000;
             self.store.unload_unused(self.ms, true);
         }
-        self.store.index.partitions.iter().filter(|partition| !partition.is_loaded()).count()
+        self.store.index().partitions().iter().filter(|partition| !partition.is_loaded()).count()
     }
 
     /// Loads all partitions.
@@ -276,33 +283,33 @@ impl Harness {
 
 /// A dump of the store's state that does not depend on which parts were loaded from a checkpoint.
 pub fn state(store: &Store) -> String {
-    let mut text = format!("{:?}\n", store.index.membership);
-    for (index, place) in store.index.partitions.iter().enumerate() {
+    let mut text = format!("{:?}\n", store.index().membership());
+    for (index, place) in store.index().partitions().iter().enumerate() {
         place.trie().check().expect("the trie is sound");
         let contexts: Vec<_> = place
-            .contexts
+            .contexts()
             .iter()
             .filter_map(|(key, context)| {
                 let mut context = context.clone();
-                context.subtract(&place.clock);
+                context.subtract(place.clock());
                 (!context.is_empty()).then_some((key, context))
             })
             .collect();
-        writeln!(text, "{index}: {:?} {:?} {contexts:?} {:?}", place.clock, place.standing, place.expiries)
+        writeln!(text, "{index}: {:?} {:?} {contexts:?} {:?}", place.clock(), place.completeness(), place.expiries())
             .expect("it is a string");
         for (key, slot) in place.trie().scan(&[], None) {
-            let located = store.index.locate_with_dot(PartitionId(index as u16), &key);
+            let located = store.index().locate_with_dot(PartitionId(index as u16), &key);
             writeln!(text, "  {key:?} {:x} {located:?}", slot.hash).expect("it is a string");
         }
     }
-    let hints: Vec<_> = store.index.hints.iter().collect();
-    let due: Vec<_> = store.index.due().collect();
-    let members: Vec<_> = store.members.iter().collect();
-    let fences: Vec<_> = store.fences.iter().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
+    let hints: Vec<_> = store.index().hints().iter().collect();
+    let due: Vec<_> = store.index().due().collect();
+    let members: Vec<_> = store.members().collect();
+    let fences: Vec<_> = store.fences().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
     let debts: Vec<_> = store.debts().collect();
     writeln!(text, "{hints:?} {debts:?} {due:?} {members:?} {fences:?}").expect("it is a string");
-    let retries: Vec<_> = store.checkpoints.retries.coded().collect();
-    writeln!(text, "{retries:?} {:?} {}", store.repair.healed(), store.digest()).expect("it is a string");
+    let retries: Vec<_> = store.checkpoints().dedup_log().coded().collect();
+    writeln!(text, "{retries:?} {:?} {}", store.repair().healed(), store.digest()).expect("it is a string");
     text
 }
 

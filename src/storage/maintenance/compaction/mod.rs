@@ -46,7 +46,6 @@ use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::{self, SegmentInfo, is_cold};
-use crate::storage::meta::identity::Identity;
 use crate::storage::trie::LOOKED_FOR;
 use bytes::{Bytes, BytesMut};
 use picker::Evaluation;
@@ -285,7 +284,7 @@ impl Compaction {
         if let Some(job) = self.copying.as_mut().and_then(|copying| copying.job.take()) {
             return Some(Job::Copy(job));
         }
-        if self.stage != Stage::Idle || !cx.log.is_running() || cx.index.partitions.is_empty() {
+        if self.stage != Stage::Idle || !cx.log.is_running() || cx.index.partitions().is_empty() {
             return None;
         }
         if std::mem::take(&mut self.is_full) {
@@ -325,10 +324,9 @@ impl Compaction {
         let ready: Vec<u32> = self.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
         let mut job = DropSegments { segments: Vec::new(), aside: None };
         for id in ready {
-            if id == cx.identity.segment {
+            if id == cx.identity.current().segment {
                 // Startup requires the segment recorded in the identity file, so update that first.
-                let segment = cx.log.newest_ready();
-                cx.identity_due.get_or_insert((Position(0), Identity { segment, ..*cx.identity }));
+                cx.identity.schedule_segment(cx.log.newest_ready());
                 continue;
             }
             let is_damaged = self.damaged.contains(&id);
@@ -341,11 +339,11 @@ impl Compaction {
             cx.repair.forget(id);
             let is_kept = match is_cold(id) {
                 true => self.cold.remove(&id).is_none(),
-                false => cx.log.pool.release(id, !is_damaged && !cx.is_full()),
+                false => cx.log.release_segment(id, !is_damaged && !cx.is_full()),
             };
             if !is_kept {
                 job.segments.push(id);
-                job.aside = is_damaged.then_some(cx.identity.start);
+                job.aside = is_damaged.then_some(cx.identity.current().start);
             }
         }
         (!job.segments.is_empty()).then_some(job)
@@ -445,7 +443,7 @@ impl Compaction {
                 self.close_target();
             }
             let LiveRecords { places, source, records } = std::mem::take(&mut self.found);
-            let (target, at, is_new) = self.allocate(bytes, || (cx.log.pool.take_number(), cx.log.pool.bytes_max()));
+            let (target, at, is_new) = self.allocate(bytes, || (cx.log.allocate_segment_number(), cx.log.segment_bytes_max()));
             let source = source.freeze();
             let job = CopyRecords { target, at, is_new, source: source.clone(), records: records.clone() };
             self.copying = Some(Copying { places, source, records, job: Some(job) });

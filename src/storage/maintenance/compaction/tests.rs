@@ -15,19 +15,19 @@ use std::cell::Cell;
 /// Recomputes segment usage from the index.
 fn usage(store: &Store) -> Usage {
     let mut usage = Usage::default();
-    for place in &store.index.partitions {
+    for place in store.index().partitions() {
         let slots = place.trie().scan(&[], None);
         slots.for_each(|(_, slot)| usage.add(Location { segment: slot.segment, offset: slot.offset, class: slot.class }));
     }
-    store.index.hints.iter().for_each(|(_, hint)| usage.add(hint.location));
+    store.index().hints().iter().for_each(|(_, hint)| usage.add(hint.location));
     usage
 }
 
 fn assert_counted(store: &Store) {
     let counted = usage(store);
-    assert_eq!(store.index.live_bytes(), counted.bytes());
-    let ids = store.log.full_segments().map(|(segment, _)| segment.id).chain(store.compaction.cold.keys().copied());
-    ids.for_each(|id| assert_eq!(store.index.bytes_of(id), counted.of(id), "segment {id:x}"));
+    assert_eq!(store.index().live_bytes(), counted.bytes());
+    let ids = store.log().full_segments().map(|(segment, _)| segment.id).chain(store.compaction().cold.keys().copied());
+    ids.for_each(|id| assert_eq!(store.index().bytes_of(id), counted.of(id), "segment {id:x}"));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn disk_usage_is_bounded_under_continuous_writes() {
         }
         sizes.push(harness.disk.files("").iter().map(|(_, bytes)| bytes.len() as u64).sum::<u64>());
     }
-    let live = harness.store.index.live_bytes();
+    let live = harness.store.index().live_bytes();
     let most = sizes.iter().max().copied().unwrap_or_default();
     assert!(most < 4 * live + 250_000, "{live} bytes are live, and up to {most} are on the disk: {sizes:?}");
 }
@@ -106,7 +106,7 @@ fn throttled_compaction_keeps_up_with_writes() {
             (moments, looked_through) = (moments + usize::from(pieces > 0), looked_through + pieces);
         }
     }
-    let (garbage, live) = (harness.store.garbage(), harness.store.index.live_bytes());
+    let (garbage, live) = (harness.store.garbage(), harness.store.index().live_bytes());
     println!("{looked_through} pieces after {moments} of 4,000 writes; {garbage} bytes of garbage beside {live}");
     assert!(looked_through > 1_000 && looked_through < 4 * moments, "{looked_through} pieces after {moments} writes");
     assert!(garbage < live + 100_000, "{garbage} bytes of garbage beside {live}");
@@ -132,7 +132,7 @@ fn idle_store_checkpoints_to_reclaim_garbage() {
     let while_written = harness.store.garbage();
     assert!(while_written > 150_000, "no image knows of it yet: {while_written}");
     let wake = harness.store.next_wake().expect("it wants to be woken for it");
-    assert!(wake <= harness.store.flush.active_ms() + QUIET_MS_MAX, "in {} ms", wake - harness.store.flush.active_ms());
+    assert!(wake <= harness.store.flush().active_ms() + QUIET_MS_MAX, "in {} ms", wake - harness.store.flush().active_ms());
     // Repeat, because the store also writes its own WAL marks in between.
     for _ in 0..3 {
         harness.sleep(2 * QUIET_MS_MAX);
@@ -157,9 +157,9 @@ fn idle_compaction_terminates() {
         harness.sleep(2 * QUIET_MS_MAX);
         harness.settle();
     }
-    let (garbage, live) = (harness.store.garbage(), harness.store.index.live_bytes());
+    let (garbage, live) = (harness.store.garbage(), harness.store.index().live_bytes());
     assert!(garbage <= live / 10, "{garbage} bytes beside {live}");
-    let (made, images) = (harness.store.checkpoints.written_bytes(), harness.store.checkpoint_bytes());
+    let (made, images) = (harness.store.checkpoints().written_bytes(), harness.store.checkpoint_bytes());
     assert!(made <= 3 * images, "images of {images} bytes were made anew until that came to {made}");
     assert!(harness.store.next_wake().is_none_or(|wake| wake > harness.ms + 1_000), "it has come to rest");
     assert_counted(&harness.store);
@@ -172,13 +172,13 @@ fn idle_store_reclaims_garbage_despite_high_checkpoint_cost() {
     for number in 0..2_000 {
         put_value(&mut harness, &Bytes::from(format!("key {}", number % 200)), Bytes::from_static(b"x"));
         if number % 20 == 0 {
-            harness.store.checkpoints.expedite();
+            harness.store.checkpoints_mut().expedite();
         }
         harness.write();
         harness.work(3);
     }
     assert!(
-        !harness.store.compaction.has_spare_io(&harness.store.log, &harness.store.checkpoints),
+        !harness.store.compaction().has_spare_io(harness.store.log(), harness.store.checkpoints()),
         "its images have cost more than they may at rest"
     );
     let while_written = harness.store.garbage();
@@ -237,7 +237,7 @@ fn concurrent_scan_and_copy_lose_no_records() {
     let mut harness = Harness::new(6);
     harness.compact_from(5_000);
     // Small pieces, so that each segment takes several copies.
-    harness.store.compaction.set_bounds(5_000, 200);
+    harness.store.compaction_mut().set_bounds(5_000, 200);
     harness.concurrency = 3;
     let value = |round: usize| Bytes::from(vec![round as u8; 100]);
     let mut written = vec![0; 600];
@@ -250,7 +250,7 @@ fn concurrent_scan_and_copy_lose_no_records() {
             harness.disk.set_capacity(if number % 50 < 5 { harness.disk.used() } else { 0 });
             for _ in 0..6 {
                 harness.work(1);
-                let compaction = &harness.store.compaction;
+                let compaction = harness.store.compaction();
                 let is_gathering = compaction.stage == Stage::Scanning;
                 together += u32::from(is_gathering && compaction.copying.is_some());
                 without_room += u32::from(is_gathering && compaction.is_full);

@@ -81,7 +81,7 @@ fn findings_do_not_depend_on_slice_size() {
     let harness = with_checkpoint();
     let (_, lost) = a_key(&harness);
     let id = lost.location.segment;
-    let whole = harness.store.log.survey_job(id).expect("it is there");
+    let whole = harness.store.log().survey_job(id).expect("it is there");
     let surveyed = |bytes_max: u64| {
         let (mut gaps, mut from, mut slices) = (Vec::new(), None, 0);
         loop {

@@ -20,13 +20,14 @@ fn unloading_preserves_state_and_accounting() {
             // Let idle-time compaction finish first.
             harness.rest();
             harness.load();
-            let kept =
-                |harness: &Harness| harness.store.index.partitions.iter().map(|partition| partition.bytes()).collect::<Vec<_>>();
-            let (before, digest, live) = (state(&harness.store), harness.store.digest(), harness.store.index.live_bytes());
+            let kept = |harness: &Harness| {
+                harness.store.index().partitions().iter().map(|partition| partition.bytes()).collect::<Vec<_>>()
+            };
+            let (before, digest, live) = (state(&harness.store), harness.store.digest(), harness.store.index().live_bytes());
             let memory = kept(&harness);
             unloaded.set(unloaded.get() + harness.rest());
             lives_seen.set(lives_seen.get() + 1);
-            prop_assert_eq!((harness.store.digest(), harness.store.index.live_bytes()), (digest, live));
+            prop_assert_eq!((harness.store.digest(), harness.store.index().live_bytes()), (digest, live));
             prop_assert_eq!(kept(&harness), memory, "nobody else gets their room");
             if number % 3 == 2 {
                 harness.restart();
@@ -64,7 +65,7 @@ fn a_restart_recovers_an_unloaded_partition_with_a_corrupt_checkpoint_file() {
     harness.unload();
     assert!(harness.rest() > 0);
     let partition = PartitionId(1);
-    let path = image_path(harness.store.checkpoints.named(2).number);
+    let path = image_path(harness.store.checkpoints().named(2).number);
     let (_, mut bytes) = harness.disk.files(&path).pop().expect("its image is there");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 4;

@@ -2,9 +2,8 @@
 
 use crate::message::SyncMode;
 use crate::ring::PartitionId;
-use crate::storage::checkpoint::tests::manifest_of;
 use crate::storage::checkpoint::{Part, image_path};
-use crate::storage::testing::harness::{Harness, OTHER, THIRD, copy, open, state, with_checkpoint};
+use crate::storage::testing::harness::{Harness, OTHER, THIRD, copy, manifest_of, open, state, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
 use crate::storage::{Lost, OpenOptions, Store, StoreOptions};
 use bytes::Bytes;
