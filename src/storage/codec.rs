@@ -3,18 +3,20 @@
 
 use crate::message::{MemberRecord, Position};
 use crate::ring::Change;
-use crate::storage::log::frame::{place, put_unplaced, size, verify};
-use crate::storage::log::record::{Malformed, MemberNote, Record};
+use crate::storage::log::frame::{encode_unstamped, size, stamp, verify};
+use crate::storage::log::record::{LoggedMember, Malformed, Record};
 use crate::storage::log::segment::{SegmentInfo, decode_header, encode_header};
 use crate::storage::meta::identity::{self, Identity};
 use crate::storage::meta::members;
 use bytes::{Bytes, BytesMut};
 
+pub use super::compat::codec_aliases::*;
+
 /// Encodes a record with its frame, checksum and padding, for the given byte offset in a segment.
 pub fn encode_record(record: &Record<'_>, segment: SegmentInfo, offset: u64, position: Position) -> Bytes {
     let mut out = BytesMut::new();
-    put_unplaced(&mut out, record, segment.salt);
-    place(&mut out, segment.salt, offset, position);
+    encode_unstamped(&mut out, record, segment.salt);
+    stamp(&mut out, segment.salt, offset, position);
     out.freeze()
 }
 
@@ -29,19 +31,19 @@ pub fn decode_record(bytes: &[u8], segment: SegmentInfo, offset: u64) -> Option<
 }
 
 /// Recomputes the checksum of the first record in `bytes`, if its length is valid.
-pub fn mend_record(bytes: &mut [u8], segment: SegmentInfo, offset: u64) {
+pub fn recompute_record_checksum(bytes: &mut [u8], segment: SegmentInfo, offset: u64) {
     let Some(head) = bytes.first_chunk::<16>() else { return };
     let position = Position(u64::from_le_bytes(head[8..].try_into().expect("eight bytes")));
     if let Ok(size) = size(&head[..8], bytes.len() as u64) {
-        place(&mut bytes[..size], segment.salt, offset, position);
+        stamp(&mut bytes[..size], segment.salt, offset, position);
     }
 }
 
 /// Overwrites the last four bytes with the checksum of the rest, as in segment headers and identity slots. Requires at least four
 /// bytes.
-pub fn mend_checksum(bytes: &mut [u8]) {
-    let (covered, checksum) = bytes.split_last_chunk_mut::<4>().expect("a checksum has four bytes");
-    *checksum = crc32c::crc32c(covered).to_le_bytes();
+pub fn recompute_checksum(bytes: &mut [u8]) {
+    let (payload, checksum) = bytes.split_last_chunk_mut::<4>().expect("a checksum has four bytes");
+    *checksum = crc32c::crc32c(payload).to_le_bytes();
 }
 
 /// Encodes a segment header. `wall_ms` is the creation time in Unix milliseconds.
@@ -70,17 +72,17 @@ pub fn decode_identity(bytes: &[u8]) -> Option<Result<Identity, u32>> {
     identity::decode(bytes)
 }
 
-/// Calls `take` with the log representation of a member record.
-pub fn encode_member(record: &MemberRecord, take: impl FnOnce(MemberNote<'_>)) {
-    members::with_note(record, take);
+/// Calls `visit` with the log representation of a member record.
+pub fn encode_member(record: &MemberRecord, visit: impl FnOnce(LoggedMember<'_>)) {
+    members::with_logged_member(record, visit);
 }
 
 /// Decodes a member record from its log representation.
 ///
 /// # Errors
 /// A message describing the invalid field.
-pub fn decode_member(note: &MemberNote<'_>) -> Result<MemberRecord, String> {
-    members::decoded(note)
+pub fn decode_member(logged: &LoggedMember<'_>) -> Result<MemberRecord, String> {
+    members::decode(logged)
 }
 
 /// Encodes a membership change as stored in its log record.

@@ -1,8 +1,8 @@
 //! Disk jobs: the sans-I/O core's I/O requests as plain data, and their executor.
 
-use crate::storage::checkpoint::{StoreImage, StoreManifest, store_image, store_manifest};
+use crate::storage::checkpoint::{StoreCheckpointFile, StoreManifest, store_checkpoint_file, store_manifest};
 use crate::storage::io::disk::{Disk, DiskError};
-use crate::storage::log::corrupt_range::{SegmentSurveyed, SurveySegment, survey};
+use crate::storage::log::corrupt_range::{ScanSegment, SegmentScanned, scan_segment};
 use crate::storage::log::job::{
     LogDone, LogWrite, OpenFiles, PrepareSegment, ReadRecord, RecordRead, SegmentPrepared, prepare_segment, read_record, run_write,
 };
@@ -23,13 +23,13 @@ pub enum DiskJob {
     /// Reads a record.
     Read(ReadRecord),
     /// Scans a slice of a log segment for corruption.
-    Survey(SurveySegment),
+    Survey(ScanSegment),
     /// Scans a slice of a file outside the log for corruption.
     Scrub(ScrubFile),
     /// Durably stores the identity. At most one at a time.
     StoreIdentity(Identity),
     /// Durably stores a checkpoint file. Must not overlap with another `StoreImage` or a `StoreManifest`.
-    StoreImage(StoreImage),
+    StoreImage(StoreCheckpointFile),
     /// Durably replaces the checkpoint manifest. Must not overlap with another `StoreManifest` or a `StoreImage`.
     StoreManifest(StoreManifest),
     /// Loads a partition's keys from its checkpoint file.
@@ -54,7 +54,7 @@ pub enum DiskDone {
     /// Result of [`DiskJob::Read`].
     Read(RecordRead),
     /// Result of [`DiskJob::Survey`].
-    Surveyed(SegmentSurveyed),
+    Surveyed(SegmentScanned),
     /// Result of [`DiskJob::Scrub`].
     Scrubbed(FileScrubbed),
     /// Result of [`DiskJob::StoreIdentity`].
@@ -89,10 +89,10 @@ pub fn execute<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: DiskJob) -> Dis
             let result = read_record(disk, files, &read, D::read_at);
             DiskDone::Read(RecordRead { ticket: read.ticket, location: read.location, result })
         }
-        DiskJob::Survey(job) => DiskDone::Surveyed(SegmentSurveyed { segment: job.segment.id, result: survey(disk, &job) }),
+        DiskJob::Survey(job) => DiskDone::Surveyed(SegmentScanned { segment: job.segment.id, result: scan_segment(disk, &job) }),
         DiskJob::Scrub(job) => DiskDone::Scrubbed(scrub_file(disk, files, &job)),
         DiskJob::StoreIdentity(identity) => DiskDone::IdentityStored(store_identity(disk, identity)),
-        DiskJob::StoreImage(job) => DiskDone::ImageStored(store_image(disk, &job)),
+        DiskJob::StoreImage(job) => DiskDone::ImageStored(store_checkpoint_file(disk, &job)),
         DiskJob::StoreManifest(job) => DiskDone::ManifestStored(store_manifest(disk, &job)),
         DiskJob::Load(job) => DiskDone::Loaded(load(disk, &job)),
         DiskJob::Gather(job) => DiskDone::Gathered(Gathered { segment: job.segment.id, result: gather(disk, files, &job) }),
@@ -104,7 +104,7 @@ pub fn execute<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: DiskJob) -> Dis
 
 /// Reads a small record from the page cache without blocking, which is faster than a thread handoff. Returns `None` if the record
 /// is large or not cached, or on any error; [`execute`] reports the error.
-pub fn read_at_once<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord) -> Option<DiskDone> {
+pub fn try_read_inline<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord) -> Option<DiskDone> {
     if read.location.bytes_max() > INLINE_READ_BYTES_MAX {
         return None;
     }

@@ -1,6 +1,6 @@
 //! The storage engine: the write-ahead log, its segments and records, recovery, and the disk interface.
 //!
-//! Outside tests, a module imports only those above it:
+//! Apart from tests and the deprecated aliases in `compat`, a module imports only those above it:
 //!
 //! | Module | Purpose |
 //! |---|---|
@@ -40,37 +40,37 @@ mod tests;
 pub mod trie;
 
 pub use cache::budget::Memory;
-pub use check::{CheckError, Checked, CheckedSegment, Finding, Holds, check, repair};
-pub use checkpoint::{BlockPlace, StoreImage, StoreManifest};
+pub use check::{CheckError, CheckReport, CheckedSegment, Finding, RecoveredState, check, repair};
+pub use checkpoint::{BlockCursor, StoreCheckpointFile, StoreManifest};
 pub use compat::*;
 pub use index::expiry::{Expiry, has_expired};
-pub use index::watches::Late;
+pub use index::watches::LateArrivals;
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};
-pub use job::{DiskDone, DiskJob, execute, read_at_once};
-pub use log::corrupt_range::{Gap, Reached, SegmentSurveyed, SurveySegment, Surveyed};
-pub use log::error::{RecoveryError, Rot};
+pub use job::{DiskDone, DiskJob, execute, try_read_inline};
+pub use log::corrupt_range::{CorruptRange, ScanSegment, SegmentFindings, SegmentScanCursor, SegmentScanned};
+pub use log::error::{LogCorruption, RecoveryError};
 pub use log::job::{LogDone, LogWrite, OpenFiles, PrepareSegment, ReadError, ReadRecord, RecordRead, SegmentPrepared, begin_read};
 pub use log::location::Location;
 pub use log::moves::{Move, Moves};
-pub use log::record::{Batch, Malformed, MemberNote, Record, RetryRecord};
+pub use log::record::{Batch, DedupRecord, LoggedMember, Malformed, Record};
 pub use log::segment::{SegmentInfo, segment_path};
 pub use log::writer::{Appended, Log, Progress, TooLarge};
 pub use maintenance::compaction::{ColdSegment, Copied, CopyRecords, DropSegments, GatherRecords, Gathered, Piece};
-pub use maintenance::repair::Lost;
-pub use maintenance::scrub::{FileScrubbed, ScrubFile, Scrubbed};
+pub use maintenance::repair::LostRecord;
+pub use maintenance::scrub::{FileScrubbed, ScrubFile, ScrubMetrics};
 pub use maintenance::unload::{LoadPartition, PartitionLoaded};
-pub use meta::completeness::{Progress as Completeness, Standing};
-pub use meta::dedup::RetryNote;
+pub use meta::completeness::{CompletenessProgress, ReplicaCompleteness};
+pub use meta::dedup::DedupEntry;
 pub use meta::fences::Fence;
 pub use meta::identity::{Identity, IdentityError, load_identity, store_identity};
 pub use recovery::open_log::{OpenError, OpenOptions, Opened, open};
 pub use recovery::rebuild::{REFUSED_FILE, replace, store_refusal};
 pub use recovery::scan::Recovered;
 pub use store::exchange::clock_digest;
-pub use store::hints::{Debt, LostHint, OwedHint};
-pub use store::jobs::{DiskEvent, Unread};
-pub use store::open::{Found, StoreBounds, StoreOpenError, StoreOptions};
-pub use store::read::Whereabouts;
-pub use store::{Held, Listed, Store, StoreError, Taken};
+pub use store::hints::{HintBacklog, LostHint, PendingHint};
+pub use store::jobs::{DiskEvent, ReadFailure};
+pub use store::open::{RecoverySummary, StoreBounds, StoreOpenError, StoreOptions};
+pub use store::read::LookupHint;
+pub use store::{ApplyOutcome, KeyState, ListedKey, Store, StoreError};
 #[cfg(test)]
 pub(crate) use testing::memory_disk;

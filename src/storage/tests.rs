@@ -6,16 +6,16 @@
 use crate::message::Position;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::storage::checkpoint::{
-    DedupLog, FileKind, HEADER_BYTES as IMAGE_HEADER_BYTES, Header, Manifest, ManifestEntry, Part, TablesView, encode_partition,
-    encode_tables,
+    DedupLog, FileKind, GlobalState, HEADER_BYTES as CHECKPOINT_HEADER_BYTES, Header, Manifest, ManifestEntry, Part, encode_global,
+    encode_partition,
 };
 use crate::storage::index::Index;
 use crate::storage::index::hints::Hint;
-use crate::storage::log::corrupt_range::Gap;
-use crate::storage::log::frame::{place, put_unplaced, size, verify};
+use crate::storage::log::corrupt_range::CorruptRange;
+use crate::storage::log::frame::{encode_unstamped, size, stamp, verify};
 use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
-use crate::storage::log::record::{Batch, MemberNote, Record, RetryRecord};
+use crate::storage::log::record::{Batch, DedupRecord, LoggedMember, Record};
 use crate::storage::log::segment::{HEADER_BYTES, SegmentInfo, cold, decode_header, encode_header};
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::identity::{Identity, decode, encode};
@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 
 const ADA: Actor = Actor(0xa1a2_a3a4_a5a6_a7a8);
 const BOB: Actor = Actor(0xb1b2_b3b4_b5b6_b7b8);
-const START: Start = Start(0x6553_f100);
+const GENERATION: Start = Start(0x6553_f100);
 const WALL_MS: u64 = 1_700_000_000_123;
 const MEMBER: MemberId = MemberId(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
 const CLUSTER: ClusterId = ClusterId(0xc0c1_c2c3_c4c5_c6c7_c8c9_cacb_cccd_cecf);
@@ -38,7 +38,7 @@ const PARTITION: u16 = 152;
 const KEYS: SealKeys = SealKeys { newest: SealKey { number: 0, secret: *b"sixteen byte key" }, previous: None };
 
 fn dot(actor: Actor, n: u64) -> Dot {
-    Dot { actor, counter: START.base() | n }
+    Dot { actor, counter: GENERATION.base() | n }
 }
 
 fn version(dot: Dot, path: &str, kind: Kind, value: &'static str, time: u64) -> Version {
@@ -62,8 +62,8 @@ fn typed_entry() -> Entry {
 
 fn some_dots() -> Seen {
     let mut seen: Seen = [dot(BOB, 2)].into_iter().collect();
-    seen.insert_interval(Interval { actor: ADA, first: START.base() | 1, last: START.base() | 4 });
-    seen.insert_interval(Interval { actor: ADA, first: START.base() | 9, last: START.base() | 9 });
+    seen.insert_interval(Interval { actor: ADA, first: GENERATION.base() | 1, last: GENERATION.base() | 4 });
+    seen.insert_interval(Interval { actor: ADA, first: GENERATION.base() | 9, last: GENERATION.base() | 9 });
     seen
 }
 
@@ -83,7 +83,7 @@ fn document() -> Entry {
     Entry::new(versions, [dot(BOB, 2)].into_iter().collect())
 }
 
-fn coded(seen: &Seen) -> Vec<u8> {
+fn encoded(seen: &Seen) -> Vec<u8> {
     let mut out = Vec::new();
     encode_seen(seen, &mut out);
     out
@@ -99,44 +99,44 @@ fn change() -> Change {
 /// Segment offset and LSN of the example records.
 const RECORD_AT: (u64, Position) = (HEADER_BYTES, Position(42));
 
-fn placed(record: &Record<'_>) -> Vec<u8> {
+fn framed(record: &Record<'_>) -> Vec<u8> {
     let mut out = BytesMut::new();
-    put_unplaced(&mut out, record, SEGMENT.salt);
-    place(&mut out, SEGMENT.salt, RECORD_AT.0, RECORD_AT.1);
+    encode_unstamped(&mut out, record, SEGMENT.salt);
+    stamp(&mut out, SEGMENT.salt, RECORD_AT.0, RECORD_AT.1);
     out.to_vec()
 }
 
 /// Adds an example of each record kind and checks that it round-trips.
 fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
-    let (entry, covered, gone) = (pack(&plain_entry()), coded(&[dot(BOB, 2)].into_iter().collect()), coded(&some_dots()));
-    let retry = RetryRecord {
+    let (entry, superseded, gone) = (pack(&plain_entry()), encoded(&[dot(BOB, 2)].into_iter().collect()), encoded(&some_dots()));
+    let dedup_entry = DedupRecord {
         session: 0x1122_3344_5566_7788,
         number: 9,
         digest: 0x99aa_bbcc_ddee_ff00,
         wall_ms: WALL_MS,
         first_counter: dot(ADA, 1).counter,
         count: 1,
-        covered: &covered,
+        covered: &superseded,
     };
     let plain = Record::Entry { partition: PARTITION, epoch: 0, key: b"user7", entry: &entry, gone: &[], retry: None };
     let removed = Record::Entry { partition: PARTITION, epoch: 0, key: b"user7", entry: &[], gone: &gone, retry: None };
-    let compared: Vec<u8> = MEMBER.0.to_le_bytes().into_iter().chain([1]).collect();
+    let partners: Vec<u8> = MEMBER.0.to_le_bytes().into_iter().chain([1]).collect();
     let mut batch = BytesMut::new();
     Batch::push(&mut batch, &Record::PartitionDropped { partition: PARTITION, epoch: 0 });
     Batch::push(&mut batch, &Record::Clock { partition: PARTITION, epoch: 1, clock: &gone });
-    let owed = MEMBER.0.to_be_bytes();
-    let ended: Vec<u8> = BOB.0.to_le_bytes().into_iter().chain((START.0 - 1).to_le_bytes()).collect();
-    let note = MemberNote {
+    let targets = MEMBER.0.to_be_bytes();
+    let ended: Vec<u8> = BOB.0.to_le_bytes().into_iter().chain((GENERATION.0 - 1).to_le_bytes()).collect();
+    let logged = LoggedMember {
         member: MEMBER,
         actor: ADA,
-        start: START,
+        start: GENERATION,
         nonce: 0xe1e2_e3e4_e5e6_e7e8,
         incarnation: 2,
         name: b"peer-1",
         address: b"127.0.0.1:7401",
         ended: &ended,
     };
-    let gap = Gap { segment: 6, from: 5_000, to: 5_128, first: Position(30), next: Position(32) };
+    let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Position(30), next: Position(32) };
     let (old, new) = (Location { segment: 6, offset: 512, class: 1 }, Location { segment: 9, offset: 2_048, class: 1 });
     let mut moves = BytesMut::new();
     Moves::push(&mut moves, (PartitionId(PARTITION), b"user7"), old, new);
@@ -145,14 +145,14 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         ("record-entry", plain),
         (
             "record-entry-retry",
-            Record::Entry { partition: PARTITION, epoch: 0, key: b"user7", entry: &entry, gone: &[], retry: Some(retry) },
+            Record::Entry { partition: PARTITION, epoch: 0, key: b"user7", entry: &entry, gone: &[], retry: Some(dedup_entry) },
         ),
         ("record-entry-gone", removed),
         ("record-batch", Record::Batch(Batch::new(&batch).expect("a batch"))),
         ("record-clock", Record::Clock { partition: PARTITION, epoch: 0, clock: &gone }),
         (
             "record-hint",
-            Record::Hint { partition: PARTITION, epoch: 0, since_ms: WALL_MS, owed: &owed, key: b"user7", entry: &entry },
+            Record::Hint { partition: PARTITION, epoch: 0, since_ms: WALL_MS, owed: &targets, key: b"user7", entry: &entry },
         ),
         (
             "record-hint-paid",
@@ -160,15 +160,15 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         ),
         ("record-membership", Record::Membership { index: 0, change: &change }),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
-        ("record-mark", Record::Mark { durable: Position(41), start: START, clean: true }),
+        ("record-mark", Record::Mark { durable: Position(41), start: GENERATION, clean: true }),
         ("record-seal", Record::Seal { durable: Position(41), next: 8 }),
-        ("record-fence", Record::Fence { actor: BOB, member: MEMBER, below: START }),
-        ("record-member", Record::Member(note)),
-        ("record-healed", Record::Healed { gap, hints: 2, digest: 0xd1d2_d3d4_d5d6_d7d8 }),
+        ("record-fence", Record::Fence { actor: BOB, member: MEMBER, below: GENERATION }),
+        ("record-member", Record::Member(logged)),
+        ("record-healed", Record::Healed { gap: range, hints: 2, digest: 0xd1d2_d3d4_d5d6_d7d8 }),
         ("record-moved", Record::Moved { from: 6, to: cold(9), moves: Moves::new(&moves).expect("they make sense") }),
-        ("record-standing", Record::Standing { partition: PARTITION, epoch: 0, incomplete: true, compared: &compared }),
+        ("record-standing", Record::Standing { partition: PARTITION, epoch: 0, incomplete: true, compared: &partners }),
     ] {
-        let bytes = placed(&record);
+        let bytes = framed(&record);
         assert_eq!(size(&bytes[..8], 1 << 20), Ok(bytes.len()), "{name}");
         assert_eq!(verify(&bytes, SEGMENT.salt, RECORD_AT.0), Ok(()), "{name}");
         assert!(verify(&bytes, SEGMENT.salt, RECORD_AT.0 + 8).is_err(), "{name} at another place");
@@ -177,18 +177,18 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     }
 }
 
-const IMAGE_SALT: u64 = 0x6a6b_6c6d_6e6f_7071;
+const CHECKPOINT_SALT: u64 = 0x6a6b_6c6d_6e6f_7071;
 
-fn image_header(kind: FileKind, number: u64) -> Header {
-    Header { kind, number, salt: IMAGE_SALT, actor: ADA, start: START, position: Position(42) }
+fn file_header(kind: FileKind, number: u64) -> Header {
+    Header { kind, number, salt: CHECKPOINT_SALT, actor: ADA, generation: GENERATION, position: Position(42) }
 }
 
 /// Adds the blocks of a checkpoint file as examples, named in order.
 fn blocks(examples: &mut BTreeMap<&'static str, Vec<u8>>, file: &[u8], names: &[&'static str]) {
-    let mut at = IMAGE_HEADER_BYTES;
+    let mut at = CHECKPOINT_HEADER_BYTES;
     for name in names {
         let size = size(&file[at..], (file.len() - at) as u64).expect("a block");
-        assert_eq!(verify(&file[at..at + size], IMAGE_SALT, at as u64), Ok(()), "{name}");
+        assert_eq!(verify(&file[at..at + size], CHECKPOINT_SALT, at as u64), Ok(()), "{name}");
         examples.insert(name, file[at..at + size].to_vec());
         at += size;
     }
@@ -197,41 +197,41 @@ fn blocks(examples: &mut BTreeMap<&'static str, Vec<u8>>, file: &[u8], names: &[
 
 /// Adds the checkpoint file and manifest examples. The `checkpoint` tests cover decoding.
 fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
-    let (partition, key, mut tables) = (PartitionId(PARTITION), Bytes::from_static(b"user7"), Index::default());
-    tables.take_membership(change());
+    let (partition, key, mut index) = (PartitionId(PARTITION), Bytes::from_static(b"user7"), Index::default());
+    index.apply_membership(change());
     let location = Location { segment: 7, offset: 512, class: 1 };
-    tables.update(partition, &key, &entry_with_context(), location);
-    *tables.partition_mut(partition).clock_mut() = some_dots();
+    index.update(partition, &key, &entry_with_context(), location);
+    *index.partition_mut(partition).clock_mut() = some_dots();
     let packed = pack(&plain_entry());
     let hint = Hint { location, position: Position(41), ..Hint::new(&key, &plain_entry(), &packed, vec![MEMBER], WALL_MS) };
-    tables.hints_mut().set(&(partition, key), hint, std::iter::empty());
-    let image = encode_partition(&image_header(FileKind::Partition(PARTITION), 9), &tables, partition);
-    examples.insert("image-header", image[..IMAGE_HEADER_BYTES].to_vec());
-    blocks(examples, &image, &["image-facts", "image-chunks", "image-contexts", "image-expiries", "image-hints"]);
-    examples.insert("image-end", image[image.len() - 24..].to_vec());
+    index.hints_mut().set(&(partition, key), hint, std::iter::empty());
+    let file = encode_partition(&file_header(FileKind::Partition(PARTITION), 9), &index, partition);
+    examples.insert("image-header", file[..CHECKPOINT_HEADER_BYTES].to_vec());
+    blocks(examples, &file, &["image-facts", "image-chunks", "image-contexts", "image-expiries", "image-hints"]);
+    examples.insert("image-end", file[file.len() - 24..].to_vec());
 
-    let mut retries = DedupLog::default();
-    let covered = coded(&[dot(BOB, 2)].into_iter().collect());
-    let retry = RetryRecord {
+    let mut dedup = DedupLog::default();
+    let superseded = encoded(&[dot(BOB, 2)].into_iter().collect());
+    let dedup_entry = DedupRecord {
         session: 0x1122_3344_5566_7788,
         number: 9,
         digest: 0x99aa_bbcc_ddee_ff00,
         wall_ms: WALL_MS,
         first_counter: dot(ADA, 1).counter,
         count: 1,
-        covered: &covered,
+        covered: &superseded,
     };
-    retries.push(partition, &retry);
-    let gap = Gap { segment: 6, from: 5_000, to: 5_128, first: Position(30), next: Position(32) };
+    dedup.push(partition, &dedup_entry);
+    let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Position(30), next: Position(32) };
     let (mut fences, members) = (Fences::default(), Members::default());
-    fences.insert(BOB, MEMBER, START, Position(0));
-    let view = TablesView { membership: &[], fences: &fences, members: &members, healed: &[gap].into(), retries: &retries };
-    let image = encode_tables(&image_header(FileKind::Tables, 10), &view);
-    blocks(examples, &image, &["image-fences", "image-retries", "image-gaps"]);
+    fences.insert(BOB, MEMBER, GENERATION, Position(0));
+    let view = GlobalState { membership: &[], fences: &fences, members: &members, repaired: &[range].into(), dedup: &dedup };
+    let file = encode_global(&file_header(FileKind::Global, 10), &view);
+    blocks(examples, &file, &["image-fences", "image-retries", "image-gaps"]);
 
-    let named = |number, reflects| ManifestEntry { number, bytes: 1_000, position: Position(42), reflects: Position(reflects) };
-    let images = [(Part::Tables, named(10, 42)), (Part::Partition(PARTITION), named(9, 50))].into();
-    let manifest = Manifest { header: image_header(FileKind::Manifest, 11), images }.encode();
+    let entry = |number, reflects| ManifestEntry { number, bytes: 1_000, position: Position(42), reflects: Position(reflects) };
+    let entries = [(Part::Global, entry(10, 42)), (Part::Partition(PARTITION), entry(9, 50))].into();
+    let manifest = Manifest { header: file_header(FileKind::Manifest, 11), entries }.encode();
     blocks(examples, &manifest, &["manifest-images"]);
 }
 
@@ -242,7 +242,7 @@ fn examples() -> BTreeMap<&'static str, Vec<u8>> {
         cluster: Some(CLUSTER),
         segment: 7,
         sequence: 12,
-        ..Identity::new(MEMBER, ADA).begin(Start(START.0 - 1)).begin(START)
+        ..Identity::new(MEMBER, ADA).begin(Start(GENERATION.0 - 1)).begin(GENERATION)
     };
     let node = encode(&identity)[..128].to_vec();
     assert_eq!(decode(&node), Some(Ok(identity)));
@@ -264,7 +264,7 @@ fn examples() -> BTreeMap<&'static str, Vec<u8>> {
         assert!(unpacked == entry && unpacked.context() == entry.context(), "{name}");
         examples.insert(name, packed.to_vec());
     }
-    let seen = coded(&some_dots());
+    let seen = encoded(&some_dots());
     assert_eq!(decode_seen(&mut seen.as_slice()), Ok(some_dots()));
     examples.insert("seen", seen);
 
@@ -302,20 +302,20 @@ fn documented_examples_match_the_encoders() {
     let mut wrong = String::new();
     for (name, bytes) in &code {
         if page.get(name) != Some(bytes) {
-            let there = page.get(name).map_or("nothing".into(), |bytes| hex(bytes));
-            wrong += &format!("{name}:\n  the page has   {there}\n  the code makes {}\n", hex(bytes));
+            let documented = page.get(name).map_or("nothing".into(), |bytes| hex(bytes));
+            wrong += &format!("{name}:\n  the page has   {documented}\n  the code makes {}\n", hex(bytes));
         }
     }
-    let made_up: Vec<_> = page.keys().filter(|name| !code.contains_key(*name)).collect();
-    assert!(wrong.is_empty() && made_up.is_empty(), "not made by the code: {made_up:?}\n{wrong}");
+    let unknown: Vec<_> = page.keys().filter(|name| !code.contains_key(*name)).collect();
+    assert!(wrong.is_empty() && unknown.is_empty(), "not made by the code: {unknown:?}\n{wrong}");
 }
 
 #[test]
 fn an_example_with_one_wrong_digit_is_noticed() {
     let page = include_str!("../../docs/storage-format.md");
-    let whole = examples_of(page);
+    let original = examples_of(page);
     let at = page.find("```hex seen\n").expect("the example") + "```hex seen\n".len();
-    let mut hurt = page.to_string();
-    hurt.replace_range(at..at + 2, "7f");
-    assert_ne!(examples_of(&hurt)["seen"], whole["seen"]);
+    let mut corrupted = page.to_string();
+    corrupted.replace_range(at..at + 2, "7f");
+    assert_ne!(examples_of(&corrupted)["seen"], original["seen"]);
 }

@@ -8,27 +8,27 @@ pub(in crate::storage) const SINGLE_ALLOC_BYTES_MAX: usize = 1_008;
 /// Copies `bytes`. Up to about 1 KiB, data and refcount share an allocation: a reader increments the refcount first and would
 /// otherwise take two cache misses.
 pub(in crate::storage) fn shared_copy(bytes: &[u8]) -> Bytes {
-    fn piece<const N: usize>(bytes: &[u8]) -> Bytes {
-        let mut piece = [0; N];
-        piece[..bytes.len()].copy_from_slice(bytes);
-        let mut whole = Bytes::from_owner(piece);
-        whole.truncate(bytes.len());
-        whole
+    fn inline<const N: usize>(bytes: &[u8]) -> Bytes {
+        let mut inline = [0; N];
+        inline[..bytes.len()].copy_from_slice(bytes);
+        let mut shared = Bytes::from_owner(inline);
+        shared.truncate(bytes.len());
+        shared
     }
     // With the refcount, each size fills a number of 64-byte cache lines that matches an allocator size class. Eight bytes are left
     // spare because the allocator may add up to seven for alignment.
     match (bytes.len() + 2 * size_of::<usize>()).div_ceil(64) {
-        1 => piece::<48>(bytes),
-        2 => piece::<112>(bytes),
-        3 => piece::<176>(bytes),
-        4 => piece::<240>(bytes),
-        5 => piece::<304>(bytes),
-        6 => piece::<368>(bytes),
-        7 => piece::<432>(bytes),
-        8 => piece::<496>(bytes),
-        9..=10 => piece::<624>(bytes),
-        11..=12 => piece::<752>(bytes),
-        13..=16 => piece::<SINGLE_ALLOC_BYTES_MAX>(bytes),
+        1 => inline::<48>(bytes),
+        2 => inline::<112>(bytes),
+        3 => inline::<176>(bytes),
+        4 => inline::<240>(bytes),
+        5 => inline::<304>(bytes),
+        6 => inline::<368>(bytes),
+        7 => inline::<432>(bytes),
+        8 => inline::<496>(bytes),
+        9..=10 => inline::<624>(bytes),
+        11..=12 => inline::<752>(bytes),
+        13..=16 => inline::<SINGLE_ALLOC_BYTES_MAX>(bytes),
         _ => Bytes::copy_from_slice(bytes),
     }
 }

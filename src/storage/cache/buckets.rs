@@ -8,13 +8,13 @@ use bytes::Bytes;
 #[derive(Debug, Default)]
 pub(in crate::storage) struct Buckets {
     /// Each bucket's key and reference bit, or 0 if empty. The length is zero or a power of two.
-    places: Vec<u64>,
+    keys: Vec<u64>,
     entries: Vec<Bytes>,
     count: usize,
 }
 
 /// The reference bit. No key uses it, since that would mean an offset of 16 GiB into a segment.
-const MARK: u64 = 1 << 31;
+const REFERENCED: u64 = 1 << 31;
 const BUCKETS_MIN: usize = 8;
 
 impl Buckets {
@@ -25,15 +25,15 @@ impl Buckets {
 
     /// Number of buckets.
     pub fn buckets(&self) -> usize {
-        self.places.len()
+        self.keys.len()
     }
 
     /// Prefetches the first bucket that a lookup of `key` will probe.
     #[inline]
-    pub fn fetch(&self, key: u64) {
+    pub fn prefetch(&self, key: u64) {
         if self.count > 0 {
             let home = self.home(key);
-            fetch(&self.places[home]);
+            fetch(&self.keys[home]);
             fetch(&self.entries[home]);
         }
     }
@@ -46,11 +46,11 @@ impl Buckets {
         }
         let mut at = self.home(key);
         // Terminates because at least one bucket is always empty.
-        while self.places[at] != 0 {
-            if self.places[at] & !MARK == key {
+        while self.keys[at] != 0 {
+            if self.keys[at] & !REFERENCED == key {
                 return Some(at);
             }
-            at = self.behind(at);
+            at = self.next_bucket(at);
         }
         None
     }
@@ -58,28 +58,28 @@ impl Buckets {
     /// The key and entry in a bucket.
     #[inline]
     pub fn get(&self, bucket: usize) -> Option<(u64, &Bytes)> {
-        match self.places[bucket] {
+        match self.keys[bucket] {
             0 => None,
-            key => Some((key & !MARK, &self.entries[bucket])),
+            key => Some((key & !REFERENCED, &self.entries[bucket])),
         }
     }
 
     /// Sets the reference bit.
     #[inline]
     pub fn mark(&mut self, bucket: usize) {
-        self.places[bucket] |= MARK;
+        self.keys[bucket] |= REFERENCED;
     }
 
     /// Clears the reference bit and returns its previous value.
     pub fn unmark(&mut self, bucket: usize) -> bool {
-        let had_one = self.places[bucket] & MARK != 0;
-        self.places[bucket] &= !MARK;
-        had_one
+        let was_marked = self.keys[bucket] & REFERENCED != 0;
+        self.keys[bucket] &= !REFERENCED;
+        was_marked
     }
 
     /// Inserts an entry with its reference bit clear. `key` must not be present.
     pub fn insert(&mut self, key: u64, entry: Bytes) {
-        assert!(key != 0 && key & MARK == 0, "invalid record location {key:#x}");
+        assert!(key != 0 && key & REFERENCED == 0, "invalid record location {key:#x}");
         if 4 * (self.count + 1) > 3 * self.buckets() {
             self.resize((2 * self.buckets()).max(BUCKETS_MIN));
         }
@@ -88,29 +88,29 @@ impl Buckets {
     }
 
     fn put(&mut self, key: u64, entry: Bytes) {
-        let mut at = self.home(key & !MARK);
-        while self.places[at] != 0 {
-            at = self.behind(at);
+        let mut at = self.home(key & !REFERENCED);
+        while self.keys[at] != 0 {
+            at = self.next_bucket(at);
         }
-        (self.places[at], self.entries[at]) = (key, entry);
+        (self.keys[at], self.entries[at]) = (key, entry);
     }
 
     /// Removes an entry. Displaced entries shift back, so the bucket may be occupied afterwards.
     pub fn remove(&mut self, bucket: usize) -> Bytes {
         let removed = std::mem::take(&mut self.entries[bucket]);
         self.count -= 1;
-        let (mut hole, mut at) = (bucket, self.behind(bucket));
-        while self.places[at] != 0 {
+        let (mut hole, mut at) = (bucket, self.next_bucket(bucket));
+        while self.keys[at] != 0 {
             let mask = self.buckets() - 1;
-            let from = |bucket: usize| at.wrapping_sub(bucket) & mask;
-            if from(self.home(self.places[at] & !MARK)) >= from(hole) {
-                self.places[hole] = self.places[at];
+            let distance = |bucket: usize| at.wrapping_sub(bucket) & mask;
+            if distance(self.home(self.keys[at] & !REFERENCED)) >= distance(hole) {
+                self.keys[hole] = self.keys[at];
                 self.entries.swap(hole, at);
                 hole = at;
             }
-            at = self.behind(at);
+            at = self.next_bucket(at);
         }
-        self.places[hole] = 0;
+        self.keys[hole] = 0;
         removed
     }
 
@@ -123,13 +123,13 @@ impl Buckets {
     }
 
     fn resize(&mut self, buckets: usize) {
-        let places = std::mem::replace(&mut self.places, vec![0; buckets]);
+        let keys = std::mem::replace(&mut self.keys, vec![0; buckets]);
         let entries = std::mem::replace(&mut self.entries, vec![Bytes::new(); buckets]);
-        places.into_iter().zip(entries).filter(|(key, _)| *key != 0).for_each(|(key, entry)| self.put(key, entry));
+        keys.into_iter().zip(entries).filter(|(key, _)| *key != 0).for_each(|(key, entry)| self.put(key, entry));
     }
 
     #[inline]
-    fn behind(&self, bucket: usize) -> usize {
+    fn next_bucket(&self, bucket: usize) -> usize {
         (bucket + 1) & (self.buckets() - 1)
     }
 

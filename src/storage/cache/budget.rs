@@ -16,7 +16,7 @@ pub(in crate::storage) struct Budget {
     /// Cache limit, regardless of free memory.
     cache_bytes_max: usize,
     /// Non-evictable memory.
-    held: usize,
+    pinned: usize,
     /// Cache limit that keeps the process's resident size within the budget.
     cache_bytes_fit: usize,
     /// The value of `Log::appended_bytes` at which the next accounting pass is due.
@@ -41,7 +41,7 @@ impl Budget {
         Budget {
             bytes_max: usize::MAX,
             cache_bytes_max,
-            held: 0,
+            pinned: 0,
             cache_bytes_fit: usize::MAX,
             accounting_at: 0,
             largest_partition: 0,
@@ -50,19 +50,19 @@ impl Budget {
 
     /// Limit for non-evictable and cached memory combined.
     fn usable_bytes(&self) -> usize {
-        self.bytes_max - self.bytes_max / UNCOUNTED_SHARE
+        self.bytes_max - self.bytes_max / UNTRACKED_SHARE
     }
 
     fn cache_bytes(&self) -> usize {
-        self.usable_bytes().saturating_sub(self.held).min(self.cache_bytes_max).min(self.cache_bytes_fit)
+        self.usable_bytes().saturating_sub(self.pinned).min(self.cache_bytes_max).min(self.cache_bytes_fit)
     }
 
     pub fn is_short(&self) -> bool {
-        self.held > self.usable_bytes() - self.bytes_max / REPAIR_SHARE || self.largest_partition > PARTITION_BYTES_MAX
+        self.pinned > self.usable_bytes() - self.bytes_max / REPAIR_SHARE || self.largest_partition > PARTITION_BYTES_MAX
     }
 
     pub fn is_exhausted(&self) -> bool {
-        self.held > self.usable_bytes()
+        self.pinned > self.usable_bytes()
             || self.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
     }
 
@@ -79,8 +79,8 @@ impl Budget {
     }
 
     /// Records the result of an accounting pass and schedules the next.
-    pub fn account(&mut self, held: usize, largest_partition: usize, appended_bytes: u64) {
-        (self.held, self.largest_partition) = (held, largest_partition);
+    pub fn account(&mut self, pinned: usize, largest_partition: usize, appended_bytes: u64) {
+        (self.pinned, self.largest_partition) = (pinned, largest_partition);
         self.accounting_at = appended_bytes + (self.bytes_max / ACCOUNTING_SHARE) as u64;
     }
 
@@ -93,12 +93,12 @@ impl Budget {
 
     /// Limits the caches so that the process's resident size stays within the budget.
     pub fn fit_cache(&mut self, cached: usize, resident: usize) {
-        let most = self.bytes_max - self.bytes_max / FREE_SHARE;
-        self.cache_bytes_fit = cached.saturating_add(most).saturating_sub(resident);
+        let max = self.bytes_max - self.bytes_max / FREE_SHARE;
+        self.cache_bytes_fit = cached.saturating_add(max).saturating_sub(resident);
     }
 
     pub fn memory(&self, cached: usize) -> Memory {
-        Memory { bytes_max: self.bytes_max, held: self.held, cached }
+        Memory { bytes_max: self.bytes_max, held: self.pinned, cached }
     }
 
     /// The limit of the log's write backlog.
@@ -108,7 +108,7 @@ impl Budget {
 }
 
 /// 1/n of the budget is reserved for untracked memory.
-const UNCOUNTED_SHARE: usize = 8;
+const UNTRACKED_SHARE: usize = 8;
 /// Resident size is kept 1/n below the budget, because it is sampled only once a second.
 const FREE_SHARE: usize = 16;
 /// 1/n of the cache memory goes to the log tail cache.
@@ -136,10 +136,10 @@ mod tests {
 
     #[test]
     fn the_cache_shrinks_as_keys_grow_and_repair_keeps_headroom() {
-        let held = |held| Budget { bytes_max: 1_600, cache_bytes_max: 500, held, ..Budget::unbounded(0) };
-        assert_eq!([0, 900, 1_000, 1_400, 1_500].map(|bytes| held(bytes).cache_bytes()), [500, 500, 400, 0, 0]);
-        assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| held(bytes).is_short()), [false, true, true, true]);
-        assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| held(bytes).is_exhausted()), [false, false, false, true]);
-        assert!(!Budget { held: 1 << 40, ..Budget::unbounded(500) }.is_short());
+        let pinned = |pinned| Budget { bytes_max: 1_600, cache_bytes_max: 500, pinned, ..Budget::unbounded(0) };
+        assert_eq!([0, 900, 1_000, 1_400, 1_500].map(|bytes| pinned(bytes).cache_bytes()), [500, 500, 400, 0, 0]);
+        assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| pinned(bytes).is_short()), [false, true, true, true]);
+        assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| pinned(bytes).is_exhausted()), [false, false, false, true]);
+        assert!(!Budget { pinned: 1 << 40, ..Budget::unbounded(500) }.is_short());
     }
 }

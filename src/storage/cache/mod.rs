@@ -64,9 +64,9 @@ impl Cache {
 
     /// Prefetches the bucket that [`Cache::peek`] will probe.
     #[inline]
-    pub fn fetch(&self, location: Location) {
+    pub fn prefetch(&self, location: Location) {
         let key = key_of(location);
-        self.shards[shard_of(key)].fetch(key);
+        self.shards[shard_of(key)].prefetch(key);
     }
 
     /// Like `get`, but does not set the reference bit.

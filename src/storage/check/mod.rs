@@ -9,7 +9,7 @@ mod segments;
 pub use segments::CheckedSegment;
 
 use crate::ring::PartitionId;
-use crate::storage::checkpoint::images;
+use crate::storage::checkpoint::verify_files;
 use crate::storage::index::Index;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::log::error::RecoveryError;
@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 
 /// The result of checking a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Checked {
+pub struct CheckReport {
     /// The node identity, from the newest intact slot.
     pub identity: Identity,
     /// WAL segments in order, followed by cold segments.
@@ -37,7 +37,7 @@ pub struct Checked {
     /// Checkpoint files: path, size in bytes, and error if any.
     pub images: Vec<(String, u64, Option<String>)>,
     /// The state that recovery would produce; `None` if replay fails.
-    pub holds: Option<Holds>,
+    pub holds: Option<RecoveredState>,
     /// Anomalies that a crash can explain.
     pub notes: Vec<String>,
     /// Problems that no crash can explain, with their remedies. Empty if the directory is intact.
@@ -57,7 +57,7 @@ pub struct Finding {
 
 /// A summary of the recovered state.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Holds {
+pub struct RecoveredState {
     /// Number of cluster members; 0 if the peer is not in a cluster.
     pub members: usize,
     /// Number of partitions.
@@ -98,101 +98,99 @@ pub enum CheckError {
 }
 
 /// Verifies a whole data directory, blocking until done. No other process may be using it.
-pub fn check<D: Disk>(disk: &D) -> Result<Checked, CheckError> {
+pub fn check<D: Disk>(disk: &D) -> Result<CheckReport, CheckError> {
     let identity = load_identity(disk)?.ok_or(CheckError::NoStore)?;
     let disk = &ReadOnlyDisk { disk, first_segment: identity.first_segment };
-    let mut checked = Checked::of(identity);
-    for (slot, is_whole) in slots(disk)? {
-        if is_whole == Some(false) {
-            checked
-                .notes
-                .push(format!("{slot} is torn or corrupt. The other slot is used, and the next startup rewrites this one"));
+    let mut report = CheckReport::new(identity);
+    for (slot, is_intact) in slots(disk)? {
+        if is_intact == Some(false) {
+            report.notes.push(format!("{slot} is torn or corrupt. The other slot is used, and the next startup rewrites this one"));
         }
     }
     match disk.open(REFUSED_FILE, Mode::Read) {
         Err(error) if error.reason == Reason::NotFound => {}
         Err(error) => return Err(error.into()),
-        Ok(_) => checked.find(
+        Ok(_) => report.add_finding(
             REFUSED_FILE,
             "the other peers have refused this data directory as an old copy; see the file for the reason",
             false,
         ),
     }
-    checked.segments = segments::check_segments(disk)?;
+    report.segments = segments::check_segments(disk)?;
     let cold = find(disk).map_err(|error| match error {
         RecoveryError::Disk(error) => CheckError::Disk(error),
         error => CheckError::Newer(error),
     })?;
-    checked.segments.extend(segments::check_cold(disk, &cold)?);
-    for segment in checked.segments.clone() {
-        for (from, to, why) in segment.damage {
-            checked.find(&segment.file, format!("bytes {from} to {to} are damaged: {why}"), false);
+    report.segments.extend(segments::check_cold(disk, &cold)?);
+    for segment in report.segments.clone() {
+        for (from, to, reason) in segment.damage {
+            report.add_finding(&segment.file, format!("bytes {from} to {to} are damaged: {reason}"), false);
         }
     }
-    checked.images = images(disk, identity.actor)?;
-    for (file, _, bad) in checked.images.clone() {
+    report.images = verify_files(disk, identity.actor)?;
+    for (file, _, bad) in report.images.clone() {
         if let Some(bad) = bad {
-            checked.find(&file, format!("{bad}; startup ignores and rebuilds it"), false);
+            report.add_finding(&file, format!("{bad}; startup ignores and rebuilds it"), false);
         }
     }
     match replay_log(disk, &identity) {
         Err(RecoveryError::Disk(error)) => return Err(error.into()),
         Err(newer @ RecoveryError::Newer { .. }) => return Err(CheckError::Newer(newer)),
-        Err(refused) => checked.find("log", format!("startup would fail: {refused}"), true),
-        Ok(replayed) => checked.look_at(disk, &replayed, &cold)?,
+        Err(error) => report.add_finding("log", format!("startup would fail: {error}"), true),
+        Ok(replayed) => report.check_recovered(disk, &replayed, &cold)?,
     }
-    Ok(checked)
+    Ok(report)
 }
 
 /// Makes a data directory usable again, as `serve --quarantine` does: readable data is kept under a new actor, the corrupt WAL
 /// moves to `quarantine/`, and nothing is deleted. Returns false if the peer could already start.
 pub fn repair<D: Disk>(disk: &D, options: &OpenOptions) -> Result<bool, OpenError> {
     let before = load_identity(disk)?.map(|identity| identity.actor);
-    let begun = begin(disk, &OpenOptions { quarantine: true, ..*options })?;
-    Ok(before.is_some_and(|actor| actor != begun.identity.actor))
+    let startup = begin(disk, &OpenOptions { quarantine: true, ..*options })?;
+    Ok(before.is_some_and(|actor| actor != startup.identity.actor))
 }
 
-impl Checked {
-    fn of(identity: Identity) -> Checked {
-        Checked { identity, segments: Vec::new(), images: Vec::new(), holds: None, notes: Vec::new(), findings: Vec::new() }
+impl CheckReport {
+    fn new(identity: Identity) -> CheckReport {
+        CheckReport { identity, segments: Vec::new(), images: Vec::new(), holds: None, notes: Vec::new(), findings: Vec::new() }
     }
 
-    fn find(&mut self, file: &str, what: impl Into<String>, prevents_start: bool) {
-        self.findings.push(Finding { file: file.to_string(), what: what.into(), prevents_start });
+    fn add_finding(&mut self, file: &str, problem: impl Into<String>, prevents_start: bool) {
+        self.findings.push(Finding { file: file.to_string(), what: problem.into(), prevents_start });
     }
 
     /// Checks the recovered state and every record it references.
-    fn look_at<D: Disk>(&mut self, disk: &D, replayed: &Replayed, cold: &[ColdSegment]) -> Result<(), DiskError> {
+    fn check_recovered<D: Disk>(&mut self, disk: &D, replayed: &Replayed, cold: &[ColdSegment]) -> Result<(), DiskError> {
         let Replayed { replay, recovered, manifest, corruption, .. } = replayed;
         if let Some(reason) = &replay.invalid {
-            self.find("log", format!("startup would fail: {reason}"), true);
+            self.add_finding("log", format!("startup would fail: {reason}"), true);
         }
         if self.identity.cluster.is_some() && replay.index.is_none() {
-            self.find("log", "startup would fail: NODE.0 and NODE.1 name a cluster that is not recorded in the log", true);
+            self.add_finding("log", "startup would fail: NODE.0 and NODE.1 name a cluster that is not recorded in the log", true);
         }
         for partition in corruption.partitions.iter().filter(|_| manifest.is_some()) {
-            let what = format!(
+            let problem = format!(
                 "the checkpoint file of partition {} is corrupt and the log no longer has its full history: startup rebuilds it \
                  from the remaining log, and the other owners restore the rest",
                 partition.0
             );
-            self.find("checkpoint", what, false);
+            self.add_finding("checkpoint", problem, false);
         }
-        let mut holds = Holds {
+        let mut state = RecoveredState {
             replayed: recovered.records,
             has_images: manifest.is_some(),
             torn_bytes: recovered.cut_bytes,
             was_clean: recovered.clean.is_some(),
-            ..Holds::default()
+            ..RecoveredState::default()
         };
         if let Some(index) = &replay.index {
-            holds.members = index.founders();
-            holds.partitions = index.partitions().len();
-            holds.incomplete = index.partitions().iter().filter(|place| !place.is_complete()).count();
+            state.members = index.founders();
+            state.partitions = index.partitions().len();
+            state.incomplete = index.partitions().iter().filter(|partition| !partition.is_complete()).count();
             let segments = recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info));
-            self.read_records(disk, (index, segments.collect()), &mut holds)?;
+            self.read_records(disk, (index, segments.collect()), &mut state)?;
         }
-        self.holds = Some(holds);
+        self.holds = Some(state);
         Ok(())
     }
 
@@ -200,33 +198,33 @@ impl Checked {
         &mut self,
         disk: &D,
         (index, segments): (&Index, Vec<SegmentInfo>),
-        holds: &mut Holds,
+        state: &mut RecoveredState,
     ) -> Result<(), DiskError> {
         let mut records = Records { disk, segments, files: BTreeMap::new() };
         for partition in (0..index.partitions().len()).map(|partition| PartitionId(partition as u16)) {
-            let mut places: Vec<(Location, Vec<u8>, bool)> = Vec::new();
+            let mut locations: Vec<(Location, Vec<u8>, bool)> = Vec::new();
             let mut scan = index.partition(partition).trie().scan(&[], None);
             let mut key = Vec::new();
             while let Some(slot) = scan.next_into(&mut key) {
                 let location = Location { segment: slot.segment, offset: slot.offset, class: slot.class };
-                places.push((location, key.clone(), false));
+                locations.push((location, key.clone(), false));
             }
-            holds.keys += places.len() as u64;
-            let hints = index.hints().of(partition).map(|(key, hint)| (hint.location, key.to_vec(), true));
-            places.extend(hints.inspect(|_| holds.hints += 1));
-            places.sort_unstable();
-            for (location, key, is_hint) in places {
+            state.keys += locations.len() as u64;
+            let hints = index.hints().in_partition(partition).map(|(key, hint)| (hint.location, key.to_vec(), true));
+            locations.extend(hints.inspect(|_| state.hints += 1));
+            locations.sort_unstable();
+            for (location, key, is_hint) in locations {
                 match records.read(location, (partition, &key), is_hint)? {
-                    Ok(bytes) => holds.bytes += if is_hint { 0 } else { bytes as u64 },
-                    Err(why) => {
-                        let what = if is_hint { "the hint for key" } else { "the record of key" };
+                    Ok(bytes) => state.bytes += if is_hint { 0 } else { bytes as u64 },
+                    Err(reason) => {
+                        let problem = if is_hint { "the hint for key" } else { "the record of key" };
                         let key = key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii();
-                        let what = format!(
-                            "{what} {key:?} at byte {} cannot be read: {why}; the peer will repair it from the other owners",
+                        let problem = format!(
+                            "{problem} {key:?} at byte {} cannot be read: {reason}; the peer will repair it from the other owners",
                             location.byte(),
                             key = key.to_string()
                         );
-                        self.find(&segment_path(location.segment), what, false);
+                        self.add_finding(&segment_path(location.segment), problem, false);
                     }
                 }
             }
@@ -261,8 +259,8 @@ impl<D: Disk> Records<'_, D> {
         let segment = segments[at];
         let file = match self.files.entry(location.segment) {
             std::collections::btree_map::Entry::Occupied(file) => file.into_mut(),
-            std::collections::btree_map::Entry::Vacant(place) => {
-                place.insert(self.disk.open(&segment_path(location.segment), Mode::Read)?)
+            std::collections::btree_map::Entry::Vacant(vacant) => {
+                vacant.insert(self.disk.open(&segment_path(location.segment), Mode::Read)?)
             }
         };
         let mut bytes = vec![0; location.bytes_max()];
@@ -276,20 +274,20 @@ impl<D: Disk> Records<'_, D> {
             return Ok(Err("checksum mismatch"));
         }
         let Ok((_, record)) = Record::read(&bytes[..size]) else { return Ok(Err("it cannot be decoded")) };
-        let of = (partition.0, key);
-        let is_there = match is_hint {
+        let record_key = (partition.0, key);
+        let exists = match is_hint {
             true => {
                 let mut found = None;
-                hint_of(&record, of, &mut found);
+                hint_of(&record, record_key, &mut found);
                 found.is_some()
             }
             false => {
                 let mut packed: &[u8] = &[];
-                entry_of(&record, of, &mut packed);
+                entry_of(&record, record_key, &mut packed);
                 !packed.is_empty()
             }
         };
-        Ok(if is_there { Ok(size) } else { Err("it belongs to a different key") })
+        Ok(if exists { Ok(size) } else { Err("it belongs to a different key") })
     }
 }
 

@@ -10,7 +10,7 @@ use crate::storage::log::segment::{
     HEADER_BYTES, LOG_DIR, SegmentInfo, cold_segments, decode_header, header_copies, number, parse_file_name, segment_path,
 };
 use crate::storage::maintenance::compaction::ColdSegment;
-use crate::storage::maintenance::compaction::cold::read_through;
+use crate::storage::maintenance::compaction::cold::for_each_record;
 use crate::storage::recovery::torn_write::search;
 
 /// The result of scanning a segment.
@@ -41,7 +41,7 @@ struct Readable {
 pub(super) fn check_cold<D: Disk>(disk: &D, segments: &[ColdSegment]) -> Result<Vec<CheckedSegment>, DiskError> {
     let check = |segment: &ColdSegment| {
         let mut checked = CheckedSegment { file: segment_path(segment.info.id), bytes: segment.end, ..CheckedSegment::default() };
-        read_through(disk, segment, |at, _, _, size| {
+        for_each_record(disk, segment, |at, _, _, size| {
             checked.records += 1;
             checked.end = at + size as u64;
         })?;
@@ -64,44 +64,51 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         let mut head = vec![0; HEADER_BYTES as usize + MARK_BYTES];
         let count = disk.read_at(&file, 0, &mut head)?;
         head.truncate(count);
-        let mut damage = Vec::new();
+        let mut corrupt_ranges = Vec::new();
         match decode_header(&head, id) {
             Ok(info) if info.size == bytes => {
                 let first = head.get(HEADER_BYTES as usize..).and_then(|bytes| frame::read_proof(bytes, info.salt, HEADER_BYTES));
                 readable.push(Readable { at, info, first: first.map(|(position, _)| position) });
                 if header_copies(&head) < 2 {
-                    damage.push((0, HEADER_BYTES, "one of the two copies of its header is corrupt".to_string()));
+                    corrupt_ranges.push((0, HEADER_BYTES, "one of the two copies of its header is corrupt".to_string()));
                 }
             }
-            Ok(info) => damage.push((0, bytes, format!("it has {bytes} bytes, but its header specifies {}", info.size))),
-            Err(bad) => damage.push((0, bytes, bad.to_string())),
+            Ok(info) => corrupt_ranges.push((0, bytes, format!("it has {bytes} bytes, but its header specifies {}", info.size))),
+            Err(bad) => corrupt_ranges.push((0, bytes, bad.to_string())),
         }
-        checked.push(CheckedSegment { file: segment_path(id), bytes, damage, end: HEADER_BYTES, ..CheckedSegment::default() });
+        checked.push(CheckedSegment {
+            file: segment_path(id),
+            bytes,
+            damage: corrupt_ranges,
+            end: HEADER_BYTES,
+            ..CheckedSegment::default()
+        });
     }
     let mut expected = Position(1);
-    let mut was_whole = true;
+    let mut was_contiguous = true;
     for (index, segment) in readable.iter().enumerate() {
         // If compaction dropped the segments in between, this segment's last LSN is unknown, so bytes after its last record may be
         // a torn write.
-        let begun = readable[index + 1..].iter().find(|later| later.first.is_some());
-        let is_there = |number| cold.binary_search(&number).is_ok() || readable.iter().any(|other| other.info.id == number);
-        let is_whole = begun.is_none_or(|next| (segment.info.id + 1..next.info.id).all(is_there));
-        let next = begun.and_then(|later| later.first).filter(|_| is_whole);
-        let was_whole = std::mem::replace(&mut was_whole, is_whole);
-        let (info, place) = (segment.info, &mut checked[segment.at]);
+        let next_written = readable[index + 1..].iter().find(|later| later.first.is_some());
+        let exists = |number| cold.binary_search(&number).is_ok() || readable.iter().any(|other| other.info.id == number);
+        let is_contiguous = next_written.is_none_or(|next| (segment.info.id + 1..next.info.id).all(exists));
+        let next = next_written.and_then(|later| later.first).filter(|_| is_contiguous);
+        let was_contiguous = std::mem::replace(&mut was_contiguous, is_contiguous);
+        let (info, report) = (segment.info, &mut checked[segment.at]);
         let begin = match (segment.first, next) {
             (Some(first), _) => Some((HEADER_BYTES, first)),
             // The segment is unwritten or entirely torn, unless an intact record turns up further in.
-            (None, Some(next)) if was_whole => find_record(disk, info, (Position(expected.0 - 1), next))?,
+            (None, Some(next)) if was_contiguous => find_record(disk, info, (Position(expected.0 - 1), next))?,
             (None, _) => None,
         };
         let Some((at, first)) = begin else { continue };
         if at > HEADER_BYTES {
-            place.damage.push((HEADER_BYTES, at, "its first record is corrupt".to_string()));
+            report.damage.push((HEADER_BYTES, at, "its first record is corrupt".to_string()));
         }
         // Records missing from the end may belong to a following segment whose start is corrupt.
-        let is_followed = is_whole && readable.get(index + 1).is_some_and(|next| next.at == segment.at + 1 && next.first.is_some());
-        expected = walk(disk, info, (at, first), (next, is_followed), place)?;
+        let is_followed =
+            is_contiguous && readable.get(index + 1).is_some_and(|next| next.at == segment.at + 1 && next.first.is_some());
+        expected = scan_records(disk, info, (at, first), (next, is_followed), report)?;
     }
     Ok(checked)
 }
@@ -109,11 +116,11 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
 /// Returns the offset and LSN of the first intact record with an LSN strictly inside `between`.
 fn find_record<D: Disk>(disk: &D, info: SegmentInfo, between: (Position, Position)) -> Result<Option<(u64, Position)>, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
-    following(&mut Window::new(disk, &file, info.size), info, HEADER_BYTES, between)
+    next_intact_record(&mut Window::new(disk, &file, info.size), info, HEADER_BYTES, between)
 }
 
 /// Scans from offset `at` up to `next`, the following segment's first LSN. Returns the next expected LSN.
-fn walk<D: Disk>(
+fn scan_records<D: Disk>(
     disk: &D,
     info: SegmentInfo,
     (mut at, first): (u64, Position),
@@ -144,7 +151,7 @@ fn walk<D: Disk>(
             None if search(&mut window, info, at, expected)?.proof.is_some() => Position(u64::MAX),
             _ => break,
         };
-        let found = following(&mut window, info, at + UNIT as u64, (expected, limit))?;
+        let found = next_intact_record(&mut window, info, at + UNIT as u64, (expected, limit))?;
         match found {
             Some((to, position)) => {
                 checked.damage.push((at, to, bad));
@@ -161,7 +168,7 @@ fn walk<D: Disk>(
 }
 
 /// Returns the offset and LSN of the next intact record after a corrupt range.
-fn following<D: Disk>(
+fn next_intact_record<D: Disk>(
     window: &mut Window<'_, D>,
     info: SegmentInfo,
     from: u64,

@@ -2,7 +2,7 @@
 
 use crate::limits::{RETRY_MEMORY_MAX, RETRY_MEMORY_MS};
 use crate::ring::PartitionId;
-use crate::storage::log::record::{Record, RetryRecord};
+use crate::storage::log::record::{DedupRecord, Record};
 use bytes::{Buf, BufMut, BytesMut};
 use std::collections::VecDeque;
 use std::iter;
@@ -21,7 +21,7 @@ struct Page {
     /// Time of the newest entry (Unix milliseconds).
     wall_ms: u64,
     /// Rows of partition, length, record kind and record body.
-    written: BytesMut,
+    buffer: BytesMut,
 }
 
 /// Initial capacity of a page.
@@ -33,15 +33,15 @@ const HEAD_BYTES: usize = size_of::<u16>() + size_of::<u32>();
 
 impl Page {
     fn new(wall_ms: u64) -> Page {
-        Page { count: 0, wall_ms, written: BytesMut::with_capacity(PAGE_BYTES) }
+        Page { count: 0, wall_ms, buffer: BytesMut::with_capacity(PAGE_BYTES) }
     }
 
     fn is_full(&self) -> bool {
-        self.written.capacity() - self.written.len() < ROW_BYTES
+        self.buffer.capacity() - self.buffer.len() < ROW_BYTES
     }
 
     fn rows(&self) -> impl Iterator<Item = (PartitionId, &[u8])> {
-        let mut rest = &self.written[..];
+        let mut rest = &self.buffer[..];
         iter::from_fn(move || {
             let partition = PartitionId(rest.try_get_u16_le().ok()?);
             let (row, more) = rest[size_of::<u32>()..].split_at((&rest[..]).get_u32_le() as usize);
@@ -51,42 +51,42 @@ impl Page {
     }
 
     fn push(&mut self, partition: PartitionId, put: impl FnOnce(&mut BytesMut)) {
-        let at = self.written.len();
-        self.written.put_u16_le(partition.0);
-        self.written.put_u32_le(0);
-        put(&mut self.written);
-        let length = (self.written.len() - at - HEAD_BYTES) as u32;
-        self.written[at + size_of::<u16>()..at + HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
+        let at = self.buffer.len();
+        self.buffer.put_u16_le(partition.0);
+        self.buffer.put_u32_le(0);
+        put(&mut self.buffer);
+        let length = (self.buffer.len() - at - HEAD_BYTES) as u32;
+        self.buffer[at + size_of::<u16>()..at + HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
         self.count += 1;
     }
 }
 
 impl DedupLog {
     /// Appends an entry and evicts the pages that recovery would ignore.
-    pub(in crate::storage) fn push(&mut self, partition: PartitionId, retry: &RetryRecord<'_>) {
+    pub(in crate::storage) fn push(&mut self, partition: PartitionId, dedup_entry: &DedupRecord<'_>) {
         if self.pages.back().is_none_or(Page::is_full) {
-            self.pages.push_back(Page::new(retry.wall_ms));
+            self.pages.push_back(Page::new(dedup_entry.wall_ms));
         }
-        let record = Record::Entry { partition: partition.0, epoch: 0, key: &[], entry: &[], gone: &[], retry: Some(*retry) };
+        let record = Record::Entry { partition: partition.0, epoch: 0, key: &[], entry: &[], gone: &[], retry: Some(*dedup_entry) };
         if let Some(page) = self.pages.back_mut() {
             page.push(partition, |out| record.put(out, 0));
-            page.wall_ms = retry.wall_ms;
+            page.wall_ms = dedup_entry.wall_ms;
         }
         self.count += 1;
-        let is_needless = |page: &Page, count: usize| {
-            count - page.count >= RETRY_MEMORY_MAX || page.wall_ms.saturating_add(RETRY_MEMORY_MS) < retry.wall_ms
+        let is_evictable = |page: &Page, count: usize| {
+            count - page.count >= RETRY_MEMORY_MAX || page.wall_ms.saturating_add(RETRY_MEMORY_MS) < dedup_entry.wall_ms
         };
-        while let Some(oldest) = self.pages.pop_front_if(|page| is_needless(page, self.count)) {
+        while let Some(oldest) = self.pages.pop_front_if(|page| is_evictable(page, self.count)) {
             self.count -= oldest.count;
         }
     }
 
     /// Removes a partition's entries.
-    pub(in crate::storage) fn forget(&mut self, partition: PartitionId) {
+    pub(in crate::storage) fn remove_partition(&mut self, partition: PartitionId) {
         for page in &mut self.pages {
             let mut kept = Page::new(page.wall_ms);
-            for (of, row) in page.rows().filter(|(of, _)| *of != partition) {
-                kept.push(of, |out| out.put_slice(row));
+            for (row_partition, row) in page.rows().filter(|(row_partition, _)| *row_partition != partition) {
+                kept.push(row_partition, |out| out.put_slice(row));
             }
             self.count -= page.count - kept.count;
             *page = kept;
@@ -99,7 +99,7 @@ impl DedupLog {
     }
 
     /// The encoded entries, each a record kind and body.
-    pub(in crate::storage) fn coded(&self) -> impl Iterator<Item = &[u8]> {
+    pub(in crate::storage) fn encoded(&self) -> impl Iterator<Item = &[u8]> {
         self.pages.iter().flat_map(Page::rows).map(|(_, row)| row)
     }
 }
@@ -110,17 +110,17 @@ mod tests {
 
     fn push(log: &mut DedupLog, number: u64, wall_ms: u64) {
         let partition = PartitionId((number % 3) as u16);
-        let retry = RetryRecord { session: 7, number, digest: 8, wall_ms, first_counter: 9, count: 1, covered: b"covered" };
-        log.push(partition, &retry);
+        let dedup_entry = DedupRecord { session: 7, number, digest: 8, wall_ms, first_counter: 9, count: 1, covered: b"covered" };
+        log.push(partition, &dedup_entry);
     }
 
     /// The request numbers of the retained entries.
     fn numbers(log: &DedupLog) -> Vec<u64> {
-        let number = |coded: &[u8]| match Record::decode(coded[0], &coded[1..]) {
-            Ok(Record::Entry { retry: Some(retry), .. }) => retry.number,
+        let number = |encoded: &[u8]| match Record::decode(encoded[0], &encoded[1..]) {
+            Ok(Record::Entry { retry: Some(dedup_entry), .. }) => dedup_entry.number,
             other => panic!("{other:?}"),
         };
-        log.coded().map(number).collect()
+        log.encoded().map(number).collect()
     }
 
     #[test]
@@ -137,7 +137,7 @@ mod tests {
     fn evicts_expired_entries_and_dropped_partitions() {
         let mut log = DedupLog::default();
         (0..3_000).for_each(|number| push(&mut log, number, 1));
-        log.forget(PartitionId(1));
+        log.remove_partition(PartitionId(1));
         assert_eq!(numbers(&log), (0..3_000).filter(|number| number % 3 != 1).collect::<Vec<_>>());
         assert_eq!(log.count, 2_000);
         let late = RETRY_MEMORY_MS + 2;

@@ -33,7 +33,7 @@ pub(in crate::storage) enum FileKind {
     /// A snapshot of one partition.
     Partition(u16),
     /// A snapshot of the store-wide tables.
-    Tables,
+    Global,
     /// The list of current checkpoint files.
     Manifest,
 }
@@ -50,7 +50,7 @@ pub(in crate::storage) struct Header {
     /// The store's actor. A rebuilt WAL has a new actor and restarts LSNs at 1.
     pub actor: Actor,
     /// The generation that wrote the file.
-    pub start: Start,
+    pub generation: Start,
     /// The LSN at which the snapshot was taken.
     pub position: Position,
 }
@@ -60,7 +60,7 @@ pub(in crate::storage) mod block {
     /// End-of-file marker.
     pub const END: u8 = 0;
     /// Partition metadata: trie root, completeness, clock and authors.
-    pub const FACTS: u8 = 1;
+    pub const METADATA: u8 = 1;
     /// Trie chunks.
     pub const CHUNKS: u8 = 2;
     /// Explicit contexts.
@@ -72,9 +72,9 @@ pub(in crate::storage) mod block {
     /// Store-wide records, in batch encoding.
     pub const RECORDS: u8 = 6;
     /// Corrupt WAL ranges that have been repaired.
-    pub const GAPS: u8 = 7;
+    pub const REPAIRED_RANGES: u8 = 7;
     /// The manifest's file list.
-    pub const IMAGES: u8 = 8;
+    pub const FILES: u8 = 8;
 }
 
 /// Why a checkpoint file cannot be read.
@@ -88,11 +88,11 @@ pub(in crate::storage) enum BadFile {
     Version(u32),
     /// Corrupt or inconsistent contents.
     #[error("{0}")]
-    Damaged(String),
+    Corrupt(String),
 }
 
-pub(in crate::storage) fn damaged(what: impl Into<String>) -> BadFile {
-    BadFile::Damaged(what.into())
+pub(in crate::storage) fn corrupt(message: impl Into<String>) -> BadFile {
+    BadFile::Corrupt(message.into())
 }
 
 /// Builds a checkpoint file in memory.
@@ -121,7 +121,7 @@ impl Writer {
         self.bytes.put_bytes(0, frame::padded(length) - length);
         self.bytes[begin + 4..begin + 8].copy_from_slice(&(length as u32).to_le_bytes());
         self.blocks += 1;
-        frame::place(&mut self.bytes[begin..], self.salt, begin as u64, Position(self.blocks));
+        frame::stamp(&mut self.bytes[begin..], self.salt, begin as u64, Position(self.blocks));
     }
 
     /// Appends rows, split into blocks as needed. Writes nothing if there are no rows.
@@ -149,7 +149,7 @@ impl Writer {
 fn encode_header(header: &Header) -> [u8; HEADER_BYTES] {
     let (kind, partition) = match header.kind {
         FileKind::Partition(partition) => (1u32, partition),
-        FileKind::Tables => (2, 0),
+        FileKind::Global => (2, 0),
         FileKind::Manifest => (3, 0),
     };
     let mut out = Vec::with_capacity(HEADER_BYTES);
@@ -159,7 +159,7 @@ fn encode_header(header: &Header) -> [u8; HEADER_BYTES] {
     out.put_u64_le(header.number);
     out.put_u64_le(header.salt);
     out.put_u64_le(header.actor.0);
-    out.put_u32_le(header.start.0);
+    out.put_u32_le(header.generation.0);
     out.put_u32_le(partition.into());
     out.put_u64_le(header.position.0);
     out.put_u32_le(0);
@@ -168,7 +168,7 @@ fn encode_header(header: &Header) -> [u8; HEADER_BYTES] {
 }
 
 fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
-    let no_header = || damaged("its header is corrupt");
+    let no_header = || corrupt("its header is corrupt");
     let (bytes, crc) = bytes.split_at_checked(HEADER_BYTES - 4).ok_or_else(no_header)?;
     if bytes[..8] != MAGIC || *crc != crc32c::crc32c(bytes).to_le_bytes() {
         return Err(no_header());
@@ -180,37 +180,37 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
     }
     let mut read = || {
         let (kind, number, salt) = (reader.u32()?, reader.u64()?, reader.u64()?);
-        let (actor, start) = (Actor(reader.u64()?), Start(reader.u32()?));
+        let (actor, generation) = (Actor(reader.u64()?), Start(reader.u32()?));
         let partition = reader.u32()?;
         let kind = match kind {
             1 => FileKind::Partition(u16::try_from(partition).ok()?),
-            2 => FileKind::Tables,
+            2 => FileKind::Global,
             3 => FileKind::Manifest,
             _ => return None,
         };
-        Some(Header { kind, number, salt, actor, start, position: Position(reader.u64()?) })
+        Some(Header { kind, number, salt, actor, generation, position: Position(reader.u64()?) })
     };
-    read().ok_or_else(|| damaged("its header is invalid"))
+    read().ok_or_else(|| corrupt("its header is invalid"))
 }
 
-/// Passes every block except `END` to `take`, in order, and returns the header.
+/// Passes every block except `END` to `visit`, in order, and returns the header.
 pub(in crate::storage) fn read_file<D: Disk>(
     disk: &D,
     file: &D::File,
-    take: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
+    visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<Header, BadFile> {
-    read_blocks(disk, file, (BlockPlace::FIRST, u64::MAX), take).map(|(header, _)| header)
+    read_blocks(disk, file, (BlockCursor::FIRST, u64::MAX), visit).map(|(header, _)| header)
 }
 
 /// A block's file offset and sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct BlockPlace {
+pub struct BlockCursor {
     at: u64,
     number: u64,
 }
 
-impl BlockPlace {
-    pub(in crate::storage) const FIRST: BlockPlace = BlockPlace { at: HEADER_BYTES as u64, number: 1 };
+impl BlockCursor {
+    pub(in crate::storage) const FIRST: BlockCursor = BlockCursor { at: HEADER_BYTES as u64, number: 1 };
 
     /// The block's byte offset.
     pub fn byte(&self) -> u64 {
@@ -218,41 +218,41 @@ impl BlockPlace {
     }
 }
 
-/// Reads about `bytes_max` bytes of blocks starting at `place`. Returns the header and where to resume, or `None` at the end of the
+/// Reads about `bytes_max` bytes of blocks starting at `cursor`. Returns the header and where to resume, or `None` at the end of the
 /// file.
 pub(in crate::storage) fn read_blocks<D: Disk>(
     disk: &D,
     file: &D::File,
-    (mut place, bytes_max): (BlockPlace, u64),
-    mut take: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
-) -> Result<(Header, Option<BlockPlace>), BadFile> {
+    (mut cursor, bytes_max): (BlockCursor, u64),
+    mut visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
+) -> Result<(Header, Option<BlockCursor>), BadFile> {
     let size = disk.size(file)?;
     let mut window = Window::new(disk, file, size);
     let header = decode_header(Window::new(disk, file, size.min(HEADER_BYTES as u64)).get(0, HEADER_BYTES)?)?;
-    let limit = place.at.saturating_add(bytes_max);
-    while place.at < limit {
-        let BlockPlace { at, number } = place;
+    let limit = cursor.at.saturating_add(bytes_max);
+    while cursor.at < limit {
+        let BlockCursor { at, number } = cursor;
         let head = window.get(at, FRAME_BYTES)?;
         if head.len() < FRAME_BYTES {
-            return Err(damaged("it is truncated"));
+            return Err(corrupt("it is truncated"));
         }
-        let bad = |bad: frame::BadFrame| damaged(format!("{bad} at byte {at}"));
+        let bad = |bad: frame::BadFrame| corrupt(format!("{bad} at byte {at}"));
         let count = frame::size(head, size - at).map_err(bad)?;
         let bytes = window.get(at, count)?;
         if bytes.len() < count {
-            return Err(damaged("it is truncated"));
+            return Err(corrupt("it is truncated"));
         }
         frame::verify(bytes, header.salt, at).map_err(bad)?;
         if bytes[8..16] != u64::to_le_bytes(number) {
-            return Err(damaged(format!("block {number} is out of sequence")));
+            return Err(corrupt(format!("block {number} is out of sequence")));
         }
         let length = u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes")) as usize;
         let (kind, body) = (bytes[FRAME_BYTES - 1], &bytes[FRAME_BYTES..length]);
-        place = BlockPlace { at: at + count as u64, number: number + 1 };
+        cursor = BlockCursor { at: at + count as u64, number: number + 1 };
         if kind == block::END {
-            return if place.at == size { Ok((header, None)) } else { Err(damaged("it has trailing data")) };
+            return if cursor.at == size { Ok((header, None)) } else { Err(corrupt("it has trailing data")) };
         }
-        take(&header, kind, body)?;
+        visit(&header, kind, body)?;
     }
-    Ok((header, Some(place)))
+    Ok((header, Some(cursor)))
 }

@@ -6,73 +6,73 @@
 //! ```
 
 use super::dedup::DedupLog;
-use super::file::{BadFile, Header, Writer, block, damaged};
+use super::file::{BadFile, Header, Writer, block, corrupt};
 use crate::message::Position;
 use crate::ring::Change;
 use crate::storage::io::varint::{Reader, put_slice};
-use crate::storage::log::corrupt_range::Gap;
+use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::meta::fences::Fences;
-use crate::storage::meta::members::{Members, with_note};
+use crate::storage::meta::members::{Members, with_logged_member};
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeSet;
 
 /// The store-wide state to checkpoint.
-pub(in crate::storage) struct TablesView<'a> {
+pub(in crate::storage) struct GlobalState<'a> {
     pub membership: &'a [Change],
     pub fences: &'a Fences,
     pub members: &'a Members,
-    pub healed: &'a BTreeSet<Gap>,
-    pub retries: &'a DedupLog,
+    pub repaired: &'a BTreeSet<CorruptRange>,
+    pub dedup: &'a DedupLog,
 }
 
 /// Encodes a snapshot of the store-wide state.
-pub(in crate::storage) fn encode_tables(header: &Header, tables: &TablesView<'_>) -> Bytes {
+pub(in crate::storage) fn encode_global(header: &Header, global: &GlobalState<'_>) -> Bytes {
     let mut writer = Writer::new(header);
-    writer.rows(block::RECORDS, tables.membership.iter().enumerate(), |out, (index, change)| {
+    writer.rows(block::RECORDS, global.membership.iter().enumerate(), |out, (index, change)| {
         let change = rmp_serde::to_vec(change).expect("a change is plain data");
         Batch::push(out, &Record::Membership { index: index as u32, change: &change });
     });
-    writer.rows(block::RECORDS, tables.fences.iter(), |out, (actor, fence)| {
+    writer.rows(block::RECORDS, global.fences.iter(), |out, (actor, fence)| {
         Batch::push(out, &Record::Fence { actor: *actor, member: fence.member, below: fence.below });
     });
-    writer.rows(block::RECORDS, tables.members.iter(), |out, record| {
-        with_note(record, |note| Batch::push(out, &Record::Member(note)));
+    writer.rows(block::RECORDS, global.members.iter(), |out, record| {
+        with_logged_member(record, |logged| Batch::push(out, &Record::Member(logged)));
     });
-    writer.rows(block::RECORDS, tables.retries.coded(), put_slice);
-    writer.rows(block::GAPS, tables.healed.iter(), |out, gap| {
-        out.put_u32_le(gap.segment);
-        for number in [gap.from, gap.to, gap.first.0, gap.next.0] {
+    writer.rows(block::RECORDS, global.dedup.encoded(), put_slice);
+    writer.rows(block::REPAIRED_RANGES, global.repaired.iter(), |out, range| {
+        out.put_u32_le(range.segment);
+        for number in [range.from, range.to, range.first.0, range.next.0] {
             out.put_u64_le(number);
         }
     });
     writer.finish()
 }
 
-/// Decodes a block, passing records to `take` and adding repaired ranges to `healed`.
-pub(in crate::storage) fn take_block(
+/// Decodes a block, passing records to `visit` and adding repaired ranges to `repaired`.
+pub(in crate::storage) fn decode_global_block(
     (kind, body): (u8, &[u8]),
-    healed: &mut BTreeSet<Gap>,
-    mut take: impl FnMut(&Record<'_>) -> Result<(), String>,
+    repaired: &mut BTreeSet<CorruptRange>,
+    mut visit: impl FnMut(&Record<'_>) -> Result<(), String>,
 ) -> Result<(), BadFile> {
     match kind {
         block::RECORDS => {
-            let batch = Batch::new(body).map_err(|bad| damaged(bad.to_string()))?;
-            batch.iter().try_for_each(|record| take(&record)).map_err(BadFile::Damaged)
+            let batch = Batch::new(body).map_err(|bad| corrupt(bad.to_string()))?;
+            batch.iter().try_for_each(|record| visit(&record)).map_err(BadFile::Corrupt)
         }
-        block::GAPS => {
+        block::REPAIRED_RANGES => {
             let mut reader = Reader::new(body);
             while !reader.is_empty() {
-                healed.insert(take_gap(&mut reader).ok_or_else(|| damaged("its list of repaired regions is invalid"))?);
+                repaired.insert(decode_range(&mut reader).ok_or_else(|| corrupt("its list of repaired regions is invalid"))?);
             }
             Ok(())
         }
-        _ => Err(damaged(format!("a block of kind {kind} is invalid"))),
+        _ => Err(corrupt(format!("a block of kind {kind} is invalid"))),
     }
 }
 
-fn take_gap(reader: &mut Reader<'_>) -> Option<Gap> {
+fn decode_range(reader: &mut Reader<'_>) -> Option<CorruptRange> {
     let segment = reader.u32()?;
     let [from, to, first, next] = [reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?];
-    Some(Gap { segment, from, to, first: Position(first), next: Position(next) }).filter(Gap::is_plausible)
+    Some(CorruptRange { segment, from, to, first: Position(first), next: Position(next) }).filter(CorruptRange::is_plausible)
 }

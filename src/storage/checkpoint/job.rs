@@ -1,6 +1,6 @@
 //! Disk jobs that write checkpoint files and the manifest.
 
-use super::manifest::{image_path, spare_path};
+use super::manifest::{checkpoint_path, spare_path};
 use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
 use crate::broken::mutant;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
@@ -10,7 +10,7 @@ use std::fmt;
 
 /// A job that writes a checkpoint file.
 #[derive(Clone, PartialEq)]
-pub struct StoreImage {
+pub struct StoreCheckpointFile {
     /// The number of its file.
     pub number: u64,
     /// An obsolete file to reuse, so that a busy store does not keep creating and deleting files.
@@ -30,10 +30,10 @@ pub struct StoreManifest {
     pub needless: Vec<u64>,
 }
 
-impl fmt::Debug for StoreImage {
+impl fmt::Debug for StoreCheckpointFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let crc = crc32c::crc32c(&self.bytes);
-        write!(f, "StoreImage({}, over {:?}, {} bytes, CRC {crc:08x})", self.number, self.over, self.bytes.len())
+        write!(f, "StoreCheckpointFile({}, over {:?}, {} bytes, CRC {crc:08x})", self.number, self.over, self.bytes.len())
     }
 }
 
@@ -45,30 +45,30 @@ impl fmt::Debug for StoreManifest {
 }
 
 /// Bytes per write and sync; small enough not to stall a concurrent WAL sync.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Writes a checkpoint file. Its contents are durable on return; `store_manifest` syncs its directory entry.
-pub(in crate::storage) fn store_image<D: Disk>(disk: &D, job: &StoreImage) -> Result<(), DiskError> {
+pub(in crate::storage) fn store_checkpoint_file<D: Disk>(disk: &D, job: &StoreCheckpointFile) -> Result<(), DiskError> {
     if let Some(spare) = &job.spare {
         let path = spare_path(job.number);
         store(disk, (&temporary(&path), &path), spare, true)?;
     }
-    let written = temporary(&image_path(job.over.unwrap_or(job.number)));
-    mutant!(ImageUnsynced, return store(disk, (&written, &image_path(job.number)), &job.bytes, false));
-    store(disk, (&written, &image_path(job.number)), &job.bytes, true)
+    let written = temporary(&checkpoint_path(job.over.unwrap_or(job.number)));
+    mutant!(ImageUnsynced, return store(disk, (&written, &checkpoint_path(job.number)), &job.bytes, false));
+    store(disk, (&written, &checkpoint_path(job.number)), &job.bytes, true)
 }
 
 /// Writes both copies of the manifest in sequence, then sets obsolete files aside. At every point, one copy is intact and all the
 /// files it lists exist.
 pub(in crate::storage) fn store_manifest<D: Disk>(disk: &D, job: &StoreManifest) -> Result<(), DiskError> {
-    mutant!(ImagesRemovedEarly, set_aside(disk, &job.needless)?);
+    mutant!(ImagesRemovedEarly, retire(disk, &job.needless)?);
     // Make the new files' directory entries durable before listing them.
     disk.sync_dir(CHECKPOINT_DIR)?;
     for path in MANIFEST_PATHS {
         store(disk, (&temporary(path), path), &job.bytes, true)?;
         disk.sync_dir(CHECKPOINT_DIR)?;
     }
-    set_aside(disk, &job.needless)
+    retire(disk, &job.needless)
 }
 
 /// Writes to the temporary path `written`, then renames it to `path`.
@@ -82,30 +82,30 @@ fn temporary(path: &str) -> String {
     path.replacen(CHECKPOINT_DIR, TMP_DIR, 1)
 }
 
-fn set_aside<D: Disk>(disk: &D, images: &[u64]) -> Result<(), DiskError> {
-    let unless_gone = |done| match done {
+fn retire<D: Disk>(disk: &D, numbers: &[u64]) -> Result<(), DiskError> {
+    let ignore_missing = |done| match done {
         Err(DiskError { reason: Reason::NotFound, .. }) => Ok(()),
         done => done,
     };
-    images.iter().try_for_each(|number| {
-        let path = image_path(*number);
-        unless_gone(disk.rename(&path, &temporary(&path)))?;
-        unless_gone(disk.remove(&spare_path(*number)))
+    numbers.iter().try_for_each(|number| {
+        let path = checkpoint_path(*number);
+        ignore_missing(disk.rename(&path, &temporary(&path)))?;
+        ignore_missing(disk.remove(&spare_path(*number)))
     })
 }
 
 fn write<D: Disk>(disk: &D, path: &str, bytes: &[u8], is_synced: bool) -> Result<(), DiskError> {
-    let all = || {
+    let write_all = || {
         let file = disk.open(path, Mode::Create)?;
-        for (index, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
-            disk.write_at(&file, (index * PIECE_BYTES) as u64, piece)?;
+        for (index, chunk) in bytes.chunks(CHUNK_BYTES).enumerate() {
+            disk.write_at(&file, (index * CHUNK_BYTES) as u64, chunk)?;
             if is_synced {
                 disk.sync(&file)?;
             }
         }
         Ok(())
     };
-    let written = all();
+    let written = write_all();
     if written.is_err() {
         // Free the space in case the disk is full, and report the original error.
         let _ = disk.remove(path);

@@ -10,7 +10,7 @@
 //! file is removed only after both copies have durably dropped it. If the copies differ at startup, they are made equal before
 //! anything is removed.
 
-use super::file::{BadFile, FileKind, Header, Writer, block, damaged, read_file};
+use super::file::{BadFile, FileKind, Header, Writer, block, corrupt, read_file};
 use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, Mode, Reason};
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::storage) enum Part {
     /// Store-wide state that belongs to no partition.
-    Tables,
+    Global,
     /// A partition.
     Partition(u16),
 }
@@ -46,34 +46,34 @@ pub(in crate::storage) struct Manifest {
     /// Its header.
     pub header: Header,
     /// The entry for each part.
-    pub images: BTreeMap<Part, ManifestEntry>,
+    pub entries: BTreeMap<Part, ManifestEntry>,
 }
 
 impl Manifest {
     /// The highest LSN that the manifest proves was durable.
     pub fn proven(&self) -> Position {
-        self.images.values().map(|named| named.reflects).max().unwrap_or_default()
+        self.entries.values().map(|entry| entry.reflects).max().unwrap_or_default()
     }
 
     /// The highest LSN that every file reflects. Replay starts after it.
-    pub fn from(&self) -> Position {
-        self.images.values().map(|named| named.reflects).min().unwrap_or_default()
+    pub fn min_reflected(&self) -> Position {
+        self.entries.values().map(|entry| entry.reflects).min().unwrap_or_default()
     }
 
     pub(in crate::storage) fn encode(&self) -> Bytes {
         let mut writer = Writer::new(&self.header);
-        writer.rows(block::IMAGES, self.images.iter(), |out, (part, named)| {
+        writer.rows(block::FILES, self.entries.iter(), |out, (part, entry)| {
             put_varint(
                 out,
                 match part {
-                    Part::Tables => 0,
+                    Part::Global => 0,
                     Part::Partition(partition) => u64::from(*partition) + 1,
                 },
             );
-            out.put_u64_le(named.number);
-            put_varint(out, named.bytes);
-            put_varint(out, named.position.0);
-            put_varint(out, named.reflects.0);
+            out.put_u64_le(entry.number);
+            put_varint(out, entry.bytes);
+            put_varint(out, entry.position.0);
+            put_varint(out, entry.reflects.0);
         });
         writer.finish()
     }
@@ -84,26 +84,26 @@ impl Manifest {
             Err(error) if error.reason == Reason::NotFound => return Ok(None),
             opened => opened?,
         };
-        let mut images = BTreeMap::new();
+        let mut entries = BTreeMap::new();
         let header = read_file(disk, &file, |_, kind, body| {
             let mut reader = Reader::new(body);
             while !reader.is_empty() {
-                let row = take_row(&mut reader).filter(|row| kind == block::IMAGES && !images.contains_key(&row.0));
-                let (part, named) = row.ok_or_else(|| damaged("its list of checkpoint files is invalid"))?;
-                images.insert(part, named);
+                let row = decode_row(&mut reader).filter(|row| kind == block::FILES && !entries.contains_key(&row.0));
+                let (part, entry) = row.ok_or_else(|| corrupt("its list of checkpoint files is invalid"))?;
+                entries.insert(part, entry);
             }
             Ok(())
         })?;
         if header.kind != FileKind::Manifest {
-            return Err(damaged("it is not a manifest"));
+            return Err(corrupt("it is not a manifest"));
         }
-        Ok(Some(Manifest { header, images }))
+        Ok(Some(Manifest { header, entries }))
     }
 }
 
 /// The result of reading both copies of the manifest.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct Copies {
+pub(in crate::storage) struct ManifestCopies {
     /// The newer intact copy, if any.
     pub manifest: Option<Manifest>,
     /// The path and error of each unreadable copy.
@@ -112,23 +112,23 @@ pub(in crate::storage) struct Copies {
     pub are_same: bool,
 }
 
-impl Copies {
-    pub(in crate::storage) fn read<D: Disk>(disk: &D) -> Copies {
-        let (mut whole, mut bad) = (Vec::new(), Vec::new());
+impl ManifestCopies {
+    pub(in crate::storage) fn read<D: Disk>(disk: &D) -> ManifestCopies {
+        let (mut intact, mut bad) = (Vec::new(), Vec::new());
         for path in MANIFEST_PATHS {
             match Manifest::read(disk, path) {
-                Ok(manifest) => whole.extend(manifest),
-                Err(why) => bad.push((path.to_string(), why)),
+                Ok(manifest) => intact.extend(manifest),
+                Err(reason) => bad.push((path.to_string(), reason)),
             }
         }
-        let are_same = matches!(&whole[..], [one, other] if one == other);
-        Copies { manifest: whole.into_iter().max_by_key(|manifest| manifest.header.number), bad, are_same }
+        let are_same = matches!(&intact[..], [one, other] if one == other);
+        ManifestCopies { manifest: intact.into_iter().max_by_key(|manifest| manifest.header.number), bad, are_same }
     }
 }
 
-fn take_row(reader: &mut Reader<'_>) -> Option<(Part, ManifestEntry)> {
+fn decode_row(reader: &mut Reader<'_>) -> Option<(Part, ManifestEntry)> {
     let part = match reader.varint()?.checked_sub(1) {
-        None => Part::Tables,
+        None => Part::Global,
         Some(partition) => Part::Partition(u16::try_from(partition).ok()?),
     };
     let (number, bytes) = (reader.u64()?, reader.varint()?);
@@ -137,7 +137,7 @@ fn take_row(reader: &mut Reader<'_>) -> Option<(Part, ManifestEntry)> {
 }
 
 /// The path of a checkpoint file.
-pub(in crate::storage) fn image_path(number: u64) -> String {
+pub(in crate::storage) fn checkpoint_path(number: u64) -> String {
     format!("{CHECKPOINT_DIR}/{number:016x}.img")
 }
 
@@ -147,7 +147,7 @@ pub(in crate::storage) fn spare_path(number: u64) -> String {
 }
 
 /// Parses the file number from the name of a checkpoint file or spare.
-pub(in crate::storage) fn parse_image_name(name: &str) -> Option<u64> {
+pub(in crate::storage) fn parse_checkpoint_name(name: &str) -> Option<u64> {
     let (digits, kind) = name.split_once('.')?;
     let number = u64::from_str_radix(digits, 16).ok()?;
     (format!("{number:016x}") == digits && matches!(kind, "img" | "spare")).then_some(number)

@@ -44,19 +44,19 @@ pub(super) mod schedule;
 #[cfg(test)]
 mod tests;
 
-pub use file::BlockPlace;
+pub use file::BlockCursor;
 pub(super) use file::{BadFile, read_blocks};
-pub use job::{StoreImage, StoreManifest};
-pub(super) use job::{store_image, store_manifest};
+pub use job::{StoreCheckpointFile, StoreManifest};
+pub(super) use job::{store_checkpoint_file, store_manifest};
 pub(super) use manifest::{Manifest, ManifestEntry};
 pub(super) use partition::PartitionDecoder;
-pub(super) use reader::images;
+pub(super) use reader::verify_files;
 #[cfg(test)]
 pub(super) use {
     dedup::DedupLog,
     file::{FileKind, HEADER_BYTES, Header},
-    global::{TablesView, encode_tables},
-    manifest::{Part, image_path},
+    global::{GlobalState, encode_global},
+    manifest::{Part, checkpoint_path},
     partition::encode_partition,
 };
 

@@ -13,19 +13,19 @@
 //! A trie slot identifies its dot's author (actor and generation) by an alias. In the file, the alias is an index into the author
 //! list; loading remaps it to the store's own aliases.
 
-use super::file::{BadFile, Header, Writer, block, damaged};
+use super::file::{BadFile, Header, Writer, block, corrupt};
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::index::expiry::Expiry;
-use crate::storage::index::hints::{Hint, Place};
+use crate::storage::index::hints::{Hint, HintKey};
 use crate::storage::index::partition::Partition;
 use crate::storage::index::usage::Usage;
 use crate::storage::index::{Index, PLAIN, location_of};
 use crate::storage::io::varint::{Reader, put_slice, put_varint};
 use crate::storage::log::fields::{decode_targets, encode_dots, encode_targets};
 use crate::storage::log::location::Location;
-use crate::storage::log::record::COMPARED_BYTES;
-use crate::storage::meta::completeness::Standing;
+use crate::storage::log::record::PARTNER_BYTES;
+use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Slot, Trie, TrieDecoder};
 use crate::vclock::{Actor, Seen, Start, decode_seen};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -34,34 +34,34 @@ type Author = (Actor, Start);
 
 /// Encodes a snapshot of a partition.
 pub(in crate::storage) fn encode_partition(header: &Header, index: &Index, partition: PartitionId) -> Bytes {
-    let place = index.partition(partition);
+    let state = index.partition(partition);
     let mut writer = Writer::new(header);
-    writer.block(block::FACTS, |out| {
-        out.put_u32_le(place.trie().root_bits());
-        out.put_u8(u8::from(!place.is_complete()));
-        put_slice(out, &place.completeness().coded());
-        put_slice(out, &encode_dots(place.clock()));
+    writer.block(block::METADATA, |out| {
+        out.put_u32_le(state.trie().root_bits());
+        out.put_u8(u8::from(!state.is_complete()));
+        put_slice(out, &state.completeness().encoded());
+        put_slice(out, &encode_dots(state.clock()));
         put_authors(out, index.authors());
     });
-    writer.rows(block::CHUNKS, 0..place.trie().chunks(), |out, chunk| place.trie().put_chunk(chunk, out));
-    writer.rows(block::CONTEXTS, place.contexts().iter(), |out, (key, context)| {
+    writer.rows(block::CHUNKS, 0..state.trie().chunks(), |out, chunk| state.trie().put_chunk(chunk, out));
+    writer.rows(block::CONTEXTS, state.contexts().iter(), |out, (key, context)| {
         put_slice(out, key);
         put_slice(out, &encode_dots(context));
     });
-    writer.rows(block::EXPIRIES, place.expiries().iter(), |out, (key, expiry)| {
+    writer.rows(block::EXPIRIES, state.expiries().iter(), |out, (key, expiry)| {
         put_slice(out, key);
         put_varint(out, expiry.first_ms);
         put_varint(out, expiry.hidden_ms);
     });
-    writer.rows(block::HINTS, index.hints().of(partition), |out, (key, hint)| put_hint(out, key, hint));
+    writer.rows(block::HINTS, index.hints().in_partition(partition), |out, (key, hint)| put_hint(out, key, hint));
     writer.finish()
 }
 
 fn put_authors(out: &mut BytesMut, authors: &[Author]) {
     put_varint(out, authors.len() as u64);
-    for (actor, start) in authors {
+    for (actor, generation) in authors {
         out.put_u64_le(actor.0);
-        out.put_u32_le(start.0);
+        out.put_u32_le(generation.0);
     }
 }
 
@@ -71,7 +71,7 @@ fn put_hint(out: &mut BytesMut, key: &[u8], hint: &Hint) {
     put_varint(out, hint.position.0);
     put_varint(out, hint.since_ms);
     put_varint(out, hint.bytes);
-    put_slice(out, &encode_targets(&hint.owed));
+    put_slice(out, &encode_targets(&hint.targets));
     put_authors(out, &hint.authors);
     put_slice(out, &hint.dots);
 }
@@ -90,8 +90,8 @@ pub(in crate::storage) struct PartitionDecoder {
     authors: Vec<(Author, bool)>,
     usage: Usage,
     trie: TrieDecoder,
-    rest: Partition,
-    hints: Vec<(Place, Hint)>,
+    state: Partition,
+    hints: Vec<(HintKey, Hint)>,
 }
 
 impl PartitionDecoder {
@@ -102,84 +102,84 @@ impl PartitionDecoder {
             authors: Vec::new(),
             usage: Usage::default(),
             trie: TrieDecoder::new(),
-            rest: Partition::default(),
+            state: Partition::default(),
             hints: Vec::new(),
         }
     }
 
     /// Decodes the next block.
-    pub(in crate::storage) fn take(&mut self, kind: u8, body: &[u8]) -> Result<(), BadFile> {
+    pub(in crate::storage) fn decode_block(&mut self, kind: u8, body: &[u8]) -> Result<(), BadFile> {
         let mut reader = Reader::new(body);
-        if kind == block::FACTS {
-            return if self.root.is_none() && self.take_facts(&mut reader).is_some() && reader.is_empty() {
+        if kind == block::METADATA {
+            return if self.root.is_none() && self.decode_metadata(&mut reader).is_some() && reader.is_empty() {
                 Ok(())
             } else {
-                Err(damaged("its metadata is invalid"))
+                Err(corrupt("its metadata is invalid"))
             };
         }
         while !reader.is_empty() {
-            let taken = match kind {
+            let decoded = match kind {
                 block::CHUNKS => {
-                    self.trie.take_chunk(&mut reader).map_err(|bad| damaged(format!("its trie is invalid: {bad}")))?;
+                    self.trie.decode_chunk(&mut reader).map_err(|bad| corrupt(format!("its trie is invalid: {bad}")))?;
                     Some(())
                 }
-                block::CONTEXTS => self.take_context(&mut reader),
-                block::EXPIRIES => self.take_expiry(&mut reader),
-                block::HINTS => self.take_hint(&mut reader),
+                block::CONTEXTS => self.decode_context(&mut reader),
+                block::EXPIRIES => self.decode_expiry(&mut reader),
+                block::HINTS => self.decode_hint(&mut reader),
                 _ => None,
             };
-            taken.ok_or_else(|| damaged(format!("a block of kind {kind} is invalid")))?;
+            decoded.ok_or_else(|| corrupt(format!("a block of kind {kind} is invalid")))?;
         }
         Ok(())
     }
 
-    fn take_facts(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+    fn decode_metadata(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let root = reader.u32()?;
-        let (flags, compared) = (reader.u8()?, reader.slice()?);
-        if flags > 1 || !compared.len().is_multiple_of(COMPARED_BYTES) || (flags == 0 && !compared.is_empty()) {
+        let (flags, partners) = (reader.u8()?, reader.slice()?);
+        if flags > 1 || !partners.len().is_multiple_of(PARTNER_BYTES) || (flags == 0 && !partners.is_empty()) {
             return None;
         }
-        self.rest.set_completeness(Standing::decoded(flags == 1, compared));
-        *self.rest.clock_mut() = decoded_whole(reader.slice()?)?;
-        self.authors = take_authors(reader)?.into_iter().map(|author| (author, false)).collect();
+        self.state.set_completeness(ReplicaCompleteness::decode(flags == 1, partners));
+        *self.state.clock_mut() = decode_dots_exact(reader.slice()?)?;
+        self.authors = decode_authors(reader)?.into_iter().map(|author| (author, false)).collect();
         self.root = Some(root);
         Some(())
     }
 
-    fn take_context(&mut self, reader: &mut Reader<'_>) -> Option<()> {
-        let (key, context) = (reader.slice()?, decoded_whole(reader.slice()?)?);
-        self.rest.restore_context(key, context);
+    fn decode_context(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let (key, context) = (reader.slice()?, decode_dots_exact(reader.slice()?)?);
+        self.state.restore_context(key, context);
         Some(())
     }
 
-    fn take_expiry(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+    fn decode_expiry(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let (key, expiry) = (reader.slice()?, Expiry { first_ms: reader.varint()?, hidden_ms: reader.varint()? });
-        self.rest.replace_expiry(&Bytes::copy_from_slice(key), Some(expiry));
+        self.state.replace_expiry(&Bytes::copy_from_slice(key), Some(expiry));
         Some(())
     }
 
-    fn take_hint(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+    fn decode_hint(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let key = Bytes::copy_from_slice(reader.slice()?);
         let location = Location { segment: reader.u32()?, offset: reader.u32()?, class: reader.u8()? };
         let (position, since_ms, bytes) = (Position(reader.varint()?), reader.varint()?, reader.varint()?);
-        let owed: Vec<MemberId> = decode_targets(reader.slice()?)?;
-        let authors = take_authors(reader)?;
+        let targets: Vec<MemberId> = decode_targets(reader.slice()?)?;
+        let authors = decode_authors(reader)?;
         let dots: Box<[u8]> = reader.slice()?.into();
-        let mut coded = &*dots;
-        let is_whole = decode_seen(&mut coded).is_ok() && decode_seen(&mut coded).is_ok() && coded.is_empty();
-        if !is_whole || !authors.is_sorted_by(|a, b| a < b) {
+        let mut encoded = &*dots;
+        let is_valid = decode_seen(&mut encoded).is_ok() && decode_seen(&mut encoded).is_ok() && encoded.is_empty();
+        if !is_valid || !authors.is_sorted_by(|a, b| a < b) {
             return None;
         }
-        self.hints.push(((self.partition, key), Hint { location, position, since_ms, bytes, owed, authors, dots }));
+        self.hints.push(((self.partition, key), Hint { location, position, since_ms, bytes, targets, authors, dots }));
         Some(())
     }
 
     /// Validates the partition. Call after the last block.
     pub(in crate::storage) fn check(&mut self) -> Result<(), BadFile> {
-        let root = self.root.ok_or_else(|| damaged("its metadata is missing"))?;
+        let root = self.root.ok_or_else(|| corrupt("its metadata is missing"))?;
         let (authors, usage) = (&mut self.authors, &mut self.usage);
         let (mut is_known, mut used) = (true, (0, 0));
-        let show = |slot: Slot| {
+        let visit = |slot: Slot| {
             // Neighbouring slots usually point into the same segment, so update usage once per run.
             if used.0 != slot.segment {
                 usage.add_bytes(used.0, std::mem::take(&mut used.1));
@@ -193,13 +193,13 @@ impl PartitionDecoder {
                 }
             }
         };
-        self.trie.check(root, show).map_err(|bad| damaged(format!("its trie is invalid: {bad}")))?;
+        self.trie.check(root, visit).map_err(|bad| corrupt(format!("its trie is invalid: {bad}")))?;
         self.usage.add_bytes(used.0, used.1);
-        if is_known { Ok(()) } else { Err(damaged("a slot names an author that is not listed")) }
+        if is_known { Ok(()) } else { Err(corrupt("a slot names an author that is not listed")) }
     }
 
     /// Takes the trie, remapping author aliases to those in `index`. Requires a successful `check`.
-    pub(in crate::storage) fn take_keys(&mut self, index: &mut Index) -> Trie {
+    pub(in crate::storage) fn take_trie(&mut self, index: &mut Index) -> Trie {
         let mut alias = |(author, is_needed): &(Author, bool)| is_needed.then(|| index.alias_of(*author)).flatten();
         let aliases: Vec<Option<u16>> = self.authors.iter().map(&mut alias).collect();
         let is_same = |(at, (_, is_needed)): (usize, &(Author, bool))| !is_needed || aliases[at].map(usize::from) == Some(at);
@@ -216,32 +216,32 @@ impl PartitionDecoder {
 
     /// Installs the partition in the index, where it must exist and be empty. Requires a successful `check`.
     pub(in crate::storage) fn finish(mut self, index: &mut Index) -> Result<(), BadFile> {
-        let trie = self.take_keys(index);
-        if let Some(key) = self.rest.expiries().keys().find(|key| trie.get(key).is_none()) {
-            return Err(damaged(format!("expiry for nonexistent key {key:?}")));
+        let trie = self.take_trie(index);
+        if let Some(key) = self.state.expiries().keys().find(|key| trie.get(key).is_none()) {
+            return Err(corrupt(format!("expiry for nonexistent key {key:?}")));
         }
-        self.rest.replace_trie(trie);
-        index.put_partition(self.partition, self.rest, self.usage);
-        for (place, hint) in self.hints {
-            index.hints_mut().set(&place, hint, std::iter::empty());
+        self.state.replace_trie(trie);
+        index.put_partition(self.partition, self.state, self.usage);
+        for (hint_key, hint) in self.hints {
+            index.hints_mut().set(&hint_key, hint, std::iter::empty());
         }
         Ok(())
     }
 }
 
-fn take_authors(reader: &mut Reader<'_>) -> Option<Vec<Author>> {
+fn decode_authors(reader: &mut Reader<'_>) -> Option<Vec<Author>> {
     let count = usize::try_from(reader.varint()?).ok()?;
-    let coded = reader.take(count.checked_mul(12)?)?;
-    let one = |bytes: &[u8]| {
-        let (actor, start) = bytes.split_at(8);
+    let encoded = reader.take(count.checked_mul(12)?)?;
+    let decode_author = |bytes: &[u8]| {
+        let (actor, generation) = bytes.split_at(8);
         let actor = Actor(u64::from_le_bytes(actor.try_into().expect("eight bytes")));
-        (actor, Start(u32::from_le_bytes(start.try_into().expect("four bytes"))))
+        (actor, Start(u32::from_le_bytes(generation.try_into().expect("four bytes"))))
     };
-    Some(coded.chunks_exact(12).map(one).collect())
+    Some(encoded.chunks_exact(12).map(decode_author).collect())
 }
 
 /// Decodes a dot set, rejecting trailing bytes.
-fn decoded_whole(bytes: &[u8]) -> Option<Seen> {
+fn decode_dots_exact(bytes: &[u8]) -> Option<Seen> {
     if bytes.is_empty() {
         return Some(Seen::new());
     }

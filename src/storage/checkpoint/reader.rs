@@ -1,9 +1,9 @@
 //! Reads and verifies checkpoint files, and removes obsolete ones at startup.
 
-use super::file::{BadFile, FileKind, Header, damaged, read_file};
-use super::global::take_block;
+use super::file::{BadFile, FileKind, Header, corrupt, read_file};
+use super::global::decode_global_block;
 use super::job::{StoreManifest, store_manifest};
-use super::manifest::{Copies, Manifest, ManifestEntry, Part, image_path, parse_image_name, spare_path};
+use super::manifest::{Manifest, ManifestCopies, ManifestEntry, Part, checkpoint_path, parse_checkpoint_name, spare_path};
 use super::{CHECKPOINT_DIR, MANIFEST_PATHS, PartitionDecoder};
 use crate::ring::PartitionId;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
@@ -14,8 +14,8 @@ use std::iter;
 
 /// Verifies the checkpoint files and returns the path, size in bytes and error of each. Omits files that the next startup removes:
 /// those left out of the manifest by a crash, and those of an abandoned WAL, which have a different actor.
-pub(in crate::storage) fn images<D: Disk>(disk: &D, actor: Actor) -> Result<Vec<(String, u64, Option<String>)>, DiskError> {
-    let copies = Copies::read(disk);
+pub(in crate::storage) fn verify_files<D: Disk>(disk: &D, actor: Actor) -> Result<Vec<(String, u64, Option<String>)>, DiskError> {
+    let copies = ManifestCopies::read(disk);
     let mut bad: BTreeMap<String, BadFile> = copies.bad.into_iter().collect();
     let mut files = Vec::new();
     for path in MANIFEST_PATHS {
@@ -30,34 +30,34 @@ pub(in crate::storage) fn images<D: Disk>(disk: &D, actor: Actor) -> Result<Vec<
         // The next startup removes the files of an abandoned WAL.
         return Ok(files.into_iter().filter(|(.., bad)| bad.is_some()).collect());
     };
-    for (part, named) in manifest.images.iter().filter(|(_, named)| named.number > 0) {
-        let whole = (image_path(named.number), read_image(disk, actor, (*part, *named), |_, _, _| Ok(())));
-        let spare = || (spare_path(named.number), read_spare(disk, actor, *named, |_, _, _| Ok(())));
-        for (path, read) in iter::once(whole).chain((*part == Part::Tables).then(spare)) {
+    for (part, entry) in manifest.entries.iter().filter(|(_, entry)| entry.number > 0) {
+        let primary = (checkpoint_path(entry.number), read_part(disk, actor, (*part, *entry), |_, _, _| Ok(())));
+        let spare = || (spare_path(entry.number), read_spare(disk, actor, *entry, |_, _, _| Ok(())));
+        for (path, read) in iter::once(primary).chain((*part == Part::Global).then(spare)) {
             let bad = match read {
                 Err((_, BadFile::Disk(error))) if error.reason != Reason::NotFound => return Err(error),
                 read => read.err().map(|(_, bad)| bad.to_string()),
             };
-            files.push((path, named.bytes, bad));
+            files.push((path, entry.bytes, bad));
         }
     }
     Ok(files)
 }
 
-/// Salvages membership and fences from the checkpoint when the WAL is corrupt. Passes every readable record to `take`.
-pub(in crate::storage) fn salvage_tables<D: Disk>(disk: &D, mut take: impl FnMut(&Record<'_>)) {
-    let Some(manifest) = Copies::read(disk).manifest else { return };
-    let tables = manifest.images.get(&Part::Tables).copied().unwrap_or_default();
-    let mut take_it = |_: &Header, kind: u8, body: &[u8]| {
-        take_block((kind, body), &mut BTreeSet::new(), |record| {
-            take(record);
+/// Salvages membership and fences from the checkpoint when the WAL is corrupt. Passes every readable record to `visit`.
+pub(in crate::storage) fn salvage_global<D: Disk>(disk: &D, mut visit: impl FnMut(&Record<'_>)) {
+    let Some(manifest) = ManifestCopies::read(disk).manifest else { return };
+    let global = manifest.entries.get(&Part::Global).copied().unwrap_or_default();
+    let mut visit_block = |_: &Header, kind: u8, body: &[u8]| {
+        decode_global_block((kind, body), &mut BTreeSet::new(), |record| {
+            visit(record);
             Ok(())
         })
     };
     // Falling back to the spare may repeat records; the duplicates are identical.
-    let read = read_image(disk, manifest.header.actor, (Part::Tables, tables), &mut take_it);
+    let read = read_part(disk, manifest.header.actor, (Part::Global, global), &mut visit_block);
     if read.is_err()
-        && let Err((path, bad)) = read_spare(disk, manifest.header.actor, tables, take_it)
+        && let Err((path, bad)) = read_spare(disk, manifest.header.actor, global, visit_block)
     {
         tracing::warn!("{path} cannot be used ({bad}): reading the membership from the log only");
     }
@@ -75,64 +75,69 @@ pub(in crate::storage) fn retry_once<T>(mut read: impl FnMut() -> Result<T, (Str
 pub(in crate::storage) fn read_partition<D: Disk>(
     disk: &D,
     actor: Actor,
-    (partition, named): (PartitionId, ManifestEntry),
+    (partition, entry): (PartitionId, ManifestEntry),
 ) -> Result<PartitionDecoder, (String, BadFile)> {
     retry_once(|| {
         let mut decoder = PartitionDecoder::new(partition);
-        read_image(disk, actor, (Part::Partition(partition.0), named), |_, kind, body| decoder.take(kind, body))?;
-        decoder.check().map_err(|bad| (image_path(named.number), bad))?;
+        read_part(disk, actor, (Part::Partition(partition.0), entry), |_, kind, body| decoder.decode_block(kind, body))?;
+        decoder.check().map_err(|bad| (checkpoint_path(entry.number), bad))?;
         Ok(decoder)
     })
 }
 
-pub(in crate::storage) fn read_image<D: Disk>(
+pub(in crate::storage) fn read_part<D: Disk>(
     disk: &D,
     actor: Actor,
-    (part, named): (Part, ManifestEntry),
-    take: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
+    (part, entry): (Part, ManifestEntry),
+    visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
     let kind = match part {
-        Part::Tables => FileKind::Tables,
+        Part::Global => FileKind::Global,
         Part::Partition(partition) => FileKind::Partition(partition),
     };
-    read_named(disk, image_path(named.number), (actor, kind, named, Some(named.bytes)), take)
+    read_listed(disk, checkpoint_path(entry.number), (actor, kind, entry, Some(entry.bytes)), visit)
 }
 
 /// Reads the spare copy of the store-wide tables.
 pub(in crate::storage) fn read_spare<D: Disk>(
     disk: &D,
     actor: Actor,
-    tables: ManifestEntry,
-    take: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
+    global: ManifestEntry,
+    visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
-    read_named(disk, spare_path(tables.number), (actor, FileKind::Tables, tables, None), take)
+    read_listed(disk, spare_path(global.number), (actor, FileKind::Global, global, None), visit)
 }
 
-fn read_named<D: Disk>(
+fn read_listed<D: Disk>(
     disk: &D,
     path: String,
-    (actor, kind, named, size): (Actor, FileKind, ManifestEntry, Option<u64>),
-    take: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
+    (actor, kind, entry, size): (Actor, FileKind, ManifestEntry, Option<u64>),
+    visit: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
     let check = || -> Result<(), BadFile> {
         let file = disk.open(&path, Mode::Read)?;
         if let Some(size) = size
             && disk.size(&file)? != size
         {
-            return Err(damaged("its size does not match the manifest"));
+            return Err(corrupt("its size does not match the manifest"));
         }
-        let header = read_file(disk, &file, take)?;
-        let is_it = (header.kind, header.number, header.position) == (kind, named.number, named.position) && header.actor == actor;
-        if is_it { Ok(()) } else { Err(damaged("it is not the checkpoint file listed in the manifest")) }
+        let header = read_file(disk, &file, visit)?;
+        let matches_entry =
+            (header.kind, header.number, header.position) == (kind, entry.number, entry.position) && header.actor == actor;
+        if matches_entry { Ok(()) } else { Err(corrupt("it is not the checkpoint file listed in the manifest")) }
     };
     check().map_err(|bad| (path, bad))
 }
 
 /// Restores both copies of `manifest` and removes the files it does not list; with `None`, removes the whole checkpoint. Corrupt
 /// files must already be quarantined. Returns the next file number.
-pub(in crate::storage) fn sweep<D: Disk>(disk: &D, manifest: Option<&Manifest>, are_copies_same: bool) -> Result<u64, DiskError> {
-    let named: BTreeSet<u64> =
-        manifest.into_iter().flat_map(|manifest| manifest.images.values().map(|named| named.number)).collect();
+pub(in crate::storage) fn remove_obsolete<D: Disk>(
+    disk: &D,
+    manifest: Option<&Manifest>,
+    are_copies_same: bool,
+) -> Result<u64, DiskError> {
+    let listed: BTreeSet<u64> =
+        manifest.into_iter().flat_map(|manifest| manifest.entries.values().map(|entry| entry.number)).collect();
     let mut newest = manifest.map_or(0, |manifest| manifest.header.number);
     match manifest {
         // Neither copy may list a file that is about to be removed.
@@ -147,9 +152,9 @@ pub(in crate::storage) fn sweep<D: Disk>(disk: &D, manifest: Option<&Manifest>, 
     }
     for name in disk.list(CHECKPOINT_DIR)? {
         // Skip manifests and foreign files.
-        let Some(number) = parse_image_name(&name) else { continue };
+        let Some(number) = parse_checkpoint_name(&name) else { continue };
         newest = newest.max(number);
-        if !named.contains(&number) {
+        if !listed.contains(&number) {
             remove(disk, &format!("{CHECKPOINT_DIR}/{name}"))?;
         }
     }

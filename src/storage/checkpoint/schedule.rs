@@ -3,9 +3,9 @@
 use super::MANIFEST_PATHS;
 use super::dedup::DedupLog;
 use super::file::{FileKind, Header};
-use super::global::{TablesView, encode_tables};
-use super::job::{StoreImage, StoreManifest};
-use super::manifest::{Manifest, ManifestEntry, Part, image_path, spare_path};
+use super::global::{GlobalState, encode_global};
+use super::job::{StoreCheckpointFile, StoreManifest};
+use super::manifest::{Manifest, ManifestEntry, Part, checkpoint_path, spare_path};
 use super::partition::encode_partition;
 use crate::broken::mutant;
 use crate::limits::{
@@ -15,9 +15,9 @@ use crate::message::Position;
 use crate::ring::PartitionId;
 use crate::storage::index::Index;
 use crate::storage::io::disk::{DiskError, Reason};
-use crate::storage::log::corrupt_range::Gap;
+use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::flush::FlushPolicy;
-use crate::storage::log::record::{Record, RetryRecord};
+use crate::storage::log::record::{DedupRecord, Record};
 use crate::storage::log::writer::Log;
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::Members;
@@ -28,23 +28,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Calls `each` with the parts that a record modifies. Part 0 is the store-wide tables; part n is partition n − 1.
 pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(usize)) {
-    let of = |partition: u16| usize::from(partition) + 1;
+    let part_of = |partition: u16| usize::from(partition) + 1;
     match record {
-        Record::Entry { partition, retry, .. } => {
-            each(of(*partition));
-            if retry.is_some() {
+        Record::Entry { partition, retry: dedup_entry, .. } => {
+            each(part_of(*partition));
+            if dedup_entry.is_some() {
                 each(0);
             }
         }
         Record::PartitionDropped { partition, .. } => {
-            each(of(*partition));
+            each(part_of(*partition));
             each(0);
         }
         Record::Clock { partition, .. }
         | Record::Hint { partition, .. }
         | Record::HintPaid { partition, .. }
-        | Record::Standing { partition, .. } => each(of(*partition)),
-        Record::Moved { moves, .. } => moves.iter().for_each(|moved| each(of(moved.partition.0))),
+        | Record::Standing { partition, .. } => each(part_of(*partition)),
+        Record::Moved { moves, .. } => moves.iter().for_each(|moved| each(part_of(moved.partition.0))),
         Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) | Record::Healed { .. } => each(0),
         Record::Batch(batch) => batch.iter().for_each(|record| parts_of(&record, each)),
         Record::Mark { .. } | Record::Seal { .. } => {}
@@ -65,13 +65,13 @@ impl DirtyParts {
         self.0[part].get_or_insert(position);
     }
 
-    fn of(&self, part: usize) -> Option<Position> {
+    fn get(&self, part: usize) -> Option<Position> {
         self.0.get(part).copied().flatten()
     }
 
     fn set(&mut self, part: usize, lag: Option<Position>) {
         match (self.0.get_mut(part), lag) {
-            (Some(place), lag) => *place = lag,
+            (Some(slot), lag) => *slot = lag,
             (None, Some(lag)) => self.note(part, lag),
             (None, None) => {}
         }
@@ -81,7 +81,7 @@ impl DirtyParts {
 /// A new checkpoint file that is not in the manifest yet.
 #[derive(Clone, Copy, Debug)]
 struct PendingFile {
-    named: ManifestEntry,
+    entry: ManifestEntry,
     /// The first LSN missing from the file.
     dirty_from: Option<Position>,
 }
@@ -92,9 +92,9 @@ enum Stage {
     /// Idle until the WAL has grown enough.
     Idle,
     /// Writing a batch of files; the fields are its remaining budget.
-    Encoding { bytes: u64, images: usize },
+    Encoding { bytes: u64, files: usize },
     /// A file write is in flight.
-    Storing { part: usize, bytes: u64, images: usize },
+    Storing { part: usize, bytes: u64, files: usize },
     /// Waiting for the WAL to be durable up to the LSN that the new files reflect.
     Waiting { until: Position },
     /// The manifest write is in flight.
@@ -108,16 +108,16 @@ pub(in crate::storage) struct Snapshot<'a> {
     pub index: &'a Index,
     pub fences: &'a Fences,
     pub members: &'a Members,
-    pub healed: &'a BTreeSet<Gap>,
+    pub repaired: &'a BTreeSet<CorruptRange>,
 }
 
 /// The checkpoints of a store.
 #[derive(Debug)]
 pub(in crate::storage) struct Checkpoints {
     /// The files in the durable manifest, indexed by part.
-    named: Vec<ManifestEntry>,
+    entries: Vec<ManifestEntry>,
     /// The first LSN missing from each of those files.
-    lags: DirtyParts,
+    dirty: DirtyParts,
     /// Each part's last LSN in this generation.
     last: Vec<Position>,
     pending: BTreeMap<usize, PendingFile>,
@@ -140,24 +140,24 @@ pub(in crate::storage) struct Checkpoints {
     round_bytes: u64,
     round_bytes_min: u64,
     /// Total size of the files in the manifest.
-    image_bytes: u64,
+    file_bytes: u64,
     /// Checkpoint bytes written since startup.
     written_bytes: u64,
     /// The minimum reflected LSN of the durable manifest, and of the manifest in flight.
     reflected: (Position, Position),
-    retries: DedupLog,
-    random: ChaCha8Rng,
+    dedup: DedupLog,
+    rng: ChaCha8Rng,
 }
 
 impl Checkpoints {
-    /// Creates the state after recovery, which loaded `images` and replayed `read_bytes` of WAL.
-    pub fn new(images: Vec<ManifestEntry>, lags: DirtyParts, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
+    /// Creates the state after recovery, which loaded `verify_files` and replayed `read_bytes` of WAL.
+    pub fn new(files: Vec<ManifestEntry>, dirty: DirtyParts, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
         Checkpoints {
-            image_bytes: images.iter().map(|named| named.bytes).sum(),
-            reflected: (images.iter().map(|named| named.reflects).min().unwrap_or_default(), Position(0)),
+            file_bytes: files.iter().map(|entry| entry.bytes).sum(),
+            reflected: (files.iter().map(|entry| entry.reflects).min().unwrap_or_default(), Position(0)),
             written_bytes: 0,
-            named: images,
-            lags,
+            entries: files,
+            dirty,
             last: Vec::new(),
             pending: BTreeMap::new(),
             stage: Stage::Idle,
@@ -170,19 +170,19 @@ impl Checkpoints {
             counted: 0,
             round_bytes: CHECKPOINT_BYTES_MIN,
             round_bytes_min: CHECKPOINT_BYTES_MIN,
-            retries: DedupLog::default(),
-            random: ChaCha8Rng::seed_from_u64(seed),
+            dedup: DedupLog::default(),
+            rng: ChaCha8Rng::seed_from_u64(seed),
         }
     }
 
     /// Tracks a record appended to the WAL.
     pub fn note(&mut self, record: &Record<'_>, position: Position) {
-        parts_of(record, &mut |part| self.note_part(part, position));
+        parts_of(record, &mut |part| self.mark_dirty(part, position));
         match record {
             // The writes that these dedup entries refer to may have been dropped with the partition.
             Record::Batch(batch) => batch.iter().for_each(|record| {
                 if let Record::PartitionDropped { partition, .. } = record {
-                    self.retries.forget(PartitionId(partition));
+                    self.dedup.remove_partition(PartitionId(partition));
                 }
             }),
             // Only a full replay can skip a repaired range, so checkpoint past it as soon as possible.
@@ -193,20 +193,20 @@ impl Checkpoints {
 
     /// Keeps a dedup record for the next checkpoint.
     #[inline]
-    pub fn push_dedup(&mut self, partition: PartitionId, retry: &RetryRecord<'_>) {
-        self.retries.push(partition, retry);
+    pub fn push_dedup(&mut self, partition: PartitionId, dedup_entry: &DedupRecord<'_>) {
+        self.dedup.push(partition, dedup_entry);
     }
 
     /// The dedup records that the next checkpoint will contain.
     #[inline]
     pub fn dedup_log(&self) -> &DedupLog {
-        &self.retries
+        &self.dedup
     }
 
     /// Tracks an appended record that modifies `part`.
     #[inline(always)]
-    pub fn note_part(&mut self, part: usize, position: Position) {
-        self.lags.note(part, position);
+    pub fn mark_dirty(&mut self, part: usize, position: Position) {
+        self.dirty.note(part, position);
         if part >= self.last.len() {
             self.last.resize(part + 1, Position(0));
         }
@@ -223,7 +223,7 @@ impl Checkpoints {
 
     /// Schedules an immediate rewrite of a part whose file is corrupt or missing. `next` is the WAL's next LSN.
     pub fn rewrite(&mut self, part: usize, next: Position) {
-        self.lags.note(part, next);
+        self.dirty.note(part, next);
         self.expedite();
     }
 
@@ -233,8 +233,8 @@ impl Checkpoints {
     }
 
     /// True while a batch is due, including after `expedite`.
-    pub fn are_due(&self) -> bool {
-        self.backlog >= self.step_bytes(self.named.len())
+    pub fn is_due(&self) -> bool {
+        self.backlog >= self.step_bytes(self.entries.len())
     }
 
     /// True while a manifest write is in flight.
@@ -244,11 +244,11 @@ impl Checkpoints {
 
     /// Maps each file that must exist to its part. The manifest counts as part 0, since rewriting the tables rewrites it too.
     pub fn files(&self) -> BTreeMap<String, usize> {
-        let named = self.named.iter().enumerate().filter(|(_, named)| named.number > 0);
-        let images = named.clone().map(|(part, named)| (image_path(named.number), part));
-        let spares = named.filter(|(part, _)| *part == 0).map(|(part, named)| (spare_path(named.number), part));
-        let manifests = MANIFEST_PATHS.into_iter().filter(|_| self.image_bytes > 0).map(|path| (path.to_string(), 0));
-        images.chain(spares).chain(manifests).collect()
+        let entries = self.entries.iter().enumerate().filter(|(_, entry)| entry.number > 0);
+        let files = entries.clone().map(|(part, entry)| (checkpoint_path(entry.number), part));
+        let spares = entries.filter(|(part, _)| *part == 0).map(|(part, entry)| (spare_path(entry.number), part));
+        let manifests = MANIFEST_PATHS.into_iter().filter(|_| self.file_bytes > 0).map(|path| (path.to_string(), 0));
+        files.chain(spares).chain(manifests).collect()
     }
 
     /// The LSN up to which startup no longer needs the WAL.
@@ -257,13 +257,13 @@ impl Checkpoints {
     }
 
     /// The manifest entry for a part.
-    pub fn named(&self, part: usize) -> ManifestEntry {
-        self.named.get(part).copied().unwrap_or_default()
+    pub fn entry(&self, part: usize) -> ManifestEntry {
+        self.entries.get(part).copied().unwrap_or_default()
     }
 
     /// True if the part's file in the manifest is up to date and no replacement is pending.
     pub fn is_clean(&self, part: usize) -> bool {
-        self.named(part).number > 0 && self.lags.of(part).is_none() && !self.pending.contains_key(&part)
+        self.entry(part).number > 0 && self.dirty.get(part).is_none() && !self.pending.contains_key(&part)
     }
 
     /// Checkpoint bytes written since startup.
@@ -273,7 +273,7 @@ impl Checkpoints {
 
     /// WAL bytes until the next batch is due.
     fn step_bytes(&self, parts: usize) -> u64 {
-        let batches = (self.image_bytes / CHECKPOINT_BATCH_BYTES).max((parts / CHECKPOINT_BATCH_IMAGES) as u64) + 1;
+        let batches = (self.file_bytes / CHECKPOINT_BATCH_BYTES).max((parts / CHECKPOINT_BATCH_IMAGES) as u64) + 1;
         let step = (self.round_bytes / batches).max(1);
         (step + step.saturating_mul(self.overshoot) / CHECKPOINT_BATCH_BYTES).min(self.round_bytes)
     }
@@ -282,21 +282,21 @@ impl Checkpoints {
     fn next_part(&self, parts: usize) -> Option<usize> {
         let dirty_from = |part: usize| match self.pending.get(&part) {
             Some(pending) => pending.dirty_from.is_some(),
-            None => self.lags.of(part).is_some(),
+            None => self.dirty.get(part).is_some(),
         };
         (0..parts).map(|step| (self.cursor + step) % parts).find(|part| dirty_from(*part))
     }
 
     /// The files that the next manifest makes obsolete.
     fn obsolete_files(&self) -> Vec<u64> {
-        let replaced = self.pending.keys().map(|part| self.named(*part).number).filter(|number| *number > 0);
+        let replaced = self.pending.keys().map(|part| self.entry(*part).number).filter(|number| *number > 0);
         replaced.chain(self.superseded.iter().copied()).collect()
     }
 
     fn header(&mut self, kind: FileKind, store: (Actor, Start), position: Position) -> Header {
         let number = self.next;
         self.next += 1;
-        Header { kind, number, salt: self.random.next_u64(), actor: store.0, start: store.1, position }
+        Header { kind, number, salt: self.rng.next_u64(), actor: store.0, generation: store.1, position }
     }
 
     /// Sets the minimum number of WAL bytes per checkpoint round.
@@ -309,7 +309,7 @@ impl Checkpoints {
     pub fn update_round(&mut self, index: &Index) {
         let keys = index.partitions().iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
         let replay_limit = (index.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
-        let amplification_target = self.image_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
+        let amplification_target = self.file_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
         self.round_bytes = amplification_target.min(replay_limit).max(self.round_bytes_min);
     }
 
@@ -324,11 +324,11 @@ impl Checkpoints {
                 return None;
             }
             self.backlog -= step;
-            self.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, images: CHECKPOINT_BATCH_IMAGES };
+            self.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, files: CHECKPOINT_BATCH_IMAGES };
         }
-        if let Stage::Encoding { bytes, images } = self.stage {
-            match self.next_part(parts).filter(|_| bytes > 0 && images > 0) {
-                Some(part) => return Some((part, (bytes, images))),
+        if let Stage::Encoding { bytes, files } = self.stage {
+            match self.next_part(parts).filter(|_| bytes > 0 && files > 0) {
+                Some(part) => return Some((part, (bytes, files))),
                 None if self.pending.is_empty() => self.stage = Stage::Idle,
                 None => {
                     let until = log.last();
@@ -348,59 +348,59 @@ impl Checkpoints {
     }
 
     /// Encodes the file that [`Checkpoints::next_file`] chose.
-    pub fn make_image(&mut self, snapshot: Snapshot<'_>, part: usize, (bytes, images): (u64, usize)) -> StoreImage {
-        let Snapshot { writer, position, index, fences, members, healed } = snapshot;
+    pub fn encode_part(&mut self, snapshot: Snapshot<'_>, part: usize, (bytes, files): (u64, usize)) -> StoreCheckpointFile {
+        let Snapshot { writer, position, index, fences, members, repaired } = snapshot;
         let parts = index.partitions().len() + 1;
-        let (header, image, spare) = match part.checked_sub(1) {
+        let (header, contents, spare) = match part.checked_sub(1) {
             None => {
-                let header = self.header(FileKind::Tables, writer, position);
-                let view = TablesView { membership: index.membership(), fences, members, healed, retries: &self.retries };
-                let spare = encode_tables(&header, &TablesView { retries: &DedupLog::default(), ..view });
-                (header, encode_tables(&header, &view), Some(spare))
+                let header = self.header(FileKind::Global, writer, position);
+                let view = GlobalState { membership: index.membership(), fences, members, repaired, dedup: &self.dedup };
+                let spare = encode_global(&header, &GlobalState { dedup: &DedupLog::default(), ..view });
+                (header, encode_global(&header, &view), Some(spare))
             }
             Some(partition) => {
                 let header = self.header(FileKind::Partition(partition as u16), writer, position);
                 (header, encode_partition(&header, index, PartitionId(partition as u16)), None)
             }
         };
-        let size = image.len() as u64;
+        let size = contents.len() as u64;
         self.cursor = (part + 1) % parts;
         self.written_bytes += size;
         self.overshoot = size.saturating_sub(bytes);
-        self.stage = Stage::Storing { part, bytes: bytes.saturating_sub(size), images: images - 1 };
-        let named = ManifestEntry { number: header.number, bytes: size, position, reflects: position };
-        if let Some(old) = self.pending.insert(part, PendingFile { named, dirty_from: None }) {
-            self.superseded.push(old.named.number);
+        self.stage = Stage::Storing { part, bytes: bytes.saturating_sub(size), files: files - 1 };
+        let entry = ManifestEntry { number: header.number, bytes: size, position, reflects: position };
+        if let Some(old) = self.pending.insert(part, PendingFile { entry, dirty_from: None }) {
+            self.superseded.push(old.entry.number);
         }
-        StoreImage { number: header.number, over: self.reusable.pop(), bytes: image, spare }
+        StoreCheckpointFile { number: header.number, over: self.reusable.pop(), bytes: contents, spare }
     }
 
     fn make_manifest(&mut self, log: &Log, writer: (Actor, Start), parts: usize) -> StoreManifest {
         let mut durable = log.progress().durable;
         mutant!(ManifestAhead, durable = log.last());
         let header = self.header(FileKind::Manifest, writer, durable);
-        let images = (0..parts).map(|part| {
-            let (named, dirty_from) = match self.pending.get(&part) {
-                Some(pending) => (pending.named, pending.dirty_from),
-                None => (self.named(part), self.lags.of(part)),
+        let files = (0..parts).map(|part| {
+            let (entry, dirty_from) = match self.pending.get(&part) {
+                Some(pending) => (pending.entry, pending.dirty_from),
+                None => (self.entry(part), self.dirty.get(part)),
             };
             let mut reflects = dirty_from.map_or(durable, |dirty_from| Position(dirty_from.0 - 1).min(durable));
             mutant!(ReflectsMore, reflects = dirty_from.unwrap_or(durable).min(durable));
-            let name = part.checked_sub(1).map_or(Part::Tables, |partition| Part::Partition(partition as u16));
-            (name, ManifestEntry { reflects, ..named })
+            let name = part.checked_sub(1).map_or(Part::Global, |partition| Part::Partition(partition as u16));
+            (name, ManifestEntry { reflects, ..entry })
         });
-        let manifest = Manifest { header, images: images.collect() };
-        let needless = self.obsolete_files();
+        let manifest = Manifest { header, entries: files.collect() };
+        let obsolete = self.obsolete_files();
         self.stage = Stage::WritingManifest;
-        self.reflected.1 = manifest.from();
-        StoreManifest { bytes: manifest.encode(), needless }
+        self.reflected.1 = manifest.min_reflected();
+        StoreManifest { bytes: manifest.encode(), needless: obsolete }
     }
 
     /// Completes a checkpoint file write. A full disk is not an error: the write is retried after the WAL has grown.
-    pub fn on_image_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
-        let Stage::Storing { part, bytes, images } = self.stage else { panic!("a checkpoint file write must be in progress") };
+    pub fn on_file_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        let Stage::Storing { part, bytes, files } = self.stage else { panic!("a checkpoint file write must be in progress") };
         match result {
-            Ok(()) => self.stage = Stage::Encoding { bytes, images },
+            Ok(()) => self.stage = Stage::Encoding { bytes, files },
             Err(error) if error.reason == Reason::Full => {
                 self.pending.remove(&part);
                 (self.stage, self.backlog) = (Stage::Idle, 0);
@@ -426,13 +426,13 @@ impl Checkpoints {
         self.superseded.clear();
         self.reflected.0 = self.reflected.1;
         for (part, pending) in std::mem::take(&mut self.pending) {
-            if part >= self.named.len() {
-                self.named.resize(part + 1, ManifestEntry::default());
+            if part >= self.entries.len() {
+                self.entries.resize(part + 1, ManifestEntry::default());
             }
-            let old = std::mem::replace(&mut self.named[part], pending.named);
-            self.image_bytes = self.image_bytes - old.bytes + pending.named.bytes;
-            self.lags.set(part, pending.dirty_from);
-            mutant!(LagForgotten, self.lags.set(part, None));
+            let old = std::mem::replace(&mut self.entries[part], pending.entry);
+            self.file_bytes = self.file_bytes - old.bytes + pending.entry.bytes;
+            self.dirty.set(part, pending.dirty_from);
+            mutant!(LagForgotten, self.dirty.set(part, None));
         }
         self.update_round(index);
         Ok(())
@@ -441,12 +441,12 @@ impl Checkpoints {
     /// A lower bound on the number of WAL records that a restart would replay now.
     pub fn lag(&self, log: &Log, index: &Index) -> u64 {
         let parts = index.partitions().len() + 1;
-        let lags = (0..parts).filter_map(|part| self.lags.of(part));
-        lags.map(|first| log.last().0 + 1 - first.0).max().unwrap_or(0)
+        let dirty = (0..parts).filter_map(|part| self.dirty.get(part));
+        dirty.map(|first| log.last().0 + 1 - first.0).max().unwrap_or(0)
     }
 
     /// Total size of the files in the manifest.
     pub fn bytes(&self) -> u64 {
-        self.image_bytes
+        self.file_bytes
     }
 }

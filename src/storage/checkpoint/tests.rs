@@ -4,12 +4,14 @@ use super::manifest::Part;
 use super::{CHECKPOINT_DIR, HEADER_BYTES};
 use crate::message::SyncMode;
 use crate::ring::PartitionId;
-use crate::storage::codec::mend_checksum;
+use crate::storage::codec::recompute_checksum;
 use crate::storage::log::frame;
 use crate::storage::log::segment::TMP_DIR;
 use crate::storage::testing::harness::{Harness, WALL_MS, check_property, copy, manifest_of, open, state, steps, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
-use crate::storage::{DiskJob, Found, OpenError, OpenOptions, Store, StoreOpenError, StoreOptions, execute, store_refusal};
+use crate::storage::{
+    DiskJob, OpenError, OpenOptions, RecoverySummary, Store, StoreOpenError, StoreOptions, execute, store_refusal,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::cell::Cell;
@@ -24,51 +26,51 @@ fn without_checkpoint(disk: &MemoryDisk) -> MemoryDisk {
 
 #[test]
 fn checkpoint_recovery_matches_full_replay_and_live_state() {
-    let (starts, short, images) = (Cell::new(0), Cell::new(0), Cell::new(0));
-    check_property(60, &vec(steps(120), 1..5), |lives| {
+    let (startups, short, file_count) = (Cell::new(0), Cell::new(0), Cell::new(0));
+    check_property(60, &vec(steps(120), 1..5), |runs| {
         let mut harness = Harness::new(1);
-        for (number, life) in lives.iter().enumerate() {
-            life.iter().for_each(|step| harness.step(*step));
+        for (number, run) in runs.iter().enumerate() {
+            run.iter().for_each(|step| harness.step(*step));
             // Every other run crashes with work in flight.
             if number % 2 == 0 {
-                harness.settle();
+                harness.run_until_idle();
                 let live = state(&harness.store);
                 prop_assert_eq!(&state(&open(&copy(&harness.disk), 900).0), &live);
             }
-            let (with, found) = open(&copy(&harness.disk), 900);
+            let (with, recovery) = open(&copy(&harness.disk), 900);
             let (without, all) = open(&without_checkpoint(&harness.disk), 900);
             prop_assert_eq!(state(&with), state(&without));
             prop_assert_eq!(with.appended(), without.appended());
-            starts.set(starts.get() + 1);
-            short.set(short.get() + u32::from(found.records < all.records));
-            images.set(images.get() + harness.disk.files(CHECKPOINT_DIR).len());
+            startups.set(startups.get() + 1);
+            short.set(short.get() + u32::from(recovery.records < all.records));
+            file_count.set(file_count.get() + harness.disk.files(CHECKPOINT_DIR).len());
             harness.restart();
         }
         Ok(())
     });
-    assert!(short.get() * 3 > starts.get(), "of {} starts {} read less than all of the log", starts.get(), short.get());
-    assert!(images.get() > 0);
+    assert!(short.get() * 3 > startups.get(), "of {} starts {} read less than all of the log", startups.get(), short.get());
+    assert!(file_count.get() > 0);
 }
 
 #[test]
 fn obsolete_checkpoint_files_are_reused() {
     let mut harness = with_checkpoint();
     let files = |harness: &Harness| harness.disk.files(CHECKPOINT_DIR).len() + harness.disk.files(TMP_DIR).len();
-    let (mut images, mut new, before) = (0, 0, files(&harness));
+    let (mut file_count, mut new, before) = (0, 0, files(&harness));
     for number in 0..400u16 {
         harness.step(((number % 6) as u8, (number * 7 % 256) as u8, number));
         for _ in 0..12 {
             harness.ms += 1_000;
             let job = harness.store.take_log_write(harness.ms).or_else(|| harness.store.take_background_job(harness.ms, 0));
             let Some(job) = job else { break };
-            if let DiskJob::StoreImage(image) = &job {
-                images += 1;
-                new += u32::from(image.over.is_none());
+            if let DiskJob::StoreImage(file) = &job {
+                file_count += 1;
+                new += u32::from(file.over.is_none());
             }
             harness.store.on_disk(execute(&harness.disk, &mut harness.files, job));
         }
     }
-    assert!(images > 10 && new == 0, "{new} of {images} images are new files");
+    assert!(file_count > 10 && new == 0, "{new} of {file_count} images are new files");
     assert_eq!(files(&harness), before);
 }
 
@@ -81,30 +83,30 @@ fn replay_length_is_independent_of_total_writes() {
             harness.step(((number % 4) as u8, (number % 256) as u8, number + round));
             harness.work(2);
         }
-        harness.settle();
+        harness.run_until_idle();
         read.push(harness.restart().records);
     }
     let all = open(&without_checkpoint(&harness.disk), 900).1.records;
-    let most = read[3..].iter().max().copied().unwrap_or_default();
-    assert!(most * 4 < all, "of {all} records up to {most} are read: {read:?}");
+    let max = read[3..].iter().max().copied().unwrap_or_default();
+    assert!(max * 4 < all, "of {all} records up to {max} are read: {read:?}");
 }
 
 /// How startup handles corruption of a checkpoint file.
 #[derive(PartialEq, Debug)]
 enum Remedy {
     /// It uses the second copy.
-    Twofold,
+    SecondCopy,
     /// It does not notice: the file is a spare or is never read.
-    Unread,
+    Unnoticed,
     /// It replays the whole WAL.
     WholeLog,
 }
 
 fn remedy_for(disk: &MemoryDisk, path: &str) -> Remedy {
-    let tables = manifest_of(disk).images[&Part::Tables].number;
+    let global = manifest_of(disk).entries[&Part::Global].number;
     match path {
-        path if path.ends_with(".spare") || path.starts_with("tmp/") => Remedy::Unread,
-        path if path.contains("MANIFEST") || path == super::manifest::image_path(tables) => Remedy::Twofold,
+        path if path.ends_with(".spare") || path.starts_with("tmp/") => Remedy::Unnoticed,
+        path if path.contains("MANIFEST") || path == super::manifest::checkpoint_path(global) => Remedy::SecondCopy,
         _ => Remedy::WholeLog,
     }
 }
@@ -122,23 +124,27 @@ fn checkpoint_bit_flips_are_detected_and_recovered_from() {
         let ends = |bit: usize| bit < 8 * (HEADER_BYTES + 24) || bit + 8 * 24 > 8 * bytes.len();
         for bit in (0..bytes.len() * 8).filter(|bit| ends(*bit) && bit % 5 == 0 || bit % 311 == 0) {
             let disk = copy(&harness.disk);
-            let mut hurt = bytes.clone();
-            hurt[bit / 8] ^= 1 << (bit % 8);
-            disk.put(&path, hurt.clone());
-            let (store, found) = open(&disk, 900);
-            assert_eq!(found.is_checkpoint_hurt, remedy != Remedy::Unread, "{path}, bit {bit}");
-            assert_eq!(found.records, if remedy == Remedy::WholeLog { all } else { short }, "{path}, bit {bit}: it was believed");
+            let mut corrupted = bytes.clone();
+            corrupted[bit / 8] ^= 1 << (bit % 8);
+            disk.put(&path, corrupted.clone());
+            let (store, recovery) = open(&disk, 900);
+            assert_eq!(recovery.is_checkpoint_hurt, remedy != Remedy::Unnoticed, "{path}, bit {bit}");
+            assert_eq!(
+                recovery.records,
+                if remedy == Remedy::WholeLog { all } else { short },
+                "{path}, bit {bit}: it was believed"
+            );
             if flips % 50 == 0 {
                 // The spare copy omits the dedup table.
-                let is_of_tables = remedy == Remedy::Twofold && !path.contains("MANIFEST");
-                assert!(is_of_tables || state(&store) == expected, "{path}, bit {bit}");
+                let is_global = remedy == Remedy::SecondCopy && !path.contains("MANIFEST");
+                assert!(is_global || state(&store) == expected, "{path}, bit {bit}");
                 assert_eq!(store.digest(), harness.store.digest());
             }
-            if remedy != Remedy::Unread {
-                assert_eq!(disk.files("quarantine/").into_iter().map(|(_, kept)| kept).collect::<Vec<_>>(), [hurt], "{path}");
+            if remedy != Remedy::Unnoticed {
+                assert_eq!(disk.files("quarantine/").into_iter().map(|(_, kept)| kept).collect::<Vec<_>>(), [corrupted], "{path}");
                 // The store-wide tables are rewritten only once the store is running.
-                let is_anew = !path.ends_with(".img") || remedy == Remedy::WholeLog;
-                assert_eq!(open(&disk, 901).1.is_checkpoint_hurt, !is_anew, "the next start: {path}, bit {bit}");
+                let is_rewritten = !path.ends_with(".img") || remedy == Remedy::WholeLog;
+                assert_eq!(open(&disk, 901).1.is_checkpoint_hurt, !is_rewritten, "the next start: {path}, bit {bit}");
             }
             flips += 1;
         }
@@ -147,7 +153,10 @@ fn checkpoint_bit_flips_are_detected_and_recovered_from() {
 }
 
 /// Opens a copy of the disk with `--quarantine`, after corrupting the WAL's membership record.
-fn opened_without_the_list(disk: &MemoryDisk, change: impl FnOnce(&MemoryDisk)) -> Result<(Store, Found), StoreOpenError> {
+fn open_without_membership(
+    disk: &MemoryDisk,
+    change: impl FnOnce(&MemoryDisk),
+) -> Result<(Store, RecoverySummary), StoreOpenError> {
     let copy = copy(disk);
     let log = copy.files("log/");
     let (path, bytes) = &log[0];
@@ -168,10 +177,10 @@ fn opened_without_the_list(disk: &MemoryDisk, change: impl FnOnce(&MemoryDisk)) 
 fn wal_rebuild_recovers_membership_from_the_checkpoint() {
     let harness = with_checkpoint();
     let refuse = |disk: &MemoryDisk| store_refusal(disk, "it is an old copy").expect("it is stored");
-    let (store, _) = opened_without_the_list(&harness.disk, refuse).expect("the checkpoint knows the list");
+    let (store, _) = open_without_membership(&harness.disk, refuse).expect("the checkpoint knows the list");
     assert_eq!((store.keys(), store.has_partition(PartitionId(0))), (0, true));
     assert!(!store.is_complete(PartitionId(0)) && store.actor() != harness.store.actor());
-    let lost = opened_without_the_list(&harness.disk, |disk| {
+    let lost = open_without_membership(&harness.disk, |disk| {
         refuse(disk);
         disk.forget(CHECKPOINT_DIR);
     });
@@ -185,21 +194,22 @@ fn missing_truncated_or_swapped_files_are_rejected() {
     let files = harness.disk.files(CHECKPOINT_DIR);
     for (at, (path, bytes)) in files.iter().enumerate() {
         let other = &files[(at + 2) % files.len()].1;
-        for hurt in [None, Some(bytes[..bytes.len() - 8].to_vec()), Some([&bytes[..], &[0; 8]].concat()), Some(other.clone())] {
+        for corrupted in [None, Some(bytes[..bytes.len() - 8].to_vec()), Some([&bytes[..], &[0; 8]].concat()), Some(other.clone())]
+        {
             let mut left = harness.disk.clone_files();
-            match hurt {
-                Some(hurt) => drop(left.insert(path.clone(), hurt)),
+            match corrupted {
+                Some(corrupted) => drop(left.insert(path.clone(), corrupted)),
                 None => drop(left.remove(path)),
             }
             let disk = MemoryDisk::default();
             disk.restore(&left);
-            let (store, found) = open(&disk, 900);
+            let (store, recovery) = open(&disk, 900);
             assert_eq!(store.digest(), harness.store.digest(), "{path}");
             let kept = disk.files(CHECKPOINT_DIR);
             if remedy_for(&harness.disk, path) == Remedy::WholeLog {
-                assert_eq!((found.records, kept.len()), (all, 0), "{path}: what is not believed is removed");
+                assert_eq!((recovery.records, kept.len()), (all, 0), "{path}: what is not believed is removed");
             } else {
-                assert_eq!(found.records, short, "{path}");
+                assert_eq!(recovery.records, short, "{path}");
                 assert!(manifest_of(&disk) == manifest_of(&harness.disk), "both copies are there again");
             }
         }
@@ -214,14 +224,14 @@ fn newer_format_version_is_rejected_with_the_file_name() {
         let headers: &[(usize, usize)] = match &path {
             path if path.starts_with("NODE") => &[(0, 128)],
             path if path.starts_with("log/") => &[(0, 64), (2_048, 2_112)],
-            path if remedy_for(&harness.disk, path) == Remedy::Unread => continue,
+            path if remedy_for(&harness.disk, path) == Remedy::Unnoticed => continue,
             _ => &[(0, HEADER_BYTES)],
         };
         let disk = copy(&harness.disk);
         let mut newer = bytes.clone();
         for (begin, end) in headers {
             newer[begin + 8] = 2;
-            mend_checksum(&mut newer[*begin..*end]);
+            recompute_checksum(&mut newer[*begin..*end]);
         }
         disk.put(&path, newer);
         let before = disk.clone_files();
@@ -259,13 +269,13 @@ fn wal_ending_before_the_manifest_lsn_is_corruption() {
 }
 
 /// Recomputes the header and block checksums.
-fn mend_blocks(bytes: &mut [u8]) {
-    mend_checksum(&mut bytes[..HEADER_BYTES]);
+fn recompute_block_checksums(bytes: &mut [u8]) {
+    recompute_checksum(&mut bytes[..HEADER_BYTES]);
     let salt = u64::from_le_bytes(bytes[24..32].try_into().expect("eight bytes"));
     let (mut at, mut number) = (HEADER_BYTES, 0);
     while let Some(Ok(size)) = bytes[at..].first_chunk::<8>().map(|head| frame::size(head, (bytes.len() - at) as u64)) {
         number += 1;
-        frame::place(&mut bytes[at..at + size], salt, at as u64, crate::message::Position(number));
+        frame::stamp(&mut bytes[at..at + size], salt, at as u64, crate::message::Position(number));
         at += size;
     }
 }
@@ -274,35 +284,35 @@ fn mend_blocks(bytes: &mut [u8]) {
 fn malformed_checkpoint_with_valid_checksums_never_panics() {
     let harness = with_checkpoint();
     let manifest = manifest_of(&harness.disk);
-    let images: Vec<_> = manifest.images.iter().filter(|(_, named)| named.number > 0).collect();
-    assert!(images.iter().any(|(part, _)| **part == Part::Tables) && images.len() > 3);
-    let (refused, taken) = (Cell::new(0), Cell::new(0));
+    let file_count: Vec<_> = manifest.entries.iter().filter(|(_, entry)| entry.number > 0).collect();
+    assert!(file_count.iter().any(|(part, _)| **part == Part::Global) && file_count.len() > 3);
+    let (refused, accepted) = (Cell::new(0), Cell::new(0));
     let all = open(&without_checkpoint(&harness.disk), 900).1.records;
     check_property(
         400,
         &(any::<prop::sample::Index>(), vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)),
         |(file, changes)| {
-            let number = images[file.index(images.len())].1.number;
-            let path = super::manifest::image_path(number);
+            let number = file_count[file.index(file_count.len())].1.number;
+            let path = super::manifest::checkpoint_path(number);
             let mut bytes = harness.disk.files(&path).remove(0).1;
             for (at, with) in changes {
                 let at = HEADER_BYTES + at.index(bytes.len() - HEADER_BYTES);
                 bytes[at] ^= with;
             }
-            mend_blocks(&mut bytes);
+            recompute_block_checksums(&mut bytes);
             let disk = copy(&harness.disk);
             disk.put(&path, bytes);
             let log = OpenOptions::new(WALL_MS, 900);
-            if let Ok((store, found)) = Store::open(&disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }) {
-                let count = if found.records == all { &refused } else { &taken };
+            if let Ok((store, recovery)) = Store::open(&disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }) {
+                let count = if recovery.records == all { &refused } else { &accepted };
                 count.set(count.get() + 1);
-                store.index().partitions().iter().for_each(|place| {
-                    place.trie().check().expect("a trie that was taken is sound");
-                    assert_eq!(place.trie().scan(&[], None).count() as u64, place.trie().len());
+                store.index().partitions().iter().for_each(|partition| {
+                    partition.trie().check().expect("a trie that was taken is sound");
+                    assert_eq!(partition.trie().scan(&[], None).count() as u64, partition.trie().len());
                 });
             }
             Ok(())
         },
     );
-    assert!(refused.get() > 50 && taken.get() > 50, "{} {}", refused.get(), taken.get());
+    assert!(refused.get() > 50 && accepted.get() > 50, "{} {}", refused.get(), accepted.get());
 }

@@ -46,7 +46,7 @@ impl AuthorAliases {
 
     /// Rebuilds a dot from an assigned alias and the count within its generation.
     pub fn dot(&self, alias: u16, count: u32) -> Dot {
-        let (actor, start) = self.authors[usize::from(alias)];
-        Dot { actor, counter: start.base() | u64::from(count) }
+        let (actor, generation) = self.authors[usize::from(alias)];
+        Dot { actor, counter: generation.base() | u64::from(count) }
     }
 }

@@ -14,7 +14,7 @@ pub struct Expiry {
 impl Expiry {
     /// The expiry times of an entry's live versions; `None` if none expires.
     #[must_use]
-    pub fn of(entry: &Entry) -> Option<Expiry> {
+    pub fn from_entry(entry: &Entry) -> Option<Expiry> {
         let first_ms = entry.versions().iter().map(|version| version.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min()?;
         // A counter TTL version (`Kind::Term`) alone does not keep the key visible.
         let times = || entry.versions().iter().filter(|version| version.kind != Kind::Term).map(|version| entry.expiry_of(version));
@@ -24,7 +24,7 @@ impl Expiry {
 
     /// The expiry times of a single version; `None` if `expiry_ms` is 0.
     #[must_use]
-    pub fn of_plain(expiry_ms: u64) -> Option<Expiry> {
+    pub fn from_plain(expiry_ms: u64) -> Option<Expiry> {
         (expiry_ms != 0).then_some(Expiry { first_ms: expiry_ms, hidden_ms: expiry_ms })
     }
 }
@@ -51,7 +51,7 @@ mod tests {
             time: Timestamp::default(),
             expiry_ms: *expiry_ms,
         };
-        Expiry::of(&Entry::new(times.iter().enumerate().map(version).collect::<Vec<_>>(), Seen::new()))
+        Expiry::from_entry(&Entry::new(times.iter().enumerate().map(version).collect::<Vec<_>>(), Seen::new()))
     }
 
     #[test]
@@ -60,7 +60,7 @@ mod tests {
         assert_eq!(expiry(&[0, 0]), None);
         assert_eq!(expiry(&[7, 5]), Some(Expiry { first_ms: 5, hidden_ms: 7 }));
         assert_eq!(expiry(&[7, 0, 5]), Some(Expiry { first_ms: 5, hidden_ms: 0 }));
-        assert_eq!(Expiry::of_plain(0), None);
-        assert_eq!(Expiry::of_plain(9), Some(Expiry { first_ms: 9, hidden_ms: 9 }));
+        assert_eq!(Expiry::from_plain(0), None);
+        assert_eq!(Expiry::from_plain(9), Some(Expiry { first_ms: 9, hidden_ms: 9 }));
     }
 }

@@ -8,16 +8,16 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::log::location::Location;
 use crate::vclock::{Actor, Dot, Entry, Seen, Start, decode_seen, encode_seen};
 use bytes::Bytes;
-use std::collections::btree_map::Entry as Slot;
+use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A key of a partition.
-pub(in crate::storage) type Place = (PartitionId, Bytes);
+pub(in crate::storage) type HintKey = (PartitionId, Bytes);
 
 /// All hints of a store. Derived entirely from the log.
 #[derive(Debug)]
 pub(in crate::storage) struct Hints {
-    hints: BTreeMap<Place, Hint>,
+    hints: BTreeMap<HintKey, Hint>,
     queues: BTreeMap<MemberId, TargetQueue>,
     /// Per (actor, generation) and partition, the number of hints with live dots from that author.
     authors: BTreeMap<(Actor, Start), BTreeMap<PartitionId, u32>>,
@@ -29,7 +29,7 @@ pub(in crate::storage) struct Hints {
     bytes_max: u64,
     count_max: usize,
     /// Every dot ever stored in a hint. Populated only under the mutant `standin_clock`.
-    ghosts: BTreeMap<PartitionId, Seen>,
+    mutant_clocks: BTreeMap<PartitionId, Seen>,
 }
 
 /// One hint.
@@ -43,7 +43,7 @@ pub(in crate::storage) struct Hint {
     /// Approximate record size.
     pub bytes: u64,
     /// The remaining targets, sorted.
-    pub owed: Vec<MemberId>,
+    pub targets: Vec<MemberId>,
     /// The (actor, generation) pairs of its live versions, sorted and deduplicated.
     pub authors: Vec<(Actor, Start)>,
     /// Its encoded live dots and context, needed for repair if the record becomes unreadable.
@@ -54,7 +54,7 @@ pub(in crate::storage) struct Hint {
 #[derive(Debug, Default)]
 pub(in crate::storage) struct TargetQueue {
     /// In log order.
-    by_position: BTreeSet<(Position, Place)>,
+    by_position: BTreeSet<(Position, HintKey)>,
     bytes: u64,
 }
 
@@ -69,35 +69,35 @@ impl Default for Hints {
             memory_bytes: 0,
             bytes_max: HINT_BYTES_MAX,
             count_max: HINTS_MAX,
-            ghosts: BTreeMap::new(),
+            mutant_clocks: BTreeMap::new(),
         }
     }
 }
 
 impl Hint {
-    pub fn new(key: &[u8], entry: &Entry, packed: &[u8], owed: Vec<MemberId>, since_ms: u64) -> Hint {
+    pub fn new(key: &[u8], entry: &Entry, packed: &[u8], targets: Vec<MemberId>, since_ms: u64) -> Hint {
         let mut authors: Vec<(Actor, Start)> = entry.dots().map(|dot| (dot.actor, dot.start())).collect();
         authors.sort_unstable();
         authors.dedup();
-        let (bytes, mut dots) = (bytes_of(key, packed, owed.len()), Vec::new());
+        let (bytes, mut dots) = (bytes_of(key, packed, targets.len()), Vec::new());
         encode_seen(&entry.dots().collect(), &mut dots);
         encode_seen(entry.context(), &mut dots);
         let location = Location { segment: 0, offset: 0, class: 0 };
-        Hint { location, position: Position(0), since_ms, bytes, owed, authors, dots: dots.into() }
+        Hint { location, position: Position(0), since_ms, bytes, targets, authors, dots: dots.into() }
     }
 
     /// Its live dots, and its context.
     pub fn dots(&self) -> (Seen, Seen) {
-        let mut coded = &*self.dots;
-        let mut next = || decode_seen(&mut coded).expect("a locally encoded hint is valid");
+        let mut encoded = &*self.dots;
+        let mut next = || decode_seen(&mut encoded).expect("a locally encoded hint is valid");
         (next(), next())
     }
 }
 
 /// Approximate size of a hint record.
-pub(in crate::storage) fn bytes_of(key: &[u8], packed: &[u8], owed: usize) -> u64 {
+pub(in crate::storage) fn bytes_of(key: &[u8], packed: &[u8], targets: usize) -> u64 {
     const FRAME_BYTES: usize = 32;
-    (FRAME_BYTES + key.len() + packed.len() + owed * size_of::<MemberId>()) as u64
+    (FRAME_BYTES + key.len() + packed.len() + targets * size_of::<MemberId>()) as u64
 }
 
 impl Hints {
@@ -114,33 +114,33 @@ impl Hints {
     /// Approximate memory usage of the index. The records themselves are on disk.
     pub fn memory_bytes(&self) -> usize {
         // Map entries, target list and author list.
-        const PLACES_BYTES: usize = 400;
-        self.hints.len() * PLACES_BYTES + self.memory_bytes
+        const OVERHEAD_BYTES: usize = 400;
+        self.hints.len() * OVERHEAD_BYTES + self.memory_bytes
     }
 
-    pub fn get(&self, place: &Place) -> Option<&Hint> {
-        self.hints.get(place)
+    pub fn get(&self, hint_key: &HintKey) -> Option<&Hint> {
+        self.hints.get(hint_key)
     }
 
     /// Inserts or replaces a key's hint. Returns the location of the replaced record.
-    pub fn set(&mut self, place: &Place, hint: Hint, dots: impl Iterator<Item = Dot>) -> Option<Location> {
+    pub fn set(&mut self, hint_key: &HintKey, hint: Hint, dots: impl Iterator<Item = Dot>) -> Option<Location> {
         mutant!(StandInClock, {
-            let ghost = self.ghosts.entry(place.0).or_default();
-            dots.for_each(|dot| ghost.insert(dot));
+            let mutant_clock = self.mutant_clocks.entry(hint_key.0).or_default();
+            dots.for_each(|dot| mutant_clock.insert(dot));
         });
-        let old = self.remove(place);
+        let old = self.remove(hint_key);
         self.bytes += hint.bytes;
         self.usage.add(hint.location);
-        self.memory_bytes += place.1.len() + hint.dots.len();
+        self.memory_bytes += hint_key.1.len() + hint.dots.len();
         for author in &hint.authors {
-            *self.authors.entry(*author).or_default().entry(place.0).or_default() += 1;
+            *self.authors.entry(*author).or_default().entry(hint_key.0).or_default() += 1;
         }
-        for member in &hint.owed {
+        for member in &hint.targets {
             let queue = self.queues.entry(*member).or_default();
-            queue.by_position.insert((hint.position, place.clone()));
+            queue.by_position.insert((hint.position, hint_key.clone()));
             queue.bytes += hint.bytes;
         }
-        self.hints.insert(place.clone(), hint);
+        self.hints.insert(hint_key.clone(), hint);
         old.map(|old| old.location)
     }
 
@@ -152,27 +152,27 @@ impl Hints {
 
     /// Marks a hint as delivered to `member`, and removes it if no target remains. Returns false if `member` is not a target or the
     /// hint has since been updated. The location is that of the removed hint's record.
-    pub fn mark_delivered(&mut self, place: &Place, member: MemberId, position: Position) -> (bool, Option<Location>) {
-        let Some(hint) = self.hints.get_mut(place).filter(|hint| hint.position == position) else { return (false, None) };
-        let Some(at) = hint.owed.iter().position(|owed| *owed == member) else { return (false, None) };
-        if hint.owed.len() == 1 {
-            return (true, self.remove(place).map(|hint| hint.location));
+    pub fn mark_delivered(&mut self, hint_key: &HintKey, member: MemberId, position: Position) -> (bool, Option<Location>) {
+        let Some(hint) = self.hints.get_mut(hint_key).filter(|hint| hint.position == position) else { return (false, None) };
+        let Some(at) = hint.targets.iter().position(|targets| *targets == member) else { return (false, None) };
+        if hint.targets.len() == 1 {
+            return (true, self.remove(hint_key).map(|hint| hint.location));
         }
-        hint.owed.remove(at);
+        hint.targets.remove(at);
         let bytes = hint.bytes;
-        self.dequeue(member, (position, place.clone()), bytes);
+        self.dequeue(member, (position, hint_key.clone()), bytes);
         (true, None)
     }
 
-    fn remove(&mut self, place: &Place) -> Option<Hint> {
-        let hint = self.hints.remove(place)?;
+    fn remove(&mut self, hint_key: &HintKey) -> Option<Hint> {
+        let hint = self.hints.remove(hint_key)?;
         self.bytes -= hint.bytes;
         self.usage.remove(hint.location);
-        self.memory_bytes -= place.1.len() + hint.dots.len();
+        self.memory_bytes -= hint_key.1.len() + hint.dots.len();
         for author in &hint.authors {
             mutant!(AuthorsStay, break);
-            if let Slot::Occupied(mut partitions) = self.authors.entry(*author) {
-                if let Slot::Occupied(mut count) = partitions.get_mut().entry(place.0) {
+            if let MapEntry::Occupied(mut partitions) = self.authors.entry(*author) {
+                if let MapEntry::Occupied(mut count) = partitions.get_mut().entry(hint_key.0) {
                     *count.get_mut() -= 1;
                     if *count.get() == 0 {
                         count.remove();
@@ -183,14 +183,14 @@ impl Hints {
                 }
             }
         }
-        for member in &hint.owed {
-            self.dequeue(*member, (hint.position, place.clone()), hint.bytes);
+        for member in &hint.targets {
+            self.dequeue(*member, (hint.position, hint_key.clone()), hint.bytes);
         }
         Some(hint)
     }
 
-    fn dequeue(&mut self, member: MemberId, row: (Position, Place), bytes: u64) {
-        if let Slot::Occupied(mut queue) = self.queues.entry(member) {
+    fn dequeue(&mut self, member: MemberId, row: (Position, HintKey), bytes: u64) {
+        if let MapEntry::Occupied(mut queue) = self.queues.entry(member) {
             if queue.get_mut().by_position.remove(&row) {
                 queue.get_mut().bytes -= bytes;
             }
@@ -206,16 +206,16 @@ impl Hints {
     }
 
     /// The pending hints for `member` with an LSN above `after`, in log order.
-    pub fn pending_for(&self, member: MemberId, after: Position) -> impl Iterator<Item = (Position, &Place, &Hint)> {
+    pub fn pending_for(&self, member: MemberId, after: Position) -> impl Iterator<Item = (Position, &HintKey, &Hint)> {
         let from = (Position(after.0.saturating_add(1)), (PartitionId(0), Bytes::new()));
         let queue = self.queues.get(&member).into_iter().flat_map(move |queue| queue.by_position.range(from.clone()..));
-        queue.filter_map(|(position, place)| Some((*position, place, self.hints.get(place)?)))
+        queue.filter_map(|(position, hint_key)| Some((*position, hint_key, self.hints.get(hint_key)?)))
     }
 
     /// The partitions, in order, with a hint that holds a live dot of `actor` from a generation before `below`.
-    pub fn hold(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
-        let starts = self.authors.range((actor, Start(0))..(actor, below));
-        let mut partitions: Vec<PartitionId> = starts.flat_map(|(_, partitions)| partitions.keys().copied()).collect();
+    pub fn partitions_with_dots(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
+        let generations = self.authors.range((actor, Start(0))..(actor, below));
+        let mut partitions: Vec<PartitionId> = generations.flat_map(|(_, partitions)| partitions.keys().copied()).collect();
         partitions.sort_unstable();
         partitions.dedup();
         partitions
@@ -239,21 +239,21 @@ impl Hints {
     }
 
     /// All hints, ordered by partition and key.
-    pub fn iter(&self) -> impl Iterator<Item = (&Place, &Hint)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&HintKey, &Hint)> {
         self.hints.iter()
     }
 
     /// A partition's hints, in key order.
-    pub fn of(&self, partition: PartitionId) -> impl Iterator<Item = (&Bytes, &Hint)> {
+    pub fn in_partition(&self, partition: PartitionId) -> impl Iterator<Item = (&Bytes, &Hint)> {
         let from = (partition, Bytes::new());
-        let hints = self.hints.range(from..).take_while(move |((of, _), _)| *of == partition);
+        let hints = self.hints.range(from..).take_while(move |((hint_partition, _), _)| *hint_partition == partition);
         hints.map(|((_, key), hint)| (key, hint))
     }
 
     /// Removes the hints of all matching partitions.
-    pub fn clear_of(&mut self, is_match: impl Fn(PartitionId) -> bool) {
-        let places: Vec<Place> = self.hints.keys().filter(|place| is_match(place.0)).cloned().collect();
-        places.iter().for_each(|place| drop(self.remove(place)));
+    pub fn clear_partitions(&mut self, is_match: impl Fn(PartitionId) -> bool) {
+        let places: Vec<HintKey> = self.hints.keys().filter(|hint_key| is_match(hint_key.0)).cloned().collect();
+        places.iter().for_each(|hint_key| drop(self.remove(hint_key)));
     }
 
     pub fn set_bounds(&mut self, bytes_max: u64, count_max: usize) {
@@ -261,8 +261,8 @@ impl Hints {
     }
 
     /// The clock from which the mutant `standin_clock` fills hint contexts.
-    pub fn ghost(&self, partition: PartitionId) -> Option<&Seen> {
-        self.ghosts.get(&partition)
+    pub fn mutant_clock(&self, partition: PartitionId) -> Option<&Seen> {
+        self.mutant_clocks.get(&partition)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::message::Position;
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::log::fields::decode_targets;
 use crate::storage::log::location::Location;
-use crate::storage::trie::{LOOKED_FOR, Place, Slot, Walk, go_together};
+use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interleaved};
 use crate::vclock::{Actor, Dot, Entry, Plain, Seen, Start, leaf_hash, plain_leaf_hash, unpack};
 use aliases::AuthorAliases;
 use bytes::Bytes;
@@ -32,9 +32,9 @@ pub(super) struct Index {
     /// Hints for owners that are down.
     hints: Hints,
     /// The expiry index: keys ordered by their earliest expiry time, in Unix milliseconds.
-    due: BTreeSet<(u64, PartitionId, Bytes)>,
-    /// Total length of the keys in `due`.
-    due_key_bytes: usize,
+    by_expiry: BTreeSet<(u64, PartitionId, Bytes)>,
+    /// Total length of the keys in `by_expiry`.
+    expiry_key_bytes: usize,
     authors: AuthorAliases,
     /// Bytes per segment that the tries reference.
     usage: Usage,
@@ -84,7 +84,7 @@ impl Index {
         self.authors.alias_of(author)
     }
 
-    pub fn take_membership(&mut self, change: Change) {
+    pub fn apply_membership(&mut self, change: Change) {
         let Change::Formed { secret, partitions, .. } = &change;
         self.hash_key = *secret;
         self.partitions = (0..*partitions).map(|_| Partition::default()).collect();
@@ -115,22 +115,22 @@ impl Index {
 
     /// Drops a partition's state, including its hints.
     pub fn clear(&mut self, partition: PartitionId) {
-        let place = &mut self.partitions[usize::from(partition.0)];
-        for (key, expiry) in place.expiries() {
-            self.due.remove(&(expiry.first_ms, partition, key.clone()));
-            self.due_key_bytes -= key.len();
+        let state = &mut self.partitions[usize::from(partition.0)];
+        for (key, expiry) in state.expiries() {
+            self.by_expiry.remove(&(expiry.first_ms, partition, key.clone()));
+            self.expiry_key_bytes -= key.len();
         }
-        let mut scan = place.trie().scan(&[], None);
+        let mut scan = state.trie().scan(&[], None);
         while let Some((_, slot)) = scan.next_key() {
             self.usage.remove(location_of(slot));
         }
-        place.clear();
-        self.hints.clear_of(|of| of == partition);
+        state.clear();
+        self.hints.clear_partitions(|other| other == partition);
     }
 
     /// Live bytes in a segment.
     pub fn bytes_of(&self, segment: u32) -> u64 {
-        self.usage.of(segment) + self.hints.usage().of(segment)
+        self.usage.segment_bytes(segment) + self.hints.usage().segment_bytes(segment)
     }
 
     /// Total size of all live records.
@@ -146,10 +146,10 @@ impl Index {
     /// Points a key at its moved record. Does nothing and returns false if the record has since been replaced.
     pub fn relocate(&mut self, partition: PartitionId, key: &[u8], from: (u32, u32), to: Location) -> bool {
         let trie = self.partitions[usize::from(partition.0)].trie_mut();
-        let Some((slot, place)) = trie.look_up(key).filter(|(slot, _)| (slot.segment, slot.offset) == from) else { return false };
+        let Some((slot, leaf)) = trie.look_up(key).filter(|(slot, _)| (slot.segment, slot.offset) == from) else { return false };
         let moved = Slot { segment: to.segment, offset: to.offset, class: to.class, ..slot };
-        match place {
-            Some(place) => Some(trie.replace(&place, moved)),
+        match leaf {
+            Some(leaf) => Some(trie.replace(&leaf, moved)),
             None => trie.insert(key, moved),
         };
         self.usage.add(to);
@@ -158,17 +158,17 @@ impl Index {
     }
 
     /// Installs a partition loaded from its checkpoint file. The existing partition must be empty.
-    pub fn put_partition(&mut self, partition: PartitionId, mut place: Partition, usage: Usage) {
+    pub fn put_partition(&mut self, partition: PartitionId, mut state: Partition, usage: Usage) {
         self.usage.absorb(usage);
-        self.due_key_bytes += place.expiries().keys().map(Bytes::len).sum::<usize>();
-        self.due.extend(place.expiries().iter().map(|(key, expiry)| (expiry.first_ms, partition, key.clone())));
+        self.expiry_key_bytes += state.expiries().keys().map(Bytes::len).sum::<usize>();
+        self.by_expiry.extend(state.expiries().iter().map(|(key, expiry)| (expiry.first_ms, partition, key.clone())));
         let before = &mut self.partitions[usize::from(partition.0)];
-        place.succeed(before);
-        *before = place;
+        state.supersede(before);
+        *before = state;
     }
 
-    pub fn mint(&mut self, partition: PartitionId, actor: Actor, start: Start, count: u32) -> Dot {
-        self.partition_mut(partition).mint(actor, start, count)
+    pub fn issue_dots(&mut self, partition: PartitionId, actor: Actor, generation: Start, count: u32) -> Dot {
+        self.partition_mut(partition).issue_dots(actor, generation, count)
     }
 
     /// The location of a live key's record.
@@ -177,11 +177,11 @@ impl Index {
     }
 
     /// Like `location` for several keys, with the lookups interleaved.
-    pub fn locations(&self, keys: &[(PartitionId, &[u8])]) -> SmallVec<[Option<Location>; LOOKED_FOR]> {
-        let mut walks: SmallVec<[Walk<'_>; LOOKED_FOR]> = SmallVec::new();
-        walks.extend(keys.iter().map(|(partition, key)| self.partition(*partition).trie().walk_to(key)));
-        go_together(&mut walks);
-        walks.iter().map(|walk| Some(location_of(walk.end()?.0))).collect()
+    pub fn locations(&self, keys: &[(PartitionId, &[u8])]) -> SmallVec<[Option<Location>; LOOKUP_BATCH]> {
+        let mut descents: SmallVec<[Descent<'_>; LOOKUP_BATCH]> = SmallVec::new();
+        descents.extend(keys.iter().map(|(partition, key)| self.partition(*partition).trie().begin_descent(key)));
+        descend_interleaved(&mut descents);
+        descents.iter().map(|descent| Some(location_of(descent.end()?.0))).collect()
     }
 
     /// The location of a live key's record, and its dot if the slot holds it.
@@ -212,7 +212,7 @@ impl Index {
             self.partition_mut(partition).trie_mut().insert(key, slot)
         };
         self.partition_mut(partition).set_context(key, entry.context().clone());
-        self.set_expiry(partition, key, Expiry::of(entry));
+        self.set_expiry(partition, key, Expiry::from_entry(entry));
         self.release(old)
     }
 
@@ -224,30 +224,30 @@ impl Index {
         Some(old)
     }
 
-    /// Like `update`, for a plain version without a context. `found` is the key's trie position, if known. Fails if author aliases
+    /// Like `update`, for a plain version without a context. `leaf` is the key's trie position, if known. Fails if author aliases
     /// are exhausted.
     #[inline]
     pub fn update_plain(
         &mut self,
         partition: PartitionId,
-        (key, found): (&[u8], Option<&Place>),
+        (key, leaf): (&[u8], Option<&LeafRef>),
         plain: &Plain,
         value: &[u8],
         location: Location,
     ) -> Result<Option<Location>, AliasesExhausted> {
         let author = self.authors.alias(plain.dot).ok_or(AliasesExhausted)?;
         let hash = plain_leaf_hash(key, plain.dot, plain.kind, plain.expiry_ms, value, &self.hash_key);
-        let place = self.partition_mut(partition);
-        place.remove_context(key);
+        let state = self.partition_mut(partition);
+        state.remove_context(key);
         let slot = slot(location, hash, author, plain.dot, PLAIN);
-        let old = match found {
-            Some(found) => Some(place.trie_mut().replace(found, slot)),
-            None => place.trie_mut().insert(key, slot),
+        let old = match leaf {
+            Some(leaf) => Some(state.trie_mut().replace(leaf, slot)),
+            None => state.trie_mut().insert(key, slot),
         };
         self.usage.add(location);
         let old = self.release(old);
         mutant!(ExpiryUnindexed, return Ok(old));
-        self.set_expiry(partition, key, Expiry::of_plain(plain.expiry_ms));
+        self.set_expiry(partition, key, Expiry::from_plain(plain.expiry_ms));
         Ok(old)
     }
 
@@ -263,30 +263,30 @@ impl Index {
         let key = Bytes::copy_from_slice(key);
         let old = self.partition_mut(partition).replace_expiry(&key, expiry);
         if let Some(old) = old {
-            self.due.remove(&(old.first_ms, partition, key.clone()));
-            self.due_key_bytes -= key.len();
+            self.by_expiry.remove(&(old.first_ms, partition, key.clone()));
+            self.expiry_key_bytes -= key.len();
         }
         if let Some(expiry) = expiry {
-            self.due_key_bytes += key.len();
-            self.due.insert((expiry.first_ms, partition, key));
+            self.expiry_key_bytes += key.len();
+            self.by_expiry.insert((expiry.first_ms, partition, key));
         }
     }
 
     /// Expiring keys, ordered by their earliest expiry time in Unix milliseconds.
-    pub fn due(&self) -> impl Iterator<Item = &(u64, PartitionId, Bytes)> {
-        self.due.iter()
+    pub fn by_expiry(&self) -> impl Iterator<Item = &(u64, PartitionId, Bytes)> {
+        self.by_expiry.iter()
     }
 
-    /// The entry of [`Index::due`] that follows `cursor`.
-    pub fn due_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
-        self.due.range((Bound::Excluded(cursor), Bound::Unbounded)).next()
+    /// The entry of [`Index::by_expiry`] that follows `cursor`.
+    pub fn expiry_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
+        self.by_expiry.range((Bound::Excluded(cursor), Bound::Unbounded)).next()
     }
 
     /// Approximate memory used by expiring keys in addition to their slots.
     pub fn expiry_bytes(&self) -> usize {
-        // An entry in the partition's map, one in `due`, and the key allocation they share.
-        const PLACES_BYTES: usize = 184;
-        self.due.len() * PLACES_BYTES + self.due_key_bytes
+        // An entry in the partition's map, one in `by_expiry`, and the key allocation they share.
+        const OVERHEAD_BYTES: usize = 184;
+        self.by_expiry.len() * OVERHEAD_BYTES + self.expiry_key_bytes
     }
 
     /// True if the author of this dot has an alias, or can be given one.
@@ -317,27 +317,27 @@ impl Index {
     /// Replays a hint record.
     pub fn replay_hint(
         &mut self,
-        place: hints::Place,
-        (since_ms, owed, packed): (u64, &[u8], &[u8]),
+        hint_key: hints::HintKey,
+        (since_ms, targets, packed): (u64, &[u8], &[u8]),
         (location, position): (Location, Position),
     ) -> Result<(), String> {
         mutant!(HintUnreplayed, return Ok(()));
-        let owed = decode_targets(owed).ok_or("its members are not in order")?;
+        let targets = decode_targets(targets).ok_or("its members are not in order")?;
         let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
-        let hint = Hint::new(&place.1, &entry, packed, owed, since_ms);
-        self.hints.set(&place, Hint { location, position, ..hint }, entry.dots());
+        let hint = Hint::new(&hint_key.1, &entry, packed, targets, since_ms);
+        self.hints.set(&hint_key, Hint { location, position, ..hint }, entry.dots());
         Ok(())
     }
 
     /// Replays a hint delivery record.
-    pub fn replay_hint_delivered(&mut self, place: &hints::Place, member: u128, position: Position) {
-        self.hints.mark_delivered(place, MemberId(member), position);
+    pub fn replay_hint_delivered(&mut self, hint_key: &hints::HintKey, member: u128, position: Position) {
+        self.hints.mark_delivered(hint_key, MemberId(member), position);
     }
 
     /// The keys whose entry or hint location matches. Scans the whole index, which is acceptable because it is rare.
     pub fn keys_at(&self, is_match: impl Fn(Location) -> bool) -> Vec<(PartitionId, Bytes)> {
         let hints = self.hints.iter().filter(|(_, hint)| is_match(hint.location));
-        let mut found: Vec<(PartitionId, Bytes)> = hints.map(|(place, _)| place.clone()).collect();
+        let mut found: Vec<(PartitionId, Bytes)> = hints.map(|(hint_key, _)| hint_key.clone()).collect();
         for (index, partition) in (0u16..).zip(&self.partitions) {
             let mut scan = partition.trie().scan(&[], None);
             while let Some((key, slot)) = scan.next_key() {

@@ -3,7 +3,7 @@
 use super::expiry::Expiry;
 use crate::broken::mutant;
 use crate::message::Position;
-use crate::storage::meta::completeness::Standing;
+use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Summary, Trie};
 use crate::vclock::{Actor, Dot, Interval, Seen, Start};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ pub(in crate::storage) struct Partition {
     /// Every dot that has been seen here.
     clock: Seen,
     /// LSN of the last clock merged from another owner. Reads depend on it, since it may be what marks a dot as deleted.
-    clock_at: Position,
+    clock_lsn: Position,
     /// Explicit contexts of live and deleted keys: the dots in a key's causal context that are not in the clock.
     /// Few keys have one, so a side table keeps trie slots at 24 bytes.
     contexts: BTreeMap<Bytes, Seen>,
@@ -30,7 +30,7 @@ pub(in crate::storage) struct Partition {
     /// Every key with an expiring version. Empty in most stores.
     expiries: BTreeMap<Bytes, Expiry>,
     /// Whether this replica is complete.
-    standing: Standing,
+    completeness: ReplicaCompleteness,
     /// Dots issued in this generation. Never reset within it (mutant `drop_counter`).
     issued: u32,
     /// The value of `issued` when the partition was last reset.
@@ -52,27 +52,27 @@ impl Partition {
     /// LSN of the last clock merged from another owner.
     #[inline]
     pub fn clock_lsn(&self) -> Position {
-        self.clock_at
+        self.clock_lsn
     }
 
     #[inline]
     pub fn set_clock_lsn(&mut self, lsn: Position) {
-        self.clock_at = lsn;
+        self.clock_lsn = lsn;
     }
 
     #[inline]
-    pub fn completeness(&self) -> &Standing {
-        &self.standing
+    pub fn completeness(&self) -> &ReplicaCompleteness {
+        &self.completeness
     }
 
     #[inline]
-    pub fn set_completeness(&mut self, standing: Standing) {
-        self.standing = standing;
+    pub fn set_completeness(&mut self, completeness: ReplicaCompleteness) {
+        self.completeness = completeness;
     }
 
     #[inline]
     pub fn is_complete(&self) -> bool {
-        self.standing == Standing::Complete
+        self.completeness == ReplicaCompleteness::Complete
     }
 
     /// Records an access, which postpones unloading.
@@ -120,7 +120,7 @@ impl Partition {
 
     /// The key count and Merkle hash, available even while unloaded.
     pub fn summary(&self) -> Summary {
-        self.unloaded.map_or_else(|| Summary { count: self.trie.len(), sum: self.trie.sum() }, |(summary, _)| summary)
+        self.unloaded.map_or_else(|| Summary { count: self.trie.len(), sum: self.trie.root_hash() }, |(summary, _)| summary)
     }
 
     /// Frees the trie. The checkpoint file must be up to date.
@@ -141,17 +141,17 @@ impl Partition {
 
     /// Replaces the trie, invalidating lookup hints into the old one.
     pub fn replace_trie(&mut self, mut trie: Trie) {
-        trie.succeed(&self.trie);
+        trie.supersede(&self.trie);
         self.trie = trie;
     }
 
     /// Prepares to replace the empty partition `before`, invalidating lookup hints into it.
-    pub fn succeed(&mut self, before: &Partition) {
-        self.trie.succeed(&before.trie);
+    pub fn supersede(&mut self, before: &Partition) {
+        self.trie.supersede(&before.trie);
     }
 
     /// Issues a run of `count` dots and returns the first; they enter the clock with their versions. Requires that many to be left.
-    pub fn mint(&mut self, actor: Actor, start: Start, count: u32) -> Dot {
+    pub fn issue_dots(&mut self, actor: Actor, generation: Start, count: u32) -> Dot {
         mutant!(
             DotsWrap,
             if count > self.dots_left() {
@@ -161,7 +161,7 @@ impl Partition {
         assert!(count <= self.dots_left(), "the coordinator checks that enough dots are left");
         let first = self.issued + 1;
         self.issued += count;
-        Dot { actor, counter: start.base() | u64::from(first) }
+        Dot { actor, counter: generation.base() | u64::from(first) }
     }
 
     /// Dots that this generation can still issue.
@@ -175,14 +175,14 @@ impl Partition {
     }
 
     /// The last dot issued in this generation before the partition was last reset. This replica has seen all later ones.
-    pub fn began_behind(&self, actor: Actor, start: Start) -> Dot {
-        Dot { actor, counter: start.base() | u64::from(self.issued_before) }
+    pub fn last_dot_before_reset(&self, actor: Actor, generation: Start) -> Dot {
+        Dot { actor, counter: generation.base() | u64::from(self.issued_before) }
     }
 
     /// Resumes the dot counter from the clock, for the mutant `no_start`. This would be correct only if a store never lost writes.
-    pub fn resume_counter(&mut self, actor: Actor, start: Start) {
-        let own = self.clock.intervals(actor).iter().filter(|interval| interval.last > start.base());
-        self.issued = own.map(|interval| (interval.last - start.base()) as u32).max().unwrap_or(0);
+    pub fn resume_counter(&mut self, actor: Actor, generation: Start) {
+        let own = self.clock.intervals(actor).iter().filter(|interval| interval.last > generation.base());
+        self.issued = own.map(|interval| (interval.last - generation.base()) as u32).max().unwrap_or(0);
     }
 
     /// Resets everything except the dot counter: issued dots may survive elsewhere, and a dot must identify one value.
@@ -190,7 +190,7 @@ impl Partition {
         let mut issued = self.issued;
         mutant!(DropCounter, issued = 0);
         let mut trie = Trie::new();
-        trie.succeed(&self.trie);
+        trie.supersede(&self.trie);
         *self = Partition { trie, issued, issued_before: issued, ..Partition::default() };
     }
 
@@ -267,8 +267,8 @@ const LOADED: &str = "a partition's index must be loaded before a lookup";
 
 /// Memory of one explicit context, including map and allocation overhead.
 fn context_bytes(key: &[u8], context: &Seen) -> usize {
-    const PLACE_BYTES: usize = 256;
-    PLACE_BYTES + key.len() + context.interval_count() * size_of::<Interval>()
+    const OVERHEAD_BYTES: usize = 256;
+    OVERHEAD_BYTES + key.len() + context.interval_count() * size_of::<Interval>()
 }
 
 #[cfg(test)]
@@ -278,18 +278,18 @@ mod tests {
     #[test]
     fn dots_are_consecutive_within_a_generation() {
         let (mut partition, actor) = (Partition::default(), Actor(7));
-        let first = partition.mint(actor, Start(5), 3);
+        let first = partition.issue_dots(actor, Start(5), 3);
         assert_eq!(first.counter, Start(5).base() + 1);
-        assert_eq!(partition.mint(actor, Start(5), 1).counter, Start(5).base() + 4);
+        assert_eq!(partition.issue_dots(actor, Start(5), 1).counter, Start(5).base() + 4);
     }
 
     #[test]
     fn clearing_resets_the_clock_but_does_not_reuse_dots() {
         let (mut partition, actor) = (Partition::default(), Actor(7));
-        let first = partition.mint(actor, Start(5), 3);
+        let first = partition.issue_dots(actor, Start(5), 3);
         partition.clock.insert(first);
         partition.clear();
         assert!(partition.clock.is_empty());
-        assert_eq!(partition.mint(actor, Start(5), 1).counter, Start(5).base() + 4);
+        assert_eq!(partition.issue_dots(actor, Start(5), 1).counter, Start(5).base() + 4);
     }
 }

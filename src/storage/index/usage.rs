@@ -14,7 +14,7 @@ pub(in crate::storage) struct Usage {
 impl Usage {
     /// The segment's index, or its insertion point.
     #[inline]
-    fn place(&self, segment: u32) -> Result<usize, usize> {
+    fn search(&self, segment: u32) -> Result<usize, usize> {
         match self.segments.last() {
             // New writes go to the newest segment.
             Some((newest, _)) if *newest == segment => Ok(self.segments.len() - 1),
@@ -35,7 +35,7 @@ impl Usage {
             return;
         }
         self.bytes += bytes;
-        match self.place(segment) {
+        match self.search(segment) {
             Ok(at) => self.segments[at].1 += bytes,
             Err(at) => self.segments.insert(at, (segment, bytes)),
         }
@@ -45,7 +45,7 @@ impl Usage {
     #[inline(always)]
     pub fn remove(&mut self, location: Location) {
         let bytes = location.bytes_max() as u64;
-        let at = self.place(location.segment).expect("released usage was added earlier");
+        let at = self.search(location.segment).expect("released usage was added earlier");
         let used = &mut self.segments[at].1;
         *used -= bytes;
         self.bytes -= bytes;
@@ -60,8 +60,8 @@ impl Usage {
     }
 
     /// Live bytes in a segment.
-    pub fn of(&self, segment: u32) -> u64 {
-        self.place(segment).map_or(0, |at| self.segments[at].1)
+    pub fn segment_bytes(&self, segment: u32) -> u64 {
+        self.search(segment).map_or(0, |at| self.segments[at].1)
     }
 
     /// Total live bytes.

@@ -13,12 +13,12 @@ struct Watch {
     partition: PartitionId,
     /// The remote clock minus the local one. Dots already seen locally are never applied again.
     clock: Seen,
-    late: Late,
+    late: LateArrivals,
 }
 
 /// Keys that received dots during a pull and must be rechecked.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Late {
+pub enum LateArrivals {
     /// The keys; possibly empty.
     Keys(BTreeSet<Bytes>),
     /// The tracking limit was exceeded.
@@ -42,7 +42,7 @@ impl Watches {
         let mut clock = clock.clone();
         clock.subtract(local_clock);
         if !clock.is_empty() {
-            self.by_pull.insert(pull, Watch { partition, clock, late: Late::Keys(BTreeSet::new()) });
+            self.by_pull.insert(pull, Watch { partition, clock, late: LateArrivals::Keys(BTreeSet::new()) });
         }
     }
 
@@ -52,13 +52,13 @@ impl Watches {
     }
 
     /// The late arrivals that a pull still has to recheck.
-    pub fn late(&self, pull: u64) -> Option<&Late> {
+    pub fn late_arrivals(&self, pull: u64) -> Option<&LateArrivals> {
         self.by_pull.get(&pull).map(|watch| &watch.late)
     }
 
     /// Clears a key's late arrivals once the pull has applied the remote owner's state for it.
     pub fn clear_key(&mut self, pull: u64, key: &Bytes) {
-        if let Some(Watch { late: Late::Keys(keys), .. }) = self.by_pull.get_mut(&pull) {
+        if let Some(Watch { late: LateArrivals::Keys(keys), .. }) = self.by_pull.get_mut(&pull) {
             keys.remove(key);
         }
     }
@@ -66,7 +66,7 @@ impl Watches {
     /// Clears all late arrivals because the pull is about to compare everything again.
     pub fn clear_all(&mut self, pull: u64) {
         if let Some(watch) = self.by_pull.get_mut(&pull) {
-            watch.late = Late::Keys(BTreeSet::new());
+            watch.late = LateArrivals::Keys(BTreeSet::new());
         }
     }
 
@@ -74,12 +74,12 @@ impl Watches {
     #[cold]
     pub fn note_arrival(&mut self, partition: PartitionId, key: &Bytes, dots: &[Dot]) {
         for watch in self.by_pull.values_mut().filter(|watch| watch.partition == partition) {
-            if let Late::Keys(keys) = &mut watch.late
+            if let LateArrivals::Keys(keys) = &mut watch.late
                 && dots.iter().any(|dot| watch.clock.contains(*dot))
             {
                 keys.insert(Bytes::copy_from_slice(key));
                 if keys.len() > LATE_KEYS_MAX {
-                    watch.late = Late::TooMany;
+                    watch.late = LateArrivals::TooMany;
                 }
             }
         }

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 pub(in crate::storage) const QUARANTINE_DIR: &str = "quarantine";
 
 /// Moves files to the quarantine directory, skipping missing ones.
-pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, start: Start, paths: &[String]) -> Result<(), DiskError> {
+pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, generation: Start, paths: &[String]) -> Result<(), DiskError> {
     if paths.is_empty() {
         return Ok(());
     }
-    let dir = format!("{QUARANTINE_DIR}/{}", start.0);
+    let dir = format!("{QUARANTINE_DIR}/{}", generation.0);
     disk.make_dir(&dir)?;
     disk.sync_dir(QUARANTINE_DIR)?;
-    let folder_of = |path: &str| path.rsplit_once('/').map_or(String::new(), |(folder, _)| folder.to_string());
+    let parent_dir = |path: &str| path.rsplit_once('/').map_or(String::new(), |(parent, _)| parent.to_string());
     for path in paths {
         let name = path.rsplit('/').next().unwrap_or(path);
         if exists(disk, path)? {
@@ -23,8 +23,8 @@ pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, start: Start, paths: &[S
         }
     }
     disk.sync_dir(&dir)?;
-    let folders: BTreeSet<String> = paths.iter().map(|path| folder_of(path)).collect();
-    folders.iter().try_for_each(|folder| disk.sync_dir(folder))
+    let parent_dirs: BTreeSet<String> = paths.iter().map(|path| parent_dir(path)).collect();
+    parent_dirs.iter().try_for_each(|parent| disk.sync_dir(parent))
 }
 
 pub(in crate::storage) fn exists<D: Disk>(disk: &D, path: &str) -> Result<bool, DiskError> {

@@ -1,4 +1,4 @@
-//! Corrupt ranges of the log (`Gap`), each bounded by readable records, and the online segment scan (`survey`) that finds them.
+//! Corrupt ranges of the log (`CorruptRange`), each bounded by readable records, and the online segment scan (`scan_segment`) that finds them.
 //!
 //! A range includes the LSNs of the lost records, and thus where the log resumes. Once their live data has been rewritten, a
 //! [`Record::Healed`](crate::storage::Record::Healed) is logged, which lets recovery skip exactly that range.
@@ -14,7 +14,7 @@ use crate::storage::io::window::Window;
 
 /// A corrupt range of a segment, containing no intact record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Gap {
+pub struct CorruptRange {
     /// The segment ID.
     pub segment: u32,
     /// Byte offset of the first bad record.
@@ -27,24 +27,24 @@ pub struct Gap {
     pub next: Position,
 }
 
-impl Gap {
+impl CorruptRange {
     /// True if `location` is inside the range.
-    pub(in crate::storage) fn holds(&self, location: Location) -> bool {
+    pub(in crate::storage) fn contains(&self, location: Location) -> bool {
         location.segment == self.segment && (self.from..self.to).contains(&location.byte())
     }
 
     /// True if the range is aligned, starts after the segment's first record, and is large enough for the records it reports lost.
     pub(in crate::storage) fn is_plausible(&self) -> bool {
         let is_aligned = self.from.is_multiple_of(UNIT as u64) && self.to.is_multiple_of(UNIT as u64);
-        let room = self.to.saturating_sub(self.from) / frame::padded(FRAME_BYTES) as u64;
+        let available = self.to.saturating_sub(self.from) / frame::padded(FRAME_BYTES) as u64;
         let lost = self.next.0.saturating_sub(self.first.0);
-        is_aligned && self.from >= HEADER_BYTES + MARK_BYTES as u64 && (1..=room).contains(&lost)
+        is_aligned && self.from >= HEADER_BYTES + MARK_BYTES as u64 && (1..=available).contains(&lost)
     }
 }
 
 /// A job that scans one slice of a segment for corrupt ranges.
 #[derive(Clone, PartialEq, Debug)]
-pub struct SurveySegment {
+pub struct ScanSegment {
     /// The segment.
     pub segment: SegmentInfo,
     /// The following segments, in order. The first one with records determines where this one ends.
@@ -55,14 +55,14 @@ pub struct SurveySegment {
     /// The durable LSN. Later records are ignored, since they may be partly written.
     pub until: Position,
     /// Where the previous slice ended; `None` for the first slice.
-    pub from: Option<Reached>,
+    pub from: Option<SegmentScanCursor>,
     /// Approximate slice size.
     pub bytes_max: u64,
 }
 
 /// The cursor of a segment scan.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Reached {
+pub struct SegmentScanCursor {
     /// LSN of the segment's first record.
     first: Position,
     /// The next byte offset.
@@ -73,7 +73,7 @@ pub struct Reached {
     bad_from: Option<u64>,
 }
 
-impl Reached {
+impl SegmentScanCursor {
     /// Offset of the first unscanned byte.
     pub fn byte(&self) -> u64 {
         self.at
@@ -82,20 +82,20 @@ impl Reached {
 
 /// The completion of a segment scan job.
 #[derive(Clone, PartialEq, Debug)]
-pub struct SegmentSurveyed {
+pub struct SegmentScanned {
     /// The segment ID.
     pub segment: u32,
     /// The findings, or an I/O error.
-    pub result: Result<Surveyed, DiskError>,
+    pub result: Result<SegmentFindings, DiskError>,
 }
 
 /// The findings in one slice of a segment.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Surveyed {
+pub struct SegmentFindings {
     /// Corrupt ranges with known ends, in order.
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<CorruptRange>,
     /// Where to resume; `None` if the segment is finished.
-    pub next: Option<Reached>,
+    pub next: Option<SegmentScanCursor>,
     /// True if there is corruption of unknown extent: in the first record, which fixes the segment's place in the log, or in the
     /// last records.
     pub is_open: bool,
@@ -104,47 +104,48 @@ pub struct Surveyed {
 }
 
 /// Scans one slice of a segment.
-pub(in crate::storage) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Result<Surveyed, DiskError> {
+pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> Result<SegmentFindings, DiskError> {
     let segment = job.segment;
-    let mut found = Surveyed::default();
+    let mut findings = SegmentFindings::default();
     let file = disk.open(&segment_path(segment.id), Mode::Read)?;
-    let mut reached = match job.from {
+    let mut cursor = match job.from {
         Some(from) => from,
         None => {
             let mut head = vec![0; HEADER_BYTES as usize];
             let count = disk.read_at(&file, 0, &mut head)?;
-            found.is_header_worn = header_copies(&head[..count]) < 2;
+            findings.is_header_worn = header_copies(&head[..count]) < 2;
             match first_position(disk, segment)? {
-                Some(first) => Reached { first, at: HEADER_BYTES, expected: first, bad_from: None },
+                Some(first) => SegmentScanCursor { first, at: HEADER_BYTES, expected: first, bad_from: None },
                 None => {
                     // Unless the second record is valid and in range, the segment is unused, or its first write was torn and the
                     // log continued elsewhere.
                     let (end, _) = end_of(disk, job, Position(0))?;
                     let at = HEADER_BYTES + MARK_BYTES as u64;
                     let mut window = Window::new(disk, &file, segment.size);
-                    let Some(second) = intact_record_at(&mut window, segment, at, (Position(1), end))? else { return Ok(found) };
-                    found.is_open = true;
-                    Reached { first: Position(second.0 - 1), at, expected: second, bad_from: None }
+                    let Some(second) = intact_record_at(&mut window, segment, at, (Position(1), end))? else { return Ok(findings) };
+                    findings.is_open = true;
+                    SegmentScanCursor { first: Position(second.0 - 1), at, expected: second, bad_from: None }
                 }
             }
         }
     };
-    let (end, next_segment) = end_of(disk, job, reached.first)?;
-    let limit = reached.at.saturating_add(job.bytes_max);
+    let (end, next_segment) = end_of(disk, job, cursor.first)?;
+    let limit = cursor.at.saturating_add(job.bytes_max);
     let mut window = Window::new(disk, &file, segment.size);
-    while reached.expected < end {
-        if reached.at >= limit && reached.at < segment.size {
-            found.next = Some(reached);
-            return Ok(found);
+    while cursor.expected < end {
+        if cursor.at >= limit && cursor.at < segment.size {
+            findings.next = Some(cursor);
+            return Ok(findings);
         }
-        let first = reached.expected;
-        let gap = |from, to, next| Some(Gap { segment: segment.id, from, to, first, next }).filter(Gap::is_plausible);
-        match reached.bad_from {
-            None => match read_record(&mut window, segment, reached.at, reached.expected)? {
+        let first = cursor.expected;
+        let range =
+            |from, to, next| Some(CorruptRange { segment: segment.id, from, to, first, next }).filter(CorruptRange::is_plausible);
+        match cursor.bad_from {
+            None => match read_record(&mut window, segment, cursor.at, cursor.expected)? {
                 Ok(bytes) => {
                     let is_seal = bytes[FRAME_BYTES - 1] == kind::SEAL;
-                    reached.at += bytes.len() as u64;
-                    reached.expected.0 += 1;
+                    cursor.at += bytes.len() as u64;
+                    cursor.expected.0 += 1;
                     if is_seal {
                         break;
                     }
@@ -152,37 +153,37 @@ pub(in crate::storage) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Resu
                 // These bytes may never have been durable: the segment in which the log continued has been dropped.
                 Err(_) if !job.is_followed && !job.later.is_empty() => break,
                 Err(_) => {
-                    reached.bad_from = Some(reached.at);
-                    reached.at += UNIT as u64;
+                    cursor.bad_from = Some(cursor.at);
+                    cursor.at += UNIT as u64;
                 }
             },
-            Some(from) if reached.at >= segment.size => {
+            Some(from) if cursor.at >= segment.size => {
                 match next_segment {
-                    Some(next) => found.gaps.extend(gap(from, segment.size, next)),
-                    None => found.is_open = true,
+                    Some(next) => findings.gaps.extend(range(from, segment.size, next)),
+                    None => findings.is_open = true,
                 }
                 break;
             }
-            Some(from) => match intact_record_at(&mut window, segment, reached.at, (reached.expected, end))? {
+            Some(from) => match intact_record_at(&mut window, segment, cursor.at, (cursor.expected, end))? {
                 Some(next) => {
-                    found.gaps.extend(gap(from, reached.at, next));
-                    (reached.expected, reached.bad_from) = (next, None);
+                    findings.gaps.extend(range(from, cursor.at, next));
+                    (cursor.expected, cursor.bad_from) = (next, None);
                 }
-                None => reached.at += UNIT as u64,
+                None => cursor.at += UNIT as u64,
             },
         }
     }
-    Ok(found)
+    Ok(findings)
 }
 
 /// The segment's exclusive end LSN, and the first LSN of the next segment if that has records.
-fn end_of<D: Disk>(disk: &D, job: &SurveySegment, first: Position) -> Result<(Position, Option<Position>), DiskError> {
+fn end_of<D: Disk>(disk: &D, job: &ScanSegment, first: Position) -> Result<(Position, Option<Position>), DiskError> {
     let end = Position(job.until.0.saturating_add(1));
     for later in &job.later {
-        if let Some(begun) = first_position(disk, *later)?
-            && begun > first
+        if let Some(later_first) = first_position(disk, *later)?
+            && later_first > first
         {
-            return Ok((end.min(begun), Some(begun).filter(|begun| *begun <= end)));
+            return Ok((end.min(later_first), Some(later_first).filter(|later_first| *later_first <= end)));
         }
     }
     Ok((end, None))

@@ -12,7 +12,7 @@ pub enum RecoveryError {
     Disk(#[from] DiskError),
     /// Previously durable data is corrupt.
     #[error(transparent)]
-    Rot(Box<Rot>),
+    Rot(Box<LogCorruption>),
     /// A segment's header is corrupt, which makes the whole file unreadable.
     #[error("{file} is damaged: {found}. {ADVICE}")]
     Header {
@@ -54,7 +54,7 @@ pub enum RecoveryError {
 /// Corruption of a previously durable log record.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{file} is damaged at byte {offset}: expected record {}, found {found}; {proof}, so this is not a torn write. {ADVICE}", .position.0)]
-pub struct Rot {
+pub struct LogCorruption {
     /// The file.
     pub file: String,
     /// The bad record's byte offset.

@@ -30,7 +30,7 @@ pub(in crate::storage) fn padded(length: usize) -> usize {
 }
 
 /// Appends a record without its CRC and LSN, which depend on its final location. Returns its padded size.
-pub(in crate::storage) fn put_unplaced(out: &mut BytesMut, record: &Record<'_>, salt: u64) -> usize {
+pub(in crate::storage) fn encode_unstamped(out: &mut BytesMut, record: &Record<'_>, salt: u64) -> usize {
     if let Record::Entry { partition, epoch, key, entry, gone: [], retry: None } = *record {
         return put_entry(out, (partition, epoch), key, [entry, &[]]);
     }
@@ -43,12 +43,12 @@ pub(in crate::storage) fn put_unplaced(out: &mut BytesMut, record: &Record<'_>, 
     padded(length)
 }
 
-/// Fast path of `put_unplaced` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
+/// Fast path of `encode_unstamped` for a [`Record::Entry`] without `gone` or `dedup_entry`. The two slices of `entry` are concatenated.
 #[inline(always)]
-pub(in crate::storage) fn put_entry(out: &mut BytesMut, place: (u16, u32), key: &[u8], entry: [&[u8]; 2]) -> usize {
+pub(in crate::storage) fn put_entry(out: &mut BytesMut, partition_epoch: (u16, u32), key: &[u8], entry: [&[u8]; 2]) -> usize {
     let mut head = StackBuffer::default();
     head.skip(FRAME_BYTES - 1);
-    encode_entry_head(&mut head, 0, place);
+    encode_entry_head(&mut head, 0, partition_epoch);
     head.push_varint(key.len() as u64);
     let length = head.bytes().len() + key.len() + entry[0].len() + entry[1].len();
     head.set(4, length_field(length));
@@ -56,9 +56,9 @@ pub(in crate::storage) fn put_entry(out: &mut BytesMut, place: (u16, u32), key: 
     out.resize(begin + padded(length), 0);
     let mut rest = &mut out[begin..];
     for piece in [head.bytes(), key, entry[0], entry[1]] {
-        let (here, behind) = rest.split_at_mut(piece.len());
-        here.copy_from_slice(piece);
-        rest = behind;
+        let (field, after) = rest.split_at_mut(piece.len());
+        field.copy_from_slice(piece);
+        rest = after;
     }
     padded(length)
 }
@@ -68,18 +68,18 @@ fn length_field(length: usize) -> [u8; 4] {
     (length as u32).to_le_bytes()
 }
 
-/// Fills in the LSN and CRC of a record from [`put_unplaced`]. `bytes` is exactly the record; `offset` is its segment offset.
-pub(in crate::storage) fn place(bytes: &mut [u8], salt: u64, offset: u64, position: Position) {
+/// Fills in the LSN and CRC of a record from [`encode_unstamped`]. `bytes` is exactly the record; `offset` is its segment offset.
+pub(in crate::storage) fn stamp(bytes: &mut [u8], salt: u64, offset: u64, position: Position) {
     bytes[8..16].copy_from_slice(&position.0.to_le_bytes());
     let crc = checksum(bytes, salt, offset);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Like `place`, for the last record in a buffer, starting at `begin`.
+/// Like `stamp`, for the last record in a buffer, starting at `begin`.
 #[inline(always)]
-pub(in crate::storage) fn place_last(bytes: &mut [u8], begin: usize, salt: u64, offset: u64, position: Position) {
+pub(in crate::storage) fn stamp_last(bytes: &mut [u8], begin: usize, salt: u64, offset: u64, position: Position) {
     // Temporarily overwrite the preceding bytes with the seed so that one CRC call suffices; two cost a third more.
-    let Some(from) = (begin + CRC_BYTES).checked_sub(SEED_BYTES) else { return place(&mut bytes[begin..], salt, offset, position) };
+    let Some(from) = (begin + CRC_BYTES).checked_sub(SEED_BYTES) else { return stamp(&mut bytes[begin..], salt, offset, position) };
     bytes[begin + 8..begin + 16].copy_from_slice(&position.0.to_le_bytes());
     let before: [u8; SEED_BYTES - CRC_BYTES] = bytes[from..begin].try_into().expect("the slice has the exact length");
     bytes[from..begin + CRC_BYTES].copy_from_slice(&seed(salt, offset));
@@ -123,10 +123,10 @@ pub(in crate::storage) enum BadFrame {
     Position(u64),
 }
 
-/// A record's padded size, from its first 8 bytes. `room` is the number of bytes available.
-pub(in crate::storage) fn size(head: &[u8], room: u64) -> Result<usize, BadFrame> {
+/// A record's padded size, from its first 8 bytes. `available` is the number of bytes available.
+pub(in crate::storage) fn size(head: &[u8], available: u64) -> Result<usize, BadFrame> {
     let length = u32::from_le_bytes(head[4..8].try_into().expect("four bytes"));
-    let fits = (FRAME_BYTES..=RECORD_BYTES_MAX).contains(&(length as usize)) && padded(length as usize) as u64 <= room;
+    let fits = (FRAME_BYTES..=RECORD_BYTES_MAX).contains(&(length as usize)) && padded(length as usize) as u64 <= available;
     if fits { Ok(padded(length as usize)) } else { Err(BadFrame::Length(length)) }
 }
 

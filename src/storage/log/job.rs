@@ -150,7 +150,7 @@ pub(in crate::storage) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSe
     let id = prepare.segment.id;
     let temporary = temporary_path(id);
     let written = match prepare.of {
-        None => make_new(disk, &temporary, prepare),
+        None => create_segment(disk, &temporary, prepare),
         Some(old) => reuse(disk, &segment_path(old), &temporary, prepare),
     };
     if written.is_err() {
@@ -173,7 +173,7 @@ fn reuse<D: Disk>(disk: &D, old: &str, path: &str, prepare: &PrepareSegment) -> 
     disk.sync(&file)
 }
 
-fn make_new<D: Disk>(disk: &D, path: &str, prepare: &PrepareSegment) -> Result<(), DiskError> {
+fn create_segment<D: Disk>(disk: &D, path: &str, prepare: &PrepareSegment) -> Result<(), DiskError> {
     let size = prepare.segment.size;
     if prepare.leaves > 0 && disk.free() < size.saturating_add(prepare.leaves) {
         let message = "the remaining space is reserved for deletes and compaction".to_string();
@@ -213,22 +213,22 @@ pub(in crate::storage) fn read_record<D: Disk>(
     read_at: impl Fn(&D, &D::File, u64, &mut [u8]) -> Result<usize, DiskError>,
 ) -> Result<Bytes, ReadError> {
     let offset = read.location.byte();
-    let damaged = |found: String| ReadError::Damaged { file: segment_path(read.segment.id), offset, found };
+    let corrupt = |found: String| ReadError::Damaged { file: segment_path(read.segment.id), offset, found };
     let missing = |error: DiskError| match error.reason {
-        Reason::NotFound if error.call == Call::Open => damaged("the file is missing".into()),
+        Reason::NotFound if error.call == Call::Open => corrupt("the file is missing".into()),
         _ => ReadError::Disk(error),
     };
-    let room = read.segment.size.saturating_sub(offset);
-    let count = usize::try_from(room).unwrap_or(usize::MAX).min(read.location.bytes_max());
+    let available = read.segment.size.saturating_sub(offset);
+    let count = usize::try_from(available).unwrap_or(usize::MAX).min(read.location.bytes_max());
     let file = files.get(disk, read.segment.id).map_err(missing)?;
     let mut bytes = BytesMut::zeroed(count);
     let found = read_at(disk, file, offset, &mut bytes)?;
     bytes.truncate(found);
     if bytes.len() < FRAME_BYTES {
-        return Err(damaged("unexpected end of file".into()));
+        return Err(corrupt("unexpected end of file".into()));
     }
-    let size = frame::size(&bytes, bytes.len() as u64).map_err(|bad| damaged(bad.to_string()))?;
+    let size = frame::size(&bytes, bytes.len() as u64).map_err(|bad| corrupt(bad.to_string()))?;
     bytes.truncate(size);
-    frame::verify(&bytes, read.segment.salt, offset).map_err(|bad| damaged(bad.to_string()))?;
+    frame::verify(&bytes, read.segment.salt, offset).map_err(|bad| corrupt(bad.to_string()))?;
     Ok(bytes.freeze())
 }

@@ -44,23 +44,23 @@ impl<'a> Moves<'a> {
     pub fn new(bytes: &'a [u8]) -> Option<Moves<'a>> {
         let mut reader = Reader::new(bytes);
         while !reader.is_empty() {
-            take(&mut reader)?;
+            decode_move(&mut reader)?;
         }
         Some(Moves { bytes })
     }
 
-    pub(in crate::storage) fn coded(&self) -> &'a [u8] {
+    pub(in crate::storage) fn encoded(&self) -> &'a [u8] {
         self.bytes
     }
 
     /// Iterates over the moves in destination order.
     pub fn iter(&self) -> impl Iterator<Item = Move<'a>> {
         let mut reader = Reader::new(self.bytes);
-        std::iter::from_fn(move || take(&mut reader))
+        std::iter::from_fn(move || decode_move(&mut reader))
     }
 }
 
-fn take<'a>(reader: &mut Reader<'a>) -> Option<Move<'a>> {
+fn decode_move<'a>(reader: &mut Reader<'a>) -> Option<Move<'a>> {
     let partition = PartitionId(u16::try_from(reader.varint()?).ok()?);
     let key = reader.slice()?;
     Some(Move { partition, key, from: reader.u32()?, to: reader.u32()?, class: reader.u8()? })

@@ -22,13 +22,13 @@ pub(super) struct SegmentPool {
     /// Obsolete segments kept for recycling.
     spare: Vec<SegmentInfo>,
     /// Upcoming segments in order, ready or not.
-    ahead: VecDeque<SegmentInfo>,
+    upcoming: VecDeque<SegmentInfo>,
     /// Planned segments whose prepare job has not been issued.
     to_prepare: VecDeque<SegmentInfo>,
     /// The segment being prepared.
     preparing: Option<SegmentInfo>,
     /// When the last prepare job was issued, in monotonic milliseconds.
-    asked_ms: u64,
+    issued_ms: u64,
     /// When to retry after a disk-full failure, in monotonic milliseconds.
     full_until: Option<u64>,
     /// The highest segment ID that is ready for writing.
@@ -37,7 +37,7 @@ pub(super) struct SegmentPool {
     next: (u32, u64),
     /// Segment sizes double up to this limit.
     bytes_max: u64,
-    random: ChaCha8Rng,
+    rng: ChaCha8Rng,
 }
 
 /// Retry delay on a full disk, since each attempt costs I/O.
@@ -49,22 +49,22 @@ impl SegmentPool {
     /// Builds the pool after recovery and returns it with the active segment. If none is ready, the disk is full and that segment
     /// is only planned.
     pub fn resume(resume: Resume) -> (SegmentPool, SegmentInfo) {
-        let ahead: VecDeque<SegmentInfo> = resume.ready.into();
+        let upcoming: VecDeque<SegmentInfo> = resume.ready.into();
         let next_size =
-            ahead.front().map_or(0, |current| current.size * 2).clamp(resume.segment_bytes_min, resume.segment_bytes_max);
+            upcoming.front().map_or(0, |current| current.size * 2).clamp(resume.segment_bytes_min, resume.segment_bytes_max);
         let mut pool = SegmentPool {
             segments: resume.segments.into_iter().map(|segment| (segment.id, segment)).collect(),
             firsts: resume.firsts,
             spare: Vec::new(),
-            ready: ahead.back().map_or(resume.newest, |segment| segment.id),
-            full_until: ahead.is_empty().then_some(0),
-            ahead,
+            ready: upcoming.back().map_or(resume.newest, |segment| segment.id),
+            full_until: upcoming.is_empty().then_some(0),
+            upcoming,
             to_prepare: VecDeque::new(),
             preparing: None,
-            asked_ms: 0,
+            issued_ms: 0,
             next: (resume.newest + 1, next_size),
             bytes_max: resume.segment_bytes_max,
-            random: ChaCha8Rng::seed_from_u64(resume.seed),
+            rng: ChaCha8Rng::seed_from_u64(resume.seed),
         };
         let current = pool.activate_next(Position(resume.last.0 + 1), 0);
         (pool, current)
@@ -76,7 +76,7 @@ impl SegmentPool {
     }
 
     /// The segments from `id` onwards, in order.
-    pub fn from(&self, id: u32) -> impl Iterator<Item = SegmentInfo> {
+    pub fn starting_at(&self, id: u32) -> impl Iterator<Item = SegmentInfo> {
         self.segments.range(id..).map(|(_, segment)| *segment)
     }
 
@@ -110,7 +110,7 @@ impl SegmentPool {
 
     /// True if the segment after the active one is ready.
     pub fn is_next_ready(&self) -> bool {
-        self.ahead.front().is_some_and(|next| next.id <= self.ready)
+        self.upcoming.front().is_some_and(|next| next.id <= self.ready)
     }
 
     /// Allocates a number for a cold segment.
@@ -122,10 +122,10 @@ impl SegmentPool {
 
     /// Activates the next segment at LSN `first`. If none is planned, plans one that fits a record of `bytes`.
     pub fn activate_next(&mut self, first: Position, bytes: usize) -> SegmentInfo {
-        if self.ahead.is_empty() {
+        if self.upcoming.is_empty() {
             self.plan(bytes);
         }
-        let next = self.ahead.pop_front().expect("the segment was planned");
+        let next = self.upcoming.pop_front().expect("the segment was planned");
         self.firsts.insert(next.id, first);
         next
     }
@@ -134,10 +134,10 @@ impl SegmentPool {
     fn plan(&mut self, bytes: usize) {
         let (id, size) = self.next;
         let needed = (HEADER_BYTES + (2 * MARK_BYTES + bytes) as u64).next_power_of_two();
-        let segment = SegmentInfo { id, salt: self.random.next_u64(), size: size.max(needed) };
+        let segment = SegmentInfo { id, salt: self.rng.next_u64(), size: size.max(needed) };
         self.next = (id + 1, (segment.size * 2).min(self.bytes_max));
         self.segments.insert(id, segment);
-        self.ahead.push_back(segment);
+        self.upcoming.push_back(segment);
         self.to_prepare.push_back(segment);
     }
 
@@ -146,15 +146,15 @@ impl SegmentPool {
         if self.preparing.is_some() || self.full_until.is_some_and(|until| monotonic_ms < until) {
             return None;
         }
-        if is_half_full && self.ahead.is_empty() {
+        if is_half_full && self.upcoming.is_empty() {
             self.plan(0);
         }
-        self.asked_ms = monotonic_ms;
+        self.issued_ms = monotonic_ms;
         self.preparing = self.to_prepare.pop_front();
         let segment = self.preparing?;
         let spare = self.spare.iter().position(|spare| spare.size == segment.size);
-        let of = spare.map(|at| self.spare.swap_remove(at).id);
-        Some(PrepareSegment { segment, wall_ms, of, leaves: 0, with_zeros: true })
+        let recycled = spare.map(|at| self.spare.swap_remove(at).id);
+        Some(PrepareSegment { segment, wall_ms, of: recycled, leaves: 0, with_zeros: true })
     }
 
     /// Handles the result of a prepare job. A full disk loses nothing and is not an error.
@@ -168,7 +168,7 @@ impl SegmentPool {
                 Ok(())
             }
             Err(error) if error.reason == Reason::Full => {
-                self.full_until = Some(self.asked_ms + FULL_RETRY_MS);
+                self.full_until = Some(self.issued_ms + FULL_RETRY_MS);
                 self.to_prepare.push_front(segment);
                 Ok(())
             }
@@ -186,12 +186,12 @@ impl SegmentPool {
         self.full_until.filter(|_| self.preparing.is_none())
     }
 
-    /// Removes an obsolete segment. Returns true if it is kept for recycling, which `may_serve` permits; otherwise the caller must
+    /// Removes an obsolete segment. Returns true if it is kept for recycling, which `may_recycle` permits; otherwise the caller must
     /// delete its file.
-    pub fn release(&mut self, id: u32, may_serve: bool) -> bool {
+    pub fn release(&mut self, id: u32, may_recycle: bool) -> bool {
         let segment = self.segments.remove(&id).expect("the segment exists");
         self.firsts.remove(&id);
-        let is_kept = may_serve && segment.size == self.bytes_max && self.spare.len() < SPARE_MAX;
+        let is_kept = may_recycle && segment.size == self.bytes_max && self.spare.len() < SPARE_MAX;
         if is_kept {
             self.spare.push(segment);
         }

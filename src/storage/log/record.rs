@@ -1,8 +1,8 @@
 //! Log record types and the encoding of their bodies. See [`frame`](crate::storage::log::frame) for the framing.
 //!
-//! A small entry record (no `retry`, no `gone`) adds 22 bytes plus padding to its key and packed entry, frame included.
+//! A small entry record (no `dedup_entry`, no `gone`) adds 22 bytes plus padding to its key and packed entry, frame included.
 
-use super::corrupt_range::Gap;
+use super::corrupt_range::CorruptRange;
 use super::frame::FRAME_BYTES;
 use super::moves::Moves;
 use crate::message::Position;
@@ -19,15 +19,15 @@ pub(in crate::storage) mod kind {
     pub const BATCH: u8 = 2;
     pub const CLOCK: u8 = 3;
     pub const HINT: u8 = 4;
-    pub const HINT_PAID: u8 = 5;
+    pub const HINT_DELIVERED: u8 = 5;
     pub const MEMBERSHIP: u8 = 6;
     pub const PARTITION_DROPPED: u8 = 8;
     pub const MARK: u8 = 9;
     pub const SEAL: u8 = 10;
     pub const FENCE: u8 = 11;
-    pub const STANDING: u8 = 12;
+    pub const COMPLETENESS: u8 = 12;
     pub const MEMBER: u8 = 13;
-    pub const HEALED: u8 = 14;
+    pub const REPAIRED: u8 = 14;
     pub const MOVED: u8 = 15;
 }
 
@@ -47,7 +47,7 @@ pub enum Record<'a> {
         /// Encoded dots to add to the partition clock as superseded; may be empty.
         gone: &'a [u8],
         /// The dedup record of the request that made this write.
-        retry: Option<RetryRecord<'a>>,
+        retry: Option<DedupRecord<'a>>,
     },
     /// Several records made atomic by a shared checksum.
     Batch(Batch<'a>),
@@ -69,7 +69,7 @@ pub enum Record<'a> {
         /// Creation time in Unix milliseconds.
         since_ms: u64,
         /// The hint targets: 16 bytes each, big-endian, sorted, never empty.
-        owed: &'a [u8],
+        targets: &'a [u8],
         /// The key.
         key: &'a [u8],
         /// The packed entry.
@@ -123,11 +123,11 @@ pub enum Record<'a> {
         compared: &'a [u8],
     },
     /// A member's gossip record, replacing its earlier ones. Seeds the member list at startup.
-    Member(MemberNote<'a>),
+    Member(LoggedMember<'a>),
     /// A repair record: all live data in a corrupt range was rewritten before this record, so recovery may skip the range.
     Healed {
         /// The corrupt range.
-        gap: Gap,
+        gap: CorruptRange,
         /// The number of hints at the time. If 0, all earlier hint records are void.
         hints: u64,
         /// The store's state digest at the time. Recovery that skips the range must reproduce it.
@@ -162,7 +162,7 @@ pub enum Record<'a> {
 
 /// A dedup record in its log form. It lets a coordinator recognise a retry of a client's write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RetryRecord<'a> {
+pub struct DedupRecord<'a> {
     /// The client's session.
     pub session: u64,
     /// The request number within the session.
@@ -181,7 +181,7 @@ pub struct RetryRecord<'a> {
 
 /// A member's gossip record in its log form. Consumers validate the fields; the log does not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MemberNote<'a> {
+pub struct LoggedMember<'a> {
     /// The member described, which may be the local one.
     pub member: MemberId,
     /// The actor under which its store writes.
@@ -212,16 +212,17 @@ impl<'a> Batch<'a> {
     /// Appends a record to an encoded batch, which starts as an empty buffer. Panics for a batch, mark, seal or repair record.
     pub fn push(bytes: &mut BytesMut, record: &Record<'_>) {
         assert!(record.is_batchable(), "a batch must not contain batches, marks, seals or repair records");
-        let mut one = BytesMut::new();
-        record.put(&mut one, 0);
-        put_slice(bytes, &one);
+        let mut encoded = BytesMut::new();
+        record.put(&mut encoded, 0);
+        put_slice(bytes, &encoded);
     }
 
     /// Validates and wraps bytes built with [`push`](Batch::push).
     pub fn new(bytes: &'a [u8]) -> Result<Batch<'a>, Malformed> {
         let mut reader = Reader::new(bytes);
         while !reader.is_empty() {
-            let (kind, body) = reader.slice().and_then(|one| one.split_first()).ok_or(Malformed::Body { kind: kind::BATCH })?;
+            let (kind, body) =
+                reader.slice().and_then(|encoded| encoded.split_first()).ok_or(Malformed::Body { kind: kind::BATCH })?;
             // Check the kind before decoding, or deeply nested batches would overflow the stack.
             if *kind == kind::BATCH || !Record::decode(*kind, body)?.is_batchable() {
                 return Err(Malformed::Body { kind: kind::BATCH });
@@ -264,9 +265,9 @@ const FLAG_GONE: u8 = 2;
 const FLAG_CLEAN: u8 = 1;
 const FLAG_INCOMPLETE: u8 = 1;
 /// Size of a member ID and its completeness flag.
-pub(in crate::storage) const COMPARED_BYTES: usize = 17;
+pub(in crate::storage) const PARTNER_BYTES: usize = 17;
 /// Length of a repair record, with frame and without padding. Like a mark, it ends with the salt that authenticates it.
-pub(in crate::storage) const HEALED_BYTES: usize = FRAME_BYTES + 4 + 7 * 8;
+pub(in crate::storage) const REPAIR_MARKER_BYTES: usize = FRAME_BYTES + 4 + 7 * 8;
 /// Size of an actor and its last generation.
 pub(in crate::storage) const ENDED_BYTES: usize = 12;
 
@@ -277,15 +278,15 @@ impl<'a> Record<'a> {
             Record::Batch(_) => kind::BATCH,
             Record::Clock { .. } => kind::CLOCK,
             Record::Hint { .. } => kind::HINT,
-            Record::HintPaid { .. } => kind::HINT_PAID,
+            Record::HintPaid { .. } => kind::HINT_DELIVERED,
             Record::Membership { .. } => kind::MEMBERSHIP,
             Record::PartitionDropped { .. } => kind::PARTITION_DROPPED,
             Record::Mark { .. } => kind::MARK,
             Record::Seal { .. } => kind::SEAL,
             Record::Fence { .. } => kind::FENCE,
-            Record::Standing { .. } => kind::STANDING,
+            Record::Standing { .. } => kind::COMPLETENESS,
             Record::Member(_) => kind::MEMBER,
-            Record::Healed { .. } => kind::HEALED,
+            Record::Healed { .. } => kind::REPAIRED,
             Record::Moved { .. } => kind::MOVED,
         }
     }
@@ -300,12 +301,12 @@ impl<'a> Record<'a> {
             out.put_u8(self.kind());
         }
         match *self {
-            Record::Entry { partition, epoch, key, entry, gone, retry } => {
-                let flags = if retry.is_some() { FLAG_RETRY } else { 0 } | if gone.is_empty() { 0 } else { FLAG_GONE };
+            Record::Entry { partition, epoch, key, entry, gone, retry: dedup_entry } => {
+                let flags = if dedup_entry.is_some() { FLAG_RETRY } else { 0 } | if gone.is_empty() { 0 } else { FLAG_GONE };
                 let mut head = StackBuffer::default();
                 encode_entry_head(&mut head, flags, (partition, epoch));
                 out.put_slice(head.bytes());
-                retry.iter().for_each(|retry| retry.put(out));
+                dedup_entry.iter().for_each(|dedup_entry| dedup_entry.put(out));
                 if !gone.is_empty() {
                     put_slice(out, gone);
                 }
@@ -318,11 +319,11 @@ impl<'a> Record<'a> {
                 put_varint(out, epoch.into());
                 out.put_slice(clock);
             }
-            Record::Hint { partition, epoch, since_ms, owed, key, entry } => {
+            Record::Hint { partition, epoch, since_ms, owed: targets, key, entry } => {
                 put_varint(out, partition.into());
                 put_varint(out, epoch.into());
                 put_varint(out, since_ms);
-                put_slice(out, owed);
+                put_slice(out, targets);
                 put_slice(out, key);
                 out.put_slice(entry);
             }
@@ -346,25 +347,27 @@ impl<'a> Record<'a> {
                 out.put_u128_le(member.0);
                 out.put_u32_le(below.0);
             }
-            Record::Standing { partition, epoch, incomplete, compared } => {
+            Record::Standing { partition, epoch, incomplete, compared: partners } => {
                 out.put_u8(if incomplete { FLAG_INCOMPLETE } else { 0 });
                 put_varint(out, partition.into());
                 put_varint(out, epoch.into());
-                out.put_slice(compared);
+                out.put_slice(partners);
             }
-            Record::Member(note) => note.put(out),
-            Record::Healed { gap, hints, digest } => {
-                out.put_u32_le(gap.segment);
-                for number in [gap.from, gap.to, gap.first.0, gap.next.0, hints, digest, salt] {
+            Record::Member(logged) => logged.put(out),
+            Record::Healed { gap: range, hints, digest } => {
+                out.put_u32_le(range.segment);
+                for number in [range.from, range.to, range.first.0, range.next.0, hints, digest, salt] {
                     out.put_u64_le(number);
                 }
             }
             Record::Moved { from, to, moves } => {
                 out.put_u32_le(from);
                 out.put_u32_le(to);
-                out.put_slice(moves.coded());
+                out.put_slice(moves.encoded());
             }
-            Record::Mark { durable, start, clean } => put_proof(out, if clean { FLAG_CLEAN } else { 0 }, start.0, durable, salt),
+            Record::Mark { durable, start: generation, clean } => {
+                put_proof(out, if clean { FLAG_CLEAN } else { 0 }, generation.0, durable, salt)
+            }
             Record::Seal { durable, next } => put_proof(out, 0, next, durable, salt),
         }
     }
@@ -375,18 +378,21 @@ impl<'a> Record<'a> {
         let record = match kind {
             kind::ENTRY => decode_entry(&mut reader)?,
             kind::BATCH => Some(Record::Batch(Batch::new(body)?)),
-            kind::CLOCK => reader.place().map(|(partition, epoch)| Record::Clock { partition, epoch, clock: reader.rest() }),
-            kind::HINT => decode_hint(&mut reader),
-            kind::HINT_PAID => decode_hint_paid(&mut reader),
-            kind::MEMBERSHIP => reader.varint_u32().map(|index| Record::Membership { index, change: reader.rest() }),
-            kind::PARTITION_DROPPED => {
-                reader.place().filter(|_| reader.is_empty()).map(|(partition, epoch)| Record::PartitionDropped { partition, epoch })
+            kind::CLOCK => {
+                reader.partition_and_epoch().map(|(partition, epoch)| Record::Clock { partition, epoch, clock: reader.rest() })
             }
+            kind::HINT => decode_hint(&mut reader),
+            kind::HINT_DELIVERED => decode_hint_delivered(&mut reader),
+            kind::MEMBERSHIP => reader.varint_u32().map(|index| Record::Membership { index, change: reader.rest() }),
+            kind::PARTITION_DROPPED => reader
+                .partition_and_epoch()
+                .filter(|_| reader.is_empty())
+                .map(|(partition, epoch)| Record::PartitionDropped { partition, epoch }),
             kind::MARK | kind::SEAL => decode_proof(kind, &mut reader)?,
             kind::FENCE => decode_fence(&mut reader),
-            kind::STANDING => decode_standing(&mut reader)?,
-            kind::MEMBER => MemberNote::decode(&mut reader).map(Record::Member),
-            kind::HEALED => decode_healed(&mut reader),
+            kind::COMPLETENESS => decode_completeness(&mut reader)?,
+            kind::MEMBER => LoggedMember::decode(&mut reader).map(Record::Member),
+            kind::REPAIRED => decode_repair_marker(&mut reader),
             kind::MOVED => decode_moved(&mut reader),
             _ => return Err(Malformed::Unknown { kind, flags: 0 }),
         };
@@ -451,12 +457,12 @@ fn decode_fence<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     reader.is_empty().then_some(Record::Fence { actor, member, below })
 }
 
-fn decode_healed<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
+fn decode_repair_marker<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     let (segment, from, to) = (reader.u32()?, reader.u64()?, reader.u64()?);
     let (first, next) = (Position(reader.u64()?), Position(reader.u64()?));
     let (hints, digest, _salt) = (reader.u64()?, reader.u64()?, reader.u64()?);
-    let gap = Gap { segment, from, to, first, next };
-    reader.is_empty().then_some(Record::Healed { gap, hints, digest })
+    let range = CorruptRange { segment, from, to, first, next };
+    reader.is_empty().then_some(Record::Healed { gap: range, hints, digest })
 }
 
 fn decode_moved<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
@@ -464,16 +470,16 @@ fn decode_moved<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     Some(Record::Moved { from, to, moves: Moves::new(reader.rest())? })
 }
 
-fn decode_standing<'a>(reader: &mut Reader<'a>) -> Result<Option<Record<'a>>, Malformed> {
+fn decode_completeness<'a>(reader: &mut Reader<'a>) -> Result<Option<Record<'a>>, Malformed> {
     let Some(flags) = reader.u8() else { return Ok(None) };
     if flags & !FLAG_INCOMPLETE != 0 {
-        return Err(Malformed::Unknown { kind: kind::STANDING, flags: flags & !FLAG_INCOMPLETE });
+        return Err(Malformed::Unknown { kind: kind::COMPLETENESS, flags: flags & !FLAG_INCOMPLETE });
     }
     Ok((|| {
-        let (partition, epoch) = reader.place()?;
-        let compared = reader.rest();
-        let is_whole = compared.len().is_multiple_of(COMPARED_BYTES);
-        is_whole.then_some(Record::Standing { partition, epoch, incomplete: flags & FLAG_INCOMPLETE != 0, compared })
+        let (partition, epoch) = reader.partition_and_epoch()?;
+        let partners = reader.rest();
+        let is_valid = partners.len().is_multiple_of(PARTNER_BYTES);
+        is_valid.then_some(Record::Standing { partition, epoch, incomplete: flags & FLAG_INCOMPLETE != 0, compared: partners })
     })())
 }
 
@@ -484,30 +490,30 @@ fn decode_entry<'a>(reader: &mut Reader<'a>) -> Result<Option<Record<'a>>, Malfo
         return Err(Malformed::Unknown { kind: kind::ENTRY, flags: unknown });
     }
     Ok((|| {
-        let (partition, epoch) = reader.place()?;
-        let retry = if flags & FLAG_RETRY != 0 { Some(RetryRecord::decode(reader)?) } else { None };
+        let (partition, epoch) = reader.partition_and_epoch()?;
+        let dedup_entry = if flags & FLAG_RETRY != 0 { Some(DedupRecord::decode(reader)?) } else { None };
         let gone = if flags & FLAG_GONE != 0 { reader.slice()? } else { &[] };
         let key = reader.slice()?;
-        Some(Record::Entry { partition, epoch, key, entry: reader.rest(), gone, retry })
+        Some(Record::Entry { partition, epoch, key, entry: reader.rest(), gone, retry: dedup_entry })
     })())
 }
 
 fn decode_hint<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
-    let (partition, epoch) = reader.place()?;
+    let (partition, epoch) = reader.partition_and_epoch()?;
     let since_ms = reader.varint()?;
-    let owed = reader.slice().filter(|owed| !owed.is_empty() && owed.len().is_multiple_of(size_of::<u128>()))?;
+    let targets = reader.slice().filter(|targets| !targets.is_empty() && targets.len().is_multiple_of(size_of::<u128>()))?;
     let key = reader.slice()?;
-    Some(Record::Hint { partition, epoch, since_ms, owed, key, entry: reader.rest() })
+    Some(Record::Hint { partition, epoch, since_ms, owed: targets, key, entry: reader.rest() })
 }
 
-fn decode_hint_paid<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
-    let (partition, epoch) = reader.place()?;
+fn decode_hint_delivered<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
+    let (partition, epoch) = reader.partition_and_epoch()?;
     let member = u128::from_be_bytes(reader.take(size_of::<u128>())?.try_into().ok()?);
     let position = Position(reader.varint()?);
     Some(Record::HintPaid { partition, epoch, member, position, key: reader.rest() })
 }
 
-impl<'a> MemberNote<'a> {
+impl<'a> LoggedMember<'a> {
     fn put(&self, out: &mut BytesMut) {
         out.put_u128_le(self.member.0);
         out.put_u64_le(self.actor.0);
@@ -519,8 +525,8 @@ impl<'a> MemberNote<'a> {
         out.put_slice(self.ended);
     }
 
-    fn decode(reader: &mut Reader<'a>) -> Option<MemberNote<'a>> {
-        Some(MemberNote {
+    fn decode(reader: &mut Reader<'a>) -> Option<LoggedMember<'a>> {
+        Some(LoggedMember {
             member: MemberId(reader.u128()?),
             actor: Actor(reader.u64()?),
             start: Start(reader.u32()?),
@@ -533,7 +539,7 @@ impl<'a> MemberNote<'a> {
     }
 }
 
-impl<'a> RetryRecord<'a> {
+impl<'a> DedupRecord<'a> {
     fn put(&self, out: &mut BytesMut) {
         out.put_u64_le(self.session);
         put_varint(out, self.number);
@@ -544,8 +550,8 @@ impl<'a> RetryRecord<'a> {
         put_slice(out, self.covered);
     }
 
-    fn decode(reader: &mut Reader<'a>) -> Option<RetryRecord<'a>> {
-        Some(RetryRecord {
+    fn decode(reader: &mut Reader<'a>) -> Option<DedupRecord<'a>> {
+        Some(DedupRecord {
             session: reader.u64()?,
             number: reader.varint()?,
             digest: reader.u64()?,
@@ -562,7 +568,7 @@ impl Reader<'_> {
         u32::try_from(self.varint()?).ok()
     }
 
-    fn place(&mut self) -> Option<(u16, u32)> {
+    fn partition_and_epoch(&mut self) -> Option<(u16, u32)> {
         Some((u16::try_from(self.varint()?).ok()?, self.varint_u32()?))
     }
 }

@@ -106,7 +106,7 @@ pub(in crate::storage) fn cold_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, D
 pub(in crate::storage) enum BadHeader {
     /// Neither copy is intact.
     #[error("both copies of the segment header are corrupt")]
-    Damaged,
+    Corrupt,
     /// Written by another version.
     #[error("format version {0}, but this program supports only version {VERSION}")]
     Version(u32),
@@ -136,7 +136,7 @@ pub(in crate::storage) fn encode_header(segment: SegmentInfo, wall_ms: u64, is_r
 
 /// Decodes the header of segment `id`. `bytes` may be short if the file is truncated.
 pub(in crate::storage) fn decode_header(bytes: &[u8], id: u32) -> Result<SegmentInfo, BadHeader> {
-    let HeaderCopy { version, segment, salt, size, .. } = intact_copy(bytes).ok_or(BadHeader::Damaged)?;
+    let HeaderCopy { version, segment, salt, size, .. } = intact_copy(bytes).ok_or(BadHeader::Corrupt)?;
     if version != VERSION {
         return Err(BadHeader::Version(version));
     }
@@ -144,7 +144,7 @@ pub(in crate::storage) fn decode_header(bytes: &[u8], id: u32) -> Result<Segment
         return Err(BadHeader::Misplaced(segment));
     }
     if !SIZES.contains(&size) || !size.is_multiple_of(UNIT as u64) {
-        return Err(BadHeader::Damaged);
+        return Err(BadHeader::Corrupt);
     }
     Ok(SegmentInfo { id, salt, size })
 }
@@ -192,10 +192,10 @@ mod tests {
 
     #[test]
     fn a_header_survives_any_flipped_bit() {
-        let whole = encode_header(SEGMENT, 5, false);
-        assert_eq!(decode_header(&whole, 7), Ok(SEGMENT));
-        for bit in 0..whole.len() * 8 {
-            let mut flipped = whole.clone();
+        let intact = encode_header(SEGMENT, 5, false);
+        assert_eq!(decode_header(&intact, 7), Ok(SEGMENT));
+        for bit in 0..intact.len() * 8 {
+            let mut flipped = intact.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(decode_header(&flipped, 7), Ok(SEGMENT), "bit {bit}");
         }
@@ -203,13 +203,13 @@ mod tests {
 
     #[test]
     fn corrupt_misplaced_or_unsupported_headers_are_rejected() {
-        let mut hurt = encode_header(SEGMENT, 5, false);
-        assert_eq!(decode_header(&hurt, 8), Err(BadHeader::Misplaced(7)));
-        assert_eq!(decode_header(&hurt[..10], 7), Err(BadHeader::Damaged));
-        assert_eq!(decode_header(&[], 7), Err(BadHeader::Damaged));
-        hurt[33] ^= 1;
-        hurt[COPY_AT + 41] ^= 1;
-        assert_eq!(decode_header(&hurt, 7), Err(BadHeader::Damaged));
+        let mut corrupted = encode_header(SEGMENT, 5, false);
+        assert_eq!(decode_header(&corrupted, 8), Err(BadHeader::Misplaced(7)));
+        assert_eq!(decode_header(&corrupted[..10], 7), Err(BadHeader::Corrupt));
+        assert_eq!(decode_header(&[], 7), Err(BadHeader::Corrupt));
+        corrupted[33] ^= 1;
+        corrupted[COPY_AT + 41] ^= 1;
+        assert_eq!(decode_header(&corrupted, 7), Err(BadHeader::Corrupt));
         let mut newer = encode_header(SEGMENT, 5, false);
         newer[8] = 2;
         let crc = crc32c::crc32c(&newer[..60]);

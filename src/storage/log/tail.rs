@@ -56,11 +56,11 @@ impl TailCache {
     /// Sets the size limit and evicts any excess.
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
-        self.make_room();
+        self.evict();
     }
 
     /// Evicts the oldest batches until the cache is within its limit.
-    fn make_room(&mut self) {
+    fn evict(&mut self) {
         while self.bytes > self.bytes_max
             && let Some(batch) = self.batches.pop_front()
         {
@@ -68,8 +68,8 @@ impl TailCache {
             // Evicting the last batch in a buffer reclaims the whole buffer.
             if let Ok(mut buffer) = batch.bytes.try_into_mut() {
                 buffer.clear();
-                let is_whole = buffer.try_reclaim(self.buffer_bytes());
-                if is_whole && (self.spare.capacity() + 1..=SPARE_BYTES_MAX).contains(&buffer.capacity()) {
+                let is_reclaimed = buffer.try_reclaim(self.buffer_bytes());
+                if is_reclaimed && (self.spare.capacity() + 1..=SPARE_BYTES_MAX).contains(&buffer.capacity()) {
                     self.spare = buffer;
                 }
             }
@@ -94,9 +94,9 @@ impl TailCache {
 
     /// Freezes a finished batch and keeps the rest of its buffer for the next one.
     pub fn complete(&mut self, mut buffer: BytesMut) -> Bytes {
-        let is_giant = buffer.capacity() > SPARE_BYTES_MAX;
+        let is_oversized = buffer.capacity() > SPARE_BYTES_MAX;
         let batch = buffer.split().freeze();
-        if !is_giant && buffer.capacity() > self.rest.capacity() {
+        if !is_oversized && buffer.capacity() > self.rest.capacity() {
             self.rest = buffer;
         }
         batch
@@ -106,14 +106,14 @@ impl TailCache {
     pub fn push(&mut self, segment: u32, offset: u64, bytes: Bytes) {
         self.bytes += bytes.len() + size_of::<Batch>();
         self.batches.push_back(Batch { segment, offset, bytes });
-        self.make_room();
+        self.evict();
     }
 
     /// The cached bytes from `location` to the end of its batch.
     pub fn at(&self, location: Location) -> Option<&[u8]> {
-        let place = (location.segment, location.byte());
-        let behind = self.batches.partition_point(|batch| (batch.segment, batch.offset) <= place);
-        let batch = self.batches.get(behind.checked_sub(1)?).filter(|batch| batch.segment == location.segment)?;
+        let target = (location.segment, location.byte());
+        let after = self.batches.partition_point(|batch| (batch.segment, batch.offset) <= target);
+        let batch = self.batches.get(after.checked_sub(1)?).filter(|batch| batch.segment == location.segment)?;
         batch.bytes.get(usize::try_from(location.byte() - batch.offset).ok()?..).filter(|rest| !rest.is_empty())
     }
 }
@@ -170,20 +170,20 @@ mod tests {
         let mut buffer = tail.buffer();
         (0..5).for_each(|_| buffer.extend_from_slice(&vec![1; 1 << 20]));
         assert!(buffer.capacity() > buffer.len(), "it has grown by more than it took");
-        let giant = tail.complete(buffer);
-        assert_eq!((giant.len(), tail.free_bytes()), (5 << 20, 0));
+        let oversized = tail.complete(buffer);
+        assert_eq!((oversized.len(), tail.free_bytes()), (5 << 20, 0));
     }
 
     #[test]
     fn buffers_are_recycled() {
         let mut tail = TailCache::new();
         tail.set_bytes_max(64 << 10);
-        let mut places = std::collections::BTreeSet::new();
+        let mut addresses = std::collections::BTreeSet::new();
         for number in 0..1_000u64 {
             let next = batch(&mut tail, &[number as u8; 1_000]);
-            places.insert(next.as_ptr() as usize);
+            addresses.insert(next.as_ptr() as usize);
             tail.push(1, 64 + number * 1_000, next);
         }
-        assert!(places.len() < 200, "{} places for a thousand batches, of which 62 are kept", places.len());
+        assert!(addresses.len() < 200, "{} places for a thousand batches, of which 62 are kept", addresses.len());
     }
 }

@@ -18,7 +18,7 @@ pub(in crate::storage) struct Unsynced {
 impl Unsynced {
     #[inline]
     pub fn push(&mut self, appended: Appended) {
-        self.records.push_back((place(appended.location), appended.position));
+        self.records.push_back((sort_key(appended.location), appended.position));
     }
 
     pub fn note_removal(&mut self, partition: PartitionId, key: &[u8], position: Position) {
@@ -34,16 +34,16 @@ impl Unsynced {
     }
 
     pub fn forget_removed(&mut self, partition: PartitionId) {
-        self.removed.retain(|(of, _), _| *of != partition);
+        self.removed.retain(|(other, _), _| *other != partition);
     }
 
     /// The LSN of a record that is not yet durable; otherwise 0.
     pub fn position_of(&self, location: Location) -> Position {
         // Most records are older than every unsynced one.
-        if self.records.front().is_none_or(|oldest| place(location) < oldest.0) {
+        if self.records.front().is_none_or(|oldest| sort_key(location) < oldest.0) {
             return Position(0);
         }
-        match self.records.binary_search_by_key(&place(location), |record| record.0) {
+        match self.records.binary_search_by_key(&sort_key(location), |record| record.0) {
             Ok(at) => self.records[at].1,
             Err(_) => Position(0),
         }
@@ -64,6 +64,6 @@ impl Unsynced {
     }
 }
 
-fn place(location: Location) -> (u32, u32) {
+fn sort_key(location: Location) -> (u32, u32) {
     (location.segment, location.offset)
 }

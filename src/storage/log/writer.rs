@@ -4,7 +4,7 @@
 //! boundary. In every sync mode, a full segment is sealed and synced before the next is written, so a segment's first record proves
 //! that all earlier records were durable.
 
-use super::corrupt_range::SurveySegment;
+use super::corrupt_range::ScanSegment;
 use super::frame::{self, MARK_BYTES};
 use super::job::{LogDone, LogWrite, PrepareSegment, ReadRecord, SegmentPrepared};
 use super::location::Location;
@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// The WAL writer. Appends records and tracks the written and durable LSNs.
 #[derive(Debug)]
 pub struct Log {
-    start: Start,
+    generation: Start,
     /// The segment pool.
     pool: SegmentPool,
     /// The active segment.
@@ -74,14 +74,14 @@ struct InFlight {
 enum Stop {
     Running,
     /// Appends have stopped. The clean mark follows once all earlier records are durable.
-    Asked,
+    Requested,
     /// The clean mark is pending, in flight or written.
     Marked,
 }
 
 impl Chunk {
     /// The segment that must be ready before this batch is written. A seal refers to the next segment, which must already exist.
-    fn needs(&self) -> u32 {
+    fn required_segment(&self) -> u32 {
         self.sealed.unwrap_or(self.segment.id)
     }
 }
@@ -114,7 +114,7 @@ pub struct TooLarge {
 
 /// The state from which the log resumes after recovery.
 pub(in crate::storage) struct Resume {
-    pub start: Start,
+    pub generation: Start,
     /// All segments, including those in `ready`.
     pub segments: Vec<SegmentInfo>,
     /// The first LSN of each segment that has records.
@@ -132,10 +132,10 @@ pub(in crate::storage) struct Resume {
 
 impl Log {
     pub(in crate::storage) fn resume(resume: Resume) -> Log {
-        let (start, last) = (resume.start, resume.last);
+        let (generation, last) = (resume.generation, resume.last);
         let (pool, current) = SegmentPool::resume(resume);
         Log {
-            start,
+            generation,
             pool,
             current,
             offset: HEADER_BYTES,
@@ -158,10 +158,10 @@ impl Log {
     /// seal, which the log writes itself, and after [`stop`](Log::stop).
     pub fn append(&mut self, record: &Record<'_>) -> Result<Appended, TooLarge> {
         assert!(!matches!(record, Record::Mark { .. } | Record::Seal { .. }), "the log writes marks and seals itself");
-        self.append_by(|chunk, salt| frame::put_unplaced(chunk, record, salt))
+        self.append_by(|chunk, salt| frame::encode_unstamped(chunk, record, salt))
     }
 
-    /// Fast path of `append` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
+    /// Fast path of `append` for a [`Record::Entry`] without `gone` or `dedup_entry`. The two slices of `entry` are concatenated.
     #[inline]
     pub(in crate::storage) fn append_entry(&mut self, partition: u16, key: &[u8], entry: [&[u8]; 2]) -> Result<Appended, TooLarge> {
         self.append_by(|chunk, _| frame::put_entry(chunk, (partition, 0), key, entry))
@@ -175,14 +175,14 @@ impl Log {
         let begin = chunk.bytes.len();
         let bytes = put(&mut chunk.bytes, chunk.segment.salt);
         if bytes <= RECORD_BYTES_MAX && (bytes + MARK_BYTES) as u64 <= self.remaining() {
-            return Ok(self.place(begin, bytes));
+            return Ok(self.stamp(begin, bytes));
         }
-        self.place_elsewhere(begin, bytes)
+        self.roll_over(begin, bytes)
     }
 
     /// Handles a just-encoded record that does not fit: rejects it if it is too large, and otherwise moves it to the next segment.
     #[cold]
-    fn place_elsewhere(&mut self, begin: usize, bytes: usize) -> Result<Appended, TooLarge> {
+    fn roll_over(&mut self, begin: usize, bytes: usize) -> Result<Appended, TooLarge> {
         let chunk = self.open_chunk();
         if bytes > RECORD_BYTES_MAX {
             chunk.bytes.truncate(begin);
@@ -195,7 +195,7 @@ impl Log {
         let chunk = self.open_chunk();
         let begin = chunk.bytes.len();
         chunk.bytes.unsplit(moved);
-        Ok(self.place(begin, bytes))
+        Ok(self.stamp(begin, bytes))
     }
 
     /// The next batch, unless one is in flight. `sync` makes it and all earlier batches durable; if nothing is pending but earlier
@@ -206,7 +206,7 @@ impl Log {
         }
         let sync = sync || self.stop != Stop::Running;
         if self.pending.is_empty() {
-            if self.stop == Stop::Asked && self.durable == self.last {
+            if self.stop == Stop::Requested && self.durable == self.last {
                 self.open_chunk();
                 self.stop = Stop::Marked;
             } else if sync && self.durable < self.last {
@@ -280,7 +280,7 @@ impl Log {
     /// The segments from `id` onwards, in order.
     #[inline]
     pub(in crate::storage) fn segments_from(&self, id: u32) -> impl Iterator<Item = SegmentInfo> {
-        self.pool.from(id)
+        self.pool.starting_at(id)
     }
 
     /// A segment's first LSN, if it has been active.
@@ -337,7 +337,7 @@ impl Log {
     }
 
     /// True if the active segment has a durable record. Until then, only the previous segment shows where the log ends.
-    pub(in crate::storage) fn is_begun(&self) -> bool {
+    pub(in crate::storage) fn has_durable_record(&self) -> bool {
         self.pool.first_of(self.current.id).is_some_and(|first| first <= self.durable)
     }
 
@@ -369,7 +369,7 @@ impl Log {
     /// [`is_stopped`](Log::is_stopped) reports when that is durable.
     pub fn stop(&mut self) {
         if self.stop == Stop::Running {
-            self.stop = Stop::Asked;
+            self.stop = Stop::Requested;
         }
     }
 
@@ -401,11 +401,11 @@ impl Log {
 
     /// True while the next batch is blocked on a segment that is not ready.
     pub fn waits_for_segment(&self) -> bool {
-        self.pending.front().is_some_and(|front| front.needs() > self.pool.ready())
+        self.pending.front().is_some_and(|front| front.required_segment() > self.pool.ready())
     }
 
     /// True if the ready segments have space for a record of this size.
-    pub fn has_room_for(&self, bytes: u64) -> bool {
+    pub fn has_space_for(&self, bytes: u64) -> bool {
         self.current.id <= self.pool.ready() && (self.remaining() >= bytes || self.pool.is_next_ready())
     }
 
@@ -446,12 +446,12 @@ impl Log {
 
     /// The job that scans the durable part of a segment for corruption. `None` if the segment does not exist or the log is
     /// stopping.
-    pub fn survey_job(&self, segment: u32) -> Option<SurveySegment> {
-        let later: Vec<_> = self.pool.from(segment + 1).collect();
+    pub fn scan_job(&self, segment: u32) -> Option<ScanSegment> {
+        let later: Vec<_> = self.pool.starting_at(segment + 1).collect();
         let is_followed = later.first().is_some_and(|later| later.id == segment + 1);
         // A segment that is only planned has no file yet.
         let segment = self.pool.get(segment).filter(|segment| segment.id <= self.pool.ready())?;
-        (self.stop == Stop::Running).then_some(SurveySegment {
+        (self.stop == Stop::Running).then_some(ScanSegment {
             segment,
             later,
             is_followed,
@@ -481,7 +481,7 @@ impl Log {
             self.seal(0);
         }
         self.begin_chunk();
-        self.append_own(&Record::Mark { durable: Position(0), start: self.start, clean: false });
+        self.append_control(&Record::Mark { durable: Position(0), start: self.generation, clean: false });
     }
 
     fn begin_chunk(&mut self) {
@@ -492,19 +492,19 @@ impl Log {
     }
 
     /// Appends a mark or a seal to the last chunk. There is always room for a seal.
-    fn append_own(&mut self, record: &Record<'_>) {
+    fn append_control(&mut self, record: &Record<'_>) {
         let chunk = self.pending.back_mut().expect("a chunk has been begun");
         let begin = chunk.bytes.len();
-        let bytes = frame::put_unplaced(&mut chunk.bytes, record, chunk.segment.salt);
-        self.place(begin, bytes);
+        let bytes = frame::encode_unstamped(&mut chunk.bytes, record, chunk.segment.salt);
+        self.stamp(begin, bytes);
     }
 
     /// Assigns an LSN, location and checksum to the last record of the last chunk.
     #[inline(always)]
-    fn place(&mut self, begin: usize, bytes: usize) -> Appended {
+    fn stamp(&mut self, begin: usize, bytes: usize) -> Appended {
         let chunk = self.pending.back_mut().expect("the chunk contains the record");
         let position = Position(self.last.0 + 1);
-        frame::place_last(&mut chunk.bytes, begin, chunk.segment.salt, self.offset, position);
+        frame::stamp_last(&mut chunk.bytes, begin, chunk.segment.salt, self.offset, position);
         chunk.last = position;
         let location = Location::new(chunk.segment.id, self.offset, bytes);
         self.offset += bytes as u64;
@@ -526,7 +526,7 @@ impl Log {
         }
         // The seal consumes an LSN too.
         let next = self.pool.activate_next(Position(self.last.0 + 2), bytes);
-        self.append_own(&Record::Seal { durable: self.durable, next: next.id });
+        self.append_control(&Record::Seal { durable: self.durable, next: next.id });
         self.pending.back_mut().expect("the chunk contains the seal").sealed = Some(next.id);
         self.current = next;
         self.offset = HEADER_BYTES;
@@ -538,10 +538,10 @@ impl Log {
         let clean = self.stop == Stop::Marked && self.pending.is_empty() && chunk.sealed.is_none();
         let alone = chunk.first == chunk.last;
         if !(chunk.sealed.is_some() && alone) {
-            let mark = Record::Mark { durable: self.durable, start: self.start, clean };
+            let mark = Record::Mark { durable: self.durable, start: self.generation, clean };
             let mut bytes = BytesMut::with_capacity(MARK_BYTES);
-            frame::put_unplaced(&mut bytes, &mark, chunk.segment.salt);
-            frame::place(&mut bytes, chunk.segment.salt, chunk.offset, chunk.first);
+            frame::encode_unstamped(&mut bytes, &mark, chunk.segment.salt);
+            frame::stamp(&mut bytes, chunk.segment.salt, chunk.offset, chunk.first);
             chunk.bytes[..MARK_BYTES].copy_from_slice(&bytes);
         }
         if alone {

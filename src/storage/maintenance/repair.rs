@@ -7,7 +7,7 @@
 use crate::message::Position;
 use crate::ring::PartitionId;
 use crate::storage::index::Index;
-use crate::storage::log::corrupt_range::{Gap, Reached, SegmentSurveyed, SurveySegment};
+use crate::storage::log::corrupt_range::{CorruptRange, ScanSegment, SegmentScanCursor, SegmentScanned};
 use crate::storage::log::location::Location;
 use crate::storage::log::writer::Log;
 use crate::vclock::{Dot, Seen};
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The in-memory metadata of an unreadable record.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Lost {
+pub struct LostRecord {
     /// The record's location.
     pub location: Location,
     /// The hash of the state that it holds.
@@ -35,23 +35,23 @@ pub(in crate::storage) struct Repair {
     /// True while a scan job is in flight.
     is_scanning: bool,
     /// The unfinished scan: segment, cursor and corrupt ranges so far.
-    current_scan: Option<(u32, Reached, Vec<Gap>)>,
+    current_scan: Option<(u32, SegmentScanCursor, Vec<CorruptRange>)>,
     /// Corrupt ranges without a repair record yet.
-    open: BTreeSet<Gap>,
+    open: BTreeSet<CorruptRange>,
     /// Keys that were in the `open` ranges when those were found.
     keys: Vec<(PartitionId, Bytes)>,
     /// Corrupt ranges with a repair record.
-    healed: BTreeSet<Gap>,
+    repaired: BTreeSet<CorruptRange>,
     /// An LSN at or after the last repair record.
-    noted: Position,
+    last_marker_lsn: Position,
     /// Records that other owners could not fully restore. Their ranges are never marked repaired.
     unrepairable: Vec<Location>,
 }
 
 impl Repair {
-    /// Starts with the ranges that the log marks as repaired up to LSN `noted`.
-    pub fn new(healed: BTreeSet<Gap>, noted: Position) -> Repair {
-        Repair { healed, noted, ..Repair::default() }
+    /// Starts with the ranges that the log marks as repaired up to LSN `last_marker_lsn`.
+    pub fn new(repaired: BTreeSet<CorruptRange>, last_marker_lsn: Position) -> Repair {
+        Repair { repaired, last_marker_lsn, ..Repair::default() }
     }
 
     /// True if no repair or repair scan is pending or running.
@@ -61,19 +61,19 @@ impl Repair {
 
     /// True if no corrupt range is being handled, and replay from after `reflected` would encounter none.
     pub fn is_settled(&self, reflected: Position) -> bool {
-        self.due.is_empty() && !self.is_scanning && self.open.is_empty() && self.noted <= reflected
+        self.due.is_empty() && !self.is_scanning && self.open.is_empty() && self.last_marker_lsn <= reflected
     }
 
     /// Discards the state of a dropped segment.
     pub fn forget(&mut self, segment: u32) {
         self.due.remove(&segment);
-        self.healed.retain(|gap| gap.segment != segment);
+        self.repaired.retain(|range| range.segment != segment);
         self.unrepairable.retain(|location| location.segment != segment);
     }
 
     /// True if the range is repaired or under repair.
-    pub fn knows(&self, gap: &Gap) -> bool {
-        self.open.contains(gap) || self.healed.contains(gap)
+    pub fn contains_range(&self, range: &CorruptRange) -> bool {
+        self.open.contains(range) || self.repaired.contains(range)
     }
 
     /// Schedules a segment scan for when the log is durable up to `position`.
@@ -82,21 +82,21 @@ impl Repair {
     }
 
     /// The corrupt ranges that have a repair record.
-    pub fn healed(&self) -> &BTreeSet<Gap> {
-        &self.healed
+    pub fn repaired(&self) -> &BTreeSet<CorruptRange> {
+        &self.repaired
     }
 
     /// Handles a scanned slice. After the last slice, returns the keys with corrupt records.
-    pub fn on_scanned(&mut self, log: &Log, index: &Index, done: SegmentSurveyed) -> Vec<(PartitionId, Bytes)> {
+    pub fn on_scanned(&mut self, log: &Log, index: &Index, done: SegmentScanned) -> Vec<(PartitionId, Bytes)> {
         self.is_scanning = false;
-        let (.., mut gaps) = self.current_scan.take().unwrap_or((0, Reached::default(), Vec::new()));
+        let (.., mut ranges) = self.current_scan.take().unwrap_or((0, SegmentScanCursor::default(), Vec::new()));
         match done.result {
             // The segment has since been dropped, along with its records.
-            _ if log.survey_job(done.segment).is_none() => return Vec::new(),
-            Ok(found) => {
-                gaps.extend(found.gaps);
-                if let Some(next) = found.next {
-                    self.current_scan = Some((done.segment, next, gaps));
+            _ if log.scan_job(done.segment).is_none() => return Vec::new(),
+            Ok(findings) => {
+                ranges.extend(findings.gaps);
+                if let Some(next) = findings.next {
+                    self.current_scan = Some((done.segment, next, ranges));
                     return Vec::new();
                 }
             }
@@ -105,10 +105,10 @@ impl Repair {
                 return Vec::new();
             }
         };
-        self.open.retain(|gap| gap.segment != done.segment);
-        self.open.extend(gaps.into_iter().filter(|gap| !self.healed.contains(gap)));
-        let in_gap = |location: Location| self.is_corrupt(location);
-        self.keys = if self.open.is_empty() { Vec::new() } else { index.keys_at(in_gap) };
+        self.open.retain(|range| range.segment != done.segment);
+        self.open.extend(ranges.into_iter().filter(|range| !self.repaired.contains(range)));
+        let in_corrupt_range = |location: Location| self.is_corrupt(location);
+        self.keys = if self.open.is_empty() { Vec::new() } else { index.keys_at(in_corrupt_range) };
         self.keys.clone()
     }
 
@@ -117,14 +117,14 @@ impl Repair {
     }
 
     /// The next slice of an unfinished scan.
-    pub fn resume_scan(&mut self, log: &Log) -> Option<SurveySegment> {
+    pub fn resume_scan(&mut self, log: &Log) -> Option<ScanSegment> {
         let (segment, from, _) = self.current_scan.as_ref()?;
-        let Some(job) = log.survey_job(*segment) else {
+        let Some(job) = log.scan_job(*segment) else {
             self.current_scan = None;
             return None;
         };
         self.is_scanning = true;
-        Some(SurveySegment { from: Some(*from), ..job })
+        Some(ScanSegment { from: Some(*from), ..job })
     }
 
     /// The first segment whose scheduled scan can begin.
@@ -143,7 +143,7 @@ impl Repair {
 
     /// True if `location` is in a corrupt range without a repair record.
     pub fn is_corrupt(&self, location: Location) -> bool {
-        self.open.iter().any(|gap| gap.holds(location))
+        self.open.iter().any(|range| range.contains(location))
     }
 
     /// The keys last found in the open ranges.
@@ -151,25 +151,25 @@ impl Repair {
         &self.keys
     }
 
-    pub fn give_up(&mut self, lost: Location) {
+    pub fn mark_unrepairable(&mut self, lost: Location) {
         self.unrepairable.push(lost);
     }
 
     /// Records that only `keys` remain corrupt, and returns the open ranges that hold no live data.
-    pub fn rewritten_ranges(&mut self, index: &Index, keys: Vec<(PartitionId, Bytes)>) -> Vec<Gap> {
-        let of_keys = keys.iter().filter_map(|(partition, key)| index.location(*partition, key));
-        let of_hints = index.hints().iter().map(|(_, hint)| hint.location);
-        let held: Vec<Location> = of_keys.chain(of_hints).chain(self.unrepairable.iter().copied()).collect();
-        let is_closed = |gap: &&Gap| !held.iter().any(|location| gap.holds(*location));
-        let closed: Vec<Gap> = self.open.iter().filter(is_closed).copied().collect();
+    pub fn rewritten_ranges(&mut self, index: &Index, keys: Vec<(PartitionId, Bytes)>) -> Vec<CorruptRange> {
+        let key_locations = keys.iter().filter_map(|(partition, key)| index.location(*partition, key));
+        let hint_locations = index.hints().iter().map(|(_, hint)| hint.location);
+        let live: Vec<Location> = key_locations.chain(hint_locations).chain(self.unrepairable.iter().copied()).collect();
+        let is_closed = |range: &&CorruptRange| !live.iter().any(|location| range.contains(*location));
+        let closed: Vec<CorruptRange> = self.open.iter().filter(is_closed).copied().collect();
         self.keys = keys;
         closed
     }
 
     /// Closes a range whose repair record was appended at `position`.
-    pub fn mark_repaired(&mut self, gap: Gap, position: Position) {
-        self.open.remove(&gap);
-        self.healed.insert(gap);
-        self.noted = position;
+    pub fn mark_repaired(&mut self, range: CorruptRange, position: Position) {
+        self.open.remove(&range);
+        self.repaired.insert(range);
+        self.last_marker_lsn = position;
     }
 }

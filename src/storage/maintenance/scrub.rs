@@ -13,9 +13,9 @@ use super::context::Cx;
 use super::repair::Repair;
 use crate::limits::{SCRUB_PAUSE_MS_MAX, SCRUB_ROUND_MS, SURVEY_BYTES};
 use crate::message::Position;
-use crate::storage::checkpoint::{BadFile, BlockPlace, read_blocks};
+use crate::storage::checkpoint::{BadFile, BlockCursor, read_blocks};
 use crate::storage::io::disk::{Disk, Mode};
-use crate::storage::log::corrupt_range::{Reached, SegmentSurveyed, SurveySegment};
+use crate::storage::log::corrupt_range::{ScanSegment, SegmentScanCursor, SegmentScanned};
 use crate::storage::log::job::OpenFiles;
 use crate::storage::log::segment::{HEADER_BYTES, segment_path};
 use crate::storage::log::writer::Log;
@@ -26,7 +26,7 @@ use std::ops::Bound;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ScrubFile {
     /// A checkpoint file, starting at a block.
-    Checkpoint(String, BlockPlace),
+    Checkpoint(String, BlockCursor),
     /// A cold segment, starting at a byte offset.
     Cold(ColdSegment, u64),
     /// Both slots of the identity.
@@ -39,12 +39,12 @@ pub struct FileScrubbed {
     /// Approximate bytes scanned.
     pub bytes: u64,
     /// The block to resume at, if any, or a description of the corruption.
-    pub result: Result<Option<BlockPlace>, String>,
+    pub result: Result<Option<BlockCursor>, String>,
 }
 
 /// Scrub metrics since the store was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Scrubbed {
+pub struct ScrubMetrics {
     /// Completed rounds.
     pub rounds: u64,
     /// Total bytes scanned.
@@ -55,7 +55,7 @@ pub struct Scrubbed {
 
 /// A scrub job.
 pub(in crate::storage) enum Slice {
-    Log(SurveySegment),
+    Log(ScanSegment),
     File(ScrubFile),
 }
 
@@ -63,11 +63,11 @@ pub(in crate::storage) enum Slice {
 #[derive(Clone, PartialEq, Debug)]
 enum Cursor {
     /// The first log segment with at least this ID.
-    Segment(u32, Option<Reached>),
+    Segment(u32, Option<SegmentScanCursor>),
     /// The first cold segment with at least this ID. The offset applies only if the ID matches.
     Cold(u32, u64),
     /// This checkpoint file from the given block or, without a block, the next file by name.
-    File(String, Option<BlockPlace>),
+    File(String, Option<BlockCursor>),
     Identity,
 }
 
@@ -81,7 +81,7 @@ pub(in crate::storage) struct Scrub {
     pause_ms_max: u64,
     /// The identity is being rewritten until it reaches this sequence number.
     due_sequence: u64,
-    metrics: Scrubbed,
+    metrics: ScrubMetrics,
 }
 
 impl Default for Scrub {
@@ -92,7 +92,7 @@ impl Default for Scrub {
             due_ms: None,
             pause_ms_max: SCRUB_PAUSE_MS_MAX,
             due_sequence: 0,
-            metrics: Scrubbed::default(),
+            metrics: ScrubMetrics::default(),
         }
     }
 }
@@ -131,7 +131,7 @@ impl Scrub {
     fn next_slice(&mut self, cx: &Cx<'_>, compaction: &Compaction) -> Option<Slice> {
         if let Cursor::Segment(id, from) = self.next {
             let segment = cx.log.segments_from(id).next().map(|segment| segment.id);
-            if let Some(mut job) = segment.and_then(|segment| cx.log.survey_job(segment)) {
+            if let Some(mut job) = segment.and_then(|segment| cx.log.scan_job(segment)) {
                 // The saved offset is valid only for the same segment.
                 job.from = from.filter(|_| job.segment.id == id);
                 self.next = Cursor::Segment(job.segment.id, job.from);
@@ -152,8 +152,8 @@ impl Scrub {
             let job = match from {
                 Some(from) if files.contains_key(name) => Some((name.clone(), *from)),
                 _ => {
-                    let mut behind = files.range::<String, _>((Bound::Excluded(name), Bound::Unbounded));
-                    behind.next().map(|(name, _)| (name.clone(), BlockPlace::FIRST))
+                    let mut later = files.range::<String, _>((Bound::Excluded(name), Bound::Unbounded));
+                    later.next().map(|(name, _)| (name.clone(), BlockCursor::FIRST))
                 }
             };
             if let Some((name, from)) = job {
@@ -166,13 +166,13 @@ impl Scrub {
     }
 
     /// Handles a scrubbed slice of a log segment.
-    pub fn on_segment_scrubbed(&mut self, cx: &mut Cx<'_>, done: SegmentSurveyed) {
+    pub fn on_segment_scrubbed(&mut self, cx: &mut Cx<'_>, done: SegmentScanned) {
         self.is_in_flight = false;
         let Cursor::Segment(id, from) = self.next else { return };
-        let Some(job) = cx.log.survey_job(done.segment) else { return };
+        let Some(job) = cx.log.scan_job(done.segment) else { return };
         let file = segment_path(done.segment);
-        let found = match done.result {
-            Ok(found) => found,
+        let findings = match done.result {
+            Ok(findings) => findings,
             Err(error) => {
                 tracing::warn!(%error, "cannot scrub {file}; its corrupt records will be repaired on access");
                 self.metrics.damaged += 1;
@@ -180,21 +180,21 @@ impl Scrub {
                 return;
             }
         };
-        let end = found.next.map_or(job.segment.size, |next| next.byte());
+        let end = findings.next.map_or(job.segment.size, |next| next.byte());
         self.metrics.bytes += end.saturating_sub(from.map_or(0, |from| from.byte()));
-        self.next = match found.next {
+        self.next = match findings.next {
             Some(next) => Cursor::Segment(id, Some(next)),
             None => Cursor::Segment(id + 1, None),
         };
-        if found.is_header_worn {
+        if findings.is_header_worn {
             tracing::warn!("one of the two copies of the header of {file} is damaged: using the other copy");
         }
-        if found.is_open {
+        if findings.is_open {
             tracing::warn!("{file} is damaged to an unknown extent: checkpointing all data that startup would need from it");
             cx.checkpoints.expedite();
         }
-        let new = found.gaps.iter().filter(|gap| !cx.repair.knows(gap)).count() as u64;
-        self.metrics.damaged += new + u64::from(found.is_open) + u64::from(found.is_header_worn);
+        let new = findings.gaps.iter().filter(|range| !cx.repair.contains_range(range)).count() as u64;
+        self.metrics.damaged += new + u64::from(findings.is_open) + u64::from(findings.is_header_worn);
         if new > 0 {
             tracing::warn!("{file} is damaged: repairing the affected records from the other owners");
             cx.repair.schedule_scan(done.segment, cx.log.progress().durable);
@@ -224,7 +224,7 @@ impl Scrub {
                 // While a manifest is being written, it is unknown which checkpoint files still exist.
                 let Some(part) = cx.checkpoints.files().get(&name).copied().filter(|_| !cx.checkpoints.is_writing_manifest())
                 else {
-                    self.next = Cursor::File(name, Some(BlockPlace::FIRST));
+                    self.next = Cursor::File(name, Some(BlockCursor::FIRST));
                     return;
                 };
                 if let Err(bad) = &done.result {
@@ -250,7 +250,7 @@ impl Scrub {
     fn end_round(&mut self) {
         self.next = Cursor::Segment(0, None);
         self.metrics.rounds += 1;
-        let Scrubbed { rounds, bytes, damaged } = self.metrics;
+        let ScrubMetrics { rounds, bytes, damaged } = self.metrics;
         tracing::info!(rounds, bytes, damaged, "scrub complete");
     }
 
@@ -258,7 +258,7 @@ impl Scrub {
         self.is_in_flight
     }
 
-    pub fn metrics(&self) -> Scrubbed {
+    pub fn metrics(&self) -> ScrubMetrics {
         self.metrics
     }
 }
@@ -266,7 +266,7 @@ impl Scrub {
 /// Scrubs one slice of a file outside the log.
 pub(in crate::storage) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &ScrubFile) -> FileScrubbed {
     let mut bytes = 0;
-    let mut look = || -> Result<Option<BlockPlace>, BadFile> {
+    let mut verify = || -> Result<Option<BlockCursor>, BadFile> {
         match job {
             ScrubFile::Checkpoint(path, from) => {
                 let file = disk.open(path, Mode::Read)?;
@@ -278,20 +278,20 @@ pub(in crate::storage) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>
                 while let Some(at) = next.filter(|at| *at < segment.end && bytes < SURVEY_BYTES) {
                     let piece = gather(disk, files, &segment.piece_from(at))?;
                     if piece.is_damaged {
-                        return Err(BadFile::Damaged(format!("there is no record after byte {at}")));
+                        return Err(BadFile::Corrupt(format!("there is no record after byte {at}")));
                     }
                     next = piece.next;
                     bytes = next.unwrap_or(segment.end) - from;
                 }
                 Ok(None)
             }
-            ScrubFile::Identity => match slots(disk)?.into_iter().find(|(_, is_whole)| *is_whole == Some(false)) {
-                Some((slot, _)) => Err(BadFile::Damaged(format!("{slot} is corrupt"))),
+            ScrubFile::Identity => match slots(disk)?.into_iter().find(|(_, is_intact)| *is_intact == Some(false)) {
+                Some((slot, _)) => Err(BadFile::Corrupt(format!("{slot} is corrupt"))),
                 None => Ok(None),
             },
         }
     };
-    let result = look().map_err(|bad| bad.to_string());
+    let result = verify().map_err(|bad| bad.to_string());
     FileScrubbed { bytes, result }
 }
 

@@ -29,7 +29,7 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct LoadPartition {
     partition: PartitionId,
-    image: ManifestEntry,
+    entry: ManifestEntry,
     actor: Actor,
 }
 
@@ -56,12 +56,12 @@ pub(in crate::storage) struct Unloader {
     next: usize,
     next_ms: Option<u64>,
     /// Partitions to load, and whether each one's job is in flight.
-    wanted: BTreeMap<PartitionId, bool>,
+    pending: BTreeMap<PartitionId, bool>,
 }
 
 impl Default for Unloader {
     fn default() -> Unloader {
-        Unloader { after_ms: UNLOAD_AFTER_MS, bytes_min: UNLOAD_BYTES_MIN, next: 0, next_ms: None, wanted: BTreeMap::new() }
+        Unloader { after_ms: UNLOAD_AFTER_MS, bytes_min: UNLOAD_BYTES_MIN, next: 0, next_ms: None, pending: BTreeMap::new() }
     }
 }
 
@@ -72,21 +72,21 @@ impl Unloader {
 
     /// True if any load is pending or in flight.
     pub fn is_loading(&self) -> bool {
-        !self.wanted.is_empty()
+        !self.pending.is_empty()
     }
 
     /// The next partition to be loaded.
     pub fn take_load(&mut self, checkpoints: &Checkpoints, identity: &Identity) -> Option<LoadPartition> {
-        let (partition, is_in_flight) = self.wanted.iter_mut().find(|(_, is_in_flight)| !**is_in_flight)?;
+        let (partition, is_in_flight) = self.pending.iter_mut().find(|(_, is_in_flight)| !**is_in_flight)?;
         *is_in_flight = true;
-        let image = checkpoints.named(usize::from(partition.0) + 1);
-        Some(LoadPartition { partition: *partition, image, actor: identity.actor })
+        let entry = checkpoints.named(usize::from(partition.0) + 1);
+        Some(LoadPartition { partition: *partition, entry, actor: identity.actor })
     }
 
     /// Installs a loaded partition and returns its ID, or an error message.
     pub fn on_loaded(&mut self, index: &mut Index, done: PartitionLoaded) -> Result<PartitionId, String> {
-        self.wanted.remove(&done.partition);
-        let trie = done.result?.take_keys(index);
+        self.pending.remove(&done.partition);
+        let trie = done.result?.take_trie(index);
         match index.partition_mut(done.partition).load(trie) {
             true => Ok(done.partition),
             false => Err("its checkpoint file does not match the unloaded index".to_string()),
@@ -94,7 +94,7 @@ impl Unloader {
     }
 
     pub fn request_load(&mut self, partition: PartitionId) {
-        self.wanted.entry(partition).or_insert(false);
+        self.pending.entry(partition).or_insert(false);
     }
 
     pub fn after_ms(&self) -> u64 {
@@ -123,10 +123,10 @@ impl Unloader {
         }
         let index = self.next % partitions.len();
         self.next = index + 1;
-        let place = &mut partitions[index];
-        let was_used = place.take_used();
+        let partition = &mut partitions[index];
+        let was_used = partition.take_used();
         // Anti-entropy needs the keys to exchange explicit contexts.
-        if was_used || !place.is_loaded() || place.trie_bytes() < self.bytes_min || !place.contexts().is_empty() {
+        if was_used || !partition.is_loaded() || partition.trie_bytes() < self.bytes_min || !partition.contexts().is_empty() {
             return None;
         }
         Some(index)
@@ -135,7 +135,7 @@ impl Unloader {
 
 /// Reads a partition's keys from its checkpoint file.
 pub(in crate::storage) fn load<D: Disk>(disk: &D, job: &LoadPartition) -> PartitionLoaded {
-    let read = read_partition(disk, job.actor, (job.partition, job.image));
+    let read = read_partition(disk, job.actor, (job.partition, job.entry));
     let result = read.map(Box::new).map_err(|(path, bad)| format!("{path} cannot be used: {bad}"));
     PartitionLoaded { partition: job.partition, result }
 }

@@ -5,12 +5,12 @@
 
 use crate::broken::mutant;
 use crate::ring::MemberId;
-use crate::storage::log::record::COMPARED_BYTES;
+use crate::storage::log::record::PARTNER_BYTES;
 use std::collections::BTreeMap;
 
 /// The completeness of a partition's local replica.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub enum Standing {
+pub enum ReplicaCompleteness {
     /// No write that this store acknowledged is missing.
     #[default]
     Complete,
@@ -23,7 +23,7 @@ pub enum Standing {
 
 /// The effect of an anti-entropy exchange on a partition's completeness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Progress {
+pub enum CompletenessProgress {
     /// It was complete already.
     Whole,
     /// More exchanges are needed.
@@ -34,62 +34,64 @@ pub enum Progress {
     Doubtful,
 }
 
-impl Standing {
+impl ReplicaCompleteness {
     /// The state immediately after data loss.
-    pub fn lost() -> Standing {
-        Standing::Incomplete { compared: BTreeMap::new() }
+    pub fn lost() -> ReplicaCompleteness {
+        ReplicaCompleteness::Incomplete { compared: BTreeMap::new() }
     }
 
     /// The number of complete owners pulled from, and the number needed, for a partition with `owners` replicas.
-    pub fn compared_of(&self, owners: usize) -> (usize, usize) {
+    pub fn exchange_progress(&self, owners: usize) -> (usize, usize) {
         let needed = needed(owners);
         match self {
-            Standing::Complete => (needed, needed),
-            Standing::Incomplete { compared } => (compared.values().filter(|complete| **complete).count(), needed),
+            ReplicaCompleteness::Complete => (needed, needed),
+            ReplicaCompleteness::Incomplete { compared: partners } => {
+                (partners.values().filter(|complete| **complete).count(), needed)
+            }
         }
     }
 
     /// Evaluates completeness, given the other owners.
-    pub(in crate::storage) fn evaluate(&self, others: &[MemberId]) -> Progress {
-        let Standing::Incomplete { compared } = self else { return Progress::Whole };
-        let (complete, needed) = self.compared_of(others.len() + 1);
+    pub(in crate::storage) fn evaluate(&self, others: &[MemberId]) -> CompletenessProgress {
+        let ReplicaCompleteness::Incomplete { compared: partners } = self else { return CompletenessProgress::Whole };
+        let (complete, needed) = self.exchange_progress(others.len() + 1);
         if !others.is_empty() && complete >= needed {
-            Progress::Restored
-        } else if others.iter().all(|other| compared.contains_key(other)) {
-            Progress::Doubtful
+            CompletenessProgress::Restored
+        } else if others.iter().all(|other| partners.contains_key(other)) {
+            CompletenessProgress::Doubtful
         } else {
-            Progress::Pending
+            CompletenessProgress::Pending
         }
     }
 
     pub(in crate::storage) fn note(&mut self, partner: MemberId, partner_is_complete: bool) {
-        if let Standing::Incomplete { compared } = self {
-            let known = compared.entry(partner).or_default();
+        if let ReplicaCompleteness::Incomplete { compared: partners } = self {
+            let known = partners.entry(partner).or_default();
             *known |= partner_is_complete;
         }
     }
 
-    /// Encodes `compared` for a log record.
-    pub(in crate::storage) fn coded(&self) -> Vec<u8> {
+    /// Encodes `partners` for a log record.
+    pub(in crate::storage) fn encoded(&self) -> Vec<u8> {
         match self {
-            Standing::Complete => Vec::new(),
-            Standing::Incomplete { compared } => compared
+            ReplicaCompleteness::Complete => Vec::new(),
+            ReplicaCompleteness::Incomplete { compared: partners } => partners
                 .iter()
                 .flat_map(|(member, complete)| member.0.to_le_bytes().into_iter().chain([u8::from(*complete)]))
                 .collect(),
         }
     }
 
-    /// Inverse of [`coded`](Standing::coded).
-    pub(in crate::storage) fn decoded(incomplete: bool, compared: &[u8]) -> Standing {
+    /// Inverse of [`encoded`](ReplicaCompleteness::encoded).
+    pub(in crate::storage) fn decode(incomplete: bool, partners: &[u8]) -> ReplicaCompleteness {
         if !incomplete {
-            return Standing::Complete;
+            return ReplicaCompleteness::Complete;
         }
         let one = |bytes: &[u8]| {
-            let (member, complete) = bytes.split_at(COMPARED_BYTES - 1);
+            let (member, complete) = bytes.split_at(PARTNER_BYTES - 1);
             (MemberId(u128::from_le_bytes(member.try_into().expect("sixteen bytes"))), complete[0] != 0)
         };
-        Standing::Incomplete { compared: compared.chunks_exact(COMPARED_BYTES).map(one).collect() }
+        ReplicaCompleteness::Incomplete { compared: partners.chunks_exact(PARTNER_BYTES).map(one).collect() }
     }
 }
 
@@ -104,27 +106,29 @@ fn needed(owners: usize) -> usize {
 mod tests {
     use super::*;
 
-    fn standing(compared: &[(u128, bool)]) -> Standing {
-        Standing::Incomplete { compared: compared.iter().map(|(member, complete)| (MemberId(*member), *complete)).collect() }
+    fn completeness(partners: &[(u128, bool)]) -> ReplicaCompleteness {
+        ReplicaCompleteness::Incomplete {
+            compared: partners.iter().map(|(member, complete)| (MemberId(*member), *complete)).collect(),
+        }
     }
 
     #[test]
     fn restoring_one_of_three_owners_needs_both_others_complete() {
         let others = [MemberId(2), MemberId(3)];
-        let judged = |compared: &[(u128, bool)]| standing(compared).evaluate(&others);
-        assert_eq!(judged(&[]), Progress::Pending);
-        assert_eq!(judged(&[(2, true)]), Progress::Pending);
-        assert_eq!(judged(&[(2, true), (3, true)]), Progress::Restored);
-        assert_eq!(judged(&[(2, true), (3, false)]), Progress::Doubtful);
-        assert_eq!(Standing::Complete.evaluate(&others), Progress::Whole);
+        let evaluate = |partners: &[(u128, bool)]| completeness(partners).evaluate(&others);
+        assert_eq!(evaluate(&[]), CompletenessProgress::Pending);
+        assert_eq!(evaluate(&[(2, true)]), CompletenessProgress::Pending);
+        assert_eq!(evaluate(&[(2, true), (3, true)]), CompletenessProgress::Restored);
+        assert_eq!(evaluate(&[(2, true), (3, false)]), CompletenessProgress::Doubtful);
+        assert_eq!(ReplicaCompleteness::Complete.evaluate(&others), CompletenessProgress::Whole);
     }
 
     #[test]
     fn a_sole_owner_completes_immediately_and_reports_possible_loss() {
-        assert_eq!(Standing::lost().evaluate(&[]), Progress::Doubtful);
+        assert_eq!(ReplicaCompleteness::lost().evaluate(&[]), CompletenessProgress::Doubtful);
         assert_eq!(
-            standing(&[(2, true)]).evaluate(&[MemberId(2)]),
-            Progress::Restored,
+            completeness(&[(2, true)]).evaluate(&[MemberId(2)]),
+            CompletenessProgress::Restored,
             "of two owners the other one has every write"
         );
     }
@@ -140,12 +144,12 @@ mod tests {
 
     #[test]
     fn partner_completeness_is_sticky_and_round_trips() {
-        let mut one = Standing::lost();
+        let mut one = ReplicaCompleteness::lost();
         one.note(MemberId(5), true);
         one.note(MemberId(5), false);
         one.note(MemberId(u128::MAX), false);
-        assert_eq!(one, standing(&[(5, true), (u128::MAX, false)]));
-        assert_eq!(Standing::decoded(true, &one.coded()), one);
-        assert_eq!(Standing::decoded(false, &[]), Standing::Complete);
+        assert_eq!(one, completeness(&[(5, true), (u128::MAX, false)]));
+        assert_eq!(ReplicaCompleteness::decode(true, &one.encoded()), one);
+        assert_eq!(ReplicaCompleteness::decode(false, &[]), ReplicaCompleteness::Complete);
     }
 }

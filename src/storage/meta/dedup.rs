@@ -1,11 +1,11 @@
 //! Dedup records, which let a coordinator recognize a client's retry after a restart.
 
-use crate::storage::log::record::RetryRecord;
+use crate::storage::log::record::DedupRecord;
 use crate::vclock::{Dot, Seen};
 
 /// A dedup record for a client's write. The coordinator's local replica logs it with the entry.
 #[derive(Clone, PartialEq, Debug)]
-pub struct RetryNote {
+pub struct DedupEntry {
     /// The client's session.
     pub session: u64,
     /// The request number within the session.
@@ -22,17 +22,17 @@ pub struct RetryNote {
     pub covered: Seen,
 }
 
-impl RetryNote {
-    /// Converts to the log form. `covered` is the encoding of `self.covered`.
-    pub(in crate::storage) fn record<'a>(&self, covered: &'a [u8]) -> RetryRecord<'a> {
-        RetryRecord {
+impl DedupEntry {
+    /// Converts to the log form. `superseded` is the encoding of `self.covered`.
+    pub(in crate::storage) fn record<'a>(&self, superseded: &'a [u8]) -> DedupRecord<'a> {
+        DedupRecord {
             session: self.session,
             number: self.number,
             digest: self.digest,
             wall_ms: self.wall_ms,
             first_counter: self.first.counter,
             count: self.count,
-            covered,
+            covered: superseded,
         }
     }
 }

@@ -37,39 +37,39 @@ pub struct Identity {
     pub first_segment: u32,
     /// Previous generations, newest first, padded with zeros. Every generation is recorded before it does anything else, so if a
     /// peer has seen one within this range that is not listed, this data directory is a stale copy.
-    pub past: [Start; PAST_STARTS],
+    pub past: [Start; PAST_GENERATIONS],
     /// Incremented on every slot write; the slot with the higher number wins.
     pub sequence: u64,
 }
 
 /// Number of previous generations kept, limited by the slot size.
-pub const PAST_STARTS: usize = 12;
+pub const PAST_GENERATIONS: usize = 12;
 
 impl Identity {
     /// The identity of a store that has never been started and belongs to no cluster.
     pub(in crate::storage) fn new(member: MemberId, actor: Actor) -> Identity {
-        let past = [Start(0); PAST_STARTS];
+        let past = [Start(0); PAST_GENERATIONS];
         Identity { member, actor, start: Start(0), cluster: None, segment: 0, first_segment: 0, past, sequence: 0 }
     }
 
-    /// Advances to generation `start`, adding the current one to the history.
-    pub(in crate::storage) fn begin(self, start: Start) -> Identity {
+    /// Advances to generation `generation`, adding the current one to the history.
+    pub(in crate::storage) fn begin(self, generation: Start) -> Identity {
         let mut past = self.past;
         if self.start.0 > 0 {
             past.rotate_right(1);
             past[0] = self.start;
         }
-        Identity { start, past, ..self }
+        Identity { start: generation, past, ..self }
     }
 
     /// Like [`Identity::begin`], but keeps the oldest recorded generation. Peers detect a stale copy only while its history reaches
     /// back before the generations it missed, so a supervisor's restart loop must not push that history out.
-    pub(in crate::storage) fn begin_after_refusal(self, start: Start) -> Identity {
-        let mut begun = self.begin(start);
+    pub(in crate::storage) fn begin_after_refusal(self, generation: Start) -> Identity {
+        let mut next = self.begin(generation);
         if let [.., oldest @ Start(1..)] = self.past {
-            begun.past[PAST_STARTS - 1] = oldest;
+            next.past[PAST_GENERATIONS - 1] = oldest;
         }
-        begun
+        next
     }
 }
 
@@ -143,7 +143,7 @@ pub enum IdentityError {
 const MAGIC: [u8; 8] = *b"HENGNODE";
 const VERSION: u32 = 1;
 const SLOT_BYTES: usize = 4_096;
-const CODED_BYTES: usize = 128;
+const ENCODED_BYTES: usize = 128;
 const FLAG_CLUSTER: u32 = 1;
 const SLOTS: [&str; 2] = ["NODE.0", "NODE.1"];
 
@@ -160,7 +160,7 @@ pub fn load_identity<D: Disk>(disk: &D) -> Result<Option<Identity>, IdentityErro
             opened => opened?,
         };
         present += 1;
-        let mut bytes = [0; CODED_BYTES];
+        let mut bytes = [0; ENCODED_BYTES];
         let count = disk.read_at(&file, 0, &mut bytes)?;
         match decode(&bytes[..count]) {
             Some(Ok(identity)) if found.is_none_or(|other| other.sequence < identity.sequence) => found = Some(identity),
@@ -177,16 +177,16 @@ pub fn load_identity<D: Disk>(disk: &D) -> Result<Option<Identity>, IdentityErro
 
 /// Each slot's file name and whether it is intact; `None` if the file is missing.
 pub(in crate::storage) fn slots<D: Disk>(disk: &D) -> Result<Vec<(&'static str, Option<bool>)>, DiskError> {
-    let whole = |slot| match disk.open(slot, Mode::Read) {
+    let check_slot = |slot| match disk.open(slot, Mode::Read) {
         Err(error) if error.reason == Reason::NotFound => Ok((slot, None)),
         Err(error) => Err(error),
         Ok(file) => {
-            let mut bytes = [0; CODED_BYTES];
+            let mut bytes = [0; ENCODED_BYTES];
             let count = disk.read_at(&file, 0, &mut bytes)?;
             Ok((slot, Some(decode(&bytes[..count]).is_some())))
         }
     };
-    SLOTS.into_iter().map(whole).collect()
+    SLOTS.into_iter().map(check_slot).collect()
 }
 
 /// Durably writes both slots, with consecutive sequence numbers. Returns the identity as stored in the second.
@@ -217,7 +217,7 @@ fn store_slot<D: Disk>(disk: &D, identity: Identity) -> Result<Identity, DiskErr
 
 /// The next generation: above `last`, and at least the wall clock in seconds, so that a stale copy of the data directory also skips
 /// past the generations it missed.
-pub(in crate::storage) fn next_start(last: Start, wall_ms: u64) -> Option<Start> {
+pub(in crate::storage) fn next_generation(last: Start, wall_ms: u64) -> Option<Start> {
     let wall = u32::try_from(wall_ms / 1_000).unwrap_or(u32::MAX);
     Some(Start(last.0.checked_add(1)?.max(wall)))
 }
@@ -234,8 +234,8 @@ pub(in crate::storage) fn encode(identity: &Identity) -> Vec<u8> {
     slot.extend_from_slice(&identity.segment.to_le_bytes());
     slot.extend_from_slice(&identity.cluster.map_or(0, |cluster| cluster.0).to_le_bytes());
     slot.extend_from_slice(&identity.first_segment.to_le_bytes());
-    identity.past.iter().for_each(|start| slot.extend_from_slice(&start.0.to_le_bytes()));
-    slot.resize(CODED_BYTES - 4, 0);
+    identity.past.iter().for_each(|generation| slot.extend_from_slice(&generation.0.to_le_bytes()));
+    slot.resize(ENCODED_BYTES - 4, 0);
     slot.extend_from_slice(&crc32c::crc32c(&slot).to_le_bytes());
     slot.resize(SLOT_BYTES, 0);
     slot
@@ -243,11 +243,11 @@ pub(in crate::storage) fn encode(identity: &Identity) -> Vec<u8> {
 
 /// Returns `None` for a truncated or corrupt slot, and `Err` with the format version for an intact but unsupported one.
 pub(in crate::storage) fn decode(bytes: &[u8]) -> Option<Result<Identity, u32>> {
-    let (coded, crc) = bytes.split_at_checked(CODED_BYTES - 4)?;
-    if coded[..8] != MAGIC || *crc != crc32c::crc32c(coded).to_le_bytes() {
+    let (encoded, crc) = bytes.split_at_checked(ENCODED_BYTES - 4)?;
+    if encoded[..8] != MAGIC || *crc != crc32c::crc32c(encoded).to_le_bytes() {
         return None;
     }
-    let mut reader = Reader::new(&coded[8..]);
+    let mut reader = Reader::new(&encoded[8..]);
     let version = reader.u32()?;
     if version != VERSION {
         return Some(Err(version));
@@ -256,16 +256,16 @@ pub(in crate::storage) fn decode(bytes: &[u8]) -> Option<Result<Identity, u32>> 
     let sequence = reader.u64()?;
     let member = MemberId(reader.u128()?);
     let actor = Actor(reader.u64()?);
-    let start = Start(reader.u32()?);
+    let generation = Start(reader.u32()?);
     let segment = reader.u32()?;
     let cluster = ClusterId(reader.u128()?);
     let cluster = (flags & FLAG_CLUSTER != 0).then_some(cluster);
     let first_segment = reader.u32()?;
-    let mut past = [Start(0); PAST_STARTS];
-    for start in &mut past {
-        *start = Start(reader.u32()?);
+    let mut past = [Start(0); PAST_GENERATIONS];
+    for generation in &mut past {
+        *generation = Start(reader.u32()?);
     }
-    Some(Ok(Identity { member, actor, start, cluster, segment, first_segment, past, sequence }))
+    Some(Ok(Identity { member, actor, start: generation, cluster, segment, first_segment, past, sequence }))
 }
 
 impl Reader<'_> {
@@ -280,20 +280,20 @@ mod tests {
 
     #[test]
     fn generations_increase_and_are_at_least_the_wall_clock() {
-        assert_eq!(next_start(Start(7), 5_000), Some(Start(8)));
-        assert_eq!(next_start(Start(7), 9_999_999), Some(Start(9_999)));
-        assert_eq!(next_start(Start(7), u64::MAX), Some(Start(u32::MAX)));
-        assert_eq!(next_start(Start(u32::MAX), 0), None);
+        assert_eq!(next_generation(Start(7), 5_000), Some(Start(8)));
+        assert_eq!(next_generation(Start(7), 9_999_999), Some(Start(9_999)));
+        assert_eq!(next_generation(Start(7), u64::MAX), Some(Start(u32::MAX)));
+        assert_eq!(next_generation(Start(u32::MAX), 0), None);
     }
 
     #[test]
     fn generation_history_is_bounded_and_newest_first() {
         let mut identity = Identity::new(MemberId(1), Actor(2));
-        for start in 1..=20 {
-            identity = identity.begin(Start(start * 10));
-            let past: Vec<u32> = identity.past.iter().map(|start| start.0).filter(|start| *start > 0).collect();
-            let expected: Vec<u32> = (1..start).rev().take(PAST_STARTS).map(|start| start * 10).collect();
-            assert_eq!((identity.start, past), (Start(start * 10), expected));
+        for generation in 1..=20 {
+            identity = identity.begin(Start(generation * 10));
+            let past: Vec<u32> = identity.past.iter().map(|generation| generation.0).filter(|generation| *generation > 0).collect();
+            let expected: Vec<u32> = (1..generation).rev().take(PAST_GENERATIONS).map(|generation| generation * 10).collect();
+            assert_eq!((identity.start, past), (Start(generation * 10), expected));
         }
     }
 
@@ -312,11 +312,11 @@ mod tests {
             };
             let slot = encode(&identity);
             assert_eq!(slot.len(), SLOT_BYTES);
-            assert_eq!(decode(&slot[..CODED_BYTES]), Some(Ok(identity)));
-            for bit in 0..CODED_BYTES * 8 {
+            assert_eq!(decode(&slot[..ENCODED_BYTES]), Some(Ok(identity)));
+            for bit in 0..ENCODED_BYTES * 8 {
                 let mut flipped = slot.clone();
                 flipped[bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(decode(&flipped[..CODED_BYTES]), None);
+                assert_eq!(decode(&flipped[..ENCODED_BYTES]), None);
             }
         }
     }

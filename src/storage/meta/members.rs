@@ -6,7 +6,7 @@
 use crate::limits::{ENDED_ACTORS_MAX, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
 use crate::message::{EndedActor, MemberRecord};
 use crate::ring::MemberId;
-use crate::storage::log::record::{ENDED_BYTES, MemberNote};
+use crate::storage::log::record::{ENDED_BYTES, LoggedMember};
 use crate::vclock::{Actor, Start};
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ pub(in crate::storage) struct Members {
 
 impl Members {
     /// Replays a member record. The error describes the invalid field.
-    pub(in crate::storage) fn replay(&mut self, note: &MemberNote<'_>) -> Result<(), String> {
-        let record = decoded(note)?;
+    pub(in crate::storage) fn replay(&mut self, logged: &LoggedMember<'_>) -> Result<(), String> {
+        let record = decode(logged)?;
         if self.records.get(&record.member).is_none_or(|known| record.supersedes(known)) {
             self.records.insert(record.member, record);
         }
@@ -27,10 +27,10 @@ impl Members {
     }
 
     /// Like `replay`, but logs a warning for an invalid record.
-    pub(in crate::storage) fn replay_or_warn(&mut self, note: &MemberNote<'_>) {
-        if let Err(reason) = self.replay(note) {
+    pub(in crate::storage) fn replay_or_warn(&mut self, logged: &LoggedMember<'_>) {
+        if let Err(reason) = self.replay(logged) {
             tracing::warn!(
-                member = %note.member,
+                member = %logged.member,
                 "ignoring an invalid member record in the log ({reason}); using the member's address from cluster formation"
             );
         }
@@ -40,14 +40,14 @@ impl Members {
         self.records.values()
     }
 
-    /// Stores `record` if it is newer and differs in a way that must be logged. `own` is true for the local member.
-    pub(in crate::storage) fn update(&mut self, record: &MemberRecord, own: bool) -> bool {
-        let matters = |record: &MemberRecord| {
-            let start = if own { None } else { Some((record.actor, record.start)) };
-            (start, record.address.clone(), record.ended.clone())
+    /// Stores `record` if it is newer and differs in a way that must be logged. `is_local` is true for the local member.
+    pub(in crate::storage) fn update(&mut self, record: &MemberRecord, is_local: bool) -> bool {
+        let logged_fields = |record: &MemberRecord| {
+            let generation = if is_local { None } else { Some((record.actor, record.start)) };
+            (generation, record.address.clone(), record.ended.clone())
         };
         if let Some(known) = self.records.get(&record.member)
-            && (!record.supersedes(known) || matters(record) == matters(known))
+            && (!record.supersedes(known) || logged_fields(record) == logged_fields(known))
         {
             return false;
         }
@@ -56,42 +56,42 @@ impl Members {
     }
 }
 
-/// Calls `take` with the log representation of `record`.
-pub(in crate::storage) fn with_note(record: &MemberRecord, take: impl FnOnce(MemberNote<'_>)) {
+/// Calls `visit` with the log representation of `record`.
+pub(in crate::storage) fn with_logged_member(record: &MemberRecord, visit: impl FnOnce(LoggedMember<'_>)) {
     let ended = |ended: &EndedActor| ended.actor.0.to_le_bytes().into_iter().chain(ended.last.0.to_le_bytes()).collect::<Vec<u8>>();
     let ended: Vec<u8> = record.ended.iter().flat_map(ended).collect();
-    let MemberRecord { member, actor, start, nonce, incarnation, .. } = *record;
+    let MemberRecord { member, actor, start: generation, nonce, incarnation, .. } = *record;
     let (name, address) = (record.name.as_bytes(), record.address.as_bytes());
-    take(MemberNote { member, actor, start, nonce, incarnation, name, address, ended: &ended });
+    visit(LoggedMember { member, actor, start: generation, nonce, incarnation, name, address, ended: &ended });
 }
 
-/// Inverse of [`with_note`]. The error describes the invalid field.
-pub(in crate::storage) fn decoded(note: &MemberNote<'_>) -> Result<MemberRecord, String> {
-    let text = |what: &str, bytes: &[u8], max: usize| match std::str::from_utf8(bytes) {
+/// Inverse of [`with_logged_member`]. The error describes the invalid field.
+pub(in crate::storage) fn decode(logged: &LoggedMember<'_>) -> Result<MemberRecord, String> {
+    let text = |field: &str, bytes: &[u8], max: usize| match std::str::from_utf8(bytes) {
         Ok(text) if text.len() <= max => Ok(text.to_string()),
-        Ok(text) => Err(format!("its {what} has {} bytes, and at most {max} are allowed", text.len())),
-        Err(_) => Err(format!("its {what} is not UTF-8")),
+        Ok(text) => Err(format!("its {field} has {} bytes, and at most {max} are allowed", text.len())),
+        Err(_) => Err(format!("its {field} is not UTF-8")),
     };
-    let one = |bytes: &[u8]| {
+    let decode_ended = |bytes: &[u8]| {
         let (actor, last) = bytes.split_at(size_of::<u64>());
         let actor = Actor(u64::from_le_bytes(actor.try_into().expect("eight bytes")));
         EndedActor { actor, last: Start(u32::from_le_bytes(last.try_into().expect("four bytes"))) }
     };
-    let ended: Vec<EndedActor> = note.ended.chunks_exact(ENDED_BYTES).map(one).collect();
+    let ended: Vec<EndedActor> = logged.ended.chunks_exact(ENDED_BYTES).map(decode_ended).collect();
     if ended.len() > ENDED_ACTORS_MAX {
         return Err(format!("it has {} retired actors, and at most {ENDED_ACTORS_MAX} are allowed", ended.len()));
     }
-    let MemberNote { member, actor, start, nonce, incarnation, .. } = *note;
-    let name = text("name", note.name, MEMBER_NAME_BYTES_MAX)?;
-    let address = text("address", note.address, MEMBER_ADDRESS_BYTES_MAX)?;
-    Ok(MemberRecord { member, actor, ended, start, nonce, incarnation, name, address, incomplete: 0 })
+    let LoggedMember { member, actor, start: generation, nonce, incarnation, .. } = *logged;
+    let name = text("name", logged.name, MEMBER_NAME_BYTES_MAX)?;
+    let address = text("address", logged.address, MEMBER_ADDRESS_BYTES_MAX)?;
+    Ok(MemberRecord { member, actor, ended, start: generation, nonce, incarnation, name, address, incomplete: 0 })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn record(start: u32, incarnation: u32, address: &str) -> MemberRecord {
+    fn record(generation: u32, incarnation: u32, address: &str) -> MemberRecord {
         MemberRecord {
             member: MemberId(u128::MAX - 4),
             actor: Actor(5),
@@ -99,7 +99,7 @@ mod tests {
                 EndedActor { actor: Actor(3), last: Start(8) },
                 EndedActor { actor: Actor(u64::MAX), last: Start(u32::MAX) },
             ],
-            start: Start(start),
+            start: Start(generation),
             nonce: 77,
             incarnation,
             name: "stone-4".into(),
@@ -109,7 +109,7 @@ mod tests {
     }
 
     fn replay(members: &mut Members, record: &MemberRecord) {
-        with_note(record, |note| members.replay(&note).expect("it makes sense"));
+        with_logged_member(record, |logged| members.replay(&logged).expect("it makes sense"));
     }
 
     #[test]
@@ -128,18 +128,18 @@ mod tests {
         let known = record(9, 0, "10.0.0.4:7400");
         let mut members = Members::default();
         replay(&mut members, &known);
-        with_note(&record(10, 0, "x"), |note| {
+        with_logged_member(&record(10, 0, "x"), |logged| {
             let long = [b'a'; MEMBER_ADDRESS_BYTES_MAX + 1];
             let many = vec![0; ENDED_BYTES * (ENDED_ACTORS_MAX + 1)];
             let wrong = [
-                (MemberNote { name: b"\xff\xfe", ..note }, "its name is not UTF-8"),
-                (MemberNote { address: &long, ..note }, "its address has 262 bytes"),
-                (MemberNote { ended: &many, ..note }, "it has 65 retired actors"),
+                (LoggedMember { name: b"\xff\xfe", ..logged }, "its name is not UTF-8"),
+                (LoggedMember { address: &long, ..logged }, "its address has 262 bytes"),
+                (LoggedMember { ended: &many, ..logged }, "it has 65 retired actors"),
             ];
-            for (note, said) in wrong {
-                let reason = members.replay(&note).expect_err("it makes no sense");
-                assert!(reason.contains(said), "{reason}");
-                members.replay_or_warn(&note);
+            for (logged, expected) in wrong {
+                let reason = members.replay(&logged).expect_err("it makes no sense");
+                assert!(reason.contains(expected), "{reason}");
+                members.replay_or_warn(&logged);
             }
         });
         assert_eq!(members.iter().collect::<Vec<_>>(), [&known]);

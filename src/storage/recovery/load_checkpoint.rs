@@ -3,10 +3,10 @@
 use super::replay::Replay;
 use crate::message::Position;
 use crate::ring::PartitionId;
-use crate::storage::checkpoint::file::{BadFile, Header, damaged};
-use crate::storage::checkpoint::global::take_block;
-use crate::storage::checkpoint::manifest::{Copies, Manifest, ManifestEntry, Part, image_path};
-use crate::storage::checkpoint::reader::{read_image, read_partition, read_spare, retry_once};
+use crate::storage::checkpoint::file::{BadFile, Header, corrupt};
+use crate::storage::checkpoint::global::decode_global_block;
+use crate::storage::checkpoint::manifest::{Manifest, ManifestCopies, ManifestEntry, Part, checkpoint_path};
+use crate::storage::checkpoint::reader::{read_part, read_partition, read_spare, retry_once};
 use crate::storage::checkpoint::{MANIFEST_PATHS, PartitionDecoder};
 use crate::storage::io::disk::{Call, Disk, DiskError, Reason};
 use crate::storage::log::error::RecoveryError;
@@ -15,34 +15,34 @@ use crate::storage::meta::identity::Identity;
 use std::collections::BTreeSet;
 
 /// A loaded checkpoint.
-pub(in crate::storage) struct Loaded {
+pub(in crate::storage) struct LoadedCheckpoint {
     /// The restored state, ready for replay of the rest of the WAL.
     pub replay: Replay,
     /// The manifest that was used.
     pub manifest: Manifest,
     /// Files to rewrite or quarantine.
-    pub corruption: Corruption,
+    pub corruption: CheckpointCorruption,
 }
 
 /// Corruption in a checkpoint that is still usable.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(in crate::storage) struct Corruption {
+pub(in crate::storage) struct CheckpointCorruption {
     /// The manifest's two copies differ.
     pub manifest: bool,
     /// The store-wide tables were read from their spare copy.
-    pub tables: bool,
+    pub global: bool,
     /// Partitions whose checkpoint files are unreadable.
     pub partitions: Vec<PartitionId>,
     /// Paths of the corrupt files.
     pub files: Vec<String>,
 }
 
-impl Corruption {
+impl CheckpointCorruption {
     /// The manifest's entries indexed by part, with those of unreadable partitions cleared.
-    pub(in crate::storage) fn usable_images(&self, manifest: Manifest) -> Vec<ManifestEntry> {
+    pub(in crate::storage) fn usable_entries(&self, manifest: Manifest) -> Vec<ManifestEntry> {
         let is_lost =
             |part: &Part| matches!(part, Part::Partition(partition) if self.partitions.contains(&PartitionId(*partition)));
-        manifest.images.into_iter().map(|(part, named)| if is_lost(&part) { ManifestEntry::default() } else { named }).collect()
+        manifest.entries.into_iter().map(|(part, entry)| if is_lost(&part) { ManifestEntry::default() } else { entry }).collect()
     }
 }
 
@@ -52,9 +52,9 @@ pub(in crate::storage) struct LoadOutcome {
     /// The LSN up to which the manifest proves that the WAL was durable.
     pub proven: Position,
     /// `None` if the checkpoint is missing or unusable.
-    pub loaded: Option<Box<Loaded>>,
+    pub loaded: Option<Box<LoadedCheckpoint>>,
     /// The corrupt files of an unusable checkpoint.
-    pub refused: Vec<String>,
+    pub rejected: Vec<String>,
 }
 
 /// Loads a store's checkpoint. Corrupt files are logged and ignored.
@@ -62,25 +62,26 @@ pub(in crate::storage) struct LoadOutcome {
 /// # Errors
 /// A file was written by a newer version of henge, or opening it failed with an I/O error, which is no evidence of corruption.
 pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result<LoadOutcome, RecoveryError> {
-    let copies = Copies::read(disk);
-    let mut refused = Vec::new();
+    let copies = ManifestCopies::read(disk);
+    let mut rejected = Vec::new();
     for (path, bad) in copies.bad {
         report(&path, bad, "using the other copy of the manifest if it is intact")?;
-        refused.push(path);
+        rejected.push(path);
     }
     // A manifest with a different actor belongs to an abandoned WAL.
     let Some(manifest) = copies.manifest.filter(|manifest| manifest.header.actor == identity.actor) else {
-        return Ok(LoadOutcome { refused, ..LoadOutcome::default() });
+        return Ok(LoadOutcome { rejected, ..LoadOutcome::default() });
     };
     let proven = manifest.proven();
-    let corruption = Corruption { manifest: !copies.are_same, files: refused.clone(), ..Corruption::default() };
-    match Loaded::read(disk, manifest, corruption) {
-        Ok(Some(loaded)) => Ok(LoadOutcome { proven, loaded: Some(Box::new(loaded)), refused: Vec::new() }),
-        Ok(None) => Ok(LoadOutcome { proven, loaded: None, refused }),
+    let corruption =
+        CheckpointCorruption { manifest: !copies.are_same, files: rejected.clone(), ..CheckpointCorruption::default() };
+    match LoadedCheckpoint::read(disk, manifest, corruption) {
+        Ok(Some(loaded)) => Ok(LoadOutcome { proven, loaded: Some(Box::new(loaded)), rejected: Vec::new() }),
+        Ok(None) => Ok(LoadOutcome { proven, loaded: None, rejected }),
         Err((path, bad)) => {
             report(&path, bad, "replaying the whole log and rebuilding the checkpoint")?;
-            refused.push(path);
-            Ok(LoadOutcome { proven, loaded: None, refused })
+            rejected.push(path);
+            Ok(LoadOutcome { proven, loaded: None, rejected })
         }
     }
 }
@@ -90,7 +91,7 @@ fn report(path: &str, bad: BadFile, consequence: &str) -> Result<(), RecoveryErr
     match bad {
         BadFile::Version(_) => Err(RecoveryError::Newer { file: path.to_string(), offset: 0, found: bad.to_string() }),
         BadFile::Disk(error) if !is_corruption(&error) => Err(error.into()),
-        BadFile::Damaged(_) | BadFile::Disk(_) => {
+        BadFile::Corrupt(_) | BadFile::Disk(_) => {
             tracing::warn!("{path} cannot be used ({bad}): {consequence}");
             Ok(())
         }
@@ -102,97 +103,103 @@ fn is_corruption(error: &DiskError) -> bool {
     error.reason == Reason::NotFound || error.call == Call::Read
 }
 
-impl Loaded {
+impl LoadedCheckpoint {
     /// Loads the manifest's files. Returns `None` if they would save no replay, and an error with the path if an essential file is
     /// unusable.
-    fn read<D: Disk>(disk: &D, manifest: Manifest, mut corruption: Corruption) -> Result<Option<Loaded>, (String, BadFile)> {
-        let tables = manifest.images.get(&Part::Tables).copied().unwrap_or_default();
-        if manifest.from() == Position(0) || tables.number == 0 {
+    fn read<D: Disk>(
+        disk: &D,
+        manifest: Manifest,
+        mut corruption: CheckpointCorruption,
+    ) -> Result<Option<LoadedCheckpoint>, (String, BadFile)> {
+        let global = manifest.entries.get(&Part::Global).copied().unwrap_or_default();
+        if manifest.min_reflected() == Position(0) || global.number == 0 {
             return Ok(None);
         }
-        let take = |replay: &mut Replay, header: &Header, kind: u8, body: &[u8]| apply_tables_block(replay, header, (kind, body));
-        let whole = retry_once(|| {
+        let take = |replay: &mut Replay, header: &Header, kind: u8, body: &[u8]| apply_global_block(replay, header, (kind, body));
+        let primary = retry_once(|| {
             let mut replay = Replay::default();
-            read_image(disk, manifest.header.actor, (Part::Tables, tables), |header, kind, body| {
+            read_part(disk, manifest.header.actor, (Part::Global, global), |header, kind, body| {
                 take(&mut replay, header, kind, body)
             })?;
             Ok(replay)
         });
-        let mut replay = match whole {
+        let mut replay = match primary {
             Ok(replay) => replay,
-            Err((path, bad @ (BadFile::Damaged(_) | BadFile::Disk(_)))) => {
+            Err((path, bad @ (BadFile::Corrupt(_) | BadFile::Disk(_)))) => {
                 tracing::warn!("{path} cannot be used ({bad}): rebuilding it from redundant data");
                 let mut replay = Replay::default();
-                read_spare(disk, manifest.header.actor, tables, |header, kind, body| take(&mut replay, header, kind, body))?;
-                corruption.tables = true;
+                read_spare(disk, manifest.header.actor, global, |header, kind, body| take(&mut replay, header, kind, body))?;
+                corruption.global = true;
                 corruption.files.push(path);
                 replay
             }
             Err(newer) => return Err(newer),
         };
         let partitions = replay.index.as_ref().map_or(0, |index| index.partitions().len());
-        if manifest.images.len() != partitions + 1
-            || (0..partitions).any(|at| !manifest.images.contains_key(&Part::Partition(at as u16)))
+        if manifest.entries.len() != partitions + 1
+            || (0..partitions).any(|at| !manifest.entries.contains_key(&Part::Partition(at as u16)))
         {
-            return Err((MANIFEST_PATHS[0].to_string(), damaged("its partitions do not match the cluster's")));
+            return Err((MANIFEST_PATHS[0].to_string(), corrupt("its partitions do not match the cluster's")));
         }
-        replay.reflects = manifest.images.values().map(|named| named.reflects).collect();
+        replay.reflects = manifest.entries.values().map(|entry| entry.reflects).collect();
         let actor = manifest.header.actor;
-        let read = |(partition, named): (PartitionId, ManifestEntry)| {
-            (partition, named.number, read_partition(disk, actor, (partition, named)))
+        let read = |(partition, entry): (PartitionId, ManifestEntry)| {
+            (partition, entry.number, read_partition(disk, actor, (partition, entry)))
         };
-        let mut refused = None;
+        let mut rejected = None;
         let mut put = |(partition, number, read): (PartitionId, u64, Result<PartitionDecoder, (String, BadFile)>)| {
             let index = replay.index.as_mut().expect("there are partitions");
-            match read.and_then(|decoder| decoder.finish(index).map_err(|bad| (image_path(number), bad))) {
+            match read.and_then(|decoder| decoder.finish(index).map_err(|bad| (checkpoint_path(number), bad))) {
                 Ok(()) => {}
-                Err((path, bad @ BadFile::Damaged(_))) => lose(&mut replay, &mut corruption, (partition, path, bad)),
+                Err((path, bad @ BadFile::Corrupt(_))) => mark_lost(&mut replay, &mut corruption, (partition, path, bad)),
                 Err((path, BadFile::Disk(error))) if is_corruption(&error) => {
-                    lose(&mut replay, &mut corruption, (partition, path, error.into()));
+                    mark_lost(&mut replay, &mut corruption, (partition, path, error.into()));
                 }
-                Err(other) => refused = refused.take().or(Some(other)),
+                Err(other) => rejected = rejected.take().or(Some(other)),
             }
         };
-        let images: Vec<(PartitionId, ManifestEntry)> = manifest
-            .images
+        let entries: Vec<(PartitionId, ManifestEntry)> = manifest
+            .entries
             .iter()
-            .filter_map(|(part, named)| match part {
-                Part::Partition(partition) if named.number > 0 => Some((PartitionId(*partition), *named)),
+            .filter_map(|(part, entry)| match part {
+                Part::Partition(partition) if entry.number > 0 => Some((PartitionId(*partition), *entry)),
                 _ => None,
             })
             .collect();
         // Load in parallel: the producer reads the first file of each pair and the consumer the second.
         disk.pipe(
-            |hand_over| images.chunks(2).for_each(|two| hand_over((read(two[0]), two.get(1).copied()))),
+            |send| entries.chunks(2).for_each(|pair| send((read(pair[0]), pair.get(1).copied()))),
             |(first, second)| {
                 put(first);
                 second.into_iter().for_each(|second| put(read(second)));
             },
         );
-        if let Some(refused) = refused {
-            return Err(refused);
+        if let Some(rejected) = rejected {
+            return Err(rejected);
         }
-        Ok(Some(Loaded { replay, manifest, corruption }))
+        Ok(Some(LoadedCheckpoint { replay, manifest, corruption }))
     }
 }
 
 /// Records that a partition's checkpoint file is unreadable.
-fn lose(replay: &mut Replay, corruption: &mut Corruption, (partition, path, bad): (PartitionId, String, BadFile)) {
+fn mark_lost(replay: &mut Replay, corruption: &mut CheckpointCorruption, (partition, path, bad): (PartitionId, String, BadFile)) {
     tracing::warn!(partition = partition.0, "checkpoint file {path} cannot be used ({bad})");
-    replay.lose(partition);
+    replay.mark_lost(partition);
     corruption.partitions.push(partition);
     corruption.files.push(path);
 }
 
-fn apply_tables_block(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> Result<(), BadFile> {
-    let mut healed = BTreeSet::new();
-    take_block(block, &mut healed, |record| match record {
+fn apply_global_block(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> Result<(), BadFile> {
+    let mut repaired = BTreeSet::new();
+    decode_global_block(block, &mut repaired, |record| match record {
         Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => {
             replay.apply_from_checkpoint(header.position, record)
         }
-        Record::Entry { partition, retry: Some(retry), key: [], entry: [], .. } => replay.on_retry(PartitionId(*partition), retry),
+        Record::Entry { partition, retry: Some(dedup_entry), key: [], entry: [], .. } => {
+            replay.on_retry(PartitionId(*partition), dedup_entry)
+        }
         _ => Err("it contains a record of an unexpected kind".to_string()),
     })?;
-    replay.healed.extend(healed);
+    replay.repaired.extend(repaired);
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name};
 use crate::storage::log::writer::{Log, Resume};
-use crate::storage::meta::identity::{Identity, IdentityError, load_identity, next_start, store_identity};
+use crate::storage::meta::identity::{Identity, IdentityError, load_identity, next_generation, store_identity};
 use crate::vclock::{Actor, Start};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
@@ -104,54 +104,54 @@ pub fn open<D: Disk>(
     options: &OpenOptions,
     visitor: &mut dyn FnMut(Location, Position, &Record<'_>),
 ) -> Result<Opened, OpenError> {
-    let begun = begin(disk, options)?;
-    let known = ScanBounds { newest_segment: begun.identity.segment, ..ScanBounds::default() };
+    let startup = begin(disk, options)?;
+    let bounds = ScanBounds { newest_segment: startup.identity.segment, ..ScanBounds::default() };
     let recovered =
-        read_log(disk, known, &mut |shown| visitor(shown.location, shown.position, &shown.record))?.settle(disk, true)?;
-    complete(disk, options, begun, recovered)
+        read_log(disk, bounds, &mut |scanned| visitor(scanned.location, scanned.position, &scanned.record))?.finish(disk, true)?;
+    complete(disk, options, startup, recovered)
 }
 
 /// Startup state after the generation is assigned and before the log is read.
 pub(in crate::storage) struct Startup {
     pub identity: Identity,
     previous: Option<Start>,
-    random: ChaCha8Rng,
+    rng: ChaCha8Rng,
 }
 
 /// The first phase of startup: creates directories, advances the generation, clears leftover files, and rebuilds the log if
 /// requested.
 pub(in crate::storage) fn begin<D: Disk>(disk: &D, options: &OpenOptions) -> Result<Startup, OpenError> {
-    let mut random = ChaCha8Rng::seed_from_u64(options.seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(options.seed);
     for dir in [LOG_DIR, COLD_DIR, CHECKPOINT_DIR, TMP_DIR, QUARANTINE_DIR] {
         disk.make_dir(dir)?;
     }
     // A crash before a directory sync can leave a segment or identity slot visible but not durable.
     disk.sync_dir("")?;
     disk.sync_dir(LOG_DIR)?;
-    let (previous, identity) = advance_generation(disk, options, &mut random)?;
+    let (previous, identity) = advance_generation(disk, options, &mut rng)?;
     for name in disk.list(TMP_DIR)? {
         disk.remove(&format!("{TMP_DIR}/{name}"))?;
     }
     quarantine_old_segments(disk, &identity, false)?;
-    let identity = if options.quarantine { rebuild(disk, identity, options, &mut random)? } else { identity };
+    let identity = if options.quarantine { rebuild(disk, identity, options, &mut rng)? } else { identity };
     quarantine_old_segments(disk, &identity, options.quarantine)?;
-    Ok(Startup { identity, previous, random })
+    Ok(Startup { identity, previous, rng })
 }
 
 /// The last phase of startup, after replay: prepares the active segment and updates both identity slots.
 pub(in crate::storage) fn complete<D: Disk>(
     disk: &D,
     options: &OpenOptions,
-    begun: Startup,
+    startup: Startup,
     recovered: Recovered,
 ) -> Result<Opened, OpenError> {
-    let Startup { identity, previous, mut random } = begun;
-    let (segments, ready) = writable_segments(disk, &recovered, options, &mut random)?;
+    let Startup { identity, previous, mut rng } = startup;
+    let (segments, ready) = writable_segments(disk, &recovered, options, &mut rng)?;
     // Record this segment in the identity, so that recovery can detect its loss.
     let segment = ready.first().map_or(identity.segment, |segment| segment.id);
     let identity = store_identity(disk, Identity { segment, ..identity })?;
     let log = Log::resume(Resume {
-        start: identity.start,
+        generation: identity.start,
         segments,
         ready,
         firsts: recovered.firsts.clone(),
@@ -159,7 +159,7 @@ pub(in crate::storage) fn complete<D: Disk>(
         last: recovered.last,
         segment_bytes_min: options.segment_bytes_min,
         segment_bytes_max: options.segment_bytes_max,
-        seed: random.next_u64(),
+        seed: rng.next_u64(),
     });
     let stopped_cleanly = previous.is_some() && recovered.clean == previous;
     Ok(Opened { log, identity, previous, stopped_cleanly, recovered })
@@ -169,38 +169,38 @@ pub(in crate::storage) fn complete<D: Disk>(
 fn advance_generation<D: Disk>(
     disk: &D,
     options: &OpenOptions,
-    random: &mut ChaCha8Rng,
+    rng: &mut ChaCha8Rng,
 ) -> Result<(Option<Start>, Identity), OpenError> {
     let loaded = load_identity(disk)?;
     let identity = match loaded {
         Some(identity) => identity,
         None => match disk.list(LOG_DIR)?.into_iter().next() {
             Some(file) => return Err(OpenError::Nameless(format!("{LOG_DIR}/{file}"))),
-            None => new_identity(random),
+            None => new_identity(rng),
         },
     };
-    let mut start = next_start(identity.start, options.wall_ms);
+    let mut generation = next_generation(identity.start, options.wall_ms);
     mutant!(
         NoStart,
         if loaded.is_some() {
-            start = Some(identity.start)
+            generation = Some(identity.start)
         }
     );
-    let start = start.ok_or(OpenError::Starts)?;
-    let identity = if exists(disk, REFUSED_FILE)? { identity.begin_after_refusal(start) } else { identity.begin(start) };
+    let generation = generation.ok_or(OpenError::Starts)?;
+    let identity = if exists(disk, REFUSED_FILE)? { identity.begin_after_refusal(generation) } else { identity.begin(generation) };
     let identity = store_identity(disk, identity)?;
     Ok((loaded.map(|identity| identity.start), identity))
 }
 
-fn new_identity(random: &mut ChaCha8Rng) -> Identity {
-    let member = MemberId(u128::from(random.next_u64()) << 64 | u128::from(random.next_u64()));
-    Identity::new(member, Actor(random.next_u64()))
+fn new_identity(rng: &mut ChaCha8Rng) -> Identity {
+    let member = MemberId(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
+    Identity::new(member, Actor(rng.next_u64()))
 }
 
 /// The highest segment number, log or cold; 0 if there is none.
 pub(in crate::storage) fn newest_segment<D: Disk>(disk: &D) -> Result<u32, DiskError> {
-    let of_log = disk.list(LOG_DIR)?.iter().filter_map(|name| parse_file_name(name)).max();
-    Ok(of_log.max(cold_segments(disk)?.last().copied().map(number)).unwrap_or(0))
+    let in_log = disk.list(LOG_DIR)?.iter().filter_map(|name| parse_file_name(name)).max();
+    Ok(in_log.max(cold_segments(disk)?.last().copied().map(number)).unwrap_or(0))
 }
 
 /// Returns all segments and the writable ones: those prepared but never used, or else a new one. On a full disk there may be none;
@@ -209,14 +209,14 @@ fn writable_segments<D: Disk>(
     disk: &D,
     recovered: &Recovered,
     options: &OpenOptions,
-    random: &mut ChaCha8Rng,
+    rng: &mut ChaCha8Rng,
 ) -> Result<(Vec<SegmentInfo>, Vec<SegmentInfo>), DiskError> {
     let mut segments = recovered.segments.clone();
     if !recovered.unused.is_empty() {
         return Ok((segments, recovered.unused.clone()));
     }
     let id = newest_segment(disk)? + 1;
-    let segment = SegmentInfo { id, salt: random.next_u64(), size: options.segment_bytes_min };
+    let segment = SegmentInfo { id, salt: rng.next_u64(), size: options.segment_bytes_min };
     match prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true }) {
         Err(error) if error.reason == Reason::Full && !segments.is_empty() => return Ok((segments, Vec::new())),
         prepared => prepared?,

@@ -35,24 +35,24 @@ pub(in crate::storage) struct PartialPartition {
 pub(in crate::storage) struct RecoveredHint {
     position: Position,
     pub since_ms: u64,
-    pub owed: Vec<MemberId>,
+    pub targets: Vec<MemberId>,
     pub entry: Bytes,
 }
 
 impl PartialPartition {
     /// Applies the partition's next record.
-    pub(in crate::storage) fn take(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
+    pub(in crate::storage) fn apply(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
         match record {
-            Record::Entry { key, entry, gone, .. } => self.take_entry(key, entry, gone),
-            Record::Hint { since_ms, owed, key, entry, .. } => {
-                let owed = decode_targets(owed).ok_or("its members are not in order")?;
-                let hint = RecoveredHint { position, since_ms: *since_ms, owed, entry: Bytes::copy_from_slice(entry) };
+            Record::Entry { key, entry, gone, .. } => self.apply_entry(key, entry, gone),
+            Record::Hint { since_ms, owed: targets, key, entry, .. } => {
+                let targets = decode_targets(targets).ok_or("its members are not in order")?;
+                let hint = RecoveredHint { position, since_ms: *since_ms, targets, entry: Bytes::copy_from_slice(entry) };
                 self.hints.insert(Bytes::copy_from_slice(key), hint);
                 Ok(())
             }
             Record::HintPaid { member, position, key, .. } => {
                 if let Some(hint) = self.hints.get_mut(*key).filter(|hint| hint.position == *position) {
-                    hint.owed.retain(|owed| owed.0 != *member);
+                    hint.targets.retain(|targets| targets.0 != *member);
                 }
                 Ok(())
             }
@@ -60,7 +60,7 @@ impl PartialPartition {
         }
     }
 
-    fn take_entry(&mut self, key: &[u8], packed: &[u8], gone: &[u8]) -> Result<(), String> {
+    fn apply_entry(&mut self, key: &[u8], packed: &[u8], gone: &[u8]) -> Result<(), String> {
         let entry = match packed {
             [] => Entry::default(),
             packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,

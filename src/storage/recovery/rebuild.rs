@@ -19,9 +19,9 @@ use crate::storage::log::job::{OpenFiles, PrepareSegment, prepare_segment};
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::log::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name, segment_path};
 use crate::storage::log::writer::{Log, Resume};
-use crate::storage::meta::completeness::Standing;
+use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::meta::identity::{Identity, load_identity, store_identity};
-use crate::storage::meta::members::{Members, with_note};
+use crate::storage::meta::members::{Members, with_logged_member};
 use crate::vclock::{Actor, Start, pack};
 use bytes::BytesMut;
 use rand::Rng;
@@ -43,7 +43,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     disk: &D,
     identity: Identity,
     options: &OpenOptions,
-    random: &mut ChaCha8Rng,
+    rng: &mut ChaCha8Rng,
 ) -> Result<Identity, OpenError> {
     let refused = exists(disk, REFUSED_FILE)?;
     if !refused {
@@ -64,8 +64,8 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     }
     salvaged.fences.insert(identity.actor, (identity.member, Start(u32::MAX)));
     let first = newest_segment(disk)?.max(identity.segment) + 1;
-    let mut log = NewLog::begin(disk, options, random, (first, identity.start))?;
-    log.append_beginning(&salvaged.changes, &salvaged.fences, &salvaged.members)?;
+    let mut log = NewLog::begin(disk, options, rng, (first, identity.start))?;
+    log.append_metadata(&salvaged.changes, &salvaged.fences, &salvaged.members)?;
     for ((partition, key), (segment, at, _)) in &salvaged.entries {
         let Some(entry) = salvaged.read(disk, (*partition, key), (*segment, *at))?.filter(|entry| !entry.is_empty()) else {
             continue;
@@ -73,10 +73,10 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         let entry = pack(&entry);
         log.append(&Record::Entry { partition: *partition, epoch: 0, key, entry: &entry, gone: &[], retry: None })?;
     }
-    for ((partition, key), (segment, at, _, owed)) in salvaged.hints.iter().filter(|(_, (.., owed))| !owed.is_empty()) {
+    for ((partition, key), (segment, at, _, targets)) in salvaged.hints.iter().filter(|(_, (.., targets))| !targets.is_empty()) {
         let Some((since_ms, entry)) = read_hint(disk, (*partition, key), (*segment, *at))? else { continue };
-        let owed = encode_targets(owed);
-        log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, owed: &owed, key, entry: &entry })?;
+        let targets = encode_targets(targets);
+        log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, owed: &targets, key, entry: &entry })?;
     }
     mutant!(
         HoleClock,
@@ -85,7 +85,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         }
     );
     let segment = log.finish()?;
-    let actor = Actor(random.next_u64());
+    let actor = Actor(rng.next_u64());
     tracing::warn!(
         records = salvaged.records,
         keys = salvaged.entries.len(),
@@ -123,14 +123,14 @@ pub fn replace<D: Disk>(
     }
     use rand::SeedableRng;
     // Use a different random stream from the one that opening the log derives from this seed.
-    let mut random = ChaCha8Rng::seed_from_u64(!options.seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(!options.seed);
     let first = newest_segment(disk)? + 1;
-    let mut log = NewLog::begin(disk, options, &mut random, (first, last))?;
-    let coded = |change: &Change| rmp_serde::to_vec(change).expect("a change is plain data");
-    let changes = changes.iter().enumerate().map(|(index, change)| (index as u32, coded(change))).collect();
-    log.append_beginning(&changes, &BTreeMap::new(), &Members::default())?;
+    let mut log = NewLog::begin(disk, options, &mut rng, (first, last))?;
+    let encoded = |change: &Change| rmp_serde::to_vec(change).expect("a change is plain data");
+    let changes = changes.iter().enumerate().map(|(index, change)| (index as u32, encoded(change))).collect();
+    log.append_metadata(&changes, &BTreeMap::new(), &Members::default())?;
     let segment = log.finish()?;
-    let (actor, cluster) = (Actor(random.next_u64()), Some(*cluster));
+    let (actor, cluster) = (Actor(rng.next_u64()), Some(*cluster));
     store_identity(disk, Identity { start: last, cluster, segment, first_segment: first, ..Identity::new(member, actor) })?;
     Ok(())
 }
@@ -142,8 +142,8 @@ pub(in crate::storage) fn quarantine_old_segments<D: Disk>(
     with_refusal: bool,
 ) -> Result<(), DiskError> {
     let is_old = |id: &u32| number(*id) < identity.first_segment;
-    let of_log = disk.list(LOG_DIR)?.into_iter().filter_map(|name| parse_file_name(&name));
-    let mut old: Vec<String> = of_log.chain(cold_segments(disk)?).filter(is_old).map(segment_path).collect();
+    let in_log = disk.list(LOG_DIR)?.into_iter().filter_map(|name| parse_file_name(&name));
+    let mut old: Vec<String> = in_log.chain(cold_segments(disk)?).filter(is_old).map(segment_path).collect();
     if with_refusal && exists(disk, REFUSED_FILE)? {
         old.push(REFUSED_FILE.to_string());
     }
@@ -159,17 +159,17 @@ struct NewLog<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> NewLog<'a, D> {
-    /// Starts a log in segment `id` under generation `start`.
+    /// Starts a log in segment `id` under generation `generation`.
     fn begin(
         disk: &'a D,
         options: &OpenOptions,
-        random: &mut ChaCha8Rng,
-        (id, start): (u32, Start),
+        rng: &mut ChaCha8Rng,
+        (id, generation): (u32, Start),
     ) -> Result<NewLog<'a, D>, DiskError> {
-        let segment = SegmentInfo { id, salt: random.next_u64(), size: options.segment_bytes_min };
+        let segment = SegmentInfo { id, salt: rng.next_u64(), size: options.segment_bytes_min };
         prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true })?;
         let log = Log::resume(Resume {
-            start,
+            generation,
             segments: vec![segment],
             ready: vec![segment],
             firsts: BTreeMap::new(),
@@ -177,13 +177,13 @@ impl<'a, D: Disk> NewLog<'a, D> {
             last: Position(0),
             segment_bytes_min: options.segment_bytes_min,
             segment_bytes_max: options.segment_bytes_max,
-            seed: random.next_u64(),
+            seed: rng.next_u64(),
         });
         Ok(NewLog { disk, files: OpenFiles::default(), log, wall_ms: options.wall_ms })
     }
 
     /// Atomically appends the membership, fences and member records, and marks every partition incomplete.
-    fn append_beginning(
+    fn append_metadata(
         &mut self,
         changes: &BTreeMap<u32, Vec<u8>>,
         fences: &BTreeMap<Actor, (MemberId, Start)>,
@@ -198,11 +198,11 @@ impl<'a, D: Disk> NewLog<'a, D> {
             Batch::push(&mut batch, &Record::Fence { actor: *actor, member: *member, below: *below });
         }
         for record in members.iter() {
-            with_note(record, |note| Batch::push(&mut batch, &Record::Member(note)));
+            with_logged_member(record, |logged| Batch::push(&mut batch, &Record::Member(logged)));
         }
-        let compared = Standing::lost().coded();
+        let partners = ReplicaCompleteness::lost().encoded();
         for partition in 0..*partitions {
-            let record = Record::Standing { partition, epoch: 0, incomplete: true, compared: &compared };
+            let record = Record::Standing { partition, epoch: 0, incomplete: true, compared: &partners };
             Batch::push(&mut batch, &record);
         }
         let batch = Batch::new(&batch).expect("the record was encoded by push");

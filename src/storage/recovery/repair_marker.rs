@@ -8,10 +8,10 @@ use crate::message::Position;
 use crate::storage::index::Index;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
-use crate::storage::log::corrupt_range::Gap;
+use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::fields::encode_targets;
 use crate::storage::log::frame::{self, FRAME_BYTES, UNIT};
-use crate::storage::log::record::{HEALED_BYTES, Record, kind};
+use crate::storage::log::record::{REPAIR_MARKER_BYTES, Record, kind};
 use crate::storage::log::segment::{HEADER_BYTES, SegmentInfo, segment_path};
 use crate::storage::meta::fences::Fences;
 use crate::storage::trie::Summary;
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::hash::Hasher;
 
 /// Ranges that have a repair record, keyed by segment, start offset and first LSN.
-pub(in crate::storage) type RepairMarkers = BTreeMap<(u32, u64, Position), Gap>;
+pub(in crate::storage) type RepairMarkers = BTreeMap<(u32, u64, Position), CorruptRange>;
 
 /// Searches `segments` for repair records, starting at offset `from` in the first.
 pub(in crate::storage) fn find_markers<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64) -> Result<RepairMarkers, DiskError> {
@@ -32,15 +32,15 @@ pub(in crate::storage) fn find_markers<D: Disk>(disk: &D, segments: &[SegmentInf
         let mut at = if index == 0 { from } else { HEADER_BYTES };
         while at < segment.size {
             // Chunks overlap by one repair record so that none is missed at a boundary.
-            let piece = window.get(at, PIECE_BYTES + HEALED_BYTES)?;
+            let piece = window.get(at, PIECE_BYTES + REPAIR_MARKER_BYTES)?;
             if piece.is_empty() {
                 break;
             }
             if piece.iter().any(|byte| *byte != 0) {
                 for begin in (0..PIECE_BYTES.min(piece.len())).step_by(UNIT) {
-                    if let Some(gap) = read_marker(&piece[begin..], segment.salt, at + begin as u64) {
+                    if let Some(range) = read_marker(&piece[begin..], segment.salt, at + begin as u64) {
                         // The last record wins, since the range may have grown.
-                        markers.insert((gap.segment, gap.from, gap.first), gap);
+                        markers.insert((range.segment, range.from, range.first), range);
                     }
                 }
             }
@@ -54,19 +54,19 @@ pub(in crate::storage) fn find_markers<D: Disk>(disk: &D, segments: &[SegmentInf
 const PIECE_BYTES: usize = 64 << 10;
 
 /// If `bytes` starts with a valid repair record, returns its range. Like a mark, the record is authenticated by the segment's salt.
-fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
+fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<CorruptRange> {
     let length = u32::from_le_bytes(bytes.get(4..8)?.try_into().ok()?);
-    let padded = frame::padded(HEALED_BYTES);
-    let likely = bytes.get(FRAME_BYTES - 1) == Some(&kind::HEALED)
-        && length as usize == HEALED_BYTES
-        && bytes.get(HEALED_BYTES - 8..HEALED_BYTES)? == salt.to_le_bytes();
+    let padded = frame::padded(REPAIR_MARKER_BYTES);
+    let likely = bytes.get(FRAME_BYTES - 1) == Some(&kind::REPAIRED)
+        && length as usize == REPAIR_MARKER_BYTES
+        && bytes.get(REPAIR_MARKER_BYTES - 8..REPAIR_MARKER_BYTES)? == salt.to_le_bytes();
     if !likely {
         return None;
     }
     let bytes = bytes.get(..padded)?;
     frame::verify(bytes, salt, offset).ok()?;
     match Record::read(bytes).ok()? {
-        (_, Record::Healed { gap, .. }) if gap.is_plausible() => Some(gap),
+        (_, Record::Healed { gap: range, .. }) if range.is_plausible() => Some(range),
         _ => None,
     }
 }
@@ -76,27 +76,27 @@ fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
 /// Dots in the partition clock are excluded from contexts, because in-memory contexts are stripped lazily.
 pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
     let mut hasher = SipHasher13::new_with_key(index.hash_key());
-    let mut text = Vec::new();
+    let mut buffer = Vec::new();
     hasher.write_usize_le(index.membership().len());
     for partition in index.partitions() {
         let Summary { count, sum } = partition.summary();
         hasher.write(&count.to_le_bytes());
         hasher.write(&sum.to_le_bytes());
-        encode_seen(partition.clock(), &mut text);
-        hasher.put(&mut text);
+        encode_seen(partition.clock(), &mut buffer);
+        hasher.put(&mut buffer);
         for (key, context) in partition.contexts() {
             let mut context = context.clone();
             context.subtract(partition.clock());
             if !context.is_empty() {
                 hasher.write_usize_le(key.len());
                 hasher.write(key);
-                encode_seen(&context, &mut text);
-                hasher.put(&mut text);
+                encode_seen(&context, &mut buffer);
+                hasher.put(&mut buffer);
             }
         }
         hasher.write(&[0xff, u8::from(partition.is_complete())]);
-        text.extend(partition.completeness().coded());
-        hasher.put(&mut text);
+        buffer.extend(partition.completeness().encoded());
+        hasher.put(&mut buffer);
     }
     for ((partition, key), hint) in index.hints().iter() {
         hasher.write(&partition.0.to_le_bytes());
@@ -104,8 +104,8 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
         hasher.write(key);
         hasher.write(&hint.position.0.to_le_bytes());
         hasher.write(&hint.since_ms.to_le_bytes());
-        text.extend(encode_targets(&hint.owed));
-        hasher.put(&mut text);
+        buffer.extend(encode_targets(&hint.targets));
+        hasher.put(&mut buffer);
     }
     for (actor, fence) in fences.iter() {
         hasher.write(&actor.0.to_le_bytes());
@@ -115,17 +115,17 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
 }
 
 /// Length-prefixed, platform-independent hashing.
-trait Feed: Hasher {
+trait HasherExt: Hasher {
     fn write_usize_le(&mut self, value: usize) {
         self.write(&(value as u64).to_le_bytes());
     }
 
     /// Hashes the buffer with its length, then clears it.
-    fn put(&mut self, text: &mut Vec<u8>) {
-        self.write_usize_le(text.len());
-        self.write(text);
-        text.clear();
+    fn put(&mut self, buffer: &mut Vec<u8>) {
+        self.write_usize_le(buffer.len());
+        self.write(buffer);
+        buffer.clear();
     }
 }
 
-impl Feed for SipHasher13 {}
+impl HasherExt for SipHasher13 {}

@@ -3,7 +3,7 @@
 //! One thread reads and verifies the log while another applies it ([`Disk::pipe`]). Lookups of consecutive keys are interleaved;
 //! otherwise memory latency would dominate startup.
 
-use super::load_checkpoint::{Corruption, Loaded, load};
+use super::load_checkpoint::{CheckpointCorruption, LoadedCheckpoint, load};
 use super::partial::PartialPartition;
 use super::repair_marker::digest;
 use super::scan::{Recovered, ScanBounds, read_log};
@@ -15,18 +15,18 @@ use crate::storage::checkpoint::schedule::{DirtyParts, parts_of};
 use crate::storage::codec::decode_change;
 use crate::storage::index::Index;
 use crate::storage::io::disk::Disk;
-use crate::storage::log::corrupt_range::Gap;
+use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
-use crate::storage::log::record::{Batch, Record, RetryRecord};
+use crate::storage::log::record::{Batch, DedupRecord, Record};
 use crate::storage::log::segment::is_cold;
-use crate::storage::meta::completeness::Standing;
-use crate::storage::meta::dedup::RetryNote;
+use crate::storage::meta::completeness::ReplicaCompleteness;
+use crate::storage::meta::dedup::DedupEntry;
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::identity::Identity;
 use crate::storage::meta::members::Members;
-use crate::storage::trie::LOOKED_FOR;
+use crate::storage::trie::LOOKUP_BATCH;
 use crate::vclock::{Actor, Dot, plain, unpack};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -39,9 +39,9 @@ pub(in crate::storage) struct Replayed {
     /// The manifest of the loaded checkpoint; `None` if the whole log was replayed.
     pub manifest: Option<Manifest>,
     /// The corruption found in the checkpoint.
-    pub corruption: Corruption,
+    pub corruption: CheckpointCorruption,
     /// True if part of the checkpoint was rejected.
-    pub is_checkpoint_hurt: bool,
+    pub is_checkpoint_corrupt: bool,
 }
 
 /// Loads the checkpoint and replays the log after it.
@@ -49,62 +49,62 @@ pub(in crate::storage) struct Replayed {
 /// If part of the checkpoint has no intact copy, falls back to replaying the whole log. If that is no longer available, partitions
 /// with corrupt checkpoint files are partially recovered from the remaining log ([`PartialPartition`]).
 pub(in crate::storage) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, RecoveryError> {
-    let found = load(disk, identity)?;
-    let known = ScanBounds { newest_segment: identity.segment, proven: found.proven, ..ScanBounds::default() };
-    let mut corruption = Corruption { files: found.refused, ..Corruption::default() };
-    let mut is_checkpoint_hurt = !corruption.files.is_empty();
-    let mut with_losses = None;
-    if let Some(loaded) = found.loaded {
-        (corruption.files, is_checkpoint_hurt) = (loaded.corruption.files.clone(), true);
+    let checkpoint = load(disk, identity)?;
+    let bounds = ScanBounds { newest_segment: identity.segment, proven: checkpoint.proven, ..ScanBounds::default() };
+    let mut corruption = CheckpointCorruption { files: checkpoint.rejected, ..CheckpointCorruption::default() };
+    let mut is_checkpoint_corrupt = !corruption.files.is_empty();
+    let mut partial_checkpoint = None;
+    if let Some(loaded) = checkpoint.loaded {
+        (corruption.files, is_checkpoint_corrupt) = (loaded.corruption.files.clone(), true);
         if loaded.corruption.partitions.is_empty() {
-            match replay_after(disk, known, *loaded) {
+            match replay_after(disk, bounds, *loaded) {
                 Ok(Some(replayed)) => return Ok(replayed),
                 Err(error @ (RecoveryError::Disk(_) | RecoveryError::Newer { .. })) => return Err(error),
                 Ok(None) => tracing::warn!("the checkpoint does not match the log; replaying the whole log"),
                 Err(error) => tracing::warn!(%error, "cannot read the log from the checkpoint onward; replaying the whole log"),
             }
         } else {
-            with_losses = Some(loaded);
+            partial_checkpoint = Some(loaded);
         }
     }
     let mut replay = Replay::default();
-    match (replay_into(disk, known, &mut replay), with_losses) {
-        (Ok(recovered), _) => Ok(Replayed { replay, recovered, manifest: None, corruption, is_checkpoint_hurt }),
+    match (replay_into(disk, bounds, &mut replay), partial_checkpoint) {
+        (Ok(recovered), _) => Ok(Replayed { replay, recovered, manifest: None, corruption, is_checkpoint_corrupt }),
         (Err(error @ (RecoveryError::Disk(_) | RecoveryError::Newer { .. })), _) | (Err(error), None) => Err(error),
-        (Err(error), Some(loaded)) => replay_after(disk, known, *loaded)?.ok_or(error),
+        (Err(error), Some(loaded)) => replay_after(disk, bounds, *loaded)?.ok_or(error),
     }
 }
 
 /// Replays the log on top of a loaded checkpoint. `None` if the two are inconsistent.
-fn replay_after<D: Disk>(disk: &D, known: ScanBounds, loaded: Loaded) -> Result<Option<Replayed>, RecoveryError> {
-    let Loaded { mut replay, manifest, corruption } = loaded;
-    let recovered = replay_into(disk, ScanBounds { reflected: manifest.from(), ..known }, &mut replay)?;
-    let is_there = |id: u32| recovered.segments.binary_search_by_key(&id, |segment| segment.id).is_ok();
-    let fits = replay.segments().all(is_there) && replay.invalid.is_none();
-    let is_checkpoint_hurt = !corruption.files.is_empty();
-    Ok(fits.then(|| Replayed { replay, recovered, manifest: Some(manifest), corruption, is_checkpoint_hurt }))
+fn replay_after<D: Disk>(disk: &D, bounds: ScanBounds, loaded: LoadedCheckpoint) -> Result<Option<Replayed>, RecoveryError> {
+    let LoadedCheckpoint { mut replay, manifest, corruption } = loaded;
+    let recovered = replay_into(disk, ScanBounds { reflected: manifest.min_reflected(), ..bounds }, &mut replay)?;
+    let exists = |id: u32| recovered.segments.binary_search_by_key(&id, |segment| segment.id).is_ok();
+    let fits = replay.segments().all(exists) && replay.invalid.is_none();
+    let is_checkpoint_corrupt = !corruption.files.is_empty();
+    Ok(fits.then(|| Replayed { replay, recovered, manifest: Some(manifest), corruption, is_checkpoint_corrupt }))
 }
 
-fn replay_into<D: Disk>(disk: &D, known: ScanBounds, replay: &mut Replay) -> Result<Recovered, RecoveryError> {
+fn replay_into<D: Disk>(disk: &D, bounds: ScanBounds, replay: &mut Replay) -> Result<Recovered, RecoveryError> {
     let reflects = replay.reflects.clone();
     let read = disk.pipe(
-        |hand_over| {
+        |send| {
             let mut chunk = RecordChunk::default();
-            let read = read_log(disk, known, &mut |shown| {
-                if !is_needed(&reflects, shown.position, &shown.record) {
+            let read = read_log(disk, bounds, &mut |scanned| {
+                if !is_needed(&reflects, scanned.position, &scanned.record) {
                     return;
                 }
-                chunk.push(shown.location, shown.bytes);
+                chunk.push(scanned.location, scanned.bytes);
                 if chunk.bytes.len() >= CHUNK_BYTES {
-                    hand_over(std::mem::take(&mut chunk));
+                    send(std::mem::take(&mut chunk));
                 }
             });
-            hand_over(chunk);
+            send(chunk);
             read
         },
-        |chunk| replay.take(&chunk),
+        |chunk| replay.apply(&chunk),
     )?;
-    read.settle(disk, replay.matches_digest())
+    read.finish(disk, replay.matches_digest())
 }
 
 /// Records are passed to the applying thread in chunks of this size.
@@ -139,19 +139,19 @@ impl RecordChunk {
 pub(in crate::storage) struct Replay {
     pub index: Option<Index>,
     /// Dedup records, each with the partition of its dots.
-    pub retries: Vec<(PartitionId, RetryNote)>,
+    pub dedup: Vec<(PartitionId, DedupEntry)>,
     /// The error for the first invalid record, if any.
     pub invalid: Option<String>,
     pub fences: Fences,
     pub members: Members,
     /// Repaired corrupt ranges.
-    pub healed: BTreeSet<Gap>,
+    pub repaired: BTreeSet<CorruptRange>,
     /// Whether the replayed state matched the digest in the last repair record.
-    is_same: bool,
+    digest_matches: bool,
     /// Per checkpoint part, the last LSN that its file includes. Empty without a checkpoint.
     pub reflects: Vec<Position>,
     /// How far each checkpoint file lags the log.
-    pub lags: DirtyParts,
+    pub dirty: DirtyParts,
     /// Partitions with corrupt checkpoint files, and their data recovered from the log.
     pub lost: BTreeMap<PartitionId, PartialPartition>,
 }
@@ -170,22 +170,22 @@ fn lacks(reflects: &[Position], part: usize, position: Position) -> bool {
 
 impl Replay {
     /// Applies the next chunk of records.
-    fn take(&mut self, chunk: &RecordChunk) {
+    fn apply(&mut self, chunk: &RecordChunk) {
         let mut records = chunk.records();
-        let mut some: SmallVec<[_; LOOKED_FOR]> = SmallVec::new();
+        let mut batch: SmallVec<[_; LOOKUP_BATCH]> = SmallVec::new();
         loop {
-            some.clear();
-            some.extend(records.by_ref().take(LOOKED_FOR));
-            if some.is_empty() {
+            batch.clear();
+            batch.extend(records.by_ref().take(LOOKUP_BATCH));
+            if batch.is_empty() {
                 return;
             }
-            self.look_ahead(&some);
-            some.iter().for_each(|(location, position, record)| self.visit(*location, *position, record));
+            self.prefetch(&batch);
+            batch.iter().for_each(|(location, position, record)| self.visit(*location, *position, record));
         }
     }
 
     /// Prefetches the trie nodes that these records will update.
-    fn look_ahead(&self, records: &[(Location, Position, Record<'_>)]) {
+    fn prefetch(&self, records: &[(Location, Position, Record<'_>)]) {
         let Some(index) = &self.index else { return };
         let keys = records.iter().filter_map(|(_, position, record)| match record {
             Record::Entry { partition, key, .. } if lacks(&self.reflects, usize::from(*partition) + 1, *position) => {
@@ -193,7 +193,7 @@ impl Replay {
             }
             _ => None,
         });
-        index.locations(&keys.collect::<SmallVec<[_; LOOKED_FOR]>>());
+        index.locations(&keys.collect::<SmallVec<[_; LOOKUP_BATCH]>>());
     }
 
     fn visit(&mut self, location: Location, position: Position, record: &Record<'_>) {
@@ -203,7 +203,7 @@ impl Replay {
         parts_of(record, &mut |part| {
             let is_lost = part.checked_sub(1).is_some_and(|partition| self.lost.contains_key(&PartitionId(partition as u16)));
             if lacks(&self.reflects, part, position) && !is_lost {
-                self.lags.note(part, position);
+                self.dirty.note(part, position);
             }
         });
         if let Err(reason) = self.try_record(location, position, record) {
@@ -213,7 +213,7 @@ impl Replay {
 
     /// True if all records were valid and the state matched the digest in the last repair record.
     fn matches_digest(&self) -> bool {
-        self.is_same && self.invalid.is_none()
+        self.digest_matches && self.invalid.is_none()
     }
 
     /// The log segments that contain live records.
@@ -227,9 +227,9 @@ impl Replay {
     }
 
     /// Marks a partition's checkpoint file as corrupt. The tables file must already be loaded.
-    pub(in crate::storage) fn lose(&mut self, partition: PartitionId) {
+    pub(in crate::storage) fn mark_lost(&mut self, partition: PartitionId) {
         if let Some(index) = &mut self.index {
-            index.partition_mut(partition).set_completeness(Standing::lost());
+            index.partition_mut(partition).set_completeness(ReplicaCompleteness::lost());
         }
         self.reflects[usize::from(partition.0) + 1] = Position(0);
         self.lost.insert(partition, PartialPartition::default());
@@ -254,7 +254,7 @@ impl Replay {
         self.lost.get_mut(&PartitionId(partition))
     }
 
-    fn tables_lack(&self, position: Position) -> bool {
+    fn global_lacks(&self, position: Position) -> bool {
         lacks(&self.reflects, 0, position)
     }
 
@@ -265,14 +265,14 @@ impl Replay {
             | Record::Hint { partition, .. }
             | Record::HintPaid { partition, .. }
             | Record::Standing { partition, .. } => !lacks(&self.reflects, usize::from(*partition) + 1, position),
-            Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => !self.tables_lack(position),
+            Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => !self.global_lacks(position),
             _ => false,
         }
     }
 
     fn try_record(&mut self, location: Location, position: Position, record: &Record<'_>) -> Result<(), String> {
         if let Some(partial) = self.partial_for(record) {
-            return partial.take(position, record);
+            return partial.apply(position, record);
         }
         if self.is_reflected(position, record) {
             return Ok(());
@@ -281,17 +281,17 @@ impl Replay {
             Record::Membership { change, .. } => {
                 let change = decode_change(change)?;
                 ring::checked(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
-                self.index.get_or_insert_default().take_membership(change);
+                self.index.get_or_insert_default().apply_membership(change);
                 Ok(())
             }
-            Record::Entry { partition, key, entry, gone, retry, .. } => {
+            Record::Entry { partition, key, entry, gone, retry: dedup_entry, .. } => {
                 if lacks(&self.reflects, usize::from(*partition) + 1, position) {
                     self.on_entry(PartitionId(*partition), key, entry, gone, location)?;
                 }
-                if let Some(retry) = retry
-                    && self.tables_lack(position)
+                if let Some(dedup_entry) = dedup_entry
+                    && self.global_lacks(position)
                 {
-                    self.on_retry(PartitionId(*partition), retry)?;
+                    self.on_retry(PartitionId(*partition), dedup_entry)?;
                 }
                 Ok(())
             }
@@ -301,13 +301,13 @@ impl Replay {
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock_mut().union_with(&clock);
                 Ok(())
             }
-            Record::Hint { partition, since_ms, owed, key, entry, .. } => {
-                let place = (PartitionId(*partition), Bytes::copy_from_slice(key));
-                self.index(place.0)?.replay_hint(place, (*since_ms, owed, entry), (location, position))
+            Record::Hint { partition, since_ms, owed: targets, key, entry, .. } => {
+                let hint_key = (PartitionId(*partition), Bytes::copy_from_slice(key));
+                self.index(hint_key.0)?.replay_hint(hint_key, (*since_ms, targets, entry), (location, position))
             }
             Record::HintPaid { partition, member, position, key, .. } => {
-                let place = (PartitionId(*partition), Bytes::copy_from_slice(key));
-                self.index(place.0)?.replay_hint_delivered(&place, *member, *position);
+                let hint_key = (PartitionId(*partition), Bytes::copy_from_slice(key));
+                self.index(hint_key.0)?.replay_hint_delivered(&hint_key, *member, *position);
                 Ok(())
             }
             Record::PartitionDropped { partition, .. } => {
@@ -315,9 +315,9 @@ impl Replay {
                 if lacks(&self.reflects, usize::from(partition.0) + 1, position) {
                     self.index(partition)?.clear(partition);
                 }
-                if self.tables_lack(position) {
+                if self.global_lacks(position) {
                     // These writes may have been dropped with the replica, so their outcome is now unknown.
-                    self.retries.retain(|(of, _)| *of != partition);
+                    self.dedup.retain(|(other, _)| *other != partition);
                 }
                 Ok(())
             }
@@ -325,28 +325,30 @@ impl Replay {
                 self.fences.insert(*actor, *member, *below, Position(0));
                 Ok(())
             }
-            Record::Standing { partition, incomplete, compared, .. } => {
+            Record::Standing { partition, incomplete, compared: partners, .. } => {
                 mutant!(StandingUnreplayed, return Ok(()));
-                let standing = Standing::decoded(*incomplete, compared);
-                self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).set_completeness(standing);
+                let completeness = ReplicaCompleteness::decode(*incomplete, partners);
+                self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).set_completeness(completeness);
                 Ok(())
             }
-            Record::Member(note) => {
-                self.members.replay_or_warn(note);
+            Record::Member(logged) => {
+                self.members.replay_or_warn(logged);
                 Ok(())
             }
-            Record::Healed { gap, hints, digest: told } => {
+            Record::Healed { gap: range, hints, digest: expected } => {
                 let index = self.index.as_mut().ok_or("it comes before the membership list")?;
                 let reflects = &self.reflects;
                 match (*hints, reflects.is_empty()) {
                     (0, true) => index.hints_mut().clear(),
-                    (0, false) => index.hints_mut().clear_of(|partition| lacks(reflects, usize::from(partition.0) + 1, position)),
+                    (0, false) => {
+                        index.hints_mut().clear_partitions(|partition| lacks(reflects, usize::from(partition.0) + 1, position))
+                    }
                     _ => {}
                 }
                 // A checkpoint may be newer than this record, which makes the digest meaningless. Only a full replay may skip the
                 // range.
-                self.is_same = reflects.is_empty() && digest(index, &self.fences) == *told;
-                self.healed.insert(*gap);
+                self.digest_matches = reflects.is_empty() && digest(index, &self.fences) == *expected;
+                self.repaired.insert(*range);
                 Ok(())
             }
             Record::Moved { from, to, moves } => {
@@ -403,20 +405,20 @@ impl Replay {
         Ok(())
     }
 
-    pub(in crate::storage) fn on_retry(&mut self, partition: PartitionId, retry: &RetryRecord<'_>) -> Result<(), String> {
-        let covered = decode_dots(retry.covered).map_err(|error| error.to_string())?;
+    pub(in crate::storage) fn on_retry(&mut self, partition: PartitionId, dedup_entry: &DedupRecord<'_>) -> Result<(), String> {
+        let superseded = decode_dots(dedup_entry.covered).map_err(|error| error.to_string())?;
         // The actor is that of the versions written. A delete writes none and needs no actor.
-        let note = RetryNote {
-            session: retry.session,
-            number: retry.number,
-            digest: retry.digest,
-            wall_ms: retry.wall_ms,
+        let logged = DedupEntry {
+            session: dedup_entry.session,
+            number: dedup_entry.number,
+            digest: dedup_entry.digest,
+            wall_ms: dedup_entry.wall_ms,
             // The actor is filled in later from the store's identity.
-            first: Dot { actor: Actor(0), counter: retry.first_counter },
-            count: retry.count,
-            covered,
+            first: Dot { actor: Actor(0), counter: dedup_entry.first_counter },
+            count: dedup_entry.count,
+            covered: superseded,
         };
-        self.retries.push((partition, note));
+        self.dedup.push((partition, logged));
         Ok(())
     }
 

@@ -6,7 +6,7 @@
 use crate::broken::mutant;
 use crate::message::Position;
 use crate::ring::MemberId;
-use crate::storage::checkpoint::reader::salvage_tables;
+use crate::storage::checkpoint::reader::salvage_global;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::error::RecoveryError;
@@ -51,9 +51,9 @@ impl Salvaged {
         let mut salvaged = Salvaged::default();
         for segment in cold::find(disk)? {
             let info = segment.info;
-            cold::read_through(disk, &segment, |at, position, record, _| {
+            cold::for_each_record(disk, &segment, |at, position, record, _| {
                 salvaged.records += 1;
-                salvaged.take(record, (info, at), position);
+                salvaged.apply(record, (info, at), position);
             })?;
         }
         let segments = readable_segments(disk)?;
@@ -61,12 +61,12 @@ impl Salvaged {
         for (at, (info, first)) in segments.iter().enumerate() {
             // After a torn tail the log continues in the next segment, and records here from that LSN on were never reported as
             // durable. A later segment starting at LSN 1 is left over from an interrupted rebuild and is not a successor.
-            let begun = last.max(first.unwrap_or(Position(1))).max(Position(1));
-            let next = segments[at + 1..].iter().find_map(|(_, first)| first.filter(|first| *first > begun));
+            let first_lsn = last.max(first.unwrap_or(Position(1))).max(Position(1));
+            let next = segments[at + 1..].iter().find_map(|(_, first)| first.filter(|first| *first > first_lsn));
             let limit = next.unwrap_or(Position(u64::MAX));
             last = salvaged.scan(disk, *info, (last, limit))?;
         }
-        salvage_tables(disk, |record| salvaged.apply_from_checkpoint(record));
+        salvage_global(disk, |record| salvaged.apply_from_checkpoint(record));
         Ok(salvaged)
     }
 
@@ -78,7 +78,7 @@ impl Salvaged {
                 let (_, known) = self.fences.entry(*actor).or_insert((*member, *below));
                 *known = (*known).max(*below);
             }
-            Record::Member(note) => self.members.replay_or_warn(note),
+            Record::Member(logged) => self.members.replay_or_warn(logged),
             _ => {}
         }
     }
@@ -108,7 +108,7 @@ impl Salvaged {
                 Ok((position, record)) => {
                     last = position;
                     self.records += 1;
-                    self.take(&record, (info, at), position);
+                    self.apply(&record, (info, at), position);
                 }
                 Err(unknown @ Malformed::Unknown { .. }) => {
                     let (file, found) = (segment_path(info.id), unknown.to_string());
@@ -121,7 +121,7 @@ impl Salvaged {
         Ok(last)
     }
 
-    fn take(&mut self, record: &Record<'_>, place: (SegmentInfo, u64), position: Position) {
+    fn apply(&mut self, record: &Record<'_>, location: (SegmentInfo, u64), position: Position) {
         match record {
             Record::Membership { index, change } => drop(self.changes.insert(*index, change.to_vec())),
             Record::Entry { partition, key, entry, gone, .. } => {
@@ -135,27 +135,27 @@ impl Salvaged {
                 if entry.is_empty() {
                     self.entries.remove(&key);
                 } else {
-                    self.entries.insert(key, (place.0, place.1, position));
+                    self.entries.insert(key, (location.0, location.1, position));
                 }
             }
-            Record::Hint { partition, owed, key, .. } => {
-                let owed = decode_targets(owed).unwrap_or_default();
-                self.hints.insert((*partition, key.to_vec()), (place.0, place.1, position, owed));
+            Record::Hint { partition, owed: targets, key, .. } => {
+                let targets = decode_targets(targets).unwrap_or_default();
+                self.hints.insert((*partition, key.to_vec()), (location.0, location.1, position, targets));
             }
-            Record::HintPaid { partition, member, position: paid, key, .. } => {
-                let place = (*partition, key.to_vec());
-                if let Some((_, _, known, owed)) = self.hints.get_mut(&place)
-                    && *known == *paid
+            Record::HintPaid { partition, member, position: delivered, key, .. } => {
+                let hint_key = (*partition, key.to_vec());
+                if let Some((_, _, known, targets)) = self.hints.get_mut(&hint_key)
+                    && *known == *delivered
                 {
-                    owed.retain(|owed| owed.0 != *member);
+                    targets.retain(|targets| targets.0 != *member);
                 }
             }
             Record::PartitionDropped { partition, .. } => {
-                self.entries.retain(|(of, _), (.., known)| of != partition || *known > position);
+                self.entries.retain(|(record_partition, _), (.., known)| record_partition != partition || *known > position);
             }
             Record::Fence { actor, member, below } => drop(self.fences.insert(*actor, (*member, *below))),
-            Record::Member(note) => self.members.replay_or_warn(note),
-            Record::Batch(batch) => batch.iter().for_each(|record| self.take(&record, place, position)),
+            Record::Member(logged) => self.members.replay_or_warn(logged),
+            Record::Batch(batch) => batch.iter().for_each(|record| self.apply(&record, location, position)),
             Record::Clock { partition, clock, .. } => {
                 mutant!(HoleClock, self.remember_clock(*partition, &[], clock));
                 mutant!(HoleFill, self.remember_clock(*partition, &[], clock));
@@ -182,7 +182,7 @@ impl Salvaged {
         (partition, key): (u16, &[u8]),
         (info, at): (SegmentInfo, u64),
     ) -> Result<Option<Entry>, DiskError> {
-        let bytes = read_again(disk, (info, at))?;
+        let bytes = reread(disk, (info, at))?;
         let Ok((_, record)) = Record::read(&bytes) else { return Ok(None) };
         let mut packed: &[u8] = &[];
         entry_of(&record, (partition, key), &mut packed);
@@ -201,9 +201,9 @@ impl Salvaged {
 pub(in crate::storage) fn read_hint<D: Disk>(
     disk: &D,
     (partition, key): (u16, &[u8]),
-    place: (SegmentInfo, u64),
+    location: (SegmentInfo, u64),
 ) -> Result<Option<(u64, Bytes)>, DiskError> {
-    let bytes = read_again(disk, place)?;
+    let bytes = reread(disk, location)?;
     let mut found = None;
     if let Ok((_, record)) = Record::read(&bytes) {
         hint_of(&record, (partition, key), &mut found);
@@ -212,20 +212,22 @@ pub(in crate::storage) fn read_hint<D: Disk>(
 }
 
 /// A record's bytes; empty if they no longer verify.
-fn read_again<D: Disk>(disk: &D, (info, at): (SegmentInfo, u64)) -> Result<Vec<u8>, DiskError> {
+fn reread<D: Disk>(disk: &D, (info, at): (SegmentInfo, u64)) -> Result<Vec<u8>, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
     let mut head = [0; FRAME_BYTES];
     disk.read_at(&file, at, &mut head)?;
     let Ok(size) = frame::size(&head, info.size - at) else { return Ok(Vec::new()) };
     let mut bytes = vec![0; size];
     let found = disk.read_at(&file, at, &mut bytes)?;
-    let is_sound = found == size && frame::verify(&bytes, info.salt, at).is_ok();
-    Ok(if is_sound { bytes } else { Vec::new() })
+    let is_valid = found == size && frame::verify(&bytes, info.salt, at).is_ok();
+    Ok(if is_valid { bytes } else { Vec::new() })
 }
 
 pub(in crate::storage) fn hint_of<'a>(record: &Record<'a>, (partition, key): (u16, &[u8]), found: &mut Option<(u64, &'a [u8])>) {
     match record {
-        Record::Hint { partition: of, key: its, entry, since_ms, .. } if *of == partition && *its == key => {
+        Record::Hint { partition: record_partition, key: record_key, entry, since_ms, .. }
+            if *record_partition == partition && *record_key == key =>
+        {
             *found = Some((*since_ms, entry));
         }
         Record::Batch(batch) => batch.iter().for_each(|record| hint_of(&record, (partition, key), found)),
@@ -236,18 +238,22 @@ pub(in crate::storage) fn hint_of<'a>(record: &Record<'a>, (partition, key): (u1
 /// The packed entry of a key in a record; the last one, if a batch holds several.
 pub(in crate::storage) fn entry_of<'a>(record: &Record<'a>, (partition, key): (u16, &[u8]), found: &mut &'a [u8]) {
     match record {
-        Record::Entry { partition: of, key: its, entry, .. } if *of == partition && *its == key => *found = entry,
+        Record::Entry { partition: record_partition, key: record_key, entry, .. }
+            if *record_partition == partition && *record_key == key =>
+        {
+            *found = entry
+        }
         Record::Batch(batch) => batch.iter().for_each(|record| entry_of(&record, (partition, key), found)),
         _ => {}
     }
 }
 
 /// The size of a candidate record. Requiring an LSN not far ahead of `last` rejects nearly all garbage before the body is read.
-fn plausible(head: &[u8], room: u64, last: Position, limit: Position) -> Option<usize> {
+fn plausible(head: &[u8], available: u64, last: Position, limit: Position) -> Option<usize> {
     let head: &[u8; FRAME_BYTES] = head.try_into().ok()?;
     let position = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
     let is_ahead = position > last.0 && position - last.0 <= POSITIONS_AHEAD_MAX && position < limit.0;
-    if is_ahead { frame::size(head, room).ok() } else { None }
+    if is_ahead { frame::size(head, available).ok() } else { None }
 }
 
 /// The most records that one hole is assumed to span.
@@ -271,7 +277,7 @@ fn readable_segments<D: Disk>(disk: &D) -> Result<Vec<(SegmentInfo, Option<Posit
                 segments.push((SegmentInfo { size, ..info }, first.map(|(position, _)| position)));
             }
             Err(bad @ BadHeader::Version(_)) => return Err(RecoveryError::Newer { file: path, offset: 0, found: bad.to_string() }),
-            Err(BadHeader::Damaged | BadHeader::Misplaced(_)) => {}
+            Err(BadHeader::Corrupt | BadHeader::Misplaced(_)) => {}
         }
     }
     Ok(segments)

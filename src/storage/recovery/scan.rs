@@ -1,12 +1,12 @@
 //! Log recovery: reads the log in order and, at the first bad record, determines whether it was ever durable.
 //!
-//! * **Corruption** (`Rot`): a later mark or seal records it as durable, or a later segment has records (its predecessor was synced
+//! * **Corruption** (`LogCorruption`): a later mark or seal records it as durable, or a later segment has records (its predecessor was synced
 //!   first). Recovery changes nothing and returns an error with the file and offset.
 //! * **Torn tail**: there is no such proof. The write was interrupted and never reported as durable, so it is discarded. The log
 //!   continues in a *new* segment, whose first record reuses the first discarded LSN. That LSN defines the end of the old segment
 //!   from then on; the torn bytes stay on disk and are ignored.
 //!
-//! Corruption that was repaired online is skipped (see `healed`), but only the exact range in the repair record, and only if replay
+//! Corruption that was repaired online is skipped (see `repaired`), but only the exact range in the repair record, and only if replay
 //! reaches that record with the same state that the store had when writing it.
 //!
 //! After a process crash, records in the last segment that no mark proves durable may exist only in the page cache. After a failed
@@ -19,8 +19,8 @@ use crate::broken::mutant;
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
-use crate::storage::log::corrupt_range::Gap;
-use crate::storage::log::error::{RecoveryError, Rot};
+use crate::storage::log::corrupt_range::CorruptRange;
+use crate::storage::log::error::{LogCorruption, RecoveryError};
 use crate::storage::log::frame::{self, BadFrame, MARK_BYTES};
 use crate::storage::log::location::Location;
 use crate::storage::log::reader::read_record;
@@ -55,7 +55,7 @@ pub struct Recovered {
     /// Files in the log directory that are not segments. They are left alone.
     pub strangers: Vec<String>,
     /// Corrupt ranges that were skipped because they have been repaired.
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<CorruptRange>,
 }
 
 /// Facts about the log from the identity and the checkpoint.
@@ -76,16 +76,16 @@ pub(in crate::storage) fn read_log<D: Disk>(
     visit: &mut dyn FnMut(ScannedRecord<'_>),
 ) -> Result<ScannedLog, RecoveryError> {
     let newest_known = known.newest_segment;
-    let (segments, strangers) = find_segments(disk)?;
-    let found = Recovered { strangers, ..Recovered::default() };
-    let mut scanner = Scanner { disk, visit, found, tail: None, markers: None, skipped: Vec::new(), healed: BTreeSet::new() };
+    let (segments, foreign_files) = find_segments(disk)?;
+    let found = Recovered { strangers: foreign_files, ..Recovered::default() };
+    let mut scanner = Scanner { disk, visit, found, tail: None, markers: None, skipped: Vec::new(), repaired: BTreeSet::new() };
     scanner.found.segments = segments.iter().map(|found| found.info).collect();
     if newest_known > 0 && scanner.is_missing(newest_known) {
         let named_by = "it was part of the log at the previous startup".into();
         return Err(RecoveryError::Missing { file: segment_path(newest_known), named_by });
     }
     scanner.found.firsts = segments.iter().filter_map(|found| Some((found.info.id, found.first?))).collect();
-    let segments = &segments[begin(&segments, known.reflected)..];
+    let segments = &segments[first_to_replay(&segments, known.reflected)..];
     if known.reflected > Position(0)
         && let Some(SegmentHead { first: Some(first), .. }) = segments.first()
     {
@@ -107,10 +107,10 @@ pub(in crate::storage) fn read_log<D: Disk>(
         let next = later.get(blank).map(|next| (next.info.id, next.first.expect("the segment is not empty")));
         scanner.segment(segment.info, first, next, &later[..blank])?;
     }
-    scanner.found.cut_bytes = scanner.settle(segments)?;
+    scanner.found.cut_bytes = scanner.classify_tail(segments)?;
     scanner.check_not_truncated(known.proven)?;
-    let Scanner { found, tail, skipped, healed, .. } = scanner;
-    Ok(ScannedLog { found, tail, skipped, healed })
+    let Scanner { found, tail, skipped, repaired, .. } = scanner;
+    Ok(ScannedLog { found, tail, skipped, repaired })
 }
 
 /// A record passed to the recovery visitor.
@@ -128,19 +128,19 @@ pub(in crate::storage) struct ScannedLog {
     /// The segment that was read last.
     tail: Option<Tail>,
     /// Skipped corrupt ranges, each with the error to return if its repair is not confirmed.
-    skipped: Vec<(Gap, Rot)>,
+    skipped: Vec<(CorruptRange, LogCorruption)>,
     /// Ranges whose repair records were reached.
-    healed: BTreeSet<Gap>,
+    repaired: BTreeSet<CorruptRange>,
 }
 
 impl ScannedLog {
     /// Finishes recovery. `matches_digest` is true if the replayed state matched the digest in the last repair record.
-    pub(in crate::storage) fn settle<D: Disk>(mut self, disk: &D, matches_digest: bool) -> Result<Recovered, RecoveryError> {
+    pub(in crate::storage) fn finish<D: Disk>(mut self, disk: &D, matches_digest: bool) -> Result<Recovered, RecoveryError> {
         // A skipped range is an error unless replay confirmed its repair.
-        if let Some((_, rot)) = self.skipped.iter().find(|(gap, _)| !matches_digest || !self.healed.contains(gap)) {
-            return Err(RecoveryError::Rot(Box::new(rot.clone())));
+        if let Some((_, corruption)) = self.skipped.iter().find(|(range, _)| !matches_digest || !self.repaired.contains(range)) {
+            return Err(RecoveryError::Rot(Box::new(corruption.clone())));
         }
-        self.found.gaps = self.skipped.iter().map(|(gap, _)| *gap).collect();
+        self.found.gaps = self.skipped.iter().map(|(range, _)| *range).collect();
         mutant!(TailUnsynced, self.tail = None);
         if let Some(tail) = self.tail {
             tail.rewrite(disk)?;
@@ -159,27 +159,27 @@ struct SegmentHead {
 
 /// The index of the segment where replay starts: the one containing the record after `reflected`, judging by each segment's first
 /// LSN.
-fn begin(segments: &[SegmentHead], reflected: Position) -> usize {
-    let begun = |segment: &SegmentHead| segment.first.filter(|first| first.0 > 0);
+fn first_to_replay(segments: &[SegmentHead], reflected: Position) -> usize {
+    let first_lsn = |segment: &SegmentHead| segment.first.filter(|first| first.0 > 0);
     if reflected == Position(0) {
         return 0;
     }
-    let ahead = segments.iter().position(|segment| begun(segment).is_some_and(|first| first.0 - 1 > reflected.0));
-    segments[..ahead.unwrap_or(segments.len())].iter().rposition(|segment| begun(segment).is_some()).unwrap_or(0)
+    let ahead = segments.iter().position(|segment| first_lsn(segment).is_some_and(|first| first.0 - 1 > reflected.0));
+    segments[..ahead.unwrap_or(segments.len())].iter().rposition(|segment| first_lsn(segment).is_some()).unwrap_or(0)
 }
 
 /// Reads the header and the first record of every segment, in order.
 fn find_segments<D: Disk>(disk: &D) -> Result<(Vec<SegmentHead>, Vec<String>), RecoveryError> {
-    let (mut ids, mut strangers) = (Vec::new(), Vec::new());
+    let (mut ids, mut foreign_files) = (Vec::new(), Vec::new());
     for name in disk.list(LOG_DIR)? {
         match parse_file_name(&name) {
             Some(id) => ids.push(id),
-            None => strangers.push(name),
+            None => foreign_files.push(name),
         }
     }
     ids.sort_unstable();
     let segments = ids.into_iter().map(|id| find_segment(disk, id)).collect::<Result<_, _>>()?;
-    Ok((segments, strangers))
+    Ok((segments, foreign_files))
 }
 
 fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<SegmentHead, RecoveryError> {
@@ -191,7 +191,7 @@ fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<SegmentHead, RecoveryError
     head.truncate(count);
     let info = decode_header(&head, id).map_err(|bad| match bad {
         BadHeader::Version(_) => RecoveryError::Newer { file: path.clone(), offset: 0, found: bad.to_string() },
-        BadHeader::Damaged | BadHeader::Misplaced(_) => RecoveryError::Header { file: path.clone(), found: bad.to_string() },
+        BadHeader::Corrupt | BadHeader::Misplaced(_) => RecoveryError::Header { file: path.clone(), found: bad.to_string() },
     })?;
     if size != info.size {
         let found = format!("it has {size} bytes, but its header specifies {}", info.size);
@@ -210,9 +210,9 @@ struct Scanner<'a, D: Disk> {
     /// Repair records located after the first corruption; `None` until corruption is encountered.
     markers: Option<RepairMarkers>,
     /// Skipped corrupt ranges, each with the error to return if its repair is not confirmed.
-    skipped: Vec<(Gap, Rot)>,
+    skipped: Vec<(CorruptRange, LogCorruption)>,
     /// Ranges whose repair records were reached.
-    healed: BTreeSet<Gap>,
+    repaired: BTreeSet<CorruptRange>,
 }
 
 /// The last replayed segment and where replay stopped.
@@ -262,13 +262,13 @@ impl<D: Disk> Scanner<'_, D> {
         if first != self.expected() {
             let found = format!("record {}", first.0);
             let proof = "a segment is started only after all earlier records are durable".into();
-            return Err(self.rot(info.id, HEADER_BYTES, found, proof));
+            return Err(self.corruption(info.id, HEADER_BYTES, found, proof));
         }
         // First LSNs strictly increase, except after an interrupted log rebuild; see `renewal`.
-        if let Some((id, begun_again)) = next.filter(|next| next.1 <= first) {
-            let found = format!("record {}", begun_again.0);
+        if let Some((id, next_first)) = next.filter(|next| next.1 <= first) {
+            let found = format!("record {}", next_first.0);
             let proof = format!("{} begins with record {}", segment_path(info.id), first.0);
-            return Err(self.rot(id, HEADER_BYTES, found, proof));
+            return Err(self.corruption(id, HEADER_BYTES, found, proof));
         }
         let path = segment_path(info.id);
         let file = self.disk.open(&path, Mode::Read)?;
@@ -300,9 +300,9 @@ impl<D: Disk> Scanner<'_, D> {
             if bad == BadFrame::Length(0)
                 && let Some((info, _)) = written.iter().find(|(_, written)| written.is_some_and(|written| written > 0))
             {
-                return Err(self.rot(info.id, HEADER_BYTES, "no mark".into(), proof));
+                return Err(self.corruption(info.id, HEADER_BYTES, "no mark".into(), proof));
             }
-            return Err(self.rot(info.id, at, bad.to_string(), proof));
+            return Err(self.corruption(info.id, at, bad.to_string(), proof));
         }
         self.tail = Some(Tail { info, end: at, bad, unproven: marks.unproven() });
         Ok(())
@@ -316,10 +316,10 @@ impl<D: Disk> Scanner<'_, D> {
         })?;
         self.found.clean = None;
         match record {
-            Record::Mark { durable, start, clean } => {
+            Record::Mark { durable, start: generation, clean } => {
                 marks.add(position, at, durable);
-                self.found.last_start = self.found.last_start.max(Some(start));
-                self.found.clean = clean.then_some(start);
+                self.found.last_start = self.found.last_start.max(Some(generation));
+                self.found.clean = clean.then_some(generation);
             }
             Record::Seal { durable, next } => {
                 marks.add(position, at, durable);
@@ -329,8 +329,8 @@ impl<D: Disk> Scanner<'_, D> {
                 }
             }
             _ => {
-                if let Record::Healed { gap, .. } = record {
-                    self.healed.insert(gap);
+                if let Record::Healed { gap: range, .. } = record {
+                    self.repaired.insert(range);
                 }
                 (self.visit)(ScannedRecord { location: Location::new(info.id, at, bytes.len()), position, record, bytes });
                 self.found.records += 1;
@@ -360,30 +360,30 @@ impl<D: Disk> Scanner<'_, D> {
             self.markers = Some(find_markers(self.disk, &self.found.segments[from..], at)?);
         }
         let known = self.markers.as_ref().and_then(|markers| markers.get(&(info.id, at, position)));
-        let Some(gap) = known.copied().filter(|gap| gap.to <= info.size) else { return Ok(None) };
-        let RecoveryError::Rot(rot) = self.rot(info.id, at, bad.to_string(), proof) else { return Ok(None) };
-        self.skipped.push((gap, *rot));
-        self.found.last = Position(gap.next.0 - 1);
+        let Some(range) = known.copied().filter(|range| range.to <= info.size) else { return Ok(None) };
+        let RecoveryError::Rot(corruption) = self.corruption(info.id, at, bad.to_string(), proof) else { return Ok(None) };
+        self.skipped.push((range, *corruption));
+        self.found.last = Position(range.next.0 - 1);
         self.found.clean = None;
-        Ok(Some(gap.to))
+        Ok(Some(range.to))
     }
 
     /// Classifies the bytes after the last record. Returns the size of the torn tail, or an error for corruption.
-    fn settle(&mut self, segments: &[SegmentHead]) -> Result<u64, RecoveryError> {
+    fn classify_tail(&mut self, segments: &[SegmentHead]) -> Result<u64, RecoveryError> {
         let mut torn = 0;
         let position = self.expected();
         if let Some(Tail { info, end, bad, .. }) = self.tail {
             let evidence = self.search(info, end, position)?;
             if let Some(at) = evidence.proof {
                 let proof = format!("the mark at byte {at} shows that it was durable");
-                return Err(self.rot(info.id, end, bad.to_string(), proof));
+                return Err(self.corruption(info.id, end, bad.to_string(), proof));
             }
             let is_reused = segments.iter().any(|segment| segment.info.id == info.id && segment.is_reused);
             torn += if is_reused { 0 } else { evidence.end - end };
         }
         let last = self.tail.as_ref().map_or(0, |tail| tail.info.id);
-        let behind = segments.partition_point(|segment| segment.info.id <= last);
-        for (info, written) in self.check_never_durable(&segments[behind..])? {
+        let after = segments.partition_point(|segment| segment.info.id <= last);
+        for (info, written) in self.check_never_durable(&segments[after..])? {
             if written == Some(0) {
                 self.found.unused.push(info);
             }
@@ -400,21 +400,21 @@ impl<D: Disk> Scanner<'_, D> {
         let (segment, offset) = self.tail.as_ref().map_or((1, HEADER_BYTES), |tail| (tail.info.id, tail.end));
         let found = self.tail.as_ref().map_or("nothing".to_string(), |tail| tail.bad.to_string());
         let proof = format!("the checkpoint was made when the log was durable up to record {}", proven.0);
-        Err(self.rot(segment, offset, found, proof))
+        Err(self.corruption(segment, offset, found, proof))
     }
 
     /// Fails if one of these segments, which have no valid first record, contains proof that the log continued in it. Otherwise
     /// returns the bytes written to each, where known.
     fn check_never_durable(&self, blank: &[SegmentHead]) -> Result<Vec<(SegmentInfo, Option<u64>)>, RecoveryError> {
-        let look = |&SegmentHead { info, is_reused, .. }: &SegmentHead| {
+        let check = |&SegmentHead { info, is_reused, .. }: &SegmentHead| {
             let evidence = self.search(info, HEADER_BYTES, self.expected())?;
             if let Some(at) = evidence.proof {
                 let proof = format!("the mark at byte {at} shows that it was durable");
-                return Err(self.rot(info.id, HEADER_BYTES, "no mark".into(), proof));
+                return Err(self.corruption(info.id, HEADER_BYTES, "no mark".into(), proof));
             }
             Ok((info, (!is_reused).then_some(evidence.end - HEADER_BYTES)))
         };
-        blank.iter().map(look).collect()
+        blank.iter().map(check).collect()
     }
 
     fn search(&self, info: SegmentInfo, from: u64, position: Position) -> Result<Evidence, DiskError> {
@@ -422,8 +422,8 @@ impl<D: Disk> Scanner<'_, D> {
         search(&mut Window::new(self.disk, &file, info.size), info, from, position)
     }
 
-    fn rot(&self, id: u32, offset: u64, found: String, proof: String) -> RecoveryError {
-        RecoveryError::Rot(Box::new(Rot { file: segment_path(id), offset, position: self.expected(), found, proof }))
+    fn corruption(&self, id: u32, offset: u64, found: String, proof: String) -> RecoveryError {
+        RecoveryError::Rot(Box::new(LogCorruption { file: segment_path(id), offset, position: self.expected(), found, proof }))
     }
 }
 
@@ -448,8 +448,8 @@ impl Marks {
     fn add(&mut self, position: Position, at: u64, durable: Position) {
         self.durable = self.durable.max(durable);
         self.later.push_back((position, at));
-        while let Some((_, place)) = self.later.front().copied().filter(|(own, _)| own.0 <= self.durable.0.saturating_add(1)) {
-            self.from = place;
+        while let Some((_, offset)) = self.later.front().copied().filter(|(own, _)| own.0 <= self.durable.0.saturating_add(1)) {
+            self.from = offset;
             self.later.pop_front();
         }
     }

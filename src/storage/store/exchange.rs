@@ -3,7 +3,7 @@
 use super::{Store, StoreError};
 use crate::message::Position;
 use crate::ring::PartitionId;
-use crate::storage::index::watches::Late;
+use crate::storage::index::watches::LateArrivals;
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Children, Nibbles, Summary};
@@ -40,9 +40,9 @@ impl Store {
 
     /// A partition's explicit contexts, stripped of the dots in its clock.
     pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, Seen> {
-        let place = self.index.partition_mut(partition);
-        place.strip_contexts();
-        place.contexts()
+        let state = self.index.partition_mut(partition);
+        state.strip_contexts();
+        state.contexts()
     }
 
     /// True if a partition exists.
@@ -51,36 +51,36 @@ impl Store {
     }
 
     /// True if the partition clock and the key's explicit context together contain all of `dots`.
-    pub fn has_seen_of(&self, partition: PartitionId, key: &[u8], dots: &Seen) -> bool {
-        let place = self.index.partition(partition);
-        if dots.is_subset_of(place.clock()) {
+    pub fn has_seen_dots(&self, partition: PartitionId, key: &[u8], dots: &Seen) -> bool {
+        let state = self.index.partition(partition);
+        if dots.is_subset_of(state.clock()) {
             return true;
         }
-        let Some(context) = place.contexts().get(key) else { return false };
+        let Some(context) = state.contexts().get(key) else { return false };
         let mut rest = dots.clone();
-        rest.subtract(place.clock());
+        rest.subtract(state.clock());
         rest.is_subset_of(context)
     }
 
-    /// Reads an entry with its context relative to `beside`: their union is the full causal context. `beside` must be the current
+    /// Reads an entry with its context relative to `base_clock`: their union is the full causal context. `base_clock` must be the current
     /// or an earlier value of this partition's clock.
-    pub fn read_beside(&mut self, partition: PartitionId, key: &[u8], beside: &Seen) -> Result<Entry, StoreError> {
+    pub fn read_relative_to(&mut self, partition: PartitionId, key: &[u8], base_clock: &Seen) -> Result<Entry, StoreError> {
         let (mut entry, _) = self.read(partition, key)?;
         entry.fill(self.clock(partition));
-        entry.strip(beside);
+        entry.strip(base_clock);
         Ok(entry)
     }
 
     /// Merges another owner's clock, after all of that owner's entries have been compared. Dots in it that this store does not hold
     /// then count as deleted. Appends a record if the clock grows. Returns the LSN that must be durable before the result is relied
     /// on.
-    pub fn take_clock(&mut self, partition: PartitionId, clock: &Seen) -> Position {
+    pub fn merge_clock(&mut self, partition: PartitionId, clock: &Seen) -> Position {
         if !clock.is_subset_of(self.clock(partition)) {
-            let place = self.index.partition_mut(partition);
-            place.clock_mut().union_with(clock);
-            place.strip_contexts();
-            let whole = encode_dots(place.clock());
-            let (position, _) = self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &whole });
+            let state = self.index.partition_mut(partition);
+            state.clock_mut().union_with(clock);
+            state.strip_contexts();
+            let encoded = encode_dots(state.clock());
+            let (position, _) = self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &encoded });
             self.index.partition_mut(partition).set_clock_lsn(position);
         }
         self.appended()
@@ -102,24 +102,24 @@ impl Store {
     }
 
     /// The late arrivals that a pull still has to recheck.
-    pub fn late(&self, pull: u64) -> Option<&Late> {
-        self.watches.late(pull)
+    pub fn late_arrivals(&self, pull: u64) -> Option<&LateArrivals> {
+        self.watches.late_arrivals(pull)
     }
 
     /// Clears a key's late arrivals once the pull has applied the remote owner's state for it.
-    pub fn settle_late(&mut self, pull: u64, key: &Bytes) {
+    pub fn clear_late_arrival(&mut self, pull: u64, key: &Bytes) {
         self.watches.clear_key(pull, key);
     }
 
     /// Clears all late arrivals because the pull is about to compare everything again.
-    pub fn settle_all_late(&mut self, pull: u64) {
+    pub fn clear_late_arrivals(&mut self, pull: u64) {
         self.watches.clear_all(pull);
     }
 }
 
 /// A nonzero hash of a clock.
 pub fn clock_digest(clock: &Seen) -> u64 {
-    let mut coded = Vec::new();
-    encode_seen(clock, &mut coded);
-    XxHash3_64::oneshot(&coded).max(1)
+    let mut encoded = Vec::new();
+    encode_seen(clock, &mut encoded);
+    XxHash3_64::oneshot(&encoded).max(1)
 }

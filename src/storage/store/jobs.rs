@@ -20,7 +20,7 @@ pub enum DiskEvent {
         /// Identifies the read request.
         ticket: u64,
         /// On `Ok`, the waiting operation can be retried.
-        result: Result<(), Unread>,
+        result: Result<(), ReadFailure>,
     },
     /// An unloaded partition is back in memory.
     Loaded {
@@ -46,7 +46,7 @@ pub enum DiskEvent {
 
 /// A record read error.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Unread {
+pub struct ReadFailure {
     /// True if the data on disk is corrupt, so that retrying is pointless.
     pub is_damaged: bool,
     /// The error message.
@@ -100,8 +100,8 @@ impl Store {
         if let Some(load) = self.unloader.take_load(&self.checkpoints, self.identity.current()) {
             return Some(DiskJob::Load(load));
         }
-        let survey = self.take_repair_scan().map(DiskJob::Survey);
-        let job = survey.or_else(|| self.take_prepare(monotonic_ms, wall_ms)).or_else(|| self.take_checkpoint_job());
+        let scan_segment = self.take_repair_scan().map(DiskJob::Survey);
+        let job = scan_segment.or_else(|| self.take_prepare(monotonic_ms, wall_ms)).or_else(|| self.take_checkpoint_job());
         let job = job
             .or_else(|| self.take_compaction_job(monotonic_ms))
             .or_else(|| self.space.take_measurement(&self.log, monotonic_ms).then_some(DiskJob::MeasureRoom));
@@ -124,8 +124,8 @@ impl Store {
     /// Handles a completed disk job.
     pub fn on_disk(&mut self, done: DiskDone) -> DiskEvent {
         self.is_idle = false;
-        let failed = |what: &str, error: &dyn std::fmt::Display| DiskEvent::Failed {
-            reason: format!("{what}: {error}. The peer is stopping because the on-disk state is unknown; restart it to recover"),
+        let failed = |context: &str, error: &dyn std::fmt::Display| DiskEvent::Failed {
+            reason: format!("{context}: {error}. The peer is stopping because the on-disk state is unknown; restart it to recover"),
         };
         match done {
             DiskDone::Written(done) => match self.log.on_write_done(done) {
@@ -144,7 +144,7 @@ impl Store {
                 DiskEvent::Progress
             }
             DiskDone::IdentityStored(Err(error)) => failed("the identity could not be written", &error),
-            DiskDone::ImageStored(result) => match self.checkpoints.on_image_stored(result) {
+            DiskDone::ImageStored(result) => match self.checkpoints.on_file_stored(result) {
                 Ok(()) => DiskEvent::Progress,
                 Err(error) => failed("a checkpoint file could not be written", &error),
             },
@@ -185,10 +185,12 @@ impl Store {
                 DiskEvent::Record { ticket: read.ticket, result: Ok(()) }
             }
             DiskDone::Read(read) => {
-                let unread =
-                    |error: ReadError| Unread { is_damaged: matches!(error, ReadError::Damaged { .. }), reason: error.to_string() };
-                let invalid = |reason| Unread { is_damaged: false, reason };
-                let result = read.result.map_err(unread).and_then(|bytes| self.warm(read.location, &bytes).map_err(invalid));
+                let to_failure = |error: ReadError| ReadFailure {
+                    is_damaged: matches!(error, ReadError::Damaged { .. }),
+                    reason: error.to_string(),
+                };
+                let invalid = |reason| ReadFailure { is_damaged: false, reason };
+                let result = read.result.map_err(to_failure).and_then(|bytes| self.warm(read.location, &bytes).map_err(invalid));
                 DiskEvent::Record { ticket: read.ticket, result }
             }
         }
@@ -215,7 +217,7 @@ impl Store {
     }
 
     /// The LSN that an ack depending on `position` must wait for: `position` in mode `always`, otherwise 0.
-    pub fn promise(&self, position: Position) -> Position {
+    pub fn ack_barrier(&self, position: Position) -> Position {
         mutant!(AckEarly, return Position(0));
         if self.flush.mode() == SyncMode::Always { position } else { Position(0) }
     }

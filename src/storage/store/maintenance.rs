@@ -8,9 +8,9 @@ use crate::storage::job::DiskJob;
 use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
 use crate::storage::log::record::Record;
-use crate::storage::maintenance::compaction::{Compaction, Copied, Damaged, Gathered, Job, Piece, Relocated, Scanned};
+use crate::storage::maintenance::compaction::{Compaction, Copied, CorruptKeys, Gathered, Job, Piece, Relocated, Scanned};
 use crate::storage::maintenance::context::Cx;
-use crate::storage::maintenance::scrub::{Scrub, Scrubbed, Slice};
+use crate::storage::maintenance::scrub::{Scrub, ScrubMetrics, Slice};
 use bytes::Bytes;
 
 impl Store {
@@ -27,7 +27,7 @@ impl Store {
         if parts == 1 || !self.log.is_running() {
             return None;
         }
-        let writer = (self.actor(), self.start());
+        let writer = (self.actor(), self.generation());
         let Some((part, budget)) = self.checkpoints.next_file(&self.log, &mut self.flush, parts) else {
             return self.checkpoints.take_manifest(&self.log, writer, parts).map(DiskJob::StoreManifest);
         };
@@ -41,9 +41,9 @@ impl Store {
             index: &self.index,
             fences: &self.fences,
             members: &self.members,
-            healed: self.repair.healed(),
+            repaired: self.repair.repaired(),
         };
-        Some(DiskJob::StoreImage(self.checkpoints.make_image(snapshot, part, budget)))
+        Some(DiskJob::StoreImage(self.checkpoints.encode_part(snapshot, part, budget)))
     }
 
     pub(super) fn take_scrub(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
@@ -70,7 +70,7 @@ impl Store {
     }
 
     /// Completes a compaction scan. Returns the keys whose records are corrupt.
-    pub(super) fn on_gathered(&mut self, done: Gathered) -> Damaged {
+    pub(super) fn on_gathered(&mut self, done: Gathered) -> CorruptKeys {
         let (cx, compaction, _) = self.maintenance();
         let Some(Scanned { piece, hints }) = compaction.on_gathered(&cx, done) else { return Vec::new() };
         if self.log.is_running() {
@@ -80,7 +80,7 @@ impl Store {
     }
 
     /// Completes a compaction copy and logs the moves. Returns the keys whose records are corrupt.
-    pub(super) fn on_copied(&mut self, result: Result<Copied, DiskError>) -> Result<Damaged, DiskError> {
+    pub(super) fn on_copied(&mut self, result: Result<Copied, DiskError>) -> Result<CorruptKeys, DiskError> {
         let (mut cx, compaction, _) = self.maintenance();
         let Some(Relocated { from, to, moves }) = compaction.on_copied(&mut cx, result)? else { return Ok(Vec::new()) };
         if !moves.is_empty() {
@@ -89,7 +89,7 @@ impl Store {
         Ok(self.advance_compaction())
     }
 
-    fn advance_compaction(&mut self) -> Damaged {
+    fn advance_compaction(&mut self) -> CorruptKeys {
         let (mut cx, compaction, _) = self.maintenance();
         compaction.advance(&mut cx)
     }
@@ -110,7 +110,7 @@ impl Store {
     }
 
     /// Scrub metrics since the store was opened.
-    pub fn scrubbed(&self) -> Scrubbed {
+    pub fn scrub_metrics(&self) -> ScrubMetrics {
         self.scrub.metrics()
     }
 
@@ -121,11 +121,11 @@ impl Store {
 
     /// Rewrites a live hint to the WAL rather than a cold segment, since hints are short-lived.
     fn move_hint(&mut self, partition: PartitionId, key: &Bytes, location: Location, piece: &Piece) {
-        let place = (partition, Bytes::copy_from_slice(key));
-        let Some(hint) = self.index.hints().get(&place).filter(|hint| hint.location == location).cloned() else { return };
+        let hint_key = (partition, Bytes::copy_from_slice(key));
+        let Some(hint) = self.index.hints().get(&hint_key).filter(|hint| hint.location == location).cloned() else { return };
         let at = (location.byte() - piece.from) as usize;
         if let Ok((_, Record::Hint { entry, .. })) = Record::read(&piece.bytes[at..]) {
-            self.rewrite_hint(&place, Bytes::copy_from_slice(entry), hint);
+            self.rewrite_hint(&hint_key, Bytes::copy_from_slice(entry), hint);
         }
     }
 }

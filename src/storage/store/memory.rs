@@ -12,18 +12,18 @@ impl Store {
     }
 
     /// True if the log has grown enough that another memory accounting pass is due.
-    pub fn is_to_be_weighed(&self) -> bool {
+    pub fn is_memory_accounting_due(&self) -> bool {
         self.budget.is_accounting_due(self.log.appended_bytes())
     }
 
-    /// Recomputes memory usage and gives the remainder to the cache. `beside` is the process's usage outside the store, in bytes.
-    pub fn weigh(&mut self, beside: usize) {
+    /// Recomputes memory usage and gives the remainder to the cache. `external_bytes` is the process's usage outside the store, in bytes.
+    pub fn account_memory(&mut self, external_bytes: usize) {
         let sizes = self.index.partitions().iter().map(Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
         let index = partitions + self.index.expiry_bytes() + self.index.hints().memory_bytes();
         let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
-        let held = index + waiting + self.checkpoints.dedup_log().bytes() + beside;
-        self.budget.account(held, largest, self.log.appended_bytes());
+        let pinned = index + waiting + self.checkpoints.dedup_log().bytes() + external_bytes;
+        self.budget.account(pinned, largest, self.log.appended_bytes());
         self.resize_caches();
     }
 
@@ -52,7 +52,7 @@ impl Store {
     }
 
     /// True if the log's write backlog is too large to admit more work.
-    pub fn has_much_to_write(&self) -> bool {
+    pub fn is_write_backlog_full(&self) -> bool {
         self.pending_bytes() >= self.budget.pending_bytes_max()
     }
 
@@ -73,7 +73,7 @@ impl Store {
 
     /// True if the key has a value or a hint here, so that overwriting it needs no more memory. Also true if its partition is
     /// unloaded.
-    pub fn knows(&self, partition: PartitionId, key: &bytes::Bytes) -> bool {
+    pub fn may_contain(&self, partition: PartitionId, key: &bytes::Bytes) -> bool {
         self.index.partition(partition).loaded().is_none_or(|trie| trie.get(key).is_some())
             || self.index.hints().get(&(partition, key.clone())).is_some()
     }

@@ -4,9 +4,9 @@ use super::Store;
 use crate::message::{MemberRecord, Position};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::log::record::{Batch, Record};
-use crate::storage::meta::completeness::{Progress, Standing};
+use crate::storage::meta::completeness::{CompletenessProgress, ReplicaCompleteness};
 use crate::storage::meta::fences::Fence;
-use crate::storage::meta::members::with_note;
+use crate::storage::meta::members::with_logged_member;
 use crate::vclock::{Actor, Interval, Seen, Start};
 use bytes::BytesMut;
 
@@ -17,36 +17,36 @@ impl Store {
     }
 
     /// The partition's completeness.
-    pub fn standing(&self, partition: PartitionId) -> &Standing {
+    pub fn completeness(&self, partition: PartitionId) -> &ReplicaCompleteness {
         self.index.partition(partition).completeness()
     }
 
     /// Records that a pull has durably copied all of an owner's data. `partner` is that owner and whether it was complete, or
     /// `None` if there is no other owner. `others` lists all other owners.
-    pub fn note_compared(
+    pub fn record_exchange(
         &mut self,
         partition: PartitionId,
         partner: Option<(MemberId, bool)>,
         others: &[MemberId],
-    ) -> (Position, Progress) {
-        let mut standing = self.standing(partition).clone();
+    ) -> (Position, CompletenessProgress) {
+        let mut completeness = self.completeness(partition).clone();
         if let Some((partner, is_complete)) = partner.filter(|(partner, _)| others.contains(partner)) {
-            standing.note(partner, is_complete);
+            completeness.note(partner, is_complete);
         }
-        let progress = standing.evaluate(others);
-        if matches!(progress, Progress::Restored | Progress::Doubtful) {
-            standing = Standing::Complete;
+        let progress = completeness.evaluate(others);
+        if matches!(progress, CompletenessProgress::Restored | CompletenessProgress::Doubtful) {
+            completeness = ReplicaCompleteness::Complete;
         }
-        if standing == *self.standing(partition) {
+        if completeness == *self.completeness(partition) {
             return (Position(0), progress);
         }
-        self.index.partition_mut(partition).set_completeness(standing.clone());
-        (self.append_completeness(partition, &standing), progress)
+        self.index.partition_mut(partition).set_completeness(completeness.clone());
+        (self.append_completeness(partition, &completeness), progress)
     }
 
-    pub(super) fn append_completeness(&mut self, partition: PartitionId, standing: &Standing) -> Position {
-        let (compared, incomplete) = (standing.coded(), *standing != Standing::Complete);
-        let record = Record::Standing { partition: partition.0, epoch: 0, incomplete, compared: &compared };
+    pub(super) fn append_completeness(&mut self, partition: PartitionId, completeness: &ReplicaCompleteness) -> Position {
+        let (partners, incomplete) = (completeness.encoded(), *completeness != ReplicaCompleteness::Complete);
+        let record = Record::Standing { partition: partition.0, epoch: 0, incomplete, compared: &partners };
         let (position, _) = self.append(&record);
         self.want_sync(position);
         position
@@ -55,14 +55,14 @@ impl Store {
     /// Drops a partition's data and marks it incomplete, as for a peer that regains ownership. Both changes are in one record, so
     /// that an emptied replica can never appear complete. The dot counter is kept (mutant `drop_counter`). The partition must be
     /// loaded.
-    pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
+    pub fn reset_partition(&mut self, partition: PartitionId) -> Position {
         let mut batch = BytesMut::new();
-        let compared = Standing::lost().coded();
+        let partners = ReplicaCompleteness::lost().encoded();
         Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
-        Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &compared });
+        Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &partners });
         let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
         self.index.clear(partition);
-        self.index.partition_mut(partition).set_completeness(Standing::lost());
+        self.index.partition_mut(partition).set_completeness(ReplicaCompleteness::lost());
         self.unsynced.forget_removed(partition);
         self.want_sync(position);
         position
@@ -76,9 +76,9 @@ impl Store {
     /// Implements the mutant `skip_seen`: marks all of this store's dots from earlier generations as seen. This is wrong because
     /// other owners may hold writes that it lost.
     pub(super) fn skip_seen(&mut self) {
-        let (actor, start) = (self.actor(), self.start());
+        let (actor, generation) = (self.actor(), self.generation());
         for partition in self.index.partitions_mut() {
-            partition.clock_mut().insert_interval(Interval { actor, first: 1, last: start.base() });
+            partition.clock_mut().insert_interval(Interval { actor, first: 1, last: generation.base() });
         }
     }
 
@@ -112,10 +112,10 @@ impl Store {
 
     /// Stores a newer member record if it changes the address, generation, actor or ended actors. The local generation is already
     /// in the identity. Nothing depends on this record's durability, so no sync is requested.
-    pub fn remember_member(&mut self, record: &MemberRecord) {
+    pub fn store_member(&mut self, record: &MemberRecord) {
         if self.members.update(record, record.member == self.member()) {
-            with_note(record, |note| {
-                self.append(&Record::Member(note));
+            with_logged_member(record, |logged| {
+                self.append(&Record::Member(logged));
             });
         }
     }

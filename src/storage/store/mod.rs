@@ -38,17 +38,17 @@ use crate::storage::maintenance::repair::Repair;
 use crate::storage::maintenance::scrub::Scrub;
 use crate::storage::maintenance::space::DiskSpace;
 use crate::storage::maintenance::unload::Unloader;
-use crate::storage::meta::dedup::RetryNote;
+use crate::storage::meta::dedup::DedupEntry;
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::identity::{Identity, IdentityState};
 use crate::storage::meta::members::Members;
-use crate::storage::trie::{Place, Summary};
+use crate::storage::trie::{LeafRef, Summary};
 use crate::vclock::{
     Actor, Dot, Entry, Kind, PackError, Plain, Seen, Start, Timestamp, Version, WithoutContext, pack, pack_plain,
     plain_with_context, unpack, without_context,
 };
 use bytes::Bytes;
-use read::Whereabouts;
+use read::LookupHint;
 
 /// A peer's open store. It performs no I/O itself and issues disk jobs instead.
 #[derive(Debug)]
@@ -59,8 +59,8 @@ pub struct Store {
     index: Index,
     cache: Cache,
     budget: Budget,
-    retries: Vec<RetryNote>,
-    /// Empty unless the sync mode is `always`, since acks do not wait in other modes (see [`Store::promise`]).
+    dedup: Vec<DedupEntry>,
+    /// Empty unless the sync mode is `always`, since acks do not wait in other modes (see [`Store::ack_barrier`]).
     unsynced: Unsynced,
     /// Late-arrival tracking for running pulls.
     watches: Watches,
@@ -88,7 +88,7 @@ pub struct Store {
 
 /// A key's state after a write.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Held {
+pub enum KeyState {
     /// No live version.
     Absent,
     /// Only the incoming version, at the root path.
@@ -99,7 +99,7 @@ pub enum Held {
 
 /// One key in a listing.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listed {
+pub struct ListedKey {
     /// The key.
     pub key: Vec<u8>,
     /// The hash of its live state.
@@ -110,21 +110,21 @@ pub struct Listed {
 
 /// The result of applying an entry.
 #[derive(Debug)]
-pub struct Taken {
+pub struct ApplyOutcome {
     /// The LSN that must be durable before the write is acknowledged.
     pub position: Position,
     /// The key's resulting state.
-    pub held: Held,
+    pub held: KeyState,
     /// The latest timestamp among the arriving versions.
     pub newest: Timestamp,
 }
 
 /// The state of a key that a plain value is about to replace.
 #[derive(Debug)]
-pub struct PlainHeld {
+pub struct PlainKeyState {
     /// The dot of its only version; `None` if the key is absent.
     pub dot: Option<Dot>,
-    found: Option<Place>,
+    leaf: Option<LeafRef>,
 }
 
 /// Why an operation on a key cannot complete immediately.
@@ -153,7 +153,7 @@ impl Store {
             index,
             cache: Cache::new(cache_bytes),
             budget: Budget::unbounded(cache_bytes),
-            retries: Vec::new(),
+            dedup: Vec::new(),
             unsynced: Unsynced::default(),
             watches: Default::default(),
             fences: Fences::default(),
@@ -186,17 +186,17 @@ impl Store {
 
     /// The current generation.
     #[inline]
-    pub fn start(&self) -> Start {
+    pub fn generation(&self) -> Start {
         self.identity.current().start
     }
 
     /// The previous generations recorded in the data directory, newest first.
-    pub fn past_starts(&self) -> impl Iterator<Item = Start> {
-        self.identity.current().past.into_iter().take_while(|start| start.0 > 0)
+    pub fn past_generations(&self) -> impl Iterator<Item = Start> {
+        self.identity.current().past.into_iter().take_while(|generation| generation.0 > 0)
     }
 
     /// The newest generation of `actor` that appears in any partition clock.
-    pub fn newest_start_of(&self, actor: Actor) -> Option<Start> {
+    pub fn newest_generation_of(&self, actor: Actor) -> Option<Start> {
         let last = |clock: &Seen| clock.intervals(actor).last().map(|interval| Dot { actor, counter: interval.last }.start());
         self.index.partitions().iter().filter_map(|partition| last(partition.clock())).max()
     }
@@ -212,8 +212,8 @@ impl Store {
     }
 
     /// Moves the recovered dedup records, oldest first, out of the store for the coordinator.
-    pub fn take_retries(&mut self) -> Vec<RetryNote> {
-        std::mem::take(&mut self.retries)
+    pub fn take_dedup_entries(&mut self) -> Vec<DedupEntry> {
+        std::mem::take(&mut self.dedup)
     }
 
     /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
@@ -224,7 +224,7 @@ impl Store {
         self.want_sync(position);
         let Change::Formed { cluster, .. } = change;
         self.identity.schedule_cluster(*cluster, position);
-        self.index.take_membership(change.clone());
+        self.index.apply_membership(change.clone());
         position
     }
 
@@ -246,7 +246,7 @@ impl Store {
 
     /// True if this generation can issue `count` more dots in the partition.
     #[inline]
-    pub fn can_mint(&self, partition: PartitionId, count: u32) -> bool {
+    pub fn can_issue_dots(&self, partition: PartitionId, count: u32) -> bool {
         mutant!(DotsWrap, return true);
         count <= self.index.partition(partition).dots_left()
     }
@@ -261,15 +261,15 @@ impl Store {
         self.index.partitions_mut().iter_mut().for_each(|partition| partition.skip_dots(left));
     }
 
-    /// Issues a run of dots for a write of this store and returns the first. Requires [`Store::can_mint`].
-    pub fn mint(&mut self, partition: PartitionId, count: u32) -> Dot {
-        self.index.mint(partition, self.actor(), self.start(), count)
+    /// Issues a run of dots for a write of this store and returns the first. Requires [`Store::can_issue_dots`].
+    pub fn issue_dots(&mut self, partition: PartitionId, count: u32) -> Dot {
+        self.index.issue_dots(partition, self.actor(), self.generation(), count)
     }
 
     /// The last of its own dots that this replica may not have seen: the one before this generation began, or before the partition
     /// was last reset.
-    pub fn began_behind(&self, partition: PartitionId) -> Dot {
-        self.index.partition(partition).began_behind(self.actor(), self.start())
+    pub fn last_dot_before_reset(&self, partition: PartitionId) -> Dot {
+        self.index.partition(partition).last_dot_before_reset(self.actor(), self.generation())
     }
 
     /// Applies an entry from any source, such as a coordinator or a repair. Only locally coordinated plain puts bypass this,
@@ -277,14 +277,14 @@ impl Store {
     ///
     /// The common case, a plain version for an absent key or superseding a single plain version, neither reads a record nor builds
     /// an `Entry`.
-    pub fn take(
+    pub fn apply(
         &mut self,
         partition: PartitionId,
         key: &Bytes,
         incoming: &Bytes,
-        retry: Option<&RetryNote>,
-    ) -> Result<Taken, StoreError> {
-        self.apply_at(partition, (key, Whereabouts::default()), incoming, retry)
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Result<ApplyOutcome, StoreError> {
+        self.apply_at(partition, (key, LookupHint::default()), incoming, dedup_entry)
     }
 
     /// Applies an entry, using a lookup hint for its key.
@@ -292,58 +292,58 @@ impl Store {
     pub(crate) fn apply_at(
         &mut self,
         partition: PartitionId,
-        (key, found): (&Bytes, Whereabouts),
+        (key, lookup): (&Bytes, LookupHint),
         incoming: &Bytes,
-        retry: Option<&RetryNote>,
-    ) -> Result<Taken, StoreError> {
-        match self.take_plain(partition, (key, found), incoming, retry) {
-            Some(taken) => Ok(taken),
-            None => self.take_entry(partition, key, incoming, retry),
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Result<ApplyOutcome, StoreError> {
+        match self.apply_plain(partition, (key, lookup), incoming, dedup_entry) {
+            Some(outcome) => Ok(outcome),
+            None => self.apply_entry(partition, key, incoming, dedup_entry),
         }
     }
 
-    /// The fast path of `take`. Does nothing and returns `None` if it does not apply. `found` is a lookup hint.
-    pub fn take_plain(
+    /// The fast path of `apply`. Does nothing and returns `None` if it does not apply. `lookup` is a lookup hint.
+    pub fn apply_plain(
         &mut self,
         partition: PartitionId,
-        (key, found): (&Bytes, Whereabouts),
+        (key, lookup): (&Bytes, LookupHint),
         incoming: &Bytes,
-        retry: Option<&RetryNote>,
-    ) -> Option<Taken> {
-        let held = self.plain_held(partition, key, found)?;
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Option<ApplyOutcome> {
+        let current = self.plain_state(partition, key, lookup)?;
         let clock = self.clock(partition);
-        let (mut is_known, mut is_covered) = (true, held.dot.is_none());
-        mutant!(PlainOverwrites, is_covered = true);
+        let (mut is_known, mut is_superseded) = (true, current.dot.is_none());
+        mutant!(PlainOverwrites, is_superseded = true);
         let plain = plain_with_context(incoming, |interval| {
             is_known &= clock.covers(&interval);
-            is_covered |= held.dot.is_some_and(|dot| interval.contains(dot));
+            is_superseded |= current.dot.is_some_and(|dot| interval.contains(dot));
         })?;
         let mut is_new = !clock.contains(plain.dot);
         mutant!(PlainAgain, is_new = true);
-        if !(is_new && is_known && is_covered && self.index.can_alias(plain.dot)) {
+        if !(is_new && is_known && is_superseded && self.index.can_alias(plain.dot)) {
             return None;
         }
-        let position = self.write_plain(partition, (key, &held), (incoming, &plain), retry);
-        Some(Taken { position, held: Held::Plain(plain.dot), newest: plain.time })
+        let position = self.write_plain(partition, (key, &current), (incoming, &plain), dedup_entry);
+        Some(ApplyOutcome { position, held: KeyState::Plain(plain.dot), newest: plain.time })
     }
 
-    /// Logs and indexes a plain entry that supersedes `held`. Its author must have an alias.
+    /// Logs and indexes a plain entry that supersedes `current`. Its author must have an alias.
     fn write_plain(
         &mut self,
         partition: PartitionId,
-        (key, held): (&Bytes, &PlainHeld),
+        (key, current): (&Bytes, &PlainKeyState),
         (packed, plain): (&Bytes, &Plain),
-        retry: Option<&RetryNote>,
+        dedup_entry: Option<&DedupEntry>,
     ) -> Position {
         let bare = without_context(packed, plain);
-        let (position, location) = match retry {
+        let (position, location) = match dedup_entry {
             None => self.append_plain(partition, key, bare),
-            retry => self.append_entry(partition, key, &bare.pieces().concat(), &Seen::new(), retry),
+            dedup_entry => self.append_entry(partition, key, &bare.pieces().concat(), &Seen::new(), dedup_entry),
         };
         let value = &packed[plain.value.clone()];
         let old = self
             .index
-            .update_plain(partition, (key, held.found.as_ref()), plain, value, location)
+            .update_plain(partition, (key, current.leaf.as_ref()), plain, value, location)
             .expect("the author has an alias");
         self.index.partition_mut(partition).clock_mut().insert(plain.dot);
         if !self.watches.is_empty() {
@@ -353,38 +353,38 @@ impl Store {
         position
     }
 
-    /// The key's state if it qualifies for the fast path: absent or a single plain version, with no explicit context. `found` is a
+    /// The key's state if it qualifies for the fast path: absent or a single plain version, with no explicit context. `lookup` is a
     /// lookup hint.
-    pub fn plain_held(&self, partition: PartitionId, key: &Bytes, found: Whereabouts) -> Option<PlainHeld> {
-        let place = self.index.partition(partition);
-        if !place.contexts().is_empty() && place.contexts().contains_key(key) {
+    pub fn plain_state(&self, partition: PartitionId, key: &Bytes, lookup: LookupHint) -> Option<PlainKeyState> {
+        let state = self.index.partition(partition);
+        if !state.contexts().is_empty() && state.contexts().contains_key(key) {
             return None;
         }
-        let Some((slot, found)) = self.slot_at(partition, key, found) else { return Some(PlainHeld { dot: None, found: None }) };
+        let Some((slot, leaf)) = self.slot_at(partition, key, lookup) else { return Some(PlainKeyState { dot: None, leaf: None }) };
         // After data loss, a surviving dot may be missing from the clock. A context equal to the clock would then not supersede it.
-        let dot = self.index.dot_of(slot).filter(|dot| place.clock().contains(*dot))?;
-        Some(PlainHeld { dot: Some(dot), found })
+        let dot = self.index.dot_of(slot).filter(|dot| state.clock().contains(*dot))?;
+        Some(PlainKeyState { dot: Some(dot), leaf })
     }
 
     /// True if local puts can use the fast path: the local author has an alias or can be assigned one.
     pub fn can_put_plain(&mut self) -> bool {
-        self.index.can_alias(Dot { actor: self.actor(), counter: self.start().base() })
+        self.index.can_alias(Dot { actor: self.actor(), counter: self.generation().base() })
     }
 
     /// Writes a locally coordinated value with a new dot and the partition clock as its context. Returns the dot, the packed entry
-    /// to replicate, and the LSN that must be durable before the ack. Sets the dot in `retry`. Requires [`Store::can_put_plain`],
-    /// and `held` fresh from [`Store::plain_held`].
+    /// to replicate, and the LSN that must be durable before the ack. Sets the dot in `dedup_entry`. Requires [`Store::can_put_plain`],
+    /// and `current` fresh from [`Store::plain_state`].
     pub fn put_plain(
         &mut self,
         partition: PartitionId,
-        (key, held): (&Bytes, &PlainHeld),
+        (key, current): (&Bytes, &PlainKeyState),
         (kind, value): (Kind, &[u8]),
         time: Timestamp,
-        mut retry: Option<&mut RetryNote>,
+        mut dedup_entry: Option<&mut DedupEntry>,
     ) -> (Dot, Bytes, Position) {
-        let dot = self.mint(partition, 1);
-        if let Some(retry) = &mut retry {
-            retry.first = dot;
+        let dot = self.issue_dots(partition, 1);
+        if let Some(dedup_entry) = &mut dedup_entry {
+            dedup_entry.first = dot;
         }
         let mut packed = std::mem::take(&mut self.packed);
         let plain = pack_plain((dot, time), kind, value, self.clock(partition), &mut packed);
@@ -393,17 +393,17 @@ impl Store {
             _ => std::mem::take(&mut packed).into(),
         };
         self.packed = packed;
-        let position = self.write_plain(partition, (key, held), (&entry, &plain), retry.as_deref());
+        let position = self.write_plain(partition, (key, current), (&entry, &plain), dedup_entry.as_deref());
         (dot, entry, position)
     }
 
-    fn take_entry(
+    fn apply_entry(
         &mut self,
         partition: PartitionId,
         key: &Bytes,
         incoming: &Bytes,
-        retry: Option<&RetryNote>,
-    ) -> Result<Taken, StoreError> {
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Result<ApplyOutcome, StoreError> {
         let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let incoming = unpack(incoming).map_err(malformed)?;
         let newest = incoming.versions().iter().map(|version| version.time).max().unwrap_or_default();
@@ -429,24 +429,25 @@ impl Store {
         let gone: Seen = entry.take(incoming, clock).into_iter().collect();
         claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
         let unchanged = gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
-        let position = if unchanged && retry.is_none() { position } else { self.put(partition, key, &entry, &gone, retry) };
-        Ok(Taken { position, held: held(entry), newest })
+        let position =
+            if unchanged && dedup_entry.is_none() { position } else { self.put(partition, key, &entry, &gone, dedup_entry) };
+        Ok(ApplyOutcome { position, held: key_state(entry), newest })
     }
 
     /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
     pub fn expired(&self, by_ms: u64, limit: usize) -> Vec<(PartitionId, Bytes)> {
-        let due = self.index.due().take_while(|due| due.0 <= by_ms).take(limit);
+        let due = self.index.by_expiry().take_while(|due| due.0 <= by_ms).take(limit);
         due.map(|(_, partition, key)| (*partition, key.clone())).collect()
     }
 
     /// The entry after `cursor` in the expiry index, which is ordered by expiry time, partition and key.
     pub(crate) fn expiry_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
-        self.index.due_after(cursor)
+        self.index.expiry_after(cursor)
     }
 
     /// When the next version expires, in Unix milliseconds.
     pub fn next_expiry(&self) -> Option<u64> {
-        self.index.due().next().map(|due| due.0)
+        self.index.by_expiry().next().map(|due| due.0)
     }
 
     /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
@@ -468,9 +469,16 @@ impl Store {
     }
 
     /// Logs a key's state and updates the index.
-    fn put(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, gone: &Seen, retry: Option<&RetryNote>) -> Position {
+    fn put(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        entry: &Entry,
+        gone: &Seen,
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Position {
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
-        let (position, location) = self.append_entry(partition, key, &packed, gone, retry);
+        let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
         let old = self.index.update(partition, key, entry, location);
         self.evict(old);
         if entry.versions().is_empty() && self.flush.mode() == SyncMode::Always {
@@ -485,23 +493,23 @@ impl Store {
         key: &[u8],
         entry: &[u8],
         gone: &Seen,
-        retry: Option<&RetryNote>,
+        dedup_entry: Option<&DedupEntry>,
     ) -> (Position, Location) {
         let gone = encode_dots(gone);
-        let covered = retry.map(|retry| encode_dots(&retry.covered)).unwrap_or_default();
-        let retry = retry.map(|retry| retry.record(&covered));
-        if let Some(retry) = &retry {
-            self.checkpoints.push_dedup(partition, retry);
+        let superseded = dedup_entry.map(|dedup_entry| encode_dots(&dedup_entry.covered)).unwrap_or_default();
+        let dedup_entry = dedup_entry.map(|dedup_entry| dedup_entry.record(&superseded));
+        if let Some(dedup_entry) = &dedup_entry {
+            self.checkpoints.push_dedup(partition, dedup_entry);
         }
-        self.append(&Record::Entry { partition: partition.0, epoch: 0, key, entry, gone: &gone, retry })
+        self.append(&Record::Entry { partition: partition.0, epoch: 0, key, entry, gone: &gone, retry: dedup_entry })
     }
 
-    /// Logs a plain entry without `gone` or `retry`.
+    /// Logs a plain entry without `gone` or `dedup_entry`.
     #[inline]
     fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Position, Location) {
         let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);
         self.flush.note_activity();
-        self.checkpoints.note_part(usize::from(partition.0) + 1, appended.position);
+        self.checkpoints.mark_dirty(usize::from(partition.0) + 1, appended.position);
         self.on_appended(appended)
     }
 
@@ -558,9 +566,9 @@ impl Store {
 
 const BOUNDED: &str = "the record size was checked on input";
 
-fn held(entry: Entry) -> Held {
+fn key_state(entry: Entry) -> KeyState {
     match entry.versions() {
-        [] => Held::Absent,
-        _ => Held::Entry(Box::new(entry)),
+        [] => KeyState::Absent,
+        _ => KeyState::Entry(Box::new(entry)),
     }
 }

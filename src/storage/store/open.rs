@@ -8,7 +8,7 @@ use crate::limits::{
 };
 use crate::message::{Position, SyncMode};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::checkpoint::reader::sweep;
+use crate::storage::checkpoint::reader::remove_obsolete;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
 use crate::storage::io::disk::Disk;
@@ -18,7 +18,7 @@ use crate::storage::log::fields::encode_dots;
 use crate::storage::log::segment::is_cold;
 use crate::storage::maintenance::compaction::{ColdSegment, Compaction, cold};
 use crate::storage::maintenance::repair::Repair;
-use crate::storage::meta::dedup::RetryNote;
+use crate::storage::meta::dedup::DedupEntry;
 use crate::storage::recovery::open_log::{OpenError, OpenOptions, begin, complete};
 use crate::storage::recovery::partial::PartialPartition;
 use crate::storage::recovery::replay::{Replayed, replay_log};
@@ -81,7 +81,7 @@ impl Default for StoreBounds {
 
 /// A summary of recovery at startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Found {
+pub struct RecoverySummary {
     /// Records replayed.
     pub records: u64,
     /// Bytes discarded from a torn tail.
@@ -119,11 +119,11 @@ pub enum StoreOpenError {
 
 impl Store {
     /// Opens a store: starts a new generation and replays the log. Blocks.
-    pub fn open<D: Disk>(disk: &D, options: &StoreOptions) -> Result<(Store, Found), StoreOpenError> {
-        let begun = begin(disk, &options.log)?;
-        let Replayed { mut replay, recovered, manifest, corruption, is_checkpoint_hurt } =
-            replay_log(disk, &begun.identity).map_err(OpenError::from)?;
-        let opened = complete(disk, &options.log, begun, recovered)?;
+    pub fn open<D: Disk>(disk: &D, options: &StoreOptions) -> Result<(Store, RecoverySummary), StoreOpenError> {
+        let startup = begin(disk, &options.log)?;
+        let Replayed { mut replay, recovered, manifest, corruption, is_checkpoint_corrupt } =
+            replay_log(disk, &startup.identity).map_err(OpenError::from)?;
+        let opened = complete(disk, &options.log, startup, recovered)?;
         if let Some(reason) = replay.invalid {
             return Err(StoreOpenError::Senseless(reason));
         }
@@ -132,24 +132,24 @@ impl Store {
         }
         let identity = opened.identity;
         quarantine(disk, identity.start, &corruption.files).map_err(OpenError::from)?;
-        let next = sweep(disk, manifest.as_ref(), !corruption.manifest).map_err(OpenError::from)?;
+        let next = remove_obsolete(disk, manifest.as_ref(), !corruption.manifest).map_err(OpenError::from)?;
         let index = replay.index.unwrap_or_default();
-        let has_images = manifest.is_some();
-        let images = manifest.map(|manifest| corruption.usable_images(manifest)).unwrap_or_default();
+        let has_checkpoint = manifest.is_some();
+        let entries = manifest.map(|manifest| corruption.usable_entries(manifest)).unwrap_or_default();
         // Use a different random stream from the one that opening the log derives from this seed.
         let seed = options.log.seed.rotate_left(32) ^ u64::from_le_bytes(*b"HENGECHK");
-        let checkpoints = Checkpoints::new(images, replay.lags, (next, opened.recovered.bytes, seed));
+        let checkpoints = Checkpoints::new(entries, replay.dirty, (next, opened.recovered.bytes, seed));
         let compaction = Compaction::new(cold_segments(disk, &index).map_err(OpenError::from)?, !seed);
         let mut store = Store::new(identity, options.sync, opened.log, options.cache_bytes, (index, checkpoints, compaction));
-        replay.retries.retain(|(partition, _)| !replay.lost.contains_key(partition));
-        store.remember(replay.retries, options.log.wall_ms);
+        replay.dedup.retain(|(partition, _)| !replay.lost.contains_key(partition));
+        store.restore_dedup(replay.dedup, options.log.wall_ms);
         store.fences = replay.fences;
         store.members = replay.members;
-        let noted = if opened.recovered.gaps.is_empty() { Position(0) } else { opened.recovered.last };
-        store.repair = Repair::new(replay.healed, noted);
+        let last_marker_lsn = if opened.recovered.gaps.is_empty() { Position(0) } else { opened.recovered.last };
+        store.repair = Repair::new(replay.repaired, last_marker_lsn);
         if !opened.recovered.gaps.is_empty() {
-            let gaps = opened.recovered.gaps.len();
-            tracing::warn!(gaps, "skipped corrupt log regions whose live records were already rewritten");
+            let ranges = opened.recovered.gaps.len();
+            tracing::warn!(gaps = ranges, "skipped corrupt log regions whose live records were already rewritten");
         }
         mutant!(
             SkipSeen,
@@ -162,7 +162,7 @@ impl Store {
             NoStart,
             store.index.partitions_mut().iter_mut().for_each(|partition| partition.resume_counter(identity.actor, identity.start))
         );
-        if corruption.tables {
+        if corruption.global {
             store.checkpoints.rewrite(0, Position(store.appended().0 + 1));
         }
         let lost_partitions = replay.lost.len();
@@ -173,18 +173,28 @@ impl Store {
         store.on_space_changed(false);
         let (records, cut_bytes) = (opened.recovered.records, opened.recovered.cut_bytes);
         let was_clean = opened.stopped_cleanly;
-        Ok((store, Found { records, cut_bytes, was_clean, has_images, is_checkpoint_hurt, lost_partitions }))
+        Ok((
+            store,
+            RecoverySummary {
+                records,
+                cut_bytes,
+                was_clean,
+                has_images: has_checkpoint,
+                is_checkpoint_hurt: is_checkpoint_corrupt,
+                lost_partitions,
+            },
+        ))
     }
 
     /// Restores the dedup records that have not expired.
-    fn remember(&mut self, retries: Vec<(PartitionId, RetryNote)>, wall_ms: u64) {
-        for (partition, mut note) in retries {
-            if note.wall_ms.saturating_add(RETRY_MEMORY_MS) > wall_ms {
+    fn restore_dedup(&mut self, dedup: Vec<(PartitionId, DedupEntry)>, wall_ms: u64) {
+        for (partition, mut entry) in dedup {
+            if entry.wall_ms.saturating_add(RETRY_MEMORY_MS) > wall_ms {
                 // The actor cannot be inferred from the entry's dots, since other actors may use the same counter.
-                note.first.actor = self.actor();
-                let covered = encode_dots(&note.covered);
-                self.checkpoints.push_dedup(partition, &note.record(&covered));
-                self.retries.push(note);
+                entry.first.actor = self.actor();
+                let superseded = encode_dots(&entry.covered);
+                self.checkpoints.push_dedup(partition, &entry.record(&superseded));
+                self.dedup.push(entry);
             }
         }
     }
@@ -212,14 +222,14 @@ impl Store {
             "rebuilding a partition with a corrupt checkpoint file from the remaining log; it is incomplete until repaired from \
              the other owners"
         );
-        self.begin_anew(partition);
+        self.reset_partition(partition);
         for (key, entry) in entries {
-            if let Err(error) = self.take(partition, &key, &pack(&entry), None) {
+            if let Err(error) = self.apply(partition, &key, &pack(&entry), None) {
                 tracing::warn!(?error, "cannot restore a key of the partition; it will be repaired from the other owners");
             }
         }
-        for (key, hint) in hints.into_iter().filter(|(_, hint)| !hint.owed.is_empty()) {
-            if let Err(error) = self.take_hint(partition, &key, &hint.entry, &hint.owed, hint.since_ms) {
+        for (key, hint) in hints.into_iter().filter(|(_, hint)| !hint.targets.is_empty()) {
+            if let Err(error) = self.store_hint(partition, &key, &hint.entry, &hint.targets, hint.since_ms) {
                 tracing::warn!(?error, "cannot restore a hint");
             }
         }

@@ -1,6 +1,6 @@
 //! The store's read path: entries, dots and key listings, and the LSNs that reads depend on.
 
-use super::{Listed, Store, StoreError};
+use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
 use crate::fetch::{fetch, fetch_bytes};
 use crate::limits::{INPUTS_PER_TURN_MAX, SCAN_PAGE_KEYS_MAX};
@@ -9,7 +9,7 @@ use crate::ring::PartitionId;
 use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
-use crate::storage::trie::{Place, Scan, Slot, Trie, Walk, go_together};
+use crate::storage::trie::{Descent, LeafRef, Scan, Slot, Trie, descend_interleaved};
 use crate::vclock::{Dot, Entry, Kind, PackError, Path, Plain, Timestamp, Version, plain, unpack};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
@@ -19,10 +19,10 @@ use std::collections::binary_heap::PeekMut;
 
 /// A lookup hint for a key. Safe to use even when stale; it speeds up access until a key is added to or removed from the partition.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Whereabouts {
+pub struct LookupHint {
     /// The partition of the key, if it has been looked up.
     pub partition: Option<PartitionId>,
-    place: Option<Place>,
+    leaf: Option<LeafRef>,
 }
 
 /// A key that is looked up.
@@ -38,27 +38,27 @@ struct Lookup<'a> {
 impl Store {
     /// Prefetches a batch of keys, and the values of those flagged, into the CPU cache. Returns one lookup hint per item: an empty
     /// one for `None`, and only the partition for an empty key.
-    pub fn look_ahead<'a>(&'a self, of: impl Iterator<Item = Option<(PartitionId, &'a [u8], bool)>>) -> Vec<Whereabouts> {
-        let nowhere = Lookup { partition: None, trie: const { &Trie::new() }, key: &[], is_read: false };
-        let sought = |(partition, key, is_read): (PartitionId, &'a [u8], bool)| {
-            let trie = if key.is_empty() { nowhere.trie } else { self.index.partition(partition).trie_for_prefetch() };
+    pub fn prefetch<'a>(&'a self, requests: impl Iterator<Item = Option<(PartitionId, &'a [u8], bool)>>) -> Vec<LookupHint> {
+        let empty = Lookup { partition: None, trie: const { &Trie::new() }, key: &[], is_read: false };
+        let to_lookup = |(partition, key, is_read): (PartitionId, &'a [u8], bool)| {
+            let trie = if key.is_empty() { empty.trie } else { self.index.partition(partition).trie_for_prefetch() };
             Lookup { partition: Some(partition), trie, key, is_read }
         };
         let mut keys: SmallVec<[Lookup<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
-        keys.extend(of.map(|key| key.map_or(nowhere, sought)));
-        keys.iter().for_each(|key| key.trie.fetch());
+        keys.extend(requests.map(|key| key.map_or(empty, to_lookup)));
+        keys.iter().for_each(|key| key.trie.prefetch());
         // Fill in place; `collect` would cost an extra move.
-        let mut walks: SmallVec<[Walk<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
-        walks.extend(keys.iter().map(|Lookup { trie, key, .. }| trie.walk_to(key)));
-        go_together(&mut walks);
+        let mut descents: SmallVec<[Descent<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
+        descents.extend(keys.iter().map(|Lookup { trie, key, .. }| trie.begin_descent(key)));
+        descend_interleaved(&mut descents);
         let mut locations: SmallVec<[(Location, bool); INPUTS_PER_TURN_MAX]> = SmallVec::new();
-        let mut found = Vec::with_capacity(walks.len());
-        for (walk, Lookup { partition, is_read, .. }) in walks.iter().zip(&keys) {
-            let end = walk.end();
-            found.push(Whereabouts { partition: *partition, place: end.and_then(|(_, place)| place) });
+        let mut hints = Vec::with_capacity(descents.len());
+        for (descent, Lookup { partition, is_read, .. }) in descents.iter().zip(&keys) {
+            let end = descent.end();
+            hints.push(LookupHint { partition: *partition, leaf: end.and_then(|(_, leaf)| leaf) });
             if let Some((slot, _)) = end {
                 let location = location_of(slot);
-                self.cache.fetch(location);
+                self.cache.prefetch(location);
                 locations.push((location, *is_read));
             }
         }
@@ -69,14 +69,14 @@ impl Store {
                 false => self.cache.peek(*location).and_then(<[u8]>::first).into_iter().for_each(fetch),
             }
         }
-        found
+        hints
     }
 
-    /// A key's slot and, if available, its position in the trie. Uses the lookup hint `found` if still valid.
+    /// A key's slot and, if available, its position in the trie. Uses the lookup hint `lookup` if still valid.
     #[inline]
-    pub(super) fn slot_at(&self, partition: PartitionId, key: &[u8], found: Whereabouts) -> Option<(Slot, Option<Place>)> {
+    pub(super) fn slot_at(&self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<(Slot, Option<LeafRef>)> {
         let trie = self.index.partition(partition).trie();
-        match found.place.and_then(|place| Some((trie.at(&place)?, Some(place)))) {
+        match lookup.leaf.and_then(|leaf| Some((trie.at(&leaf)?, Some(leaf)))) {
             Some(known) => Some(known),
             None => trie.look_up(key),
         }
@@ -84,8 +84,8 @@ impl Store {
 
     /// Fast path for a key with a single plain version. Returns its metadata, its value, and the LSN that must be durable before
     /// responding. `None` for any other key or an uncached record; fall back to [`Store::read`].
-    pub fn read_plain(&mut self, partition: PartitionId, key: &[u8], found: Whereabouts) -> Option<(Plain, Bytes, Position)> {
-        let (slot, _) = self.slot_at(partition, key, found)?;
+    pub fn read_plain(&mut self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<(Plain, Bytes, Position)> {
+        let (slot, _) = self.slot_at(partition, key, lookup)?;
         let location = location_of(Some(slot).filter(|slot| slot.flags & PLAIN != 0)?);
         let mut value = self.packed_at(location).ok()?;
         let plain = plain(&value)?;
@@ -124,15 +124,16 @@ impl Store {
         match self.index.locate_with_dot(partition, key) {
             None => Ok(self.absent(partition, key)),
             Some((_, None)) => self.read(partition, key),
-            Some((location, Some(dot))) => {
-                Ok((Entry::new([bare(dot)], self.index.context(partition, key)), self.read_barrier(partition, location)))
-            }
+            Some((location, Some(dot))) => Ok((
+                Entry::new([dot_only_version(dot)], self.index.context(partition, key)),
+                self.read_barrier(partition, location),
+            )),
         }
     }
 
     /// Serves a digest read. If the key is live and its state has this hash, returns the LSN that must be durable before
     /// responding.
-    pub fn agrees(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Position> {
+    pub fn match_digest(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Position> {
         if hash == 0 {
             return None;
         }
@@ -142,17 +143,17 @@ impl Store {
 
     /// Lists up to `limit` keys with `prefix` after `after`, in order across `partitions`, and whether more follow. Includes
     /// expired keys that have not been dropped yet.
-    pub fn list(&self, partitions: &[u16], prefix: &[u8], after: &[u8], limit: usize) -> (Vec<Listed>, bool) {
+    pub fn list(&self, partitions: &[u16], prefix: &[u8], after: &[u8], limit: usize) -> (Vec<ListedKey>, bool) {
         self.list_while(partitions, prefix, after, |listed| listed.len() < limit)
     }
 
     /// Like [`Store::list`], but expired keys do not count towards `limit`, up to a full page. Otherwise a scan with a small limit
     /// would need a round trip for every few expired keys.
-    pub(crate) fn scan_page(&self, ask: &ScanAsk, wall_ms: u64) -> (Vec<Listed>, bool) {
+    pub(crate) fn scan_page(&self, request: &ScanAsk, wall_ms: u64) -> (Vec<ListedKey>, bool) {
         let mut visible = 0;
-        self.list_while(&ask.partitions, &ask.prefix, &ask.after, |listed| {
+        self.list_while(&request.partitions, &request.prefix, &request.after, |listed| {
             visible += u32::from(listed.last().is_some_and(|last| last.hidden_ms == 0 || last.hidden_ms > wall_ms));
-            visible < ask.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX
+            visible < request.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX
         })
     }
 
@@ -162,12 +163,12 @@ impl Store {
         partitions: &[u16],
         prefix: &[u8],
         after: &[u8],
-        mut wants_more: impl FnMut(&[Listed]) -> bool,
-    ) -> (Vec<Listed>, bool) {
+        mut wants_more: impl FnMut(&[ListedKey]) -> bool,
+    ) -> (Vec<ListedKey>, bool) {
         let after = (!after.is_empty()).then_some(after);
         let partitions = partitions.iter().map(|partition| PartitionId(*partition)).filter(|partition| self.index.has(*partition));
-        let places: Vec<_> = partitions.map(|partition| self.index.partition(partition)).collect();
-        let mut scans: Vec<_> = places.iter().map(|place| place.trie().scan(prefix, after)).collect();
+        let states: Vec<_> = partitions.map(|partition| self.index.partition(partition)).collect();
+        let mut scans: Vec<_> = states.iter().map(|state| state.trie().scan(prefix, after)).collect();
         // A min-heap of each partition's next key.
         let next = |scan: &mut Scan<'_>, at| scan.next_key().map(|(key, slot)| Reverse((key.to_vec(), at, slot.hash)));
         let mut heads: BinaryHeap<_> = scans.iter_mut().enumerate().filter_map(|(at, scan)| next(scan, at)).collect();
@@ -177,12 +178,12 @@ impl Store {
         {
             let at = head.0.1;
             let Reverse((key, _, hash)) = match next(&mut scans[at], at) {
-                Some(behind) => std::mem::replace(&mut *head, behind),
+                Some(following) => std::mem::replace(&mut *head, following),
                 None => PeekMut::pop(head),
             };
-            let expiries = places[at].expiries();
+            let expiries = states[at].expiries();
             let hidden_ms = if expiries.is_empty() { 0 } else { expiries.get(key.as_slice()).map_or(0, |expiry| expiry.hidden_ms) };
-            listed.push(Listed { key, hash, hidden_ms });
+            listed.push(ListedKey { key, hash, hidden_ms });
         }
         (listed, !heads.is_empty())
     }
@@ -213,6 +214,6 @@ impl Store {
     }
 }
 
-fn bare(dot: Dot) -> Version {
+fn dot_only_version(dot: Dot) -> Version {
     Version { dot, path: Path::ROOT, kind: Kind::Bytes, value: Bytes::new(), time: Timestamp::default(), expiry_ms: 0 }
 }

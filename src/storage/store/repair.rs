@@ -3,27 +3,27 @@
 use super::Store;
 use crate::message::Position;
 use crate::ring::PartitionId;
-use crate::storage::log::corrupt_range::SurveySegment;
+use crate::storage::log::corrupt_range::ScanSegment;
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::is_cold;
-use crate::storage::maintenance::repair::Lost;
-use crate::storage::meta::members::with_note;
+use crate::storage::maintenance::repair::LostRecord;
+use crate::storage::meta::members::with_logged_member;
 use crate::storage::recovery::repair_marker::digest;
 use crate::vclock::{Entry, Seen, Version};
 use bytes::Bytes;
 
 impl Store {
     /// The in-memory metadata of a key's record; `None` if the key is not live here.
-    pub fn lost(&self, partition: PartitionId, key: &[u8]) -> Option<Lost> {
+    pub fn lost_record(&self, partition: PartitionId, key: &[u8]) -> Option<LostRecord> {
         let (location, dot) = self.index.locate_with_dot(partition, key)?;
         let hash = self.index.partition(partition).trie().get(key)?.hash;
-        Some(Lost { location, hash, dot, clock: self.clock(partition).clone() })
+        Some(LostRecord { location, hash, dot, clock: self.clock(partition).clone() })
     }
 
     /// True if these versions hash to exactly the state of the unreadable record.
-    pub fn is_lost_state(&self, key: &[u8], lost: &Lost, versions: &[Version]) -> bool {
+    pub fn is_lost_state(&self, key: &[u8], lost: &LostRecord, versions: &[Version]) -> bool {
         let entry = Entry::new(versions.to_vec(), Seen::new());
         !versions.is_empty() && self.index.leaf_hash(key, &entry) == lost.hash
     }
@@ -32,7 +32,13 @@ impl Store {
     /// the record has since been replaced.
     ///
     /// The partition clock must already contain the versions' dots.
-    pub fn mend(&mut self, partition: PartitionId, key: &Bytes, lost: &Lost, versions: Vec<Version>) -> Option<Position> {
+    pub fn repair_record(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        lost: &LostRecord,
+        versions: Vec<Version>,
+    ) -> Option<Position> {
         if self.index.location(partition, key) != Some(lost.location) {
             return None;
         }
@@ -56,19 +62,19 @@ impl Store {
 
     /// Marks a record as unrepairable. Its data may exist nowhere else, so recovery must reject the range and bring it to the
     /// operator's attention.
-    pub fn give_up(&mut self, lost: Location) {
-        self.repair.give_up(lost);
+    pub fn mark_unrepairable(&mut self, lost: Location) {
+        self.repair.mark_unrepairable(lost);
     }
 
     /// The next repair scan job.
-    pub(super) fn take_repair_scan(&mut self) -> Option<SurveySegment> {
+    pub(super) fn take_repair_scan(&mut self) -> Option<ScanSegment> {
         if self.repair.is_scanning() || self.scrub.is_in_flight() {
             return None;
         }
         if let Some(job) = self.repair.resume_scan(&self.log) {
             return Some(job);
         }
-        let job = self.log.survey_job(self.repair.next_due(self.durable())?)?;
+        let job = self.log.scan_job(self.repair.next_due(self.durable())?)?;
         if !self.ensure_all_loaded() {
             return None;
         }
@@ -77,39 +83,40 @@ impl Store {
     }
 
     /// True if the key's entry or hint record is in a corrupt range.
-    pub fn is_in_gap(&self, place: &(PartitionId, Bytes)) -> bool {
-        let of_hint = self.index.hints().get(place).map(|hint| hint.location);
-        let mut lies = self.index.location(place.0, &place.1).into_iter().chain(of_hint);
-        lies.any(|location| self.is_corrupt(location))
+    pub fn is_in_corrupt_range(&self, key: &(PartitionId, Bytes)) -> bool {
+        let hint_location = self.index.hints().get(key).map(|hint| hint.location);
+        let mut locations = self.index.location(key.0, &key.1).into_iter().chain(hint_location);
+        locations.any(|location| self.is_corrupt(location))
     }
 
     fn is_corrupt(&self, location: Location) -> bool {
-        self.compaction.is_damaged(location.segment) || self.repair.is_corrupt(location)
+        self.compaction.is_corrupt(location.segment) || self.repair.is_corrupt(location)
     }
 
     /// Appends a repair record for each corrupt range that no longer holds live data. Returns true if it appended any.
     ///
     /// Everything other than entries and hints is fully in memory and is rewritten first. Recovery that skips the range either
     /// reaches the current state or fails.
-    pub fn close_gaps(&mut self) -> bool {
+    pub fn log_repaired_ranges(&mut self) -> bool {
         if !self.repair.has_open_ranges() || !self.log.is_running() {
             return false;
         }
-        let keys: Vec<(PartitionId, Bytes)> = self.repair.keys().iter().filter(|place| self.is_in_gap(place)).cloned().collect();
+        let keys: Vec<(PartitionId, Bytes)> =
+            self.repair.keys().iter().filter(|key| self.is_in_corrupt_range(key)).cloned().collect();
         let closed = self.repair.rewritten_ranges(&self.index, keys);
         if closed.is_empty() {
             return false;
         }
         self.append_metadata();
-        for gap in closed {
+        for range in closed {
             let (hints, digest) = (self.index.hints().len() as u64, self.digest());
-            let (position, _) = self.append(&Record::Healed { gap, hints, digest });
+            let (position, _) = self.append(&Record::Healed { gap: range, hints, digest });
             self.want_sync(position);
-            self.repair.mark_repaired(gap, position);
+            self.repair.mark_repaired(range, position);
             tracing::info!(
-                segment = gap.segment,
-                from = gap.from,
-                to = gap.to,
+                segment = range.segment,
+                from = range.from,
+                to = range.to,
                 "all live records in a corrupt log region were rewritten; the next startup will skip it"
             );
         }
@@ -124,12 +131,12 @@ impl Store {
     /// Logs the current clocks, completeness states, fences and member records.
     fn append_metadata(&mut self) {
         for partition in (0..self.index.partitions().len()).map(|index| PartitionId(index as u16)) {
-            let place = self.index.partition(partition);
-            let (clock, standing) = (encode_dots(place.clock()), place.completeness().clone());
+            let state = self.index.partition(partition);
+            let (clock, completeness) = (encode_dots(state.clock()), state.completeness().clone());
             if !clock.is_empty() {
                 self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &clock });
             }
-            self.append_completeness(partition, &standing);
+            self.append_completeness(partition, &completeness);
         }
         let fences: Vec<_> = self.fences().collect();
         for (actor, fence) in fences {
@@ -137,8 +144,8 @@ impl Store {
         }
         let members: Vec<_> = self.members().cloned().collect();
         for member in &members {
-            with_note(member, |note| {
-                self.append(&Record::Member(note));
+            with_logged_member(member, |logged| {
+                self.append(&Record::Member(logged));
             });
         }
     }

@@ -14,12 +14,12 @@ impl Store {
     }
 
     /// True if deletes can be logged. On a full disk they use the reserve.
-    pub fn takes_removals(&self) -> bool {
-        !self.is_full() || self.log.has_room_for(REMOVAL_BYTES)
+    pub fn accepts_deletes(&self) -> bool {
+        !self.is_full() || self.log.has_space_for(REMOVAL_BYTES)
     }
 
     /// True if both the disk and the write queue are full, so that all writes from other peers are rejected.
-    pub fn has_no_room(&self) -> bool {
+    pub fn rejects_replica_writes(&self) -> bool {
         self.is_full() && self.space.is_queue_full(&self.log)
     }
 
@@ -42,8 +42,8 @@ impl Store {
         // After startup on a full disk the first segment may use the reserve: neither deletes nor compaction can proceed without
         // it.
         let is_first = self.log.first_lsn(prepare.segment.id).is_some_and(|first| first.0 == self.durable().0 + 1);
-        let leaves = if is_first { 0 } else { self.segment_bytes() };
-        Some(DiskJob::Prepare(PrepareSegment { leaves, with_zeros, ..prepare }))
+        let reserve = if is_first { 0 } else { self.segment_bytes() };
+        Some(DiskJob::Prepare(PrepareSegment { leaves: reserve, with_zeros, ..prepare }))
     }
 
     /// Handles the result of preparing a segment.

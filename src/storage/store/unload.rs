@@ -10,7 +10,7 @@ impl Store {
     pub fn ensure_loaded(&mut self, partition: PartitionId) -> bool {
         let place = self.index.partition_mut(partition);
         place.mark_used();
-        place.is_loaded() || self.want(partition)
+        place.is_loaded() || self.request_load(partition)
     }
 
     /// Like `ensure_loaded` for several partitions, ignoring those that do not exist.
@@ -24,7 +24,7 @@ impl Store {
     }
 
     #[cold]
-    fn want(&mut self, partition: PartitionId) -> bool {
+    fn request_load(&mut self, partition: PartitionId) -> bool {
         self.unloader.request_load(partition);
         self.is_idle = false;
         false
@@ -56,7 +56,7 @@ impl Store {
         // The checkpoint this needs costs I/O, so force it only once writes have stopped, or within a quiet store's maintenance
         // budget.
         let has_ended = monotonic_ms >= self.flush.active_ms() + self.unloader.after_ms();
-        if (has_ended || self.compaction.has_spare_io(&self.log, &self.checkpoints)) && !self.checkpoints.are_due() {
+        if (has_ended || self.compaction.has_spare_io(&self.log, &self.checkpoints)) && !self.checkpoints.is_due() {
             self.checkpoints.expedite();
             self.is_idle = false;
         }

@@ -3,9 +3,10 @@
 use super::memory_disk::MemoryDisk;
 use crate::message::{MemberRecord, SyncMode};
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
-use crate::storage::checkpoint::manifest::{Copies, Manifest};
+use crate::storage::checkpoint::manifest::{Manifest, ManifestCopies};
 use crate::storage::{
-    DiskDone, DiskJob, Found, Location, OpenFiles, OpenOptions, RetryNote, Store, StoreBounds, StoreError, StoreOptions, execute,
+    DedupEntry, DiskDone, DiskJob, Location, OpenFiles, OpenOptions, RecoverySummary, Store, StoreBounds, StoreError, StoreOptions,
+    execute,
 };
 use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, pack};
 use bytes::Bytes;
@@ -36,12 +37,12 @@ fn bounds() -> StoreBounds {
     StoreBounds { checkpoint_bytes_min: 3_000, ..StoreBounds::default() }
 }
 
-pub fn open(disk: &MemoryDisk, seed: u64) -> (Store, Found) {
+pub fn open(disk: &MemoryDisk, seed: u64) -> (Store, RecoverySummary) {
     let log = OpenOptions { segment_bytes_min: 8 << 10, segment_bytes_max: 16 << 10, ..OpenOptions::new(WALL_MS, seed) };
-    let (mut store, found) =
+    let (mut store, recovery) =
         Store::open(disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }).expect("the store opens");
     store.set_bounds(bounds());
-    (store, found)
+    (store, recovery)
 }
 
 pub fn copy(disk: &MemoryDisk) -> MemoryDisk {
@@ -51,14 +52,14 @@ pub fn copy(disk: &MemoryDisk) -> MemoryDisk {
 }
 
 pub fn manifest_of(disk: &MemoryDisk) -> Manifest {
-    let copies = Copies::read(disk);
+    let copies = ManifestCopies::read(disk);
     assert!(copies.bad.is_empty() && copies.are_same, "{copies:?}");
     copies.manifest.expect("it is there")
 }
 
 impl Harness {
     pub fn new(seed: u64) -> Harness {
-        let (mut harness, _) = Harness::on(MemoryDisk::default(), seed);
+        let (mut harness, _) = Harness::open(MemoryDisk::default(), seed);
         let founder = |member, name: &str| Founder {
             member,
             name: name.into(),
@@ -75,7 +76,7 @@ impl Harness {
             founders: vec![founder(harness.store.member(), "one"), founder(OTHER, "other"), founder(THIRD, "third")],
         };
         harness.store.append_membership(&change);
-        harness.settle();
+        harness.run_until_idle();
         harness
     }
 
@@ -98,9 +99,9 @@ impl Harness {
     }
 
     /// Idles for a while and returns the number of unloaded partitions.
-    pub fn rest(&mut self) -> usize {
+    pub fn idle(&mut self) -> usize {
         for _ in 0..20 {
-            self.settle();
+            self.run_until_idle();
             self.ms += 1_000;
             self.store.unload_unused(self.ms, true);
         }
@@ -121,8 +122,8 @@ impl Harness {
     }
 
     /// Opens a store on the given disk.
-    pub fn on(disk: MemoryDisk, seed: u64) -> (Harness, Found) {
-        let (store, found) = open(&disk, seed);
+    pub fn open(disk: MemoryDisk, seed: u64) -> (Harness, RecoverySummary) {
+        let (store, recovery) = open(&disk, seed);
         (
             Harness {
                 disk,
@@ -134,7 +135,7 @@ impl Harness {
                 seed,
                 bounds: bounds(),
             },
-            found,
+            recovery,
         )
     }
 
@@ -161,7 +162,7 @@ impl Harness {
         }
     }
 
-    pub fn settle(&mut self) {
+    pub fn run_until_idle(&mut self) {
         self.work(usize::MAX);
     }
 
@@ -173,7 +174,7 @@ impl Harness {
     }
 
     /// Runs `act`, reading uncached records and retrying as needed.
-    pub fn again<T>(&mut self, mut act: impl FnMut(&mut Store) -> Result<T, StoreError>) -> Option<T> {
+    pub fn with_reads<T>(&mut self, mut act: impl FnMut(&mut Store) -> Result<T, StoreError>) -> Option<T> {
         loop {
             match act(&mut self.store) {
                 Ok(done) => return Some(done),
@@ -183,14 +184,14 @@ impl Harness {
         }
     }
 
-    pub fn restart(&mut self) -> Found {
+    pub fn restart(&mut self) -> RecoverySummary {
         self.seed += 1;
         self.files = OpenFiles::default();
         self.in_flight.clear();
-        let (store, found) = open(&self.disk, self.seed);
+        let (store, recovery) = open(&self.disk, self.seed);
         self.store = store;
         self.store.set_bounds(self.bounds);
-        found
+        recovery
     }
 
     pub fn step(&mut self, (kind, key, number): (u8, u8, u16)) {
@@ -215,11 +216,11 @@ impl Harness {
             Dot { actor: Actor(u64::from(number % 5) + 1), counter: Start(2 + u32::from(number % 3)).base() | u64::from(number) };
         match kind {
             0..6 => {
-                let dot = if kind < 4 { self.store.mint(partition, 1) } else { foreign };
+                let dot = if kind < 4 { self.store.issue_dots(partition, 1) } else { foreign };
                 let context = if number.is_multiple_of(2) { self.store.clock(partition).clone() } else { Seen::new() };
                 let expiry_ms = if number.is_multiple_of(5) { WALL_MS + u64::from(number) } else { 0 };
                 let entry = pack(&Entry::new(vec![version(dot, "", expiry_ms)], context.clone()));
-                let retry = RetryNote {
+                let dedup_entry = DedupEntry {
                     session: u64::from(kind),
                     number: u64::from(number),
                     digest: 7,
@@ -228,37 +229,37 @@ impl Harness {
                     count: 1,
                     covered: context,
                 };
-                self.again(|store| store.take(partition, &key, &entry, (kind < 3).then_some(&retry)));
+                self.with_reads(|store| store.apply(partition, &key, &entry, (kind < 3).then_some(&dedup_entry)));
             }
             6 => {
                 // A context dot that is not in the partition clock.
                 let unseen: Seen = [Dot { counter: foreign.counter + 70_000, ..foreign }].into_iter().collect();
-                let dot = self.store.mint(partition, 2);
+                let dot = self.store.issue_dots(partition, 2);
                 let second = Dot { counter: dot.counter + 1, ..dot };
                 let entry = pack(&Entry::new(vec![version(dot, "a.b", 0), version(second, "a.c", 0)], unseen));
-                self.again(|store| store.take(partition, &key, &entry, None));
+                self.with_reads(|store| store.apply(partition, &key, &entry, None));
             }
             7 => {
                 let removal = pack(&Entry::new(Vec::new(), self.store.clock(partition).clone()));
-                self.again(|store| store.take(partition, &key, &removal, None));
+                self.with_reads(|store| store.apply(partition, &key, &removal, None));
             }
             8 => {
                 let entry = pack(&Entry::new(vec![version(foreign, "", 0)], Seen::new()));
-                let owed: &[MemberId] = if number.is_multiple_of(2) { &[OTHER] } else { &[OTHER, THIRD] };
-                self.again(|store| store.take_hint(partition, &key, &entry, owed, WALL_MS));
+                let targets: &[MemberId] = if number.is_multiple_of(2) { &[OTHER] } else { &[OTHER, THIRD] };
+                self.with_reads(|store| store.store_hint(partition, &key, &entry, targets, WALL_MS));
             }
             9 => {
                 if let Some(hint) = self.store.next_hint_for(OTHER, crate::message::Position(0)) {
-                    self.store.pay_hint(hint.partition, &hint.key, OTHER, hint.position);
+                    self.store.mark_hint_delivered(hint.partition, &hint.key, OTHER, hint.position);
                 }
             }
             10 => drop(self.store.raise_fence(Actor(u64::from(number % 4)), OTHER, Start(u32::from(number)))),
             11 => drop(
-                self.store.take_clock(partition, &[Dot { counter: foreign.counter + 90_000, ..foreign }].into_iter().collect()),
+                self.store.merge_clock(partition, &[Dot { counter: foreign.counter + 90_000, ..foreign }].into_iter().collect()),
             ),
             12 => match number % 4 {
-                0 => drop(self.store.begin_anew(partition)),
-                _ => drop(self.store.note_compared(partition, Some((OTHER, number.is_multiple_of(2))), &[OTHER, THIRD])),
+                0 => drop(self.store.reset_partition(partition)),
+                _ => drop(self.store.record_exchange(partition, Some((OTHER, number.is_multiple_of(2))), &[OTHER, THIRD])),
             },
             13 => {
                 let record = MemberRecord {
@@ -272,9 +273,9 @@ impl Harness {
                     address: format!("10.0.0.{number}:1"),
                     incomplete: 0,
                 };
-                self.store.remember_member(&record);
+                self.store.store_member(&record);
             }
-            14 => drop(self.again(|store| store.expire(partition, &key, WALL_MS + u64::from(number)))),
+            14 => drop(self.with_reads(|store| store.expire(partition, &key, WALL_MS + u64::from(number)))),
             15 => self.store.strip_contexts(),
             _ => self.work(usize::from(number % 4)),
         }
@@ -284,32 +285,32 @@ impl Harness {
 /// A dump of the store's state that does not depend on which parts were loaded from a checkpoint.
 pub fn state(store: &Store) -> String {
     let mut text = format!("{:?}\n", store.index().membership());
-    for (index, place) in store.index().partitions().iter().enumerate() {
-        place.trie().check().expect("the trie is sound");
-        let contexts: Vec<_> = place
+    for (index, partition) in store.index().partitions().iter().enumerate() {
+        partition.trie().check().expect("the trie is sound");
+        let contexts: Vec<_> = partition
             .contexts()
             .iter()
             .filter_map(|(key, context)| {
                 let mut context = context.clone();
-                context.subtract(place.clock());
+                context.subtract(partition.clock());
                 (!context.is_empty()).then_some((key, context))
             })
             .collect();
-        writeln!(text, "{index}: {:?} {:?} {contexts:?} {:?}", place.clock(), place.completeness(), place.expiries())
+        writeln!(text, "{index}: {:?} {:?} {contexts:?} {:?}", partition.clock(), partition.completeness(), partition.expiries())
             .expect("it is a string");
-        for (key, slot) in place.trie().scan(&[], None) {
+        for (key, slot) in partition.trie().scan(&[], None) {
             let located = store.index().locate_with_dot(PartitionId(index as u16), &key);
             writeln!(text, "  {key:?} {:x} {located:?}", slot.hash).expect("it is a string");
         }
     }
     let hints: Vec<_> = store.index().hints().iter().collect();
-    let due: Vec<_> = store.index().due().collect();
+    let due: Vec<_> = store.index().by_expiry().collect();
     let members: Vec<_> = store.members().collect();
     let fences: Vec<_> = store.fences().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
-    let debts: Vec<_> = store.debts().collect();
-    writeln!(text, "{hints:?} {debts:?} {due:?} {members:?} {fences:?}").expect("it is a string");
-    let retries: Vec<_> = store.checkpoints().dedup_log().coded().collect();
-    writeln!(text, "{retries:?} {:?} {}", store.repair().healed(), store.digest()).expect("it is a string");
+    let backlogs: Vec<_> = store.hint_backlogs().collect();
+    writeln!(text, "{hints:?} {backlogs:?} {due:?} {members:?} {fences:?}").expect("it is a string");
+    let dedup: Vec<_> = store.checkpoints().dedup_log().encoded().collect();
+    writeln!(text, "{dedup:?} {:?} {}", store.repair().repaired(), store.digest()).expect("it is a string");
     text
 }
 
@@ -332,6 +333,6 @@ pub fn with_checkpoint() -> Harness {
         harness.step(((number % 16) as u8, (number * 7 % 256) as u8, number));
         harness.work(2);
     }
-    harness.settle();
+    harness.run_until_idle();
     harness
 }

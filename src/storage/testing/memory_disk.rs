@@ -34,7 +34,7 @@ impl MemoryDisk {
         self.with(|files| files.values().map(|bytes| bytes.len() as u64).sum())
     }
 
-    fn no_room(&self, call: Call, path: &str) -> DiskError {
+    fn no_space(&self, call: Call, path: &str) -> DiskError {
         DiskError { call, path: path.into(), reason: Reason::Full, message: "no space".into() }
     }
 
@@ -44,13 +44,13 @@ impl MemoryDisk {
     }
 
     /// The paths and contents of all files with this path prefix.
-    pub(crate) fn files(&self, begin: &str) -> Vec<(String, Vec<u8>)> {
-        self.with(|files| files.iter().filter(|(name, _)| name.starts_with(begin)).map(|(n, b)| (n.clone(), b.clone())).collect())
+    pub(crate) fn files(&self, prefix: &str) -> Vec<(String, Vec<u8>)> {
+        self.with(|files| files.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(n, b)| (n.clone(), b.clone())).collect())
     }
 
     /// Removes all files with this path prefix.
-    pub(crate) fn forget(&self, begin: &str) {
-        self.with(|files| files.retain(|name, _| !name.starts_with(begin)));
+    pub(crate) fn forget(&self, prefix: &str) {
+        self.with(|files| files.retain(|name, _| !name.starts_with(prefix)));
     }
 
     /// Creates or replaces a file.
@@ -64,8 +64,8 @@ impl MemoryDisk {
     }
 
     /// Restores a snapshot.
-    pub(crate) fn restore(&self, sound: &BTreeMap<String, Vec<u8>>) {
-        self.with(|files| files.clone_from(sound));
+    pub(crate) fn restore(&self, snapshot: &BTreeMap<String, Vec<u8>>) {
+        self.with(|files| files.clone_from(snapshot));
     }
 
     /// Removes all files.
@@ -82,9 +82,9 @@ impl Disk for MemoryDisk {
     }
 
     fn open(&self, path: &str, mode: Mode) -> Result<String, DiskError> {
-        let has_room = mode != Mode::Create || self.free() > 0;
+        let has_space = mode != Mode::Create || self.free() > 0;
         self.with(|files| match mode {
-            Mode::Create if !has_room && !files.contains_key(path) => Err(self.no_room(Call::Open, path)),
+            Mode::Create if !has_space && !files.contains_key(path) => Err(self.no_space(Call::Open, path)),
             Mode::Create => {
                 files.insert(path.into(), Vec::new());
                 Ok(path.to_string())
@@ -109,13 +109,13 @@ impl Disk for MemoryDisk {
     fn write_at(&self, file: &String, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let free = self.free();
         self.with(|files| {
-            let held = files.get_mut(file).expect("an open file");
+            let contents = files.get_mut(file).expect("an open file");
             let end = offset as usize + bytes.len();
-            if end.saturating_sub(held.len()) as u64 > free {
-                return Err(self.no_room(Call::Write, file));
+            if end.saturating_sub(contents.len()) as u64 > free {
+                return Err(self.no_space(Call::Write, file));
             }
-            held.resize(held.len().max(end), 0);
-            held[offset as usize..end].copy_from_slice(bytes);
+            contents.resize(contents.len().max(end), 0);
+            contents[offset as usize..end].copy_from_slice(bytes);
             Ok(())
         })
     }
@@ -142,8 +142,8 @@ impl Disk for MemoryDisk {
     }
 
     fn list(&self, path: &str) -> Result<Vec<String>, DiskError> {
-        let folder = format!("{path}/");
-        Ok(self.with(|files| files.keys().filter_map(|name| name.strip_prefix(&folder)).map(String::from).collect()))
+        let dir = format!("{path}/");
+        Ok(self.with(|files| files.keys().filter_map(|name| name.strip_prefix(&dir)).map(String::from).collect()))
     }
 
     fn size(&self, file: &String) -> Result<u64, DiskError> {

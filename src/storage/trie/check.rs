@@ -5,8 +5,8 @@ use super::{Summary, Trie, leaf, node};
 
 /// A violated trie invariant, caused by a bug or faulty memory.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the trie is inconsistent at the key prefix {prefix:02x?}: {what}; load the partition again")]
-pub struct Contradiction {
+#[error("the trie is inconsistent at the key prefix {prefix:02x?}: {message}; load the partition again")]
+pub struct InvariantViolation {
     /// The key prefix of the offending node.
     pub prefix: Vec<u8>,
     /// A description of the violation.
@@ -29,7 +29,7 @@ impl Trie {
     ///
     /// # Errors
     /// The first violation found.
-    pub fn check(&self) -> Result<(), Contradiction> {
+    pub fn check(&self) -> Result<(), InvariantViolation> {
         let mut reached = [0; KINDS];
         let mut key = Vec::new();
         let mut stack: Vec<Visit> = Vec::new();
@@ -37,12 +37,12 @@ impl Trie {
         loop {
             if let Some(handle) = entering.take() {
                 self.check_one(handle, &key, &mut reached)?;
-                self.slabs.text_append(handle, 0, &mut key);
-                let found = self.slabs.summary(if handle.kind().is_leaf() { handle } else { self.slabs.node_own(handle) });
+                self.slabs.label_append(handle, 0, &mut key);
+                let found = self.slabs.summary(if handle.kind().is_leaf() { handle } else { self.slabs.node_terminal(handle) });
                 if handle.kind().is_inner() {
                     stack.push(Visit { node: handle, key_bytes: key.len(), next: 0, found });
-                } else if let Some(above) = stack.last_mut() {
-                    above.found = above.found.and(found);
+                } else if let Some(parent) = stack.last_mut() {
+                    parent.found = parent.found.combine(found);
                 }
             }
             let Some(visit) = stack.last_mut() else { break };
@@ -57,56 +57,56 @@ impl Trie {
             }
             let found = visit.found;
             if found != self.slabs.node_summary(visit.node) {
-                return Err(Contradiction { prefix: key, what: "the count or Merkle hash does not match the subtree" });
+                return Err(InvariantViolation { prefix: key, what: "the count or Merkle hash does not match the subtree" });
             }
             stack.pop();
-            if let Some(above) = stack.last_mut() {
-                above.found = above.found.and(found);
+            if let Some(parent) = stack.last_mut() {
+                parent.found = parent.found.combine(found);
             }
         }
         if reached != self.slabs.live() {
-            return Err(Contradiction { prefix: Vec::new(), what: "allocated slots are unreachable" });
+            return Err(InvariantViolation { prefix: Vec::new(), what: "allocated slots are unreachable" });
         }
         Ok(())
     }
 
     /// Checks one node or leaf and adds its slots to `reached`.
-    fn check_one(&self, handle: Handle, key: &[u8], reached: &mut [u64; KINDS]) -> Result<(), Contradiction> {
-        let wrong = |what| Err(Contradiction { prefix: key.to_vec(), what });
+    fn check_one(&self, handle: Handle, key: &[u8], reached: &mut [u64; KINDS]) -> Result<(), InvariantViolation> {
+        let violation = |message| Err(InvariantViolation { prefix: key.to_vec(), what: message });
         let kind = handle.kind();
         reached[kind.index()] += 1;
-        reached[Kind::PIECE.index()] += self.slabs.text_pieces(handle);
+        reached[Kind::OVERFLOW.index()] += self.slabs.label_pieces(handle);
         if kind.is_leaf() {
-            let fits = kind == leaf::kind_for(self.slabs.text_length(handle));
-            return if fits { Ok(()) } else { wrong("a leaf's kind does not match its text") };
+            let fits = kind == leaf::kind_for(self.slabs.label_length(handle));
+            return if fits { Ok(()) } else { violation("a leaf's kind does not match its text") };
         }
         if !kind.is_inner() {
-            return wrong("dangling node handle");
+            return violation("dangling node handle");
         }
-        let own = self.slabs.node_own(handle);
-        if !own.is_null() {
-            reached[own.kind().index()] += 1;
-            if own.kind() != Kind::LEAF7 || self.slabs.text_length(own) != 0 {
-                return wrong("the leaf of a key that ends at a node has a text");
+        let terminal = self.slabs.node_terminal(handle);
+        if !terminal.is_null() {
+            reached[terminal.kind().index()] += 1;
+            if terminal.kind() != Kind::LEAF7 || self.slabs.label_length(terminal) != 0 {
+                return violation("the leaf of a key that ends at a node has a text");
             }
         }
         let bytes = self.slabs.get(handle);
         let listed: Vec<(u8, Handle)> = node::each_child(kind, bytes).collect();
-        let entries = listed.len() + usize::from(!own.is_null());
+        let entries = listed.len() + usize::from(!terminal.is_null());
         if entries < 2 || listed.is_empty() {
-            return wrong("a node has fewer than two entries");
+            return violation("a node has fewer than two entries");
         }
         if listed.len() != self.slabs.node_children(handle) || kind != node::kind_for(listed.len()) {
-            return wrong("a node's kind does not match its children");
+            return violation("a node's kind does not match its children");
         }
         if !listed.is_sorted_by(|a, b| a.0 < b.0) {
-            return wrong("children are not in order");
+            return violation("children are not in order");
         }
         if (0..=255).any(|byte| {
             let listed = listed.iter().find(|child| child.0 == byte).map_or(Handle::NULL, |child| child.1);
             node::child(kind, bytes, byte) != listed
         }) {
-            return wrong("a child is not found by its byte");
+            return violation("a child is not found by its byte");
         }
         Ok(())
     }

@@ -34,12 +34,12 @@ impl Trie {
 
     /// Serializes one chunk.
     pub(in crate::storage) fn put_chunk(&self, chunk: usize, out: &mut BytesMut) {
-        let Some((kind, slots, [live, fresh, freed], bytes)) = self.slabs.chunk(chunk) else { return out.put_u8(0) };
+        let Some((kind, slots, [live, high_water, free_head], bytes)) = self.slabs.chunk(chunk) else { return out.put_u8(0) };
         out.put_u8(kind.code());
-        for number in [slots, live, fresh, freed] {
+        for number in [slots, live, high_water, free_head] {
             out.put_u16_le(number);
         }
-        out.put_slice(&bytes[..usize::from(fresh) * kind.bytes()]);
+        out.put_slice(&bytes[..usize::from(high_water) * kind.bytes()]);
     }
 }
 
@@ -73,7 +73,7 @@ impl TrieDecoder {
     }
 
     /// Decodes the next chunk.
-    pub(in crate::storage) fn take_chunk(&mut self, reader: &mut Reader<'_>) -> Result<(), BadTrie> {
+    pub(in crate::storage) fn decode_chunk(&mut self, reader: &mut Reader<'_>) -> Result<(), BadTrie> {
         const SHORT: BadTrie = BadTrie("a chunk is truncated");
         if self.used.len() == CHUNKS_MAX {
             return Err(BadTrie("it has too many chunks"));
@@ -83,19 +83,19 @@ impl TrieDecoder {
         if code == 0 {
             self.slabs.put_vacant();
         } else {
-            let kind = Kind::of_code(code).ok_or(BadTrie("unknown chunk kind"))?;
+            let kind = Kind::from_code(code).ok_or(BadTrie("unknown chunk kind"))?;
             let mut number = || Some(u16::from_le_bytes(reader.take(2)?.try_into().ok()?));
-            let [slots, live, fresh, freed] = [number(), number(), number(), number()].map(|number| number.ok_or(SHORT));
-            let (slots, live, fresh, freed) = (slots?, live?, fresh?, freed?);
-            if usize::from(slots) > kind.slots() || fresh > slots || live > fresh || live == 0 {
+            let [slots, live, high_water, free_head] = [number(), number(), number(), number()].map(|number| number.ok_or(SHORT));
+            let (slots, live, high_water, free_head) = (slots?, live?, high_water?, free_head?);
+            if usize::from(slots) > kind.slots() || high_water > slots || live > high_water || live == 0 {
                 return Err(BadTrie("the slots of a chunk are miscounted"));
             }
-            let bytes = reader.take(usize::from(fresh) * kind.bytes()).ok_or(SHORT)?;
-            for slot in 0..usize::from(fresh) {
+            let bytes = reader.take(usize::from(high_water) * kind.bytes()).ok_or(SHORT)?;
+            for slot in 0..usize::from(high_water) {
                 mark(&mut used, slot);
             }
-            self.strike_freed(&mut used, (kind, usize::from(fresh - live), freed), bytes)?;
-            if !self.slabs.put_chunk(kind, slots, [live, fresh, freed], bytes) {
+            self.check_free_list(&mut used, (kind, usize::from(high_water - live), free_head), bytes)?;
+            if !self.slabs.put_chunk(kind, slots, [live, high_water, free_head], bytes) {
                 return Err(BadTrie("two chunks of a kind are small"));
             }
         }
@@ -105,18 +105,18 @@ impl TrieDecoder {
     }
 
     /// Validates the chunk's free list and clears its slots in `used`.
-    fn strike_freed(&self, used: &mut Slots, (kind, count, first): (Kind, usize, u16), bytes: &[u8]) -> Result<(), BadTrie> {
-        let mut freed = first;
+    fn check_free_list(&self, used: &mut Slots, (kind, count, first): (Kind, usize, u16), bytes: &[u8]) -> Result<(), BadTrie> {
+        let mut free_head = first;
         for _ in 0..count {
-            let slot = usize::from(freed).wrapping_sub(1);
+            let slot = usize::from(free_head).wrapping_sub(1);
             if slot > 255 || !has(used, slot) {
                 return Err(BadTrie("a chunk's free list is invalid"));
             }
             used[slot / 64] &= !(1 << (slot % 64));
             let at = slot * kind.bytes();
-            freed = u16::from_le_bytes([bytes[at], bytes[at + 1]]);
+            free_head = u16::from_le_bytes([bytes[at], bytes[at + 1]]);
         }
-        if freed == 0 { Ok(()) } else { Err(BadTrie("a chunk's free list does not terminate")) }
+        if free_head == 0 { Ok(()) } else { Err(BadTrie("a chunk's free list does not terminate")) }
     }
 
     fn each_used(
@@ -130,19 +130,19 @@ impl TrieDecoder {
     }
 
     /// Verifies that every allocated slot is referenced exactly once and that counts and Merkle hashes are correct. Passes each
-    /// leaf's value to `show`. Call after the last chunk.
-    pub(in crate::storage) fn check(&mut self, root_bits: u32, mut show: impl FnMut(Slot)) -> Result<(), BadTrie> {
+    /// leaf's value to `on_leaf`. Call after the last chunk.
+    pub(in crate::storage) fn check(&mut self, root_bits: u32, mut on_leaf: impl FnMut(Slot)) -> Result<(), BadTrie> {
         self.root = Handle::from_bits(root_bits);
         if !self.root.is_null() {
             self.reach(self.root)?;
-            if self.root.kind() == Kind::PIECE {
+            if self.root.kind() == Kind::OVERFLOW {
                 return Err(BadTrie("the root is a text fragment"));
             }
         }
         for chunk in 0..self.used.len() {
             self.each_used(chunk, |decoder, handle| {
                 if handle.kind().is_leaf() {
-                    show(decoder.slabs.leaf_slot(handle));
+                    on_leaf(decoder.slabs.leaf_slot(handle));
                 }
                 decoder.check_slot(handle)
             })?;
@@ -182,44 +182,44 @@ impl TrieDecoder {
 
     fn check_slot(&mut self, handle: Handle) -> Result<(), BadTrie> {
         let kind = handle.kind();
-        if kind == Kind::PIECE {
+        if kind == Kind::OVERFLOW {
             return Ok(());
         }
-        let text_bytes = self.check_text(handle)?;
+        let label_bytes = self.check_label(handle)?;
         if kind.is_leaf() {
-            return if leaf::kind_for(text_bytes) == kind { Ok(()) } else { Err(BadTrie("a leaf is of the wrong kind")) };
+            return if leaf::kind_for(label_bytes) == kind { Ok(()) } else { Err(BadTrie("a leaf is of the wrong kind")) };
         }
         let bytes = self.slabs.get(handle);
-        if !node::is_sound(kind, bytes) {
+        if !node::is_valid(kind, bytes) {
             return Err(BadTrie("a node is inconsistent"));
         }
-        let own = node::own(bytes);
+        let terminal = node::terminal(bytes);
         let children: Vec<Handle> = node::each_child(kind, bytes).map(|(_, child)| child).collect();
         // Validate the handles before dereferencing them, then touch all children so that their cache misses overlap.
         children.iter().try_for_each(|child| self.reach(*child))?;
         black_box(children.iter().fold(0, |touched, child| touched ^ self.slabs.get(*child)[0]));
         let mut total = Summary::default();
-        if !own.is_null() {
-            self.reach(own)?;
-            if own.kind() != Kind::LEAF7 || self.slabs.text_length(own) != 0 {
+        if !terminal.is_null() {
+            self.reach(terminal)?;
+            if terminal.kind() != Kind::LEAF7 || self.slabs.label_length(terminal) != 0 {
                 return Err(BadTrie("the leaf of a key that ends at a node has a text"));
             }
-            total = self.slabs.summary(own);
+            total = self.slabs.summary(terminal);
         } else if children.len() < 2 {
             return Err(BadTrie("a node has fewer than two entries"));
         }
         for child in children {
-            if child.kind() == Kind::PIECE {
+            if child.kind() == Kind::OVERFLOW {
                 return Err(BadTrie("a node points to a text fragment"));
             }
-            total = total.and(self.slabs.summary(child));
+            total = total.combine(self.slabs.summary(child));
         }
-        let is_right = total == self.slabs.node_summary(handle);
-        if is_right { Ok(()) } else { Err(BadTrie("the count or Merkle hash does not match the subtree")) }
+        let is_consistent = total == self.slabs.node_summary(handle);
+        if is_consistent { Ok(()) } else { Err(BadTrie("the count or Merkle hash does not match the subtree")) }
     }
 
     /// Validates the label of a node or leaf and returns its length.
-    fn check_text(&mut self, handle: Handle) -> Result<usize, BadTrie> {
+    fn check_label(&mut self, handle: Handle) -> Result<usize, BadTrie> {
         let (at, fits) = label::field(handle.kind());
         let slot = self.slabs.get(handle);
         if slot[at] != label::LONG {
@@ -231,9 +231,9 @@ impl TrieDecoder {
             return Err(BadTrie("a long text has an invalid length"));
         }
         let mut piece = Handle::from_bits(u32_at(slot, at + 3));
-        for _ in 0..length.div_ceil(label::PIECE_TEXT_BYTES) {
+        for _ in 0..length.div_ceil(label::OVERFLOW_LABEL_BYTES) {
             self.reach(piece)?;
-            if piece.kind() != Kind::PIECE {
+            if piece.kind() != Kind::OVERFLOW {
                 return Err(BadTrie("a text continues in a slot that is not a text fragment"));
             }
             piece = Handle::from_bits(u32_at(self.slabs.get(piece), 0));

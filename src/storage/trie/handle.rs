@@ -37,11 +37,11 @@ impl Kind {
     pub(super) const LEAF39: Kind = Kind(10);
     pub(super) const LEAF71: Kind = Kind(11);
     /// An overflow piece of a label too long to store inline.
-    pub(super) const PIECE: Kind = Kind(12);
+    pub(super) const OVERFLOW: Kind = Kind(12);
 
     /// Decodes a kind from a checkpoint; `None` if the code is invalid.
-    pub(super) fn of_code(code: u8) -> Option<Kind> {
-        (Kind::NODE4.0..=Kind::PIECE.0).contains(&code).then_some(Kind(code))
+    pub(super) fn from_code(code: u8) -> Option<Kind> {
+        (Kind::NODE4.0..=Kind::OVERFLOW.0).contains(&code).then_some(Kind(code))
     }
 
     /// The kind's code in a checkpoint.

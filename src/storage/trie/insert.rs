@@ -1,7 +1,7 @@
 //! Insertion: descend, make one change, then update the counts and Merkle hashes along the path.
 
 use super::handle::Handle;
-use super::{Place, Slot, Summary, Trie, label, node};
+use super::{LeafRef, Slot, Summary, Trie, label, node};
 use crate::limits::KEY_BYTES_MAX;
 
 impl Trie {
@@ -11,34 +11,34 @@ impl Trie {
     pub fn insert(&mut self, key: &[u8], slot: Slot) -> Option<Slot> {
         assert!(key.len() <= KEY_BYTES_MAX, "a key of {} bytes reached the trie; at most {KEY_BYTES_MAX} are allowed", key.len());
         let mut path = std::mem::take(&mut self.path);
-        let mut text = std::mem::take(&mut self.text);
-        let replaced = self.insert_below(key, slot, &mut path, &mut text);
-        let (count, sum) = match replaced {
+        let mut label = std::mem::take(&mut self.label);
+        let replaced = self.insert_below(key, slot, &mut path, &mut label);
+        let (count, hash) = match replaced {
             Some(old) => (0, slot.hash.wrapping_sub(old.hash)),
             None => {
-                self.shape = self.shape.wrapping_add(1);
+                self.version = self.version.wrapping_add(1);
                 (1, slot.hash)
             }
         };
-        path.iter().for_each(|(node, _)| self.slabs.node_adjust(*node, count, sum));
-        self.keep(path, text);
+        path.iter().for_each(|(node, _)| self.slabs.node_adjust(*node, count, hash));
+        self.retain_scratch(path, label);
         replaced
     }
 
-    /// Replaces the value at `place` and returns the old one. Panics if the place is stale; check with [`Trie::at`].
-    pub fn replace(&mut self, place: &Place, slot: Slot) -> Slot {
-        assert!(place.shape == self.shape, "stale trie position");
-        let old = self.slabs.leaf_replace(place.leaf, slot);
-        let more = slot.hash.wrapping_sub(old.hash);
+    /// Replaces the value at `leaf_ref` and returns the old one. Panics if the reference is stale; check with [`Trie::at`].
+    pub fn replace(&mut self, leaf_ref: &LeafRef, slot: Slot) -> Slot {
+        assert!(leaf_ref.version == self.version, "stale trie position");
+        let old = self.slabs.leaf_replace(leaf_ref.leaf, slot);
+        let delta = slot.hash.wrapping_sub(old.hash);
         // Relocating a record does not change its hash.
-        if more != 0 {
-            place.above[..usize::from(place.depth)].iter().for_each(|node| self.slabs.node_adjust(*node, 0, more));
+        if delta != 0 {
+            leaf_ref.ancestors[..usize::from(leaf_ref.depth)].iter().for_each(|node| self.slabs.node_adjust(*node, 0, delta));
         }
         old
     }
 
     /// Inserts the key and leaves in `path` the nodes whose summaries still need updating.
-    fn insert_below(&mut self, key: &[u8], slot: Slot, path: &mut Vec<(Handle, u8)>, text: &mut Vec<u8>) -> Option<Slot> {
+    fn insert_below(&mut self, key: &[u8], slot: Slot, path: &mut Vec<(Handle, u8)>, label: &mut Vec<u8>) -> Option<Slot> {
         let mut handle = self.root;
         let mut rest = key;
         if handle.is_null() {
@@ -48,26 +48,26 @@ impl Trie {
         loop {
             let kind = handle.kind();
             let bytes = self.slabs.get(handle);
-            let below = self.slabs.text_strip(bytes, label::place(kind), rest);
+            let below = self.slabs.label_strip(bytes, label::offset(kind), rest);
             if kind.is_leaf() {
                 if below.is_some_and(<[u8]>::is_empty) {
                     return Some(self.slabs.leaf_replace(handle, slot));
                 }
-                self.part(handle, rest, slot, path, text);
+                self.split(handle, rest, slot, path, label);
                 return None;
             }
             let Some(below) = below else {
-                self.part(handle, rest, slot, path, text);
+                self.split(handle, rest, slot, path, label);
                 return None;
             };
             let Some((byte, below)) = below.split_first() else {
                 path.push((handle, 0));
-                let own = node::own(bytes);
-                if !own.is_null() {
-                    return Some(self.slabs.leaf_replace(own, slot));
+                let terminal = node::terminal(bytes);
+                if !terminal.is_null() {
+                    return Some(self.slabs.leaf_replace(terminal, slot));
                 }
-                let own = self.slabs.leaf_new(&[], slot);
-                self.slabs.node_set_own(handle, own);
+                let terminal = self.slabs.leaf_new(&[], slot);
+                self.slabs.node_set_terminal(handle, terminal);
                 return None;
             };
             let child = node::child(kind, bytes, *byte);
@@ -75,7 +75,7 @@ impl Trie {
                 let leaf = self.slabs.leaf_new(below, slot);
                 let grown = self.slabs.node_add(handle, *byte, leaf);
                 if grown != handle {
-                    self.lead_to(path, grown);
+                    self.relink(path, grown);
                 }
                 path.push((grown, *byte));
                 return None;
@@ -87,20 +87,20 @@ impl Trie {
     }
 
     /// Splits `handle`'s label where the key diverges, adding a parent whose two entries are `handle` and a new leaf.
-    fn part(&mut self, handle: Handle, rest: &[u8], slot: Slot, path: &[(Handle, u8)], text: &mut Vec<u8>) {
-        text.clear();
-        self.slabs.text_append(handle, 0, text);
-        let common = self.slabs.text_common(handle, rest);
-        let summary = self.slabs.summary(handle).and(Summary { count: 1, sum: slot.hash });
-        let mut node = self.slabs.node_new(&text[..common], summary);
-        match text[common..].split_first() {
+    fn split(&mut self, handle: Handle, rest: &[u8], slot: Slot, path: &[(Handle, u8)], label: &mut Vec<u8>) {
+        label.clear();
+        self.slabs.label_append(handle, 0, label);
+        let common = self.slabs.label_common(handle, rest);
+        let summary = self.slabs.summary(handle).combine(Summary { count: 1, sum: slot.hash });
+        let mut node = self.slabs.node_new(&label[..common], summary);
+        match label[common..].split_first() {
             Some((byte, below)) => {
-                let moved = self.set_text(handle, below);
+                let moved = self.set_label(handle, below);
                 node = self.slabs.node_add(node, *byte, moved);
             }
             None => {
-                let moved = self.set_text(handle, &[]);
-                self.slabs.node_set_own(node, moved);
+                let moved = self.set_label(handle, &[]);
+                self.slabs.node_set_terminal(node, moved);
             }
         }
         match rest[common..].split_first() {
@@ -110,18 +110,18 @@ impl Trie {
             }
             None => {
                 let leaf = self.slabs.leaf_new(&[], slot);
-                self.slabs.node_set_own(node, leaf);
+                self.slabs.node_set_terminal(node, leaf);
             }
         }
-        self.lead_to(path, node);
+        self.relink(path, node);
     }
 
     /// Replaces the label of a node or leaf and returns its possibly changed handle.
-    pub(super) fn set_text(&mut self, handle: Handle, text: &[u8]) -> Handle {
+    pub(super) fn set_label(&mut self, handle: Handle, label: &[u8]) -> Handle {
         if handle.kind().is_leaf() {
-            return self.slabs.leaf_move(handle, text);
+            return self.slabs.leaf_move(handle, label);
         }
-        self.slabs.text_replace(handle, text);
+        self.slabs.label_replace(handle, label);
         handle
     }
 }

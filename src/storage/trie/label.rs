@@ -1,4 +1,4 @@
-//! Labels (`text`): the key bytes stored in a node, a shared prefix in an inner node or the key's suffix in a leaf.
+//! Labels: the key bytes stored in a node, a shared prefix in an inner node or the key's suffix in a leaf.
 //!
 //! ```text
 //! short: | length | bytes … |        long: | 255 | length u16 | handle u32 of the first piece |
@@ -16,32 +16,32 @@ use crate::fetch::fetch_bytes;
 /// Length byte that marks an out-of-line label.
 pub(super) const LONG: u8 = 255;
 /// Label bytes per overflow piece.
-pub(super) const PIECE_TEXT_BYTES: usize = 60;
+pub(super) const OVERFLOW_LABEL_BYTES: usize = 60;
 
 /// Offset of the label's length byte, and the inline capacity.
 #[inline]
 pub(super) fn field(kind: Kind) -> (usize, usize) {
-    if kind.is_inner() { (node::TEXT, node::TEXT_BYTES) } else { (leaf::TEXT, kind.bytes() - leaf::TEXT - 1) }
+    if kind.is_inner() { (node::LABEL, node::LABEL_BYTES) } else { (leaf::LABEL, kind.bytes() - leaf::LABEL - 1) }
 }
 
 /// Offset of the label's length byte.
 #[inline(always)]
-pub(super) fn place(kind: Kind) -> usize {
-    if kind.is_inner() { node::TEXT } else { leaf::TEXT }
+pub(super) fn offset(kind: Kind) -> usize {
+    if kind.is_inner() { node::LABEL } else { leaf::LABEL }
 }
 
 impl Slabs {
     /// Length of the node's label in bytes.
-    pub(super) fn text_length(&self, handle: Handle) -> usize {
-        let at = place(handle.kind());
+    pub(super) fn label_length(&self, handle: Handle) -> usize {
+        let at = offset(handle.kind());
         let slot = self.get(handle);
         if slot[at] == LONG { usize::from(u16::from_le_bytes([slot[at + 1], slot[at + 2]])) } else { usize::from(slot[at]) }
     }
 
     /// Length of the common prefix of the node's label and `key`.
-    pub(super) fn text_common(&self, handle: Handle, key: &[u8]) -> usize {
+    pub(super) fn label_common(&self, handle: Handle, key: &[u8]) -> usize {
         let mut common = 0;
-        for part in self.text_parts(handle) {
+        for part in self.label_parts(handle) {
             let equal = part.iter().zip(&key[common..]).take_while(|(a, b)| a == b).count();
             common += equal;
             if equal < part.len() {
@@ -52,18 +52,18 @@ impl Slabs {
     }
 
     /// Appends the node's label, without its first `skip` bytes.
-    pub(super) fn text_append(&self, handle: Handle, skip: usize, to: &mut Vec<u8>) {
+    pub(super) fn label_append(&self, handle: Handle, skip: usize, to: &mut Vec<u8>) {
         let mut skip = skip;
-        for part in self.text_parts(handle) {
+        for part in self.label_parts(handle) {
             to.extend_from_slice(&part[skip.min(part.len())..]);
             skip = skip.saturating_sub(part.len());
         }
     }
 
     /// One byte of the node's label. Panics if `index` is out of range.
-    pub(super) fn text_byte(&self, handle: Handle, index: usize) -> u8 {
+    pub(super) fn label_byte(&self, handle: Handle, index: usize) -> u8 {
         let mut index = index;
-        for part in self.text_parts(handle) {
+        for part in self.label_parts(handle) {
             match part.get(index) {
                 Some(byte) => return *byte,
                 None => index -= part.len(),
@@ -74,64 +74,64 @@ impl Slabs {
 
     /// Strips the node's label from the front of `key`; `None` on mismatch. Runs at every step of a lookup.
     #[inline(always)]
-    pub(super) fn text_strip<'key>(&self, slot: &[u8], at: usize, key: &'key [u8]) -> Option<&'key [u8]> {
+    pub(super) fn label_strip<'key>(&self, slot: &[u8], at: usize, key: &'key [u8]) -> Option<&'key [u8]> {
         let length = slot[at];
         if length == 0 {
             return Some(key);
         }
         if length != LONG {
-            let text = &slot[at + 1..at + 1 + usize::from(length)];
-            let (begin, rest) = key.split_at_checked(text.len())?;
-            return equal(begin, text).then_some(rest);
+            let label = &slot[at + 1..at + 1 + usize::from(length)];
+            let (begin, rest) = key.split_at_checked(label.len())?;
+            return equal(begin, label).then_some(rest);
         }
-        self.text_strip_long(slot, at, key)
+        self.label_strip_long(slot, at, key)
     }
 
     /// Prefetches the first overflow piece, if any. `node` must be an inner node.
     #[inline]
-    pub(super) fn fetch_text(&self, node: Handle) {
+    pub(super) fn prefetch_label(&self, node: Handle) {
         let slot = self.get(node);
-        if slot[node::TEXT] == LONG {
-            fetch_bytes(self.get(Handle::from_bits(u32_at(slot, node::TEXT + 3))));
+        if slot[node::LABEL] == LONG {
+            fetch_bytes(self.get(Handle::from_bits(u32_at(slot, node::LABEL + 3))));
         }
     }
 
     #[cold]
     #[inline(never)]
-    fn text_strip_long<'key>(&self, slot: &[u8], at: usize, key: &'key [u8]) -> Option<&'key [u8]> {
+    fn label_strip_long<'key>(&self, slot: &[u8], at: usize, key: &'key [u8]) -> Option<&'key [u8]> {
         let length = usize::from(u16::from_le_bytes([slot[at + 1], slot[at + 2]]));
         let (mut begin, rest) = key.split_at_checked(length)?;
         let mut piece = Handle::from_bits(u32_at(slot, at + 3));
         while !begin.is_empty() {
-            let (part, behind) = begin.split_at(begin.len().min(PIECE_TEXT_BYTES));
+            let (part, after) = begin.split_at(begin.len().min(OVERFLOW_LABEL_BYTES));
             let slot = self.get(piece);
             if !equal(part, &slot[4..4 + part.len()]) {
                 return None;
             }
-            (begin, piece) = (behind, Handle::from_bits(u32_at(slot, 0)));
+            (begin, piece) = (after, Handle::from_bits(u32_at(slot, 0)));
         }
         Some(rest)
     }
 
     /// Replaces the label. A leaf must already have the kind that `leaf::kind_for` returns for the new length.
-    pub(super) fn text_replace(&mut self, handle: Handle, text: &[u8]) {
-        self.text_clear(handle);
-        self.text_put(handle, text);
+    pub(super) fn label_replace(&mut self, handle: Handle, label: &[u8]) {
+        self.label_clear(handle);
+        self.label_put(handle, label);
     }
 
-    /// Like `text_replace`, for a node that has no label yet.
-    pub(super) fn text_put(&mut self, handle: Handle, text: &[u8]) {
+    /// Like `label_replace`, for a node that has no label yet.
+    pub(super) fn label_put(&mut self, handle: Handle, label: &[u8]) {
         let (at, fits) = field(handle.kind());
-        if text.len() <= fits {
+        if label.len() <= fits {
             let slot = self.get_mut(handle);
-            slot[at] = text.len() as u8;
-            slot[at + 1..at + 1 + text.len()].copy_from_slice(text);
+            slot[at] = label.len() as u8;
+            slot[at + 1..at + 1 + label.len()].copy_from_slice(label);
             return;
         }
-        let length = u16::try_from(text.len()).expect("keys are shorter than 64 KiB");
+        let length = u16::try_from(label.len()).expect("keys are shorter than 64 KiB");
         let mut next = Handle::NULL;
-        for part in text.chunks(PIECE_TEXT_BYTES).rev() {
-            let piece = self.take(Kind::PIECE);
+        for part in label.chunks(OVERFLOW_LABEL_BYTES).rev() {
+            let piece = self.allocate(Kind::OVERFLOW);
             let slot = self.get_mut(piece);
             put_u32(slot, 0, next.bits());
             slot[4..4 + part.len()].copy_from_slice(part);
@@ -144,27 +144,27 @@ impl Slabs {
     }
 
     /// Clears the label and frees its overflow pieces. Call before freeing the node.
-    pub(super) fn text_clear(&mut self, handle: Handle) {
-        let at = place(handle.kind());
+    pub(super) fn label_clear(&mut self, handle: Handle) {
+        let at = offset(handle.kind());
         let slot = self.get_mut(handle);
         let mut piece = if slot[at] == LONG { Handle::from_bits(u32_at(slot, at + 3)) } else { Handle::NULL };
         slot[at] = 0;
         while !piece.is_null() {
             let next = Handle::from_bits(u32_at(self.get(piece), 0));
-            self.give(piece);
+            self.free(piece);
             piece = next;
         }
     }
 
     /// Number of overflow pieces in the node's label.
-    pub(super) fn text_pieces(&self, handle: Handle) -> u64 {
-        let long = self.get(handle)[place(handle.kind())] == LONG;
-        if long { self.text_length(handle).div_ceil(PIECE_TEXT_BYTES) as u64 } else { 0 }
+    pub(super) fn label_pieces(&self, handle: Handle) -> u64 {
+        let long = self.get(handle)[offset(handle.kind())] == LONG;
+        if long { self.label_length(handle).div_ceil(OVERFLOW_LABEL_BYTES) as u64 } else { 0 }
     }
 
     /// Iterates over the label's contiguous fragments.
-    fn text_parts(&self, handle: Handle) -> Parts<'_> {
-        let at = place(handle.kind());
+    fn label_parts(&self, handle: Handle) -> Parts<'_> {
+        let at = offset(handle.kind());
         let slot = self.get(handle);
         match slot[at] {
             LONG => self.long_parts(slot, at),
@@ -189,10 +189,10 @@ fn equal(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
-/// The first and last `N` bytes. Panics if `text` is shorter than `N`.
+/// The first and last `N` bytes. Panics if `label` is shorter than `N`.
 #[inline(always)]
-fn ends<const N: usize>(text: &[u8]) -> [[u8; N]; 2] {
-    [text.first_chunk(), text.last_chunk()].map(|chunk| *chunk.expect("the length was checked"))
+fn ends<const N: usize>(label: &[u8]) -> [[u8; N]; 2] {
+    [label.first_chunk(), label.last_chunk()].map(|chunk| *chunk.expect("the length was checked"))
 }
 
 /// The fragments of a label, in order.
@@ -215,7 +215,7 @@ impl<'trie> Iterator for Parts<'trie> {
             return None;
         }
         let slot = self.slabs.get(self.piece);
-        let bytes = self.left.min(PIECE_TEXT_BYTES);
+        let bytes = self.left.min(OVERFLOW_LABEL_BYTES);
         self.left -= bytes;
         self.piece = Handle::from_bits(u32_at(slot, 0));
         Some(&slot[4..4 + bytes])

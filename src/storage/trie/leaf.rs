@@ -1,4 +1,4 @@
-//! A leaf holds a key's value (`Slot`) and its label (`text`), the key suffix after the last branch.
+//! A leaf holds a key's value (`Slot`) and its label, the key suffix after the last branch.
 //!
 //! ```text
 //!  0 hash u64 | 8 segment u32 | 12 offset u32 | 16 count u32 | 20 author u16 | 22 class u8 | 23 flags u8 | 24 text
@@ -10,11 +10,11 @@ use super::slab::{Slabs, put_u32, put_u64, u32_at, u64_at};
 use super::{Slot, Summary};
 
 /// Offset of the label.
-pub(super) const TEXT: usize = 24;
+pub(super) const LABEL: usize = 24;
 
 /// The leaf kind for a label of this length.
-pub(super) fn kind_for(text_bytes: usize) -> Kind {
-    match text_bytes {
+pub(super) fn kind_for(label_bytes: usize) -> Kind {
+    match label_bytes {
         0..=7 => Kind::LEAF7,
         8..=15 => Kind::LEAF15,
         16..=23 => Kind::LEAF23,
@@ -27,7 +27,7 @@ pub(super) fn kind_for(text_bytes: usize) -> Kind {
 /// Decodes a leaf's value.
 #[inline]
 pub(super) fn read(slot: &[u8]) -> Slot {
-    let slot = &slot[..TEXT];
+    let slot = &slot[..LABEL];
     Slot {
         hash: u64_at(slot, 0),
         segment: u32_at(slot, 8),
@@ -41,7 +41,7 @@ pub(super) fn read(slot: &[u8]) -> Slot {
 
 /// Encodes a leaf's value.
 pub(super) fn write(to: &mut [u8], slot: Slot) {
-    let to = &mut to[..TEXT];
+    let to = &mut to[..LABEL];
     put_u64(to, 0, slot.hash);
     put_u32(to, 8, slot.segment);
     put_u32(to, 12, slot.offset);
@@ -52,10 +52,10 @@ pub(super) fn write(to: &mut [u8], slot: Slot) {
 }
 
 impl Slabs {
-    pub(super) fn leaf_new(&mut self, text: &[u8], slot: Slot) -> Handle {
-        let leaf = self.take(kind_for(text.len()));
+    pub(super) fn leaf_new(&mut self, label: &[u8], slot: Slot) -> Handle {
+        let leaf = self.allocate(kind_for(label.len()));
         write(self.get_mut(leaf), slot);
-        self.text_put(leaf, text);
+        self.label_put(leaf, label);
         leaf
     }
 
@@ -74,20 +74,20 @@ impl Slabs {
     }
 
     /// Replaces the leaf's label and returns its handle, which changes if the label needs a different kind.
-    pub(super) fn leaf_move(&mut self, leaf: Handle, text: &[u8]) -> Handle {
-        if kind_for(text.len()) == leaf.kind() {
-            self.text_replace(leaf, text);
+    pub(super) fn leaf_move(&mut self, leaf: Handle, label: &[u8]) -> Handle {
+        if kind_for(label.len()) == leaf.kind() {
+            self.label_replace(leaf, label);
             return leaf;
         }
         let slot = self.leaf_slot(leaf);
         self.leaf_free(leaf);
-        self.leaf_new(text, slot)
+        self.leaf_new(label, slot)
     }
 
     /// Frees the leaf and its overflow pieces.
     pub(super) fn leaf_free(&mut self, leaf: Handle) {
-        self.text_clear(leaf);
-        self.give(leaf);
+        self.label_clear(leaf);
+        self.free(leaf);
     }
 
     /// Key count and Merkle hash for a node, leaf or null handle.

@@ -19,8 +19,8 @@ impl Children {
     /// The summary of all keys under the prefix.
     #[must_use]
     pub fn total(&self) -> Summary {
-        let own = self.own.map(|hash| Summary { count: 1, sum: hash }).unwrap_or_default();
-        self.branches.iter().fold(own, |total, branch| total.and(*branch))
+        let terminal = self.own.map(|hash| Summary { count: 1, sum: hash }).unwrap_or_default();
+        self.branches.iter().fold(terminal, |total, branch| total.combine(*branch))
     }
 }
 
@@ -30,13 +30,13 @@ impl Trie {
     pub fn children(&self, prefix: &Nibbles) -> Children {
         let mut children = Children::default();
         for branch in self.branches(prefix) {
-            let summary = self.slabs.summary(branch.top);
+            let summary = self.slabs.summary(branch.subtree);
             match (branch.byte, prefix.parts().1) {
                 (None, _) => children.own = Some(summary.sum),
-                (Some(byte), half) => {
-                    let branch = if half.is_some() { byte & 15 } else { byte >> 4 };
+                (Some(byte), odd_nibble) => {
+                    let branch = if odd_nibble.is_some() { byte & 15 } else { byte >> 4 };
                     let branch = &mut children.branches[usize::from(branch)];
-                    *branch = branch.and(summary);
+                    *branch = branch.combine(summary);
                 }
             }
         }
@@ -52,13 +52,13 @@ impl Trie {
             return None;
         }
         let mut keys = Vec::with_capacity(count as usize);
-        let (bytes, half) = prefix.parts();
-        let tops: Vec<Vec<u8>> = match half {
+        let (bytes, odd_nibble) = prefix.parts();
+        let subtrees: Vec<Vec<u8>> = match odd_nibble {
             None => vec![bytes.to_vec()],
             Some(high) => (0..16).map(|low| [bytes, &[high << 4 | low]].concat()).collect(),
         };
-        for top in tops {
-            keys.extend(self.scan(&top, None).map(|(key, slot)| (key, slot.hash)));
+        for subtree in subtrees {
+            keys.extend(self.scan(&subtree, None).map(|(key, slot)| (key, slot.hash)));
         }
         Some(keys)
     }
@@ -68,25 +68,25 @@ impl Trie {
     #[must_use]
     pub fn common(&self, prefix: &Nibbles) -> Option<Nibbles> {
         let branches = self.branches(prefix);
-        let (least, greatest) = (branches.first()?, branches.last()?);
-        Some(Nibbles::common(&self.end(prefix, least, false), &self.end(prefix, greatest, true)))
+        let (first, last) = (branches.first()?, branches.last()?);
+        Some(Nibbles::common(&self.end(prefix, first, false), &self.end(prefix, last, true)))
     }
 
     /// The least key below a branch, or the greatest.
-    fn end(&self, prefix: &Nibbles, branch: &Branch, greatest: bool) -> Vec<u8> {
+    fn end(&self, prefix: &Nibbles, branch: &Branch, last: bool) -> Vec<u8> {
         let mut key = prefix.parts().0.to_vec();
         key.extend(branch.byte);
-        let mut handle = branch.top;
-        self.slabs.text_append(handle, branch.spelled, &mut key);
+        let mut handle = branch.subtree;
+        self.slabs.label_append(handle, branch.consumed, &mut key);
         while handle.kind().is_inner() {
             let bytes = self.slabs.get(handle);
-            if !greatest && !node::own(bytes).is_null() {
+            if !last && !node::terminal(bytes).is_null() {
                 break;
             }
             let mut children = node::each_child(handle.kind(), bytes);
-            let (byte, child) = if greatest { children.last() } else { children.next() }.expect("a node has children");
+            let (byte, child) = if last { children.last() } else { children.next() }.expect("a node has children");
             key.push(byte);
-            self.slabs.text_append(child, 0, &mut key);
+            self.slabs.label_append(child, 0, &mut key);
             handle = child;
         }
         key
@@ -94,22 +94,26 @@ impl Trie {
 
     /// The branches after the whole bytes of `prefix`, in order, filtered by its trailing nibble.
     fn branches(&self, prefix: &Nibbles) -> Vec<Branch> {
-        let (bytes, half) = prefix.parts();
-        let Some((top, spelled)) = self.locate(bytes) else { return Vec::new() };
+        let (bytes, odd_nibble) = prefix.parts();
+        let Some((subtree, consumed)) = self.locate(bytes) else { return Vec::new() };
         let mut branches = Vec::new();
-        if spelled < self.slabs.text_length(top) {
-            branches.push(Branch { byte: Some(self.slabs.text_byte(top, spelled)), top, spelled: spelled + 1 });
-        } else if top.kind().is_leaf() {
-            branches.push(Branch { byte: None, top, spelled });
+        if consumed < self.slabs.label_length(subtree) {
+            branches.push(Branch { byte: Some(self.slabs.label_byte(subtree, consumed)), subtree, consumed: consumed + 1 });
+        } else if subtree.kind().is_leaf() {
+            branches.push(Branch { byte: None, subtree, consumed });
         } else {
-            let node = self.slabs.get(top);
-            let own = node::own(node);
-            if !own.is_null() {
-                branches.push(Branch { byte: None, top: own, spelled: 0 });
+            let node = self.slabs.get(subtree);
+            let terminal = node::terminal(node);
+            if !terminal.is_null() {
+                branches.push(Branch { byte: None, subtree: terminal, consumed: 0 });
             }
-            branches.extend(node::each_child(top.kind(), node).map(|(byte, top)| Branch { byte: Some(byte), top, spelled: 0 }));
+            branches.extend(node::each_child(subtree.kind(), node).map(|(byte, subtree)| Branch {
+                byte: Some(byte),
+                subtree,
+                consumed: 0,
+            }));
         }
-        branches.retain(|branch| half.is_none_or(|half| branch.byte.is_some_and(|byte| byte >> 4 == half)));
+        branches.retain(|branch| odd_nibble.is_none_or(|odd_nibble| branch.byte.is_some_and(|byte| byte >> 4 == odd_nibble)));
         branches
     }
 }
@@ -118,7 +122,7 @@ impl Trie {
 struct Branch {
     byte: Option<u8>,
     /// The root of their subtree.
-    top: Handle,
-    /// Bytes of `top`'s label consumed by the prefix and `byte`.
-    spelled: usize,
+    subtree: Handle,
+    /// Bytes of `subtree`'s label consumed by the prefix and `byte`.
+    consumed: usize,
 }

@@ -8,12 +8,12 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `handle`, `slab` | 8 KiB chunks of equal-sized slots and 32-bit handles; with no pointers, chunks serialize as is |
-//! | `text`, `leaf`, `node` | byte layouts of labels, leaves and inner nodes |
+//! | `label`, `leaf`, `node` | byte layouts of labels, leaves and inner nodes |
 //! | `insert`, `remove` | updates, each along a single path |
 //! | `scan` | ordered iteration from any key |
 //! | `nibbles`, `compare` | 16-way descent for anti-entropy |
 //! | `check` | invariant checks |
-//! | `image` | serialization for checkpoints |
+//! | `decoded` | serialization for checkpoints |
 //!
 //! All traversals are iterative, since a 4,096-byte key can be 4,096 nodes deep.
 
@@ -37,16 +37,17 @@ use crate::fetch::{fetch, fetch_bytes};
 use handle::{Handle, Kind};
 use slab::Slabs;
 
-pub use check::Contradiction;
+pub use super::compat::trie_aliases::*;
+pub use check::InvariantViolation;
 pub(in crate::storage) use codec::TrieDecoder;
 pub use merkle::Children;
 pub use nibbles::Nibbles;
 pub use scan::Scan;
 
 /// Largest scratch path retained between updates, in nodes. Longer paths are rare and would waste memory.
-const PATH_KEPT_MAX: usize = 64;
+const SCRATCH_PATH_MAX: usize = 64;
 /// Largest scratch label buffer retained between updates, in bytes.
-const TEXT_KEPT_MAX: usize = 256;
+const SCRATCH_LABEL_MAX: usize = 256;
 
 /// The 24-byte value stored per key: its newest dot, its hash and its record's location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,7 +81,7 @@ pub struct Summary {
 impl Summary {
     /// Combines the summaries of two disjoint key sets.
     #[must_use]
-    pub fn and(self, other: Summary) -> Summary {
+    pub fn combine(self, other: Summary) -> Summary {
         Summary { count: self.count + other.count, sum: self.sum.wrapping_add(other.sum) }
     }
 }
@@ -93,33 +94,33 @@ pub struct Trie {
     /// Scratch buffer for an update's path: each node and the edge taken. Reused to avoid allocation.
     path: Vec<(Handle, u8)>,
     /// Scratch buffer for rewriting labels.
-    text: Vec<u8>,
-    /// Incremented on every structural change, invalidating each existing [`Place`].
-    shape: u32,
+    label: Vec<u8>,
+    /// Incremented on every structural change, invalidating each existing [`LeafRef`].
+    version: u32,
 }
 
 /// A cached lookup: a key's leaf and its ancestors. Survives value updates, but not the insertion or removal of any key.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
-    shape: u32,
+pub struct LeafRef {
+    version: u32,
     leaf: Handle,
-    above: [Handle; ABOVE_MAX],
+    ancestors: [Handle; ANCESTORS_MAX],
     depth: u8,
 }
 
-/// Maximum depth of a [`Place`]. Deeper leaves are rare and are looked up by key.
-const ABOVE_MAX: usize = 8;
+/// Maximum depth of a [`LeafRef`]. Deeper leaves are rare and are looked up by key.
+const ANCESTORS_MAX: usize = 8;
 
 impl Trie {
     /// An empty trie.
     #[must_use]
     pub const fn new() -> Trie {
-        Trie { root: Handle::NULL, slabs: Slabs::new(), path: Vec::new(), text: Vec::new(), shape: 0 }
+        Trie { root: Handle::NULL, slabs: Slabs::new(), path: Vec::new(), label: Vec::new(), version: 0 }
     }
 
-    /// Prepares this trie to replace `other`, invalidating every [`Place`] obtained from `other`.
-    pub fn succeed(&mut self, other: &Trie) {
-        self.shape = other.shape.wrapping_add(1);
+    /// Prepares this trie to replace `other`, invalidating every [`LeafRef`] obtained from `other`.
+    pub fn supersede(&mut self, other: &Trie) {
+        self.version = other.version.wrapping_add(1);
     }
 
     /// Returns the key's value.
@@ -128,37 +129,37 @@ impl Trie {
         self.look_up(key).map(|(slot, _)| slot)
     }
 
-    /// Returns the key's value and, unless the leaf is too deep, its [`Place`].
+    /// Returns the key's value and, unless the leaf is too deep, its [`LeafRef`].
     #[inline]
-    pub fn look_up(&self, key: &[u8]) -> Option<(Slot, Option<Place>)> {
-        let mut walk = self.walk_to(key);
-        while walk.step() {}
-        walk.end()
+    pub fn look_up(&self, key: &[u8]) -> Option<(Slot, Option<LeafRef>)> {
+        let mut descent = self.begin_descent(key);
+        while descent.step() {}
+        descent.end()
     }
 
-    /// Returns the value at `place`, or `None` if the place is stale.
+    /// Returns the value at `leaf_ref`, or `None` if the reference is stale.
     #[inline]
-    pub fn at(&self, place: &Place) -> Option<Slot> {
-        (place.shape == self.shape).then(|| self.slabs.leaf_slot(place.leaf))
+    pub fn at(&self, leaf_ref: &LeafRef) -> Option<Slot> {
+        (leaf_ref.version == self.version).then(|| self.slabs.leaf_slot(leaf_ref.leaf))
     }
 
     /// Prefetches the root handle and the chunk table pointer into the CPU cache.
     #[inline]
-    pub fn fetch(&self) {
+    pub fn prefetch(&self) {
         fetch(&self.root);
-        self.slabs.fetch();
+        self.slabs.prefetch();
     }
 
     /// Starts a lookup that the caller advances one node at a time.
     #[inline]
-    pub fn walk_to<'t>(&'t self, key: &'t [u8]) -> Walk<'t> {
-        Walk {
+    pub fn begin_descent<'t>(&'t self, key: &'t [u8]) -> Descent<'t> {
+        Descent {
             trie: self,
             handle: self.root,
             rest: key,
-            above: [Handle::NULL; ABOVE_MAX],
+            ancestors: [Handle::NULL; ANCESTORS_MAX],
             depth: 0,
-            is_new_here: !self.root.is_null(),
+            is_unvisited: !self.root.is_null(),
         }
     }
 
@@ -176,7 +177,7 @@ impl Trie {
 
     /// The root Merkle hash: the sum of all key hashes modulo 2^64.
     #[must_use]
-    pub fn sum(&self) -> u64 {
+    pub fn root_hash(&self) -> u64 {
         self.slabs.summary(self.root).sum
     }
 
@@ -189,7 +190,7 @@ impl Trie {
     /// Memory use in bytes, including unused slots, tables and this struct, but excluding allocator overhead.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let kept = self.path.capacity() * size_of::<(Handle, u8)>() + self.text.capacity();
+        let kept = self.path.capacity() * size_of::<(Handle, u8)>() + self.label.capacity();
         size_of::<Trie>() + self.slabs.bytes() + kept
     }
 
@@ -198,11 +199,11 @@ impl Trie {
         let mut handle = self.root;
         let mut rest = prefix;
         while !handle.is_null() {
-            let common = self.slabs.text_common(handle, rest);
+            let common = self.slabs.label_common(handle, rest);
             if common == rest.len() {
                 return Some((handle, common));
             }
-            if common < self.slabs.text_length(handle) || handle.kind().is_leaf() {
+            if common < self.slabs.label_length(handle) || handle.kind().is_leaf() {
                 return None;
             }
             handle = node::child(handle.kind(), self.slabs.get(handle), rest[common]);
@@ -212,7 +213,7 @@ impl Trie {
     }
 
     /// Points the last edge of `path`, or the root if `path` is empty, at `handle`.
-    fn lead_to(&mut self, path: &[(Handle, u8)], handle: Handle) {
+    fn relink(&mut self, path: &[(Handle, u8)], handle: Handle) {
         match path.last() {
             Some((node, byte)) => self.slabs.node_replace(*node, *byte, handle),
             None => self.root = handle,
@@ -220,48 +221,48 @@ impl Trie {
     }
 
     /// Retains the scratch buffers for the next update, unless they have grown large.
-    fn keep(&mut self, mut path: Vec<(Handle, u8)>, mut text: Vec<u8>) {
+    fn retain_scratch(&mut self, mut path: Vec<(Handle, u8)>, mut label: Vec<u8>) {
         path.clear();
-        text.clear();
-        self.path = if path.capacity() <= PATH_KEPT_MAX { path } else { Vec::new() };
-        self.text = if text.capacity() <= TEXT_KEPT_MAX { text } else { Vec::new() };
+        label.clear();
+        self.path = if path.capacity() <= SCRATCH_PATH_MAX { path } else { Vec::new() };
+        self.label = if label.capacity() <= SCRATCH_LABEL_MAX { label } else { Vec::new() };
     }
 }
 
 /// A lookup in progress.
 #[derive(Clone, Copy)]
-pub struct Walk<'t> {
+pub struct Descent<'t> {
     trie: &'t Trie,
     handle: Handle,
     /// The unmatched suffix of the key.
     rest: &'t [u8],
-    /// The first `ABOVE_MAX` nodes visited; `depth` counts beyond that.
-    above: [Handle; ABOVE_MAX],
+    /// The first `ANCESTORS_MAX` nodes visited; `depth` counts beyond that.
+    ancestors: [Handle; ANCESTORS_MAX],
     depth: u8,
     /// The current node has not been read yet.
-    is_new_here: bool,
+    is_unvisited: bool,
 }
 
-impl Walk<'_> {
+impl Descent<'_> {
     /// Prefetches the next node's chunk table entry.
     #[inline(always)]
-    fn fetch_way(&self) {
-        if self.is_new_here {
-            self.trie.slabs.fetch_way(self.handle);
+    fn prefetch_chunk_entry(&self) {
+        if self.is_unvisited {
+            self.trie.slabs.prefetch_chunk_entry(self.handle);
         }
     }
 
     /// Prefetches the parts of the node that the next step reads.
     #[inline(always)]
-    fn fetch_node(&self) {
-        if !self.is_new_here {
+    fn prefetch_node(&self) {
+        if !self.is_unvisited {
             return;
         }
         let node = self.trie.slabs.get(self.handle);
         match self.rest.first() {
             // This kind spans many cache lines. Assume an empty label, the usual case, and fetch only the header and child.
             Some(byte) if self.handle.kind() == Kind::NODE256 => {
-                [0, node::place_in_256(*byte)].into_iter().for_each(|at| fetch(&node[at]))
+                [0, node::child_offset_256(*byte)].into_iter().for_each(|at| fetch(&node[at]))
             }
             _ => fetch_bytes(node),
         }
@@ -269,69 +270,69 @@ impl Walk<'_> {
 
     /// Prefetches an out-of-line label. The root, which holds the prefix common to all keys, usually has one.
     #[inline]
-    fn fetch_text(&self) {
+    fn prefetch_label(&self) {
         if self.handle.kind().is_inner() {
-            self.trie.slabs.fetch_text(self.handle);
+            self.trie.slabs.prefetch_label(self.handle);
         }
     }
 
     /// Descends one node. Returns false when the lookup has finished.
     #[inline(always)]
     pub fn step(&mut self) -> bool {
-        self.is_new_here = false;
+        self.is_unvisited = false;
         if !self.handle.kind().is_inner() {
             return false;
         }
-        if let Some(above) = self.above.get_mut(usize::from(self.depth)) {
-            *above = self.handle;
+        if let Some(ancestors) = self.ancestors.get_mut(usize::from(self.depth)) {
+            *ancestors = self.handle;
         }
         self.depth = self.depth.saturating_add(1);
         let slabs = &self.trie.slabs;
         let node = slabs.get(self.handle);
-        let Some(rest) = slabs.text_strip(node, node::TEXT, self.rest) else {
+        let Some(rest) = slabs.label_strip(node, node::LABEL, self.rest) else {
             self.handle = Handle::NULL;
             return false;
         };
         let Some((byte, below)) = rest.split_first() else {
-            (self.handle, self.rest) = (node::own(node), rest);
+            (self.handle, self.rest) = (node::terminal(node), rest);
             return false;
         };
         (self.handle, self.rest) = (node::child(self.handle.kind(), node, *byte), below);
-        self.is_new_here = !self.handle.is_null();
-        self.is_new_here
+        self.is_unvisited = !self.handle.is_null();
+        self.is_unvisited
     }
 
-    /// Returns the key's value and place. Call only after `step` has returned false.
+    /// Returns the key's value and leaf reference. Call only after `step` has returned false.
     #[inline(always)]
-    pub fn end(&self) -> Option<(Slot, Option<Place>)> {
+    pub fn end(&self) -> Option<(Slot, Option<LeafRef>)> {
         if self.handle.is_null() {
             return None;
         }
         let slabs = &self.trie.slabs;
         let leaf = slabs.get(self.handle);
-        let slot = slabs.text_strip(leaf, leaf::TEXT, self.rest)?.is_empty().then(|| leaf::read(leaf))?;
-        let place = Place { shape: self.trie.shape, leaf: self.handle, above: self.above, depth: self.depth };
-        Some((slot, (usize::from(self.depth) <= ABOVE_MAX).then_some(place)))
+        let slot = slabs.label_strip(leaf, leaf::LABEL, self.rest)?.is_empty().then(|| leaf::read(leaf))?;
+        let leaf_ref = LeafRef { version: self.trie.version, leaf: self.handle, ancestors: self.ancestors, depth: self.depth };
+        Some((slot, (usize::from(self.depth) <= ANCESTORS_MAX).then_some(leaf_ref)))
     }
 }
 
 /// Number of lookups to interleave in bulk operations.
-pub const LOOKED_FOR: usize = 32;
+pub const LOOKUP_BATCH: usize = 32;
 
 /// Runs the lookups to completion with group prefetching: all nodes of a level are prefetched before any is read, so their cache
 /// misses overlap (Chen et al., "Improving Hash Join Performance through Prefetching", 2004).
-pub fn go_together(walks: &mut [Walk<'_>]) {
-    walks.iter().for_each(Walk::fetch_way);
-    walks.iter().for_each(Walk::fetch_node);
-    walks.iter().for_each(Walk::fetch_text);
-    let go_on = |goes_on, walk: &mut Walk<'_>| {
-        let goes = walk.step();
-        walk.fetch_way();
-        goes_on | goes
+pub fn descend_interleaved(descents: &mut [Descent<'_>]) {
+    descents.iter().for_each(Descent::prefetch_chunk_entry);
+    descents.iter().for_each(Descent::prefetch_node);
+    descents.iter().for_each(Descent::prefetch_label);
+    let advance = |any_active, descent: &mut Descent<'_>| {
+        let is_active = descent.step();
+        descent.prefetch_chunk_entry();
+        any_active | is_active
     };
-    while walks.iter_mut().fold(false, go_on) {
-        for walk in &*walks {
-            walk.fetch_node();
+    while descents.iter_mut().fold(false, advance) {
+        for descent in &*descents {
+            descent.prefetch_node();
         }
     }
 }
@@ -344,6 +345,6 @@ impl Default for Trie {
 
 impl std::fmt::Debug for Trie {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Trie({} keys, sum {:016x})", self.len(), self.sum())
+        write!(f, "Trie({} keys, sum {:016x})", self.len(), self.root_hash())
     }
 }

@@ -8,14 +8,14 @@ pub struct Nibbles {
     /// Whole bytes.
     bytes: Vec<u8>,
     /// The trailing nibble, if the length is odd.
-    half: Option<u8>,
+    odd_nibble: Option<u8>,
 }
 
 impl Nibbles {
     /// A prefix of whole bytes.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Nibbles {
-        Nibbles { bytes: bytes.to_vec(), half: None }
+        Nibbles { bytes: bytes.to_vec(), odd_nibble: None }
     }
 
     /// Decodes the wire form; if `odd`, the last low nibble is padding. Returns `None` if that padding is missing or nonzero.
@@ -25,23 +25,23 @@ impl Nibbles {
             return Some(Nibbles::new(bytes));
         }
         let (last, whole) = bytes.split_last()?;
-        (last & 15 == 0).then(|| Nibbles { bytes: whole.to_vec(), half: Some(last >> 4) })
+        (last & 15 == 0).then(|| Nibbles { bytes: whole.to_vec(), odd_nibble: Some(last >> 4) })
     }
 
     /// Returns the wire form: the zero-padded bytes, and whether the nibble count is odd.
     #[must_use]
     pub fn to_parts(&self) -> (Vec<u8>, bool) {
         let mut bytes = self.bytes.clone();
-        bytes.extend(self.half.map(|half| half << 4));
-        (bytes, self.half.is_some())
+        bytes.extend(self.odd_nibble.map(|odd_nibble| odd_nibble << 4));
+        (bytes, self.odd_nibble.is_some())
     }
 
     /// Appends a nibble. Panics unless it is below 16.
     pub fn push(&mut self, nibble: u8) {
         assert!(nibble < 16, "a nibble must be below 16, got {nibble}");
-        match self.half.take() {
+        match self.odd_nibble.take() {
             Some(high) => self.bytes.push(high << 4 | nibble),
-            None => self.half = Some(nibble),
+            None => self.odd_nibble = Some(nibble),
         }
     }
 
@@ -56,7 +56,7 @@ impl Nibbles {
     /// Number of nibbles.
     #[must_use]
     pub fn len(&self) -> usize {
-        2 * self.bytes.len() + usize::from(self.half.is_some())
+        2 * self.bytes.len() + usize::from(self.odd_nibble.is_some())
     }
 
     /// True for the empty prefix.
@@ -67,32 +67,32 @@ impl Nibbles {
 
     /// True if `key` starts with this prefix.
     #[must_use]
-    pub fn begins(&self, key: &[u8]) -> bool {
+    pub fn is_prefix_of(&self, key: &[u8]) -> bool {
         match key.strip_prefix(&self.bytes[..]) {
-            Some(rest) => self.half.is_none_or(|half| rest.first().is_some_and(|byte| byte >> 4 == half)),
+            Some(rest) => self.odd_nibble.is_none_or(|odd_nibble| rest.first().is_some_and(|byte| byte >> 4 == odd_nibble)),
             None => false,
         }
     }
 
     /// The whole bytes and the trailing nibble.
     pub(super) fn parts(&self) -> (&[u8], Option<u8>) {
-        (&self.bytes, self.half)
+        (&self.bytes, self.odd_nibble)
     }
 
     /// The longest common prefix of two keys.
     pub(super) fn common(a: &[u8], b: &[u8]) -> Nibbles {
         let whole = a.iter().zip(b).take_while(|(a, b)| a == b).count();
-        let half = match (a.get(whole), b.get(whole)) {
+        let odd_nibble = match (a.get(whole), b.get(whole)) {
             (Some(a), Some(b)) if a >> 4 == b >> 4 => Some(a >> 4),
             _ => None,
         };
-        Nibbles { bytes: a[..whole].to_vec(), half }
+        Nibbles { bytes: a[..whole].to_vec(), odd_nibble }
     }
 }
 
 impl fmt::Debug for Nibbles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        self.half.iter().try_for_each(|half| write!(f, "{half:x}"))
+        self.odd_nibble.iter().try_for_each(|odd_nibble| write!(f, "{odd_nibble:x}"))
     }
 }

@@ -1,13 +1,13 @@
 //! Inner nodes, where keys diverge.
 //!
 //! ```text
-//!           0 sum u64 | 8 count u32 | 12 own u32 | 16 children u8 | 17 prefix (length, 10 bytes) | 28 …
+//!           0 hash u64 | 8 count u32 | 12 terminal u32 | 16 children u8 | 17 prefix (length, 10 bytes) | 28 …
 //! Node4     28 bytes [u8; 4]                   | 32 handles [u32; 4]
 //! Node16    28 bytes [u8; 16]                  | 44 handles [u32; 16]
 //! Map32…128 28 bitmap 256 bits | 60 ranks [u8; 4] | 64 handles [u32; 32, 64 or 128], by rank
 //! Node256   28 handles [u32; 256], by byte
 //! ```
-//! `count` and `sum` (the Merkle hash) summarize the subtree. `own` is the leaf of the key that ends at this node, which allows one
+//! `count` and `hash` (the Merkle hash) summarize the subtree. `terminal` is the leaf of the key that ends at this node, which allows one
 //! key to be a prefix of another. Children are sorted by byte. `ranks` holds the number of bits set before each 64-bit word of the
 //! bitmap.
 //!
@@ -18,12 +18,12 @@ use super::handle::{Handle, Kind};
 use super::slab::{Slabs, put_u32, put_u64, u32_at, u64_at};
 
 /// Offset of the label, and its inline capacity.
-pub(super) const TEXT: usize = 17;
-pub(super) const TEXT_BYTES: usize = 10;
+pub(super) const LABEL: usize = 17;
+pub(super) const LABEL_BYTES: usize = 10;
 
-const SUM: usize = 0;
+const HASH: usize = 0;
 const COUNT: usize = 8;
-const OWN: usize = 12;
+const TERMINAL: usize = 12;
 const CHILDREN: usize = 16;
 const BODY: usize = 28;
 const MAP_RANKS: usize = 60;
@@ -43,14 +43,14 @@ pub(super) fn kind_for(children: usize) -> Kind {
 
 /// The leaf of the key that ends at this node, or null.
 #[inline]
-pub(super) fn own(node: &[u8]) -> Handle {
-    Handle::from_bits(u32_at(node, OWN))
+pub(super) fn terminal(node: &[u8]) -> Handle {
+    Handle::from_bits(u32_at(node, TERMINAL))
 }
 
 /// The child for a byte, or null.
 #[inline(always)]
 pub(super) fn child(kind: Kind, node: &[u8], byte: u8) -> Handle {
-    place(kind, node, byte).map_or(Handle::NULL, |at| Handle::from_bits(u32_at(node, at)))
+    child_offset(kind, node, byte).map_or(Handle::NULL, |at| Handle::from_bits(u32_at(node, at)))
 }
 
 /// The first child for a byte of at least `from`, and its byte.
@@ -92,7 +92,7 @@ pub(super) fn each_child(kind: Kind, node: &[u8]) -> impl Iterator<Item = (u8, H
 
 /// Offset within the node of the child handle for `byte`, if there is one.
 #[inline(always)]
-fn place(kind: Kind, node: &[u8], byte: u8) -> Option<usize> {
+fn child_offset(kind: Kind, node: &[u8], byte: u8) -> Option<usize> {
     match kind {
         Kind::NODE4 => {
             let node: &[u8; Kind::NODE4.bytes()] = node.first_chunk()?;
@@ -119,13 +119,13 @@ fn place(kind: Kind, node: &[u8], byte: u8) -> Option<usize> {
             let word = map_word(node, usize::from(byte >> 6));
             (word >> (byte & 63) & 1 == 1).then(|| MAP_HANDLES + 4 * map_rank(node, byte))
         }
-        _ => Some(place_in_256(byte)).filter(|at| u32_at(node, *at) != 0),
+        _ => Some(child_offset_256(byte)).filter(|at| u32_at(node, *at) != 0),
     }
 }
 
 /// Offset of the possibly null child handle for `byte` in a `NODE256`.
 #[inline(always)]
-pub(super) fn place_in_256(byte: u8) -> usize {
+pub(super) fn child_offset_256(byte: u8) -> usize {
     BODY + 4 * usize::from(byte)
 }
 
@@ -136,7 +136,7 @@ fn children(kind: Kind, node: &[u8]) -> usize {
 }
 
 /// True if the node's kind, child count, ordering and ranks are consistent.
-pub(super) fn is_sound(kind: Kind, node: &[u8]) -> bool {
+pub(super) fn is_valid(kind: Kind, node: &[u8]) -> bool {
     let count = children(kind, node);
     let fits = count > 0 && kind_for(count) == kind;
     fits && match kind {
@@ -145,9 +145,9 @@ pub(super) fn is_sound(kind: Kind, node: &[u8]) -> bool {
         _ => {
             let mut before = 0;
             let ranked = (0..4).all(|word| {
-                let is_right = usize::from(node[MAP_RANKS + word]) == before;
+                let is_consistent = usize::from(node[MAP_RANKS + word]) == before;
                 before += map_word(node, word).count_ones() as usize;
-                is_right
+                is_consistent
             });
             ranked && before == count
         }
@@ -179,13 +179,13 @@ fn add(kind: Kind, node: &mut [u8], byte: u8, child: Handle) {
             let index = node[BODY..BODY + count].iter().filter(|each| **each < byte).count();
             node.copy_within(BODY + index..BODY + count, BODY + index + 1);
             node[BODY + index] = byte;
-            open(node, list_handles(kind), index, count, child);
+            insert_handle(node, list_handles(kind), index, count, child);
         }
         Kind::MAP32 | Kind::MAP64 | Kind::MAP128 => {
             let (word, rank) = (usize::from(byte >> 6), map_rank(node, byte));
             put_u64(node, BODY + 8 * word, map_word(node, word) | 1 << (byte & 63));
             node[MAP_RANKS..MAP_RANKS + 4][word + 1..].iter_mut().for_each(|rank| *rank += 1);
-            open(node, MAP_HANDLES, rank, count, child);
+            insert_handle(node, MAP_HANDLES, rank, count, child);
         }
         _ => put_u32(node, BODY + 4 * usize::from(byte), child.bits()),
     }
@@ -193,14 +193,14 @@ fn add(kind: Kind, node: &mut [u8], byte: u8, child: Handle) {
 }
 
 /// Inserts a handle at `index`, shifting the later ones.
-fn open(node: &mut [u8], handles: usize, index: usize, count: usize, child: Handle) {
+fn insert_handle(node: &mut [u8], handles: usize, index: usize, count: usize, child: Handle) {
     node.copy_within(handles + 4 * index..handles + 4 * count, handles + 4 * index + 4);
     put_u32(node, handles + 4 * index, child.bits());
 }
 
 /// Removes the child for `byte`, which must exist.
-fn take(kind: Kind, node: &mut [u8], byte: u8) {
-    let at = place(kind, node, byte).expect("the child to remove exists");
+fn remove(kind: Kind, node: &mut [u8], byte: u8) {
+    let at = child_offset(kind, node, byte).expect("the child to remove exists");
     let count = usize::from(node[CHILDREN]);
     match kind {
         Kind::NODE4 | Kind::NODE16 => {
@@ -223,8 +223,8 @@ fn take(kind: Kind, node: &mut [u8], byte: u8) {
 impl Slabs {
     /// Allocates an empty node. The caller must add two entries.
     pub(super) fn node_new(&mut self, prefix: &[u8], summary: Summary) -> Handle {
-        let node = self.take(Kind::NODE4);
-        self.text_put(node, prefix);
+        let node = self.allocate(Kind::NODE4);
+        self.label_put(node, prefix);
         self.node_summarize(node, summary);
         node
     }
@@ -232,31 +232,31 @@ impl Slabs {
     /// Key count and Merkle hash of the subtree.
     pub(super) fn node_summary(&self, node: Handle) -> Summary {
         let slot = self.get(node);
-        Summary { count: u64::from(u32_at(slot, COUNT)), sum: u64_at(slot, SUM) }
+        Summary { count: u64::from(u32_at(slot, COUNT)), sum: u64_at(slot, HASH) }
     }
 
     fn node_summarize(&mut self, node: Handle, summary: Summary) {
         let count = u32::try_from(summary.count).expect("a trie's 8 GiB hold fewer than 2^32 keys");
         let slot = self.get_mut(node);
         put_u32(slot, COUNT, count);
-        put_u64(slot, SUM, summary.sum);
+        put_u64(slot, HASH, summary.sum);
     }
 
     /// Adds deltas to the count and the Merkle hash; the hash wraps.
     #[inline]
-    pub(super) fn node_adjust(&mut self, node: Handle, count: i32, sum: u64) {
+    pub(super) fn node_adjust(&mut self, node: Handle, count: i32, hash: u64) {
         let slot = self.get_mut(node);
         put_u32(slot, COUNT, u32_at(slot, COUNT).checked_add_signed(count).expect("a count fits 32 bits"));
-        put_u64(slot, SUM, u64_at(slot, SUM).wrapping_add(sum));
+        put_u64(slot, HASH, u64_at(slot, HASH).wrapping_add(hash));
     }
 
     /// The leaf of the key that ends at this node, or null.
-    pub(super) fn node_own(&self, node: Handle) -> Handle {
-        own(self.get(node))
+    pub(super) fn node_terminal(&self, node: Handle) -> Handle {
+        terminal(self.get(node))
     }
 
-    pub(super) fn node_set_own(&mut self, node: Handle, leaf: Handle) {
-        put_u32(self.get_mut(node), OWN, leaf.bits());
+    pub(super) fn node_set_terminal(&mut self, node: Handle, leaf: Handle) {
+        put_u32(self.get_mut(node), TERMINAL, leaf.bits());
     }
 
     /// Number of children. The node must have at least one.
@@ -267,45 +267,45 @@ impl Slabs {
     /// Replaces the child for `byte`, which must exist.
     pub(super) fn node_replace(&mut self, node: Handle, byte: u8, child: Handle) {
         let slot = self.get_mut(node);
-        let at = place(node.kind(), slot, byte).expect("the child to replace exists");
+        let at = child_offset(node.kind(), slot, byte).expect("the child to replace exists");
         put_u32(slot, at, child.bits());
     }
 
     /// Adds a child for `byte`, which must have none. Returns the node's possibly changed handle.
     pub(super) fn node_add(&mut self, node: Handle, byte: u8, child: Handle) -> Handle {
         let count = usize::from(self.get(node)[CHILDREN]) + 1;
-        let node = self.node_fit(node, kind_for(count));
+        let node = self.node_resize(node, kind_for(count));
         add(node.kind(), self.get_mut(node), byte, child);
         node
     }
 
     /// Removes the child for `byte`, which must exist and not be the only one. Returns the node's possibly changed handle.
-    pub(super) fn node_take(&mut self, node: Handle, byte: u8) -> Handle {
-        take(node.kind(), self.get_mut(node), byte);
+    pub(super) fn node_remove(&mut self, node: Handle, byte: u8) -> Handle {
+        remove(node.kind(), self.get_mut(node), byte);
         let count = usize::from(self.get(node)[CHILDREN]);
-        self.node_fit(node, kind_for(count))
+        self.node_resize(node, kind_for(count))
     }
 
     /// Converts the node to `kind` and returns its possibly changed handle.
-    fn node_fit(&mut self, node: Handle, kind: Kind) -> Handle {
+    fn node_resize(&mut self, node: Handle, kind: Kind) -> Handle {
         if node.kind() == kind {
             return node;
         }
         let mut old = [0; Kind::NODE256.bytes()];
         let old = &mut old[..node.kind().bytes()];
         old.copy_from_slice(self.get(node));
-        self.give(node);
-        let fitting = self.take(kind);
-        let slot = self.get_mut(fitting);
+        self.free(node);
+        let resized = self.allocate(kind);
+        let slot = self.get_mut(resized);
         slot[..BODY].copy_from_slice(&old[..BODY]);
         slot[CHILDREN] = 0;
         each_child(node.kind(), old).for_each(|(byte, child)| add(kind, slot, byte, child));
-        fitting
+        resized
     }
 
     /// Frees the node and its label, but not its children.
     pub(super) fn node_free(&mut self, node: Handle) {
-        self.text_clear(node);
-        self.give(node);
+        self.label_clear(node);
+        self.free(node);
     }
 }

@@ -24,14 +24,14 @@ struct Frame {
     node: Handle,
     /// Key length at the end of this node's label.
     key_bytes: u16,
-    /// Cursor: 0 is the node's own leaf, 1 + b the first child with a byte of at least b, and 257 the end.
+    /// Cursor: 0 is the node's terminal leaf, 1 + b the first child with a byte of at least b, and 257 the end.
     next: u16,
     /// Children with a byte below this have been prefetched.
-    called: u16,
+    prefetched: u16,
 }
 
 /// Number of children prefetched at a time.
-const CALLED: usize = 16;
+const PREFETCH_CHILDREN: usize = 16;
 
 impl Trie {
     /// Scans the keys that begin with `prefix` and are greater than `after`, in order. Seeking costs one descent. `after` need not
@@ -39,12 +39,12 @@ impl Trie {
     #[must_use]
     pub fn scan(&self, prefix: &[u8], after: Option<&[u8]>) -> Scan<'_> {
         let mut scan = Scan { trie: self, key: Vec::new(), stack: Vec::new(), leaf: Handle::NULL };
-        let Some((top, spelled)) = self.locate(prefix) else { return scan };
-        scan.key.extend_from_slice(&prefix[..prefix.len() - spelled]);
+        let Some((subtree, consumed)) = self.locate(prefix) else { return scan };
+        scan.key.extend_from_slice(&prefix[..prefix.len() - consumed]);
         match after {
-            Some(after) if after.starts_with(prefix) => scan.seek(top, after),
+            Some(after) if after.starts_with(prefix) => scan.seek(subtree, after),
             Some(after) if after > prefix => {}
-            _ => scan.enter(top),
+            _ => scan.enter(subtree),
         }
         scan
     }
@@ -59,14 +59,14 @@ impl Scan<'_> {
             self.key.truncate(usize::from(frame.key_bytes));
             if frame.next == 0 {
                 frame.next = 1;
-                self.leaf = node::own(bytes);
+                self.leaf = node::terminal(bytes);
                 continue;
             }
             match u8::try_from(frame.next - 1).ok().and_then(|from| node::child_from(kind, bytes, from)) {
                 Some((byte, child)) => {
                     frame.next = u16::from(byte) + 2;
-                    if u16::from(byte) >= frame.called {
-                        frame.called = call_up(&self.trie.slabs, frame.node, byte);
+                    if u16::from(byte) >= frame.prefetched {
+                        frame.prefetched = prefetch_children(&self.trie.slabs, frame.node, byte);
                     }
                     self.key.push(byte);
                     self.enter(child);
@@ -90,7 +90,7 @@ impl Scan<'_> {
 
     /// Enters a subtree at its first key. `key` must end just before the label of `handle`.
     fn enter(&mut self, handle: Handle) {
-        self.trie.slabs.text_append(handle, 0, &mut self.key);
+        self.trie.slabs.label_append(handle, 0, &mut self.key);
         if handle.kind().is_leaf() {
             self.leaf = handle;
         } else {
@@ -98,17 +98,17 @@ impl Scan<'_> {
         }
     }
 
-    /// Seeks to the first key greater than `after`. `key` must end just before the label of `top` and be a prefix of `after`.
-    fn seek(&mut self, top: Handle, after: &[u8]) {
+    /// Seeks to the first key greater than `after`. `key` must end just before the label of `subtree` and be a prefix of `after`.
+    fn seek(&mut self, subtree: Handle, after: &[u8]) {
         let slabs = &self.trie.slabs;
-        let mut handle = top;
+        let mut handle = subtree;
         while !handle.is_null() {
             let rest = &after[self.key.len()..];
-            let common = slabs.text_common(handle, rest);
-            if common < slabs.text_length(handle) {
-                let text = slabs.text_byte(handle, common);
+            let common = slabs.label_common(handle, rest);
+            if common < slabs.label_length(handle) {
+                let label = slabs.label_byte(handle, common);
                 // The label diverges from `after`, so the whole subtree sorts on one side of it.
-                if rest.get(common).is_none_or(|byte| text.cmp(byte) == Ordering::Greater) {
+                if rest.get(common).is_none_or(|byte| label.cmp(byte) == Ordering::Greater) {
                     self.enter(handle);
                 }
                 return;
@@ -116,7 +116,7 @@ impl Scan<'_> {
             if handle.kind().is_leaf() {
                 return;
             }
-            slabs.text_append(handle, 0, &mut self.key);
+            slabs.label_append(handle, 0, &mut self.key);
             let Some(byte) = rest.get(common) else { return self.push(handle, 1) };
             self.push(handle, u16::from(*byte) + 2);
             self.key.push(*byte);
@@ -126,15 +126,15 @@ impl Scan<'_> {
 
     fn push(&mut self, node: Handle, next: u16) {
         let key_bytes = u16::try_from(self.key.len()).expect("keys are shorter than 64 KiB");
-        self.stack.push(Frame { node, key_bytes, next, called: 0 });
+        self.stack.push(Frame { node, key_bytes, next, prefetched: 0 });
     }
 }
 
 /// Prefetches the next children starting at byte `from`, so that their cache misses overlap. Returns the first byte not prefetched.
-fn call_up(slabs: &Slabs, node: Handle, from: u8) -> u16 {
+fn prefetch_children(slabs: &Slabs, node: Handle, from: u8) -> u16 {
     let (kind, bytes) = (node.kind(), slabs.get(node));
     let mut next = Some(from);
-    for _ in 0..CALLED {
+    for _ in 0..PREFETCH_CHILDREN {
         let Some((byte, child)) = next.and_then(|from| node::child_from(kind, bytes, from)) else { break };
         fetch_bytes(slabs.get(child));
         next = byte.checked_add(1);

@@ -16,9 +16,9 @@ const FIRST_CHUNK_BYTES: usize = 512;
 pub(super) struct Slabs {
     chunks: Vec<Box<[u8]>>,
     /// Metadata, parallel to `chunks`.
-    notes: Vec<Note>,
+    metadata: Vec<ChunkMeta>,
     pools: [Pool; KINDS],
-    /// Head of the list of vacant table entries, linked by `Note::next`.
+    /// Head of the list of vacant table entries, linked by `ChunkMeta::next`.
     vacant: u32,
     /// Number of table entries in use.
     occupied: u32,
@@ -28,16 +28,16 @@ pub(super) struct Slabs {
 
 /// Per-chunk metadata.
 #[derive(Clone, Copy)]
-struct Note {
+struct ChunkMeta {
     /// Links in the pool's list of non-full chunks.
     previous: u32,
     next: u32,
     /// Slots in use.
     live: u16,
     /// High-water mark: slots from this index on have never been used.
-    fresh: u16,
+    high_water: u16,
     /// Head of the free list as slot index + 1, or 0 if empty. A free slot's first two bytes link to the next.
-    freed: u16,
+    free_head: u16,
     kind: Kind,
 }
 
@@ -45,16 +45,16 @@ struct Note {
 #[derive(Clone, Copy)]
 struct Pool {
     /// Head of the list of non-full chunks.
-    roomy: u32,
+    non_full: u32,
     /// The pool's first chunk, while it can still grow.
-    young: u32,
+    growable: u32,
     chunks: u32,
 }
 
 impl Slabs {
     pub(super) const fn new() -> Slabs {
-        let pool = Pool { roomy: NONE, young: NONE, chunks: 0 };
-        Slabs { chunks: Vec::new(), notes: Vec::new(), pools: [pool; KINDS], vacant: NONE, occupied: 0, chunk_bytes: 0 }
+        let pool = Pool { non_full: NONE, growable: NONE, chunks: 0 };
+        Slabs { chunks: Vec::new(), metadata: Vec::new(), pools: [pool; KINDS], vacant: NONE, occupied: 0, chunk_bytes: 0 }
     }
 
     /// The bytes of a slot. The handle must be a live handle of this trie.
@@ -67,13 +67,13 @@ impl Slabs {
 
     /// Prefetches the chunk table pointer.
     #[inline]
-    pub(super) fn fetch(&self) {
+    pub(super) fn prefetch(&self) {
         fetch(&self.chunks);
     }
 
     /// Prefetches the handle's chunk table entry. Same precondition as `get`.
     #[inline]
-    pub(super) fn fetch_way(&self, handle: Handle) {
+    pub(super) fn prefetch_chunk_entry(&self, handle: Handle) {
         fetch(&self.chunks[handle.chunk()]);
     }
 
@@ -86,40 +86,40 @@ impl Slabs {
     }
 
     /// Allocates a zeroed slot.
-    pub(super) fn take(&mut self, kind: Kind) -> Handle {
-        if self.pools[kind.index()].roomy == NONE {
-            self.make_room(kind);
+    pub(super) fn allocate(&mut self, kind: Kind) -> Handle {
+        if self.pools[kind.index()].non_full == NONE {
+            self.grow(kind);
         }
-        let chunk = self.pools[kind.index()].roomy as usize;
+        let chunk = self.pools[kind.index()].non_full as usize;
         let slots = self.chunks[chunk].len() / kind.bytes();
-        let note = &mut self.notes[chunk];
-        let slot = if note.freed != 0 { note.freed - 1 } else { note.fresh };
+        let meta = &mut self.metadata[chunk];
+        let slot = if meta.free_head != 0 { meta.free_head - 1 } else { meta.high_water };
         let handle = Handle::new(kind, chunk, slot as usize);
-        if note.freed != 0 {
+        if meta.free_head != 0 {
             let at = handle.slot() * kind.bytes();
             let bytes = &mut self.chunks[chunk][at..at + kind.bytes()];
-            note.freed = u16::from_le_bytes([bytes[0], bytes[1]]);
+            meta.free_head = u16::from_le_bytes([bytes[0], bytes[1]]);
             bytes.fill(0);
         } else {
-            note.fresh += 1;
+            meta.high_water += 1;
         }
-        note.live += 1;
-        if note.live as usize == slots {
+        meta.live += 1;
+        if meta.live as usize == slots {
             self.unlink(kind, chunk);
         }
         handle
     }
 
     /// Frees a slot, which must be unreferenced.
-    pub(super) fn give(&mut self, handle: Handle) {
+    pub(super) fn free(&mut self, handle: Handle) {
         let (kind, chunk) = (handle.kind(), handle.chunk());
-        let was_full = self.notes[chunk].live as usize == self.chunks[chunk].len() / kind.bytes();
-        let freed = self.notes[chunk].freed;
-        self.get_mut(handle)[..2].copy_from_slice(&freed.to_le_bytes());
-        let note = &mut self.notes[chunk];
-        note.freed = handle.slot() as u16 + 1;
-        note.live -= 1;
-        let empty = note.live == 0;
+        let was_full = self.metadata[chunk].live as usize == self.chunks[chunk].len() / kind.bytes();
+        let free_head = self.metadata[chunk].free_head;
+        self.get_mut(handle)[..2].copy_from_slice(&free_head.to_le_bytes());
+        let meta = &mut self.metadata[chunk];
+        meta.free_head = handle.slot() as u16 + 1;
+        meta.live -= 1;
+        let empty = meta.live == 0;
         if was_full {
             self.link(kind, chunk);
         }
@@ -130,15 +130,15 @@ impl Slabs {
 
     /// Heap use in bytes, including unused slots but excluding allocator overhead.
     pub(super) fn bytes(&self) -> usize {
-        self.chunk_bytes + self.chunks.capacity() * size_of::<Box<[u8]>>() + self.notes.capacity() * size_of::<Note>()
+        self.chunk_bytes + self.chunks.capacity() * size_of::<Box<[u8]>>() + self.metadata.capacity() * size_of::<ChunkMeta>()
     }
 
     /// Slots in use of each kind.
     pub(super) fn live(&self) -> [u64; KINDS] {
         let mut live = [0; KINDS];
-        for (chunk, note) in self.chunks.iter().zip(&self.notes) {
+        for (chunk, meta) in self.chunks.iter().zip(&self.metadata) {
             if !chunk.is_empty() {
-                live[note.kind.index()] += u64::from(note.live);
+                live[meta.kind.index()] += u64::from(meta.live);
             }
         }
         live
@@ -151,26 +151,26 @@ impl Slabs {
 
     /// A chunk's kind; `None` if the entry is vacant or out of range.
     pub(super) fn kind(&self, chunk: usize) -> Option<Kind> {
-        self.chunks.get(chunk).filter(|bytes| !bytes.is_empty()).map(|_| self.notes[chunk].kind)
+        self.chunks.get(chunk).filter(|bytes| !bytes.is_empty()).map(|_| self.metadata[chunk].kind)
     }
 
-    /// A chunk's serialized fields: kind, slot capacity, `[live, fresh, freed]` and bytes.
+    /// A chunk's serialized fields: kind, slot capacity, `[live, high_water, free_head]` and bytes.
     pub(super) fn chunk(&self, chunk: usize) -> Option<(Kind, u16, [u16; 3], &[u8])> {
-        let (bytes, note) = (self.chunks.get(chunk)?, self.notes.get(chunk)?);
-        let slots = (bytes.len() / note.kind.bytes().max(1)) as u16;
-        (!bytes.is_empty()).then_some((note.kind, slots, [note.live, note.fresh, note.freed], bytes))
+        let (bytes, meta) = (self.chunks.get(chunk)?, self.metadata.get(chunk)?);
+        let slots = (bytes.len() / meta.kind.bytes().max(1)) as u16;
+        (!bytes.is_empty()).then_some((meta.kind, slots, [meta.live, meta.high_water, meta.free_head], bytes))
     }
 
     /// Appends a chunk from a checkpoint; the counts must be consistent. Returns false for a second undersized chunk of one kind.
-    pub(super) fn put_chunk(&mut self, kind: Kind, slots: u16, [live, fresh, freed]: [u16; 3], used: &[u8]) -> bool {
-        let is_young = usize::from(slots) < kind.slots();
+    pub(super) fn put_chunk(&mut self, kind: Kind, slots: u16, [live, high_water, free_head]: [u16; 3], used: &[u8]) -> bool {
+        let is_growable = usize::from(slots) < kind.slots();
         let (pool, chunk) = (&mut self.pools[kind.index()], self.chunks.len());
-        if is_young && pool.young != NONE {
+        if is_growable && pool.growable != NONE {
             return false;
         }
         pool.chunks += 1;
-        if is_young {
-            pool.young = chunk as u32;
+        if is_growable {
+            pool.growable = chunk as u32;
         }
         let size = usize::from(slots) * kind.bytes();
         let mut bytes = Vec::with_capacity(size);
@@ -178,7 +178,7 @@ impl Slabs {
         bytes.resize(size, 0);
         self.chunk_bytes += size;
         self.chunks.push(bytes.into_boxed_slice());
-        self.notes.push(Note { previous: NONE, next: NONE, live, fresh, freed, kind });
+        self.metadata.push(ChunkMeta { previous: NONE, next: NONE, live, high_water, free_head, kind });
         self.occupied += 1;
         if live < slots {
             self.link(kind, chunk);
@@ -188,17 +188,24 @@ impl Slabs {
 
     /// Appends a vacant table entry.
     pub(super) fn put_vacant(&mut self) {
-        self.notes.push(Note { previous: NONE, next: self.vacant, live: 0, fresh: 0, freed: 0, kind: Kind::PIECE });
+        self.metadata.push(ChunkMeta {
+            previous: NONE,
+            next: self.vacant,
+            live: 0,
+            high_water: 0,
+            free_head: 0,
+            kind: Kind::OVERFLOW,
+        });
         self.vacant = self.chunks.len() as u32;
         self.chunks.push(Box::default());
     }
 
     /// Adds free slots for `kind` by growing its first chunk or allocating another.
-    fn make_room(&mut self, kind: Kind) {
+    fn grow(&mut self, kind: Kind) {
         let pool = self.pools[kind.index()];
         let full = kind.slots() * kind.bytes();
-        if pool.young != NONE {
-            let chunk = pool.young as usize;
+        if pool.growable != NONE {
+            let chunk = pool.growable as usize;
             let bytes = (self.chunks[chunk].len() * 2).min(full);
             let mut grown = std::mem::take(&mut self.chunks[chunk]).into_vec();
             self.chunk_bytes += bytes - grown.len();
@@ -206,37 +213,37 @@ impl Slabs {
             grown.resize(bytes, 0);
             self.chunks[chunk] = grown.into_boxed_slice();
             if bytes == full {
-                self.pools[kind.index()].young = NONE;
+                self.pools[kind.index()].growable = NONE;
             }
             self.link(kind, chunk);
             return;
         }
         let first = pool.chunks == 0;
         let slots = if first { (FIRST_CHUNK_BYTES / kind.bytes()).max(1) } else { kind.slots() };
-        let chunk = self.place(vec![0; slots * kind.bytes()].into_boxed_slice(), kind);
+        let chunk = self.insert_chunk(vec![0; slots * kind.bytes()].into_boxed_slice(), kind);
         let pool = &mut self.pools[kind.index()];
         pool.chunks += 1;
         if slots < kind.slots() {
-            pool.young = chunk as u32;
+            pool.growable = chunk as u32;
         }
         self.link(kind, chunk);
     }
 
     /// Puts a new chunk into the table.
-    fn place(&mut self, bytes: Box<[u8]>, kind: Kind) -> usize {
-        let note = Note { previous: NONE, next: NONE, live: 0, fresh: 0, freed: 0, kind };
+    fn insert_chunk(&mut self, bytes: Box<[u8]>, kind: Kind) -> usize {
+        let meta = ChunkMeta { previous: NONE, next: NONE, live: 0, high_water: 0, free_head: 0, kind };
         self.occupied += 1;
         self.chunk_bytes += bytes.len();
         if self.vacant != NONE {
             let chunk = self.vacant as usize;
-            self.vacant = self.notes[chunk].next;
-            self.notes[chunk] = note;
+            self.vacant = self.metadata[chunk].next;
+            self.metadata[chunk] = meta;
             self.chunks[chunk] = bytes;
             return chunk;
         }
         assert!(self.chunks.len() < CHUNKS_MAX, "a partition's trie has reached 8 GiB; the cluster needs more partitions");
         self.chunks.push(bytes);
-        self.notes.push(note);
+        self.metadata.push(meta);
         self.chunks.len() - 1
     }
 
@@ -245,11 +252,11 @@ impl Slabs {
         self.unlink(kind, chunk);
         let pool = &mut self.pools[kind.index()];
         pool.chunks -= 1;
-        if pool.young == chunk as u32 {
-            pool.young = NONE;
+        if pool.growable == chunk as u32 {
+            pool.growable = NONE;
         }
         self.chunk_bytes -= std::mem::take(&mut self.chunks[chunk]).len();
-        self.notes[chunk].next = self.vacant;
+        self.metadata[chunk].next = self.vacant;
         self.vacant = chunk as u32;
         self.occupied -= 1;
         if self.occupied == 0 {
@@ -259,24 +266,24 @@ impl Slabs {
 
     /// Pushes a chunk onto its pool's non-full list.
     fn link(&mut self, kind: Kind, chunk: usize) {
-        let head = std::mem::replace(&mut self.pools[kind.index()].roomy, chunk as u32);
-        self.notes[chunk].previous = NONE;
-        self.notes[chunk].next = head;
+        let head = std::mem::replace(&mut self.pools[kind.index()].non_full, chunk as u32);
+        self.metadata[chunk].previous = NONE;
+        self.metadata[chunk].next = head;
         if head != NONE {
-            self.notes[head as usize].previous = chunk as u32;
+            self.metadata[head as usize].previous = chunk as u32;
         }
     }
 
     /// Removes a chunk from its pool's non-full list.
     fn unlink(&mut self, kind: Kind, chunk: usize) {
-        let Note { previous, next, .. } = self.notes[chunk];
+        let ChunkMeta { previous, next, .. } = self.metadata[chunk];
         if next != NONE {
-            self.notes[next as usize].previous = previous;
+            self.metadata[next as usize].previous = previous;
         }
         if previous != NONE {
-            self.notes[previous as usize].next = next;
+            self.metadata[previous as usize].next = next;
         } else {
-            self.pools[kind.index()].roomy = next;
+            self.pools[kind.index()].non_full = next;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Property tests of the trie, with a `BTreeMap` as the model.
 
 use super::handle::Handle;
-use super::{Nibbles, Place, Slot, Summary, Trie, node};
+use super::{LeafRef, Nibbles, Slot, Summary, Trie, node};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use proptest::{collection::vec, prelude::*};
 use std::collections::BTreeMap;
@@ -10,9 +10,9 @@ use std::ops::Bound;
 type Model = BTreeMap<Vec<u8>, Slot>;
 
 /// A seeded RNG (splitmix64).
-struct Draw(u64);
+struct SplitMix(u64);
 
-impl Draw {
+impl SplitMix {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -39,9 +39,9 @@ impl Draw {
         }
     }
 
-    /// A random key from the distribution selected by `manner`.
-    fn key(&mut self, manner: u64) -> Vec<u8> {
-        match manner {
+    /// A random key from the distribution selected by `distribution`.
+    fn key(&mut self, distribution: u64) -> Vec<u8> {
+        match distribution {
             // Few symbols: much sharing, keys that are prefixes of others, the empty key.
             0 => (0..self.below(10)).map(|_| b"ab"[self.below(2) as usize]).collect(),
             // One or two arbitrary bytes: nodes of every size.
@@ -62,7 +62,7 @@ impl Draw {
 }
 
 fn summary<'a>(slots: impl Iterator<Item = &'a Slot>) -> Summary {
-    slots.fold(Summary::default(), |total, slot| total.and(Summary { count: 1, sum: slot.hash }))
+    slots.fold(Summary::default(), |total, slot| total.combine(Summary { count: 1, sum: slot.hash }))
 }
 
 /// Dumps the structure: every node's edge, kind, label and summary.
@@ -70,21 +70,21 @@ fn shape(trie: &Trie) -> String {
     let mut written = String::new();
     let mut stack = vec![(String::new(), trie.root)];
     while let Some((by, handle)) = stack.pop() {
-        let mut text = Vec::new();
+        let mut label = Vec::new();
         if handle != Handle::NULL {
-            trie.slabs.text_append(handle, 0, &mut text);
+            trie.slabs.label_append(handle, 0, &mut label);
         }
-        written += &format!("{by}:{:?}{text:?}{:?}\n", handle.kind(), trie.slabs.summary(handle));
+        written += &format!("{by}:{:?}{label:?}{:?}\n", handle.kind(), trie.slabs.summary(handle));
         if handle.kind().is_inner() {
             let bytes = trie.slabs.get(handle);
-            stack.push(("own".to_owned(), node::own(bytes)));
+            stack.push(("own".to_owned(), node::terminal(bytes)));
             stack.extend(node::each_child(handle.kind(), bytes).map(|(byte, child)| (byte.to_string(), child)));
         }
     }
     written
 }
 
-fn built(model: &Model) -> Trie {
+fn build(model: &Model) -> Trie {
     let mut trie = Trie::new();
     for (key, slot) in model {
         assert_eq!(trie.insert(key, *slot), None);
@@ -93,7 +93,7 @@ fn built(model: &Model) -> Trie {
 }
 
 /// Runs a property test with a fixed seed.
-fn law<S: Strategy>(cases: u32, strategy: &S, test: impl Fn(S::Value) -> Result<(), TestCaseError>) {
+fn check_property<S: Strategy>(cases: u32, strategy: &S, test: impl Fn(S::Value) -> Result<(), TestCaseError>) {
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     if let Err(failure) = runner.run(strategy, test) {
@@ -114,66 +114,66 @@ fn keys() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn slots() -> impl Strategy<Value = Slot> {
-    any::<u64>().prop_map(|seed| Draw(seed).slot())
+    any::<u64>().prop_map(|seed| SplitMix(seed).slot())
 }
 
 #[test]
 fn random_operations_match_an_ordered_map() {
-    for manner in 0..6 {
-        let mut draw = Draw(manner);
+    for distribution in 0..6 {
+        let mut rng = SplitMix(distribution);
         let (mut trie, mut model) = (Trie::new(), Model::new());
         for step in 0..12_000 {
             // Grow for a while, shrink for a while.
             let growing = (step / 1_500) % 2 == 0;
-            let kind = if manner == 5 { draw.below(5) } else { manner };
-            let key = draw.key(kind);
-            if draw.below(10) < if growing { 7 } else { 2 } {
-                let slot = draw.slot();
+            let kind = if distribution == 5 { rng.below(5) } else { distribution };
+            let key = rng.key(kind);
+            if rng.below(10) < if growing { 7 } else { 2 } {
+                let slot = rng.slot();
                 assert_eq!(trie.insert(&key, slot), model.insert(key.clone(), slot), "insert {key:?}");
                 assert_eq!(trie.get(&key), Some(slot));
             } else {
                 assert_eq!(trie.remove(&key), model.remove(&key), "remove {key:?}");
                 assert_eq!(trie.get(&key), None);
             }
-            let other = draw.key(kind);
+            let other = rng.key(kind);
             assert_eq!(trie.get(&other), model.get(&other).copied(), "get {other:?}");
             if step % 500 == 0 {
                 trie.check().unwrap();
                 assert_eq!(trie.len(), model.len() as u64);
-                assert_eq!(Summary { count: trie.len(), sum: trie.sum() }, summary(model.values()));
+                assert_eq!(Summary { count: trie.len(), sum: trie.root_hash() }, summary(model.values()));
                 assert!(trie.scan(&[], None).eq(model.iter().map(|(key, slot)| (key.clone(), *slot))));
             }
         }
-        assert!(model.len() > 30, "manner {manner} has kept only {} keys", model.len());
-        assert_eq!(shape(&trie), shape(&built(&model)), "the shape is that of a trie which never held anything else");
+        assert!(model.len() > 30, "manner {distribution} has kept only {} keys", model.len());
+        assert_eq!(shape(&trie), shape(&build(&model)), "the shape is that of a trie which never held anything else");
     }
 }
 
 #[test]
 fn place_is_valid_until_a_key_is_inserted_or_removed() {
-    let (mut held, mut outdated) = (0, 0);
-    for manner in 0..6 {
-        let mut draw = Draw(100 + manner);
+    let (mut valid, mut outdated) = (0, 0);
+    for distribution in 0..6 {
+        let mut rng = SplitMix(100 + distribution);
         let (mut trie, mut model) = (Trie::new(), Model::new());
-        let mut places: Vec<(Vec<u8>, Place)> = Vec::new();
+        let mut leaf_refs: Vec<(Vec<u8>, LeafRef)> = Vec::new();
         for step in 0..6_000 {
-            let kind = if manner == 5 { draw.below(5) } else { manner };
-            let key = draw.key(kind);
-            match draw.below(12) {
+            let kind = if distribution == 5 { rng.below(5) } else { distribution };
+            let key = rng.key(kind);
+            match rng.below(12) {
                 0 => assert_eq!(trie.remove(&key), model.remove(&key)),
                 1 => {
-                    let slot = draw.slot();
+                    let slot = rng.slot();
                     assert_eq!(trie.insert(&key, slot), model.insert(key, slot));
                 }
-                2..8 => places.extend(trie.look_up(&key).and_then(|(_, place)| Some((key, place?)))),
+                2..8 => leaf_refs.extend(trie.look_up(&key).and_then(|(_, leaf_ref)| Some((key, leaf_ref?)))),
                 _ => {
-                    let Some((key, place)) = places.pop() else { continue };
-                    match trie.at(&place) {
+                    let Some((key, leaf_ref)) = leaf_refs.pop() else { continue };
+                    match trie.at(&leaf_ref) {
                         Some(slot) => {
                             assert_eq!(Some(&slot), model.get(&key));
-                            let new = draw.slot();
-                            assert_eq!(Some(trie.replace(&place, new)), model.insert(key, new));
-                            held += 1;
+                            let new = rng.slot();
+                            assert_eq!(Some(trie.replace(&leaf_ref, new)), model.insert(key, new));
+                            valid += 1;
                         }
                         None => outdated += 1,
                     }
@@ -184,23 +184,23 @@ fn place_is_valid_until_a_key_is_inserted_or_removed() {
             }
         }
         let mut next = Trie::new();
-        next.succeed(&trie);
-        assert!(places.iter().all(|(_, place)| next.at(place).is_none()));
+        next.supersede(&trie);
+        assert!(leaf_refs.iter().all(|(_, leaf_ref)| next.at(leaf_ref).is_none()));
         assert!(trie.scan(&[], None).eq(model.iter().map(|(key, slot)| (key.clone(), *slot))));
     }
-    assert!(held > 500 && outdated > 500, "{held} held, {outdated} did not");
+    assert!(valid > 500 && outdated > 500, "{valid} held, {outdated} did not");
 }
 
 #[test]
 fn shape_is_independent_of_insert_and_delete_order() {
     let entries = prop::collection::btree_map(keys(), slots(), 0..60);
     let cases = (entries, vec((keys(), slots()), 0..60), any::<u64>());
-    law(400, &cases, |(model, others, seed)| {
-        let mut draw = Draw(seed);
+    check_property(400, &cases, |(model, others, seed)| {
+        let mut rng = SplitMix(seed);
         let mut todo: Vec<(&Vec<u8>, Slot, bool)> = model.iter().map(|(key, slot)| (key, *slot, true)).collect();
         todo.extend(others.iter().filter(|(key, _)| !model.contains_key(key)).map(|(key, slot)| (key, *slot, false)));
         for last in (1..todo.len()).rev() {
-            todo.swap(last, draw.below(last as u64 + 1) as usize);
+            todo.swap(last, rng.below(last as u64 + 1) as usize);
         }
         let mut trie = Trie::new();
         for (key, slot, _) in &todo {
@@ -212,7 +212,7 @@ fn shape_is_independent_of_insert_and_delete_order() {
             }
         }
         trie.check().unwrap();
-        prop_assert_eq!(shape(&trie), shape(&built(&model)));
+        prop_assert_eq!(shape(&trie), shape(&build(&model)));
         Ok(())
     });
 }
@@ -221,7 +221,7 @@ fn shape_is_independent_of_insert_and_delete_order() {
 fn scan_matches_an_ordered_map_range() {
     let cases =
         (prop::collection::btree_map(keys(), slots(), 0..60), keys(), prop::option::of(keys()), any::<prop::sample::Index>());
-    law(2_000, &cases, |(model, mut prefix, mut after, pick)| {
+    check_property(2_000, &cases, |(model, mut prefix, mut after, pick)| {
         // In about half the cases, derive the bounds from an existing key.
         if let Some(key) = model.keys().nth(pick.index(model.len().max(1))) {
             match pick.index(8) {
@@ -231,7 +231,7 @@ fn scan_matches_an_ordered_map_range() {
                 _ => {}
             }
         }
-        let trie = built(&model);
+        let trie = build(&model);
         let from = after.as_ref().map_or(Bound::Unbounded, |after| Bound::Excluded(after.clone()));
         let range = model.range((from, Bound::Unbounded)).filter(|(key, _)| key.starts_with(&prefix));
         let expected: Vec<(Vec<u8>, Slot)> = range.map(|(key, slot)| (key.clone(), *slot)).collect();
@@ -251,8 +251,8 @@ fn scan_matches_an_ordered_map_range() {
 #[test]
 fn prefix_summary_matches_its_keys() {
     let cases = (prop::collection::btree_map(keys(), slots(), 0..60), keys());
-    law(1_000, &cases, |(model, prefix)| {
-        let trie = built(&model);
+    check_property(1_000, &cases, |(model, prefix)| {
+        let trie = build(&model);
         let prefixes = model.keys().flat_map(|key| (0..=key.len().min(12)).map(|end| key[..end].to_vec()));
         for prefix in prefixes.chain([prefix]) {
             let keys = model.iter().filter(|(key, _)| key.starts_with(&prefix)).map(|(_, slot)| slot);
@@ -265,21 +265,21 @@ fn prefix_summary_matches_its_keys() {
 #[test]
 fn nibble_prefix_queries_match_the_model() {
     let cases = (prop::collection::btree_map(keys(), slots(), 1..60), any::<prop::sample::Index>(), any::<u64>());
-    law(1_000, &cases, |(model, pick, seed)| {
-        let trie = built(&model);
+    check_property(1_000, &cases, |(model, pick, seed)| {
+        let trie = build(&model);
         let key = model.keys().nth(pick.index(model.len())).unwrap();
         let mut prefix = Nibbles::default();
         // Descend to an existing key, then continue with random nibbles.
-        let astray = (0..4).map(|shift| (seed >> (4 * shift)) as u8 & 15);
-        for nibble in key.iter().flat_map(|byte| [byte >> 4, byte & 15]).chain(astray) {
+        let random_suffix = (0..4).map(|shift| (seed >> (4 * shift)) as u8 & 15);
+        for nibble in key.iter().flat_map(|byte| [byte >> 4, byte & 15]).chain(random_suffix) {
             let children = trie.children(&prefix);
-            let below: Vec<(&Vec<u8>, &Slot)> = model.iter().filter(|(key, _)| prefix.begins(key)).collect();
+            let below: Vec<(&Vec<u8>, &Slot)> = model.iter().filter(|(key, _)| prefix.is_prefix_of(key)).collect();
             let itself = (prefix.clone(), &prefix.to_parts());
-            let own = below.iter().find(|(key, _)| Nibbles::new(key) == itself.0).map(|(_, slot)| slot.hash);
-            prop_assert_eq!(children.own, own);
+            let terminal = below.iter().find(|(key, _)| Nibbles::new(key) == itself.0).map(|(_, slot)| slot.hash);
+            prop_assert_eq!(children.own, terminal);
             for (branch, found) in (0..16).zip(children.branches) {
                 let longer = prefix.with(branch);
-                let keys = below.iter().filter(|(key, _)| longer.begins(key)).map(|(_, slot)| *slot);
+                let keys = below.iter().filter(|(key, _)| longer.is_prefix_of(key)).map(|(_, slot)| *slot);
                 prop_assert_eq!(found, summary(keys));
             }
             prop_assert_eq!(children.total(), summary(below.iter().map(|(_, slot)| *slot)));
@@ -289,8 +289,8 @@ fn nibble_prefix_queries_match_the_model() {
             let common = trie.common(&prefix);
             prop_assert_eq!(common.is_some(), !below.is_empty());
             if let Some(common) = common {
-                prop_assert!(below.iter().all(|(key, _)| common.begins(key)) && common.len() >= prefix.len());
-                let further = (0..16).any(|nibble| below.iter().all(|(key, _)| common.with(nibble).begins(key)));
+                prop_assert!(below.iter().all(|(key, _)| common.is_prefix_of(key)) && common.len() >= prefix.len());
+                let further = (0..16).any(|nibble| below.iter().all(|(key, _)| common.with(nibble).is_prefix_of(key)));
                 prop_assert!(!further, "{:?} is not the longest", common);
             }
             prefix.push(nibble);
@@ -301,7 +301,7 @@ fn nibble_prefix_queries_match_the_model() {
 
 #[test]
 fn nibbles_round_trip() {
-    law(500, &(vec(0..16_u8, 0..9), vec(any::<u8>(), 0..5), any::<bool>()), |(nibbles, bytes, odd)| {
+    check_property(500, &(vec(0..16_u8, 0..9), vec(any::<u8>(), 0..5), any::<bool>()), |(nibbles, bytes, odd)| {
         let mut prefix = Nibbles::default();
         nibbles.iter().for_each(|nibble| prefix.push(*nibble));
         let (sent, sent_odd) = prefix.to_parts();
@@ -319,11 +319,11 @@ fn nibbles_round_trip() {
 #[test]
 fn maximum_depth_is_handled_without_recursion() {
     let longest = vec![b'p'; crate::limits::KEY_BYTES_MAX];
-    let mut draw = Draw(1);
+    let mut rng = SplitMix(1);
     let mut trie = Trie::new();
     let mut model = Model::new();
     for end in (0..=longest.len()).rev() {
-        let slot = draw.slot();
+        let slot = rng.slot();
         trie.insert(&longest[..end], slot);
         model.insert(longest[..end].to_vec(), slot);
     }
@@ -336,53 +336,53 @@ fn maximum_depth_is_handled_without_recursion() {
         assert_eq!(trie.remove(&longest[..end]), model.remove(&longest[..end]));
     }
     trie.check().unwrap();
-    assert_eq!(shape(&trie), shape(&built(&model)));
+    assert_eq!(shape(&trie), shape(&build(&model)));
 }
 
 #[test]
 fn deleting_all_keys_frees_memory() {
-    for manner in 0..5 {
-        let mut draw = Draw(9);
+    for distribution in 0..5 {
+        let mut rng = SplitMix(9);
         let mut trie = Trie::new();
         let empty = trie.bytes();
-        let keys: Vec<Vec<u8>> = (0..5_000).map(|_| draw.key(manner)).collect();
+        let keys: Vec<Vec<u8>> = (0..5_000).map(|_| rng.key(distribution)).collect();
         for round in 0..3 {
             for key in &keys {
-                trie.insert(key, draw.slot());
+                trie.insert(key, rng.slot());
             }
-            assert!(trie.bytes() > empty + 1_000, "manner {manner}, round {round}");
+            assert!(trie.bytes() > empty + 1_000, "manner {distribution}, round {round}");
             for key in &keys {
                 trie.remove(key);
             }
             assert!(trie.is_empty());
-            assert!(trie.bytes() <= empty + 2_000, "manner {manner}, round {round}: {} bytes are left", trie.bytes());
+            assert!(trie.bytes() <= empty + 2_000, "manner {distribution}, round {round}: {} bytes are left", trie.bytes());
         }
     }
 }
 
 #[test]
 fn partial_delete_frees_chunks_and_reuses_slots() {
-    let mut draw = Draw(5);
+    let mut rng = SplitMix(5);
     let mut trie = Trie::new();
     let keys: Vec<[u8; 8]> = (0..50_000_u64).map(|number| number.to_be_bytes()).collect();
-    keys.iter().for_each(|key| assert_eq!(trie.insert(key, draw.slot()), None));
+    keys.iter().for_each(|key| assert_eq!(trie.insert(key, rng.slot()), None));
     let full = trie.bytes();
     keys.iter().filter(|key| key[6] >= 64).for_each(|key| assert!(trie.remove(key).is_some()));
     trie.check().unwrap();
     assert!(trie.bytes() < full / 2, "{} of {full} bytes are left for a quarter of the keys", trie.bytes());
-    keys.iter().filter(|key| key[6] >= 64).for_each(|key| assert_eq!(trie.insert(key, draw.slot()), None));
+    keys.iter().filter(|key| key[6] >= 64).for_each(|key| assert_eq!(trie.insert(key, rng.slot()), None));
     trie.check().unwrap();
     assert!(trie.bytes() <= full + full / 20, "{} bytes instead of {full}", trie.bytes());
 }
 
 #[test]
 fn per_key_memory_overhead_is_bounded() {
-    let mut draw = Draw(3);
+    let mut rng = SplitMix(3);
     let mut trie = Trie::new();
     assert!(trie.bytes() < 400, "an empty trie takes {} bytes", trie.bytes());
     for bound in [10_u64, 1_000, 40_000] {
         while trie.len() < bound {
-            trie.insert(&u128::from(draw.next()).rotate_left(64).to_be_bytes(), draw.slot());
+            trie.insert(&u128::from(rng.next()).rotate_left(64).to_be_bytes(), rng.slot());
         }
         let beyond = trie.bytes() as u64 / bound - 16;
         let at_most = if bound == 10 { 500 } else { 50 };
@@ -392,10 +392,10 @@ fn per_key_memory_overhead_is_bounded() {
 
 #[test]
 fn check_detects_wrong_summaries_and_leaked_slots() {
-    let mut draw = Draw(2);
+    let mut rng = SplitMix(2);
     let mut trie = Trie::new();
     for number in 0..300_u16 {
-        trie.insert(&number.to_be_bytes(), draw.slot());
+        trie.insert(&number.to_be_bytes(), rng.slot());
     }
     trie.check().unwrap();
     let mut wrong = trie.clone();
@@ -406,21 +406,21 @@ fn check_detects_wrong_summaries_and_leaked_slots() {
     wrong.slabs.node_adjust(child, 1, 0);
     assert!(wrong.check().is_err());
     let mut wrong = trie.clone();
-    wrong.slabs.leaf_new(b"nothing leads here", draw.slot());
+    wrong.slabs.leaf_new(b"nothing leads here", rng.slot());
     assert!(wrong.check().is_err());
     let mut wrong = trie;
-    wrong.slabs.text_replace(child, b"longer");
+    wrong.slabs.label_replace(child, b"longer");
     assert!(wrong.check().is_ok() && wrong.get(&[0, 7]).is_none(), "another text is another key, not a contradiction");
 }
 
 /// Round-trips a trie through its checkpoint encoding.
-fn imaged(trie: &Trie) -> Trie {
+fn round_trip(trie: &Trie) -> Trie {
     let mut out = bytes::BytesMut::new();
     (0..trie.chunks()).for_each(|chunk| trie.put_chunk(chunk, &mut out));
     let mut decoder = super::TrieDecoder::new();
     let mut reader = crate::storage::io::varint::Reader::new(&out);
     while !reader.is_empty() {
-        decoder.take_chunk(&mut reader).unwrap();
+        decoder.decode_chunk(&mut reader).unwrap();
     }
     decoder.check(trie.root_bits(), |_| {}).unwrap();
     decoder.finish()
@@ -428,26 +428,26 @@ fn imaged(trie: &Trie) -> Trie {
 
 #[test]
 fn serialized_trie_round_trips_and_stays_usable() {
-    for manner in 0..5 {
-        let mut draw = Draw(manner);
+    for distribution in 0..5 {
+        let mut rng = SplitMix(distribution);
         let (mut trie, mut model) = (Trie::new(), Model::new());
         for round in 0..24 {
-            for _ in 0..draw.below(400) {
-                let key = draw.key(manner);
+            for _ in 0..rng.below(400) {
+                let key = rng.key(distribution);
                 // Alternate growth and shrinkage, so that chunks are allocated and freed.
-                if draw.below(10) < [8, 2, 5][round % 3] {
-                    let slot = draw.slot();
+                if rng.below(10) < [8, 2, 5][round % 3] {
+                    let slot = rng.slot();
                     assert_eq!(trie.insert(&key, slot), model.insert(key, slot));
                 } else {
                     assert_eq!(trie.remove(&key), model.remove(&key));
                 }
             }
-            let image = imaged(&trie);
-            image.check().unwrap();
-            assert_eq!(shape(&image), shape(&trie));
-            assert!(image.scan(&[], None).eq(model.iter().map(|(key, slot)| (key.clone(), *slot))));
-            assert_eq!(image.bytes().abs_diff(trie.bytes()) / 4_096, 0, "it takes the same memory but for the tables");
-            trie = image;
+            let decoded = round_trip(&trie);
+            decoded.check().unwrap();
+            assert_eq!(shape(&decoded), shape(&trie));
+            assert!(decoded.scan(&[], None).eq(model.iter().map(|(key, slot)| (key.clone(), *slot))));
+            assert_eq!(decoded.bytes().abs_diff(trie.bytes()) / 4_096, 0, "it takes the same memory but for the tables");
+            trie = decoded;
         }
     }
 }

@@ -10,19 +10,19 @@ type Row = (u64, u64, Vec<u128>, Vec<(u64, u32)>);
 
 #[derive(Clone, Debug)]
 enum Step {
-    Take {
+    Store {
         partition: u16,
         key: u8,
         owed: Vec<u128>,
         authors: Vec<(u64, u32)>,
         bytes: u64,
     },
-    /// Delivers a hint to `member`. A nonzero `behind` uses a stale LSN, as if the hint had since been updated.
-    Pay {
+    /// Delivers a hint to `member`. A nonzero `staleness` uses a stale LSN, as if the hint had since been updated.
+    Deliver {
         partition: u16,
         key: u8,
         member: u128,
-        behind: u64,
+        staleness: u64,
     },
 }
 
@@ -30,23 +30,23 @@ fn step() -> impl Strategy<Value = Step> {
     let members = || proptest::collection::btree_set(1u128..4, 1..4).prop_map(|set| set.into_iter().collect::<Vec<_>>());
     let authors = || proptest::collection::btree_set((1u64..3, 1u32..4), 0..3).prop_map(|set| set.into_iter().collect());
     prop_oneof![
-        (0u16..2, 0u8..3, members(), authors(), 40u64..100).prop_map(|(partition, key, owed, authors, bytes)| Step::Take {
+        (0u16..2, 0u8..3, members(), authors(), 40u64..100).prop_map(|(partition, key, targets, authors, bytes)| Step::Store {
             partition,
             key,
-            owed,
+            owed: targets,
             authors,
             bytes
         }),
-        (0u16..2, 0u8..3, 1u128..4, 0u64..2).prop_map(|(partition, key, member, behind)| Step::Pay {
+        (0u16..2, 0u8..3, 1u128..4, 0u64..2).prop_map(|(partition, key, member, staleness)| Step::Deliver {
             partition,
             key,
             member,
-            behind
+            staleness
         }),
     ]
 }
 
-fn place(partition: u16, key: u8) -> Place {
+fn hint_key(partition: u16, key: u8) -> HintKey {
     (PartitionId(partition), Bytes::from(vec![key]))
 }
 
@@ -59,67 +59,68 @@ fn the_index_matches_the_model() {
     let config = Config { cases: 300, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let check_property = |steps: Vec<Step>| {
-        let (mut hints, mut model, mut last) = (Hints::default(), BTreeMap::<Place, Row>::new(), 0);
+        let (mut hints, mut model, mut last) = (Hints::default(), BTreeMap::<HintKey, Row>::new(), 0);
         for step in steps {
             match step {
-                Step::Take { partition, key, owed, authors, bytes } => {
+                Step::Store { partition, key, owed: targets, authors, bytes } => {
                     last += 1;
-                    let pending_for = owed.iter().map(|member| MemberId(*member)).collect();
+                    let pending_for = targets.iter().map(|member| MemberId(*member)).collect();
                     let location = Location { segment: 1, offset: last as u32, class: 0 };
-                    let made = authors.iter().map(|(actor, start)| (Actor(*actor), Start(*start))).collect();
+                    let hint_authors = authors.iter().map(|(actor, generation)| (Actor(*actor), Start(*generation))).collect();
                     let (position, dots) = (Position(last), Box::default());
-                    let hint = Hint { location, position, since_ms: 0, bytes, owed: pending_for, authors: made, dots };
-                    let before = model.insert(place(partition, key), (last, bytes, owed, authors));
-                    let old = hints.set(&place(partition, key), hint, std::iter::empty());
+                    let hint = Hint { location, position, since_ms: 0, bytes, targets: pending_for, authors: hint_authors, dots };
+                    let before = model.insert(hint_key(partition, key), (last, bytes, targets, authors));
+                    let old = hints.set(&hint_key(partition, key), hint, std::iter::empty());
                     assert_eq!(old.map(|old| u64::from(old.offset)), before.map(|row| row.0));
                 }
-                Step::Pay { partition, key, member, behind } => {
-                    let place = place(partition, key);
-                    let position = model.get(&place).map_or(1, |row| row.0 - behind.min(row.0));
-                    let is_owed = model.get(&place).is_some_and(|row| behind == 0 && row.2.contains(&member));
-                    let (is_paid, needless) = hints.mark_delivered(&place, MemberId(member), Position(position));
-                    assert_eq!(is_paid, is_owed);
-                    if is_owed && let Some(row) = model.get_mut(&place) {
-                        row.2.retain(|owed| *owed != member);
-                        assert_eq!(needless.is_some(), row.2.is_empty());
+                Step::Deliver { partition, key, member, staleness } => {
+                    let hint_key = hint_key(partition, key);
+                    let position = model.get(&hint_key).map_or(1, |row| row.0 - staleness.min(row.0));
+                    let is_pending = model.get(&hint_key).is_some_and(|row| staleness == 0 && row.2.contains(&member));
+                    let (is_delivered, obsolete) = hints.mark_delivered(&hint_key, MemberId(member), Position(position));
+                    assert_eq!(is_delivered, is_pending);
+                    if is_pending && let Some(row) = model.get_mut(&hint_key) {
+                        row.2.retain(|targets| *targets != member);
+                        assert_eq!(obsolete.is_some(), row.2.is_empty());
                     }
                     model.retain(|_, row| !row.2.is_empty());
                 }
             }
-            hold_against(&hints, &model);
+            assert_matches_model(&hints, &model);
         }
         Ok(())
     };
     runner.run(&proptest::collection::vec(step(), 0..40), check_property).unwrap();
 }
 
-fn hold_against(hints: &Hints, model: &BTreeMap<Place, Row>) {
+fn assert_matches_model(hints: &Hints, model: &BTreeMap<HintKey, Row>) {
     assert_eq!((hints.len(), hints.bytes), (model.len(), model.values().map(|row| row.1).sum()));
     for member in 1..4 {
-        let mut owed: Vec<(u64, &Place, u64)> =
-            model.iter().filter(|(_, row)| row.2.contains(&member)).map(|(place, row)| (row.0, place, row.1)).collect();
-        owed.sort();
+        let mut targets: Vec<(u64, &HintKey, u64)> =
+            model.iter().filter(|(_, row)| row.2.contains(&member)).map(|(hint_key, row)| (row.0, hint_key, row.1)).collect();
+        targets.sort();
         let found: Vec<_> = hints
             .pending_for(MemberId(member), Position(0))
-            .map(|(position, place, hint)| (position.0, place, hint.bytes))
+            .map(|(position, hint_key, hint)| (position.0, hint_key, hint.bytes))
             .collect();
-        assert_eq!(found, owed);
-        let debts = hints.targets().find(|debtor| debtor.0 == MemberId(member)).map(|(_, debts)| (debts.count(), debts.bytes));
-        let expected = (!owed.is_empty()).then(|| (owed.len() as u64, owed.iter().map(|row| row.2).sum()));
-        assert_eq!(debts, expected);
-        let resumed = owed.get(1).map(|row| row.0);
-        if let Some(first) = owed.first() {
+        assert_eq!(found, targets);
+        let backlog =
+            hints.targets().find(|target| target.0 == MemberId(member)).map(|(_, backlog)| (backlog.count(), backlog.bytes));
+        let expected = (!targets.is_empty()).then(|| (targets.len() as u64, targets.iter().map(|row| row.2).sum()));
+        assert_eq!(backlog, expected);
+        let resumed = targets.get(1).map(|row| row.0);
+        if let Some(first) = targets.first() {
             assert_eq!(hints.pending_for(MemberId(member), Position(first.0)).next().map(|row| row.0.0), resumed);
         }
     }
     for (actor, below) in (1..3).flat_map(|actor| (1..5).map(move |below| (actor, below))) {
-        let mut held: Vec<PartitionId> = model
+        let mut partitions: Vec<PartitionId> = model
             .iter()
             .filter(|(_, row)| row.3.iter().any(|author| author.0 == actor && author.1 < below))
-            .map(|(place, _)| place.0)
+            .map(|(hint_key, _)| hint_key.0)
             .collect();
-        held.dedup();
-        assert_eq!(hints.hold(Actor(actor), Start(below)), held);
+        partitions.dedup();
+        assert_eq!(hints.partitions_with_dots(Actor(actor), Start(below)), partitions);
     }
 }
 
@@ -132,9 +133,12 @@ fn limits_reject_only_new_or_growing_hints() {
     let entry = Entry::new(vec![version(dot)], Seen::new());
     let hint = Hint::new(b"key", &entry, b"", vec![MemberId(1)], 5);
     let bytes = hint.bytes;
-    hints.set(&place(0, 1), Hint { position: Position(1), ..hint }, entry.dots());
+    hints.set(&hint_key(0, 1), Hint { position: Position(1), ..hint }, entry.dots());
     assert!(hints.is_full() && hints.would_overflow(None, 1), "one is enough");
     assert!(!hints.would_overflow(Some(bytes), bytes) && !hints.would_overflow(Some(bytes), 100));
     assert!(hints.would_overflow(Some(bytes), 101));
-    assert_eq!((hints.hold(Actor(1), Start(3)), hints.hold(Actor(1), Start(2))), (vec![PartitionId(0)], vec![]));
+    assert_eq!(
+        (hints.partitions_with_dots(Actor(1), Start(3)), hints.partitions_with_dots(Actor(1), Start(2))),
+        (vec![PartitionId(0)], vec![])
+    );
 }

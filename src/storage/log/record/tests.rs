@@ -9,9 +9,9 @@ const SALT: u64 = 0x0123_4567_89ab_cdef;
 
 fn encode(record: &Record<'_>, position: Position, offset: u64) -> BytesMut {
     let mut bytes = BytesMut::new();
-    let size = frame::put_unplaced(&mut bytes, record, SALT);
+    let size = frame::encode_unstamped(&mut bytes, record, SALT);
     assert_eq!(size, bytes.len());
-    frame::place(&mut bytes, SALT, offset, position);
+    frame::stamp(&mut bytes, SALT, offset, position);
     bytes
 }
 
@@ -34,26 +34,27 @@ fn parts() -> impl Strategy<Value = Parts> {
     (any::<(u16, u32, u64, u64, bool)>(), bytes(), bytes(), bytes())
 }
 
-/// Calls `look` with records of various kinds built from `parts`, including a batch of those that can be batched.
-fn with_each(parts: &Parts, mut look: impl FnMut(&Record<'_>)) {
+/// Calls `visit` with records of various kinds built from `parts`, including a batch of those that can be batched.
+fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
     let ((partition, epoch, number, wall_ms, flag), key, entry, gone) = parts;
     let (partition, epoch, number, wall_ms) = (*partition, *epoch, *number, *wall_ms);
     let count = epoch / 3;
-    let retry = RetryRecord { session: !number, number, digest: wall_ms, wall_ms, first_counter: number, count, covered: gone };
+    let dedup_entry =
+        DedupRecord { session: !number, number, digest: wall_ms, wall_ms, first_counter: number, count, covered: gone };
     let durable = Position(number);
     let member = u128::from(number) << 64 | u128::from(wall_ms);
-    let owed = [member.to_be_bytes(), (!member).to_be_bytes()].concat();
+    let targets = [member.to_be_bytes(), (!member).to_be_bytes()].concat();
     let simple = [
-        Record::Hint { partition, epoch, since_ms: wall_ms, owed: &owed, key, entry },
+        Record::Hint { partition, epoch, since_ms: wall_ms, owed: &targets, key, entry },
         Record::HintPaid { partition, epoch, member, position: durable, key },
-        Record::Entry { partition, epoch, key, entry, gone, retry: flag.then_some(retry) },
+        Record::Entry { partition, epoch, key, entry, gone, retry: flag.then_some(dedup_entry) },
         Record::Clock { partition, epoch, clock: entry },
         Record::Membership { index: epoch, change: entry },
         Record::PartitionDropped { partition, epoch },
         Record::Fence { actor: Actor(number), member: MemberId(wall_ms.into()), below: Start(epoch) },
-        Record::Standing { partition, epoch, incomplete: *flag, compared: &gone[..gone.len() / COMPARED_BYTES * COMPARED_BYTES] },
+        Record::Standing { partition, epoch, incomplete: *flag, compared: &gone[..gone.len() / PARTNER_BYTES * PARTNER_BYTES] },
     ];
-    let note = MemberNote {
+    let logged = LoggedMember {
         member: MemberId(member),
         actor: Actor(number),
         start: Start(epoch),
@@ -63,13 +64,13 @@ fn with_each(parts: &Parts, mut look: impl FnMut(&Record<'_>)) {
         address: entry,
         ended: &gone[..gone.len() / ENDED_BYTES * ENDED_BYTES],
     };
-    let simple: Vec<Record<'_>> = simple.into_iter().chain([Record::Member(note)]).collect();
+    let simple: Vec<Record<'_>> = simple.into_iter().chain([Record::Member(logged)]).collect();
     let mut batch = BytesMut::new();
     simple.iter().for_each(|record| Batch::push(&mut batch, record));
-    simple.iter().for_each(&mut look);
-    look(&Record::Batch(Batch::new(&batch).expect("it was made by push")));
-    look(&Record::Mark { durable, start: Start(epoch), clean: *flag });
-    look(&Record::Seal { durable, next: epoch });
+    simple.iter().for_each(&mut visit);
+    visit(&Record::Batch(Batch::new(&batch).expect("it was made by push")));
+    visit(&Record::Mark { durable, start: Start(epoch), clean: *flag });
+    visit(&Record::Seal { durable, next: epoch });
 }
 
 #[test]
@@ -114,7 +115,7 @@ fn decoding_a_malformed_body_never_panics() {
     };
     runner().run(&(0..12u8, proptest::collection::vec(any::<u8>(), 0..80)), check_property).unwrap();
     // Repeat with nearly valid bodies.
-    let nearly = |(parts, at, byte): (Parts, usize, u8)| {
+    let check_mutated = |(parts, at, byte): (Parts, usize, u8)| {
         with_each(&parts, |record| {
             let mut bytes = encode(record, Position(1), 0);
             let at = frame::FRAME_BYTES - 1 + at % (bytes.len() - frame::FRAME_BYTES + 1);
@@ -123,7 +124,7 @@ fn decoding_a_malformed_body_never_panics() {
         });
         Ok(())
     };
-    runner().run(&(parts(), any::<usize>(), any::<u8>()), nearly).unwrap();
+    runner().run(&(parts(), any::<usize>(), any::<u8>()), check_mutated).unwrap();
 }
 
 #[test]
@@ -148,11 +149,11 @@ fn nested_batches_are_rejected_without_stack_overflow() {
     // Build the bytes in reverse, innermost batch first: kind, then the preceding length.
     let (mut reversed, mut length) = (vec![kind::BATCH], 1u64);
     for _ in 0..500_000 {
-        let mut coded = BytesMut::new();
-        put_varint(&mut coded, length);
-        reversed.extend(coded.iter().rev());
+        let mut encoded = BytesMut::new();
+        put_varint(&mut encoded, length);
+        reversed.extend(encoded.iter().rev());
         reversed.push(kind::BATCH);
-        length += coded.len() as u64 + 1;
+        length += encoded.len() as u64 + 1;
     }
     reversed.reverse();
     assert_eq!(Record::decode(kind::BATCH, &reversed[1..]), Err(Malformed::Body { kind: kind::BATCH }));

@@ -3,7 +3,7 @@
 //! They are never appended to after a restart. Startup does not scan them: checkpoints and `Moved` WAL records give the locations
 //! of their records.
 
-use super::job::{BEGIN, GatherRecords, gather};
+use super::job::{FIRST_RECORD_OFFSET, GatherRecords, gather};
 use crate::limits::COMPACTION_PIECE_BYTES;
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
@@ -24,7 +24,7 @@ pub struct ColdSegment {
 impl ColdSegment {
     /// A placeholder for a segment whose file is missing.
     pub(in crate::storage) fn missing(id: u32) -> ColdSegment {
-        ColdSegment { info: SegmentInfo { id, salt: 0, size: BEGIN }, end: BEGIN }
+        ColdSegment { info: SegmentInfo { id, salt: 0, size: FIRST_RECORD_OFFSET }, end: FIRST_RECORD_OFFSET }
     }
 
     /// A scan job starting with the record at byte offset `from`.
@@ -41,7 +41,7 @@ pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Vec<ColdSegment>, Re
     for id in cold_segments(disk)? {
         let path = segment_path(id);
         let file = disk.open(&path, Mode::Read)?;
-        let end = disk.size(&file)?.max(BEGIN);
+        let end = disk.size(&file)?.max(FIRST_RECORD_OFFSET);
         let mut head = vec![0; HEADER_BYTES as usize];
         let count = disk.read_at(&file, 0, &mut head)?;
         let info = match decode_header(&head[..count], id) {
@@ -59,24 +59,24 @@ pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Vec<ColdSegment>, Re
     Ok(found)
 }
 
-/// Passes each intact record to `take` with its offset, LSN and size. Returns true if the segment also contains corrupt bytes.
-pub(in crate::storage) fn read_through<D: Disk>(
+/// Passes each intact record to `visit` with its offset, LSN and size. Returns true if the segment also contains corrupt bytes.
+pub(in crate::storage) fn for_each_record<D: Disk>(
     disk: &D,
     segment: &ColdSegment,
-    mut take: impl FnMut(u64, Position, &Record<'_>, usize),
+    mut visit: impl FnMut(u64, Position, &Record<'_>, usize),
 ) -> Result<bool, DiskError> {
-    let (mut files, mut from, mut is_damaged) = (OpenFiles::default(), Some(BEGIN), false);
+    let (mut files, mut from, mut is_corrupt) = (OpenFiles::default(), Some(FIRST_RECORD_OFFSET), false);
     while let Some(begin) = from.filter(|begin| *begin < segment.end) {
         let piece = gather(disk, &mut files, &segment.piece_from(begin))?;
         for (at, size) in &piece.records {
             let bytes = &piece.bytes[*at as usize..][..*size as usize];
             match Record::read(bytes) {
-                Ok((position, record)) => take(piece.from + u64::from(*at), position, &record, bytes.len()),
-                Err(_) => is_damaged = true,
+                Ok((position, record)) => visit(piece.from + u64::from(*at), position, &record, bytes.len()),
+                Err(_) => is_corrupt = true,
             }
         }
-        is_damaged |= piece.is_damaged;
+        is_corrupt |= piece.is_damaged;
         from = piece.next;
     }
-    Ok(is_damaged)
+    Ok(is_corrupt)
 }

@@ -94,13 +94,13 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
         file => file?,
     };
     let mut bytes = BytesMut::with_capacity((job.to - job.from).min((READS_MAX * job.bytes) as u64) as usize);
-    read_on(disk, file, job, &mut bytes, job.bytes)?;
+    read_more(disk, file, job, &mut bytes, job.bytes)?;
     // Read ahead: data written minutes ago has often left the page cache.
     disk.begin_read(file, job.from + bytes.len() as u64, PIECES_AHEAD * job.bytes);
     let mut at = 0;
     while job.from + (at as u64) < job.to {
         match probe(&bytes[at..], job, job.from + at as u64) {
-            Probe::Whole(size, position) => {
+            Probe::Intact(size, position) => {
                 let is_seal = bytes[at + FRAME_BYTES - 1] == kind::SEAL;
                 piece.records.push((at as u32, size as u32));
                 at += size;
@@ -108,22 +108,22 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
                     break;
                 }
             }
-            Probe::Cut(_) if at > 0 => {
+            Probe::Truncated(_) if at > 0 => {
                 let has_enough = piece.records.len() >= job.bytes / BYTES_PER_RECORD || bytes.len() >= READS_MAX * job.bytes;
-                if has_enough || read_on(disk, file, job, &mut bytes, job.bytes)? == 0 {
+                if has_enough || read_more(disk, file, job, &mut bytes, job.bytes)? == 0 {
                     piece.next = Some(job.from + at as u64);
                     break;
                 }
             }
             // The first record is larger than the piece, which is not an error.
-            Probe::Cut(size) if bytes.len() < size && !bytes.is_empty() => {
+            Probe::Truncated(size) if bytes.len() < size && !bytes.is_empty() => {
                 let missing = size - bytes.len();
-                if read_on(disk, file, job, &mut bytes, missing)? < missing {
+                if read_more(disk, file, job, &mut bytes, missing)? < missing {
                     piece.is_damaged = true;
                     at += UNIT;
                 }
             }
-            Probe::Cut(_) => {
+            Probe::Truncated(_) => {
                 piece.is_damaged = true;
                 break;
             }
@@ -138,7 +138,13 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
 }
 
 /// Appends up to `more` bytes to the piece and returns the number read.
-fn read_on<D: Disk>(disk: &D, file: &D::File, job: &GatherRecords, bytes: &mut BytesMut, more: usize) -> Result<usize, DiskError> {
+fn read_more<D: Disk>(
+    disk: &D,
+    file: &D::File,
+    job: &GatherRecords,
+    bytes: &mut BytesMut,
+    more: usize,
+) -> Result<usize, DiskError> {
     let (before, left) = (bytes.len(), job.to - job.from - bytes.len() as u64);
     bytes.resize(before + left.min(more as u64) as usize, 0);
     let found = disk.read_at(file, job.from + before as u64, &mut bytes[before..])?;
@@ -156,23 +162,23 @@ const PIECES_AHEAD: usize = 4;
 /// The result of parsing at an offset.
 enum Probe {
     /// An intact record's size and LSN.
-    Whole(usize, Position),
+    Intact(usize, Position),
     /// The buffer is too short; this many bytes are needed.
-    Cut(usize),
+    Truncated(usize),
     /// No record.
     BadFrame,
 }
 
-fn probe(bytes: &[u8], job: &GatherRecords, place: u64) -> Probe {
-    let Some(head) = bytes.get(..FRAME_BYTES) else { return Probe::Cut(FRAME_BYTES) };
+fn probe(bytes: &[u8], job: &GatherRecords, offset: u64) -> Probe {
+    let Some(head) = bytes.get(..FRAME_BYTES) else { return Probe::Truncated(FRAME_BYTES) };
     let position = Position(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
-    let size = match frame::size(head, job.to - place) {
+    let size = match frame::size(head, job.to - offset) {
         Ok(size) if position <= job.last => size,
         _ => return Probe::BadFrame,
     };
     match bytes.get(..size) {
-        None => Probe::Cut(size),
-        Some(record) if frame::verify(record, job.segment.salt, place).is_ok() => Probe::Whole(size, position),
+        None => Probe::Truncated(size),
+        Some(record) if frame::verify(record, job.segment.salt, offset).is_ok() => Probe::Intact(size, position),
         Some(_) => Probe::BadFrame,
     }
 }
@@ -192,7 +198,7 @@ pub(in crate::storage) fn copy<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job:
 fn copy_into<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &CopyRecords) -> Result<Copied, DiskError> {
     let SegmentInfo { id, salt, .. } = job.target;
     if job.is_new {
-        make_cold(disk, job.target)?;
+        create_cold_segment(disk, job.target)?;
     }
     let mut out = BytesMut::with_capacity(job.records.iter().map(|(_, size)| *size as usize).sum());
     let mut locations = Vec::with_capacity(job.records.len());
@@ -201,10 +207,10 @@ fn copy_into<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &CopyRecords) -> 
         let (position, record) = Record::read(record).expect("the record was read earlier");
         let Record::Entry { partition, epoch, key, entry, .. } = record else { unreachable!("only entries are copied") };
         let begin = out.len();
-        let size = frame::put_unplaced(&mut out, &Record::Entry { partition, epoch, key, entry, gone: &[], retry: None }, salt);
-        let place = job.at + begin as u64;
-        frame::place(&mut out[begin..], salt, place, position);
-        locations.push(Location::new(id, place, size));
+        let size = frame::encode_unstamped(&mut out, &Record::Entry { partition, epoch, key, entry, gone: &[], retry: None }, salt);
+        let offset = job.at + begin as u64;
+        frame::stamp(&mut out[begin..], salt, offset, position);
+        locations.push(Location::new(id, offset, size));
     }
     let file = files.get(disk, id)?;
     disk.write_at(file, job.at, &out)?;
@@ -214,7 +220,7 @@ fn copy_into<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &CopyRecords) -> 
     Ok(copied)
 }
 
-fn make_cold<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<(), DiskError> {
+fn create_cold_segment<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<(), DiskError> {
     let temporary = temporary_path(segment.id);
     let file = disk.open(&temporary, Mode::Create)?;
     disk.write_at(&file, 0, &encode_header(segment, 0, false))?;
@@ -226,8 +232,8 @@ fn make_cold<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<(), DiskError> {
 /// Removes segments, truncating them so that the space is freed even if they are still open elsewhere.
 pub(in crate::storage) fn drop_segments<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &DropSegments) -> Result<(), DiskError> {
     job.segments.iter().for_each(|id| files.forget(*id));
-    if let Some(start) = job.aside {
-        return quarantine(disk, start, &job.segments.iter().map(|id| segment_path(*id)).collect::<Vec<_>>());
+    if let Some(generation) = job.aside {
+        return quarantine(disk, generation, &job.segments.iter().map(|id| segment_path(*id)).collect::<Vec<_>>());
     }
     for id in &job.segments {
         match disk.rename(&segment_path(*id), &temporary_path(*id)) {
@@ -245,4 +251,4 @@ pub(in crate::storage) fn drop_segments<D: Disk>(disk: &D, files: &mut OpenFiles
 }
 
 /// Offset of a segment's first record.
-pub(super) const BEGIN: u64 = HEADER_BYTES;
+pub(super) const FIRST_RECORD_OFFSET: u64 = HEADER_BYTES;

@@ -46,7 +46,7 @@ use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::{self, SegmentInfo, is_cold};
-use crate::storage::trie::LOOKED_FOR;
+use crate::storage::trie::LOOKUP_BATCH;
 use bytes::{Bytes, BytesMut};
 use picker::Evaluation;
 use rand::rngs::ChaCha8Rng;
@@ -63,12 +63,12 @@ pub(in crate::storage) struct Compaction {
     target: Option<u32>,
     victim: Option<Victim>,
     /// Live records from the victim that are waiting to be copied.
-    found: LiveRecords,
+    live_records: LiveRecords,
     /// The current copy. It overlaps with scanning: both wait on the disk, so this halves the total time.
     copying: Option<Copying>,
     stage: Stage,
     /// Segments with unreadable live records.
-    damaged: BTreeSet<u32>,
+    corrupt_segments: BTreeSet<u32>,
     /// Cold segments in which a read found corruption; compacted first.
     suspect: BTreeSet<u32>,
     /// Unreferenced segments, each with the LSN that must be durable before it is dropped.
@@ -85,7 +85,7 @@ pub(in crate::storage) struct Compaction {
     is_full: bool,
     evaluation: Option<Evaluation>,
     copied_bytes: u64,
-    random: ChaCha8Rng,
+    rng: ChaCha8Rng,
 }
 
 /// A compaction job.
@@ -133,7 +133,7 @@ enum Stage {
 #[derive(Debug)]
 struct Copying {
     /// The records' old locations.
-    places: Vec<Location>,
+    origins: Vec<Location>,
     source: Bytes,
     /// Offset and length of each record in `source`.
     records: Vec<(u32, u32)>,
@@ -144,22 +144,22 @@ struct Copying {
 /// Live records buffered across pieces, because a sync per piece would cost far more than copying its few live records.
 #[derive(Debug, Default)]
 struct LiveRecords {
-    places: Vec<Location>,
+    origins: Vec<Location>,
     source: BytesMut,
     /// Offset and length of each record in `source`.
     records: Vec<(u32, u32)>,
 }
 
 impl LiveRecords {
-    fn push(&mut self, place: Location, record: &[u8]) {
-        self.places.push(place);
+    fn push(&mut self, origin: Location, record: &[u8]) {
+        self.origins.push(origin);
         self.records.push((self.source.len() as u32, record.len() as u32));
         self.source.extend_from_slice(record);
     }
 }
 
 /// Keys whose live records are unreadable.
-pub(in crate::storage) type Damaged = Vec<(PartitionId, Bytes)>;
+pub(in crate::storage) type CorruptKeys = Vec<(PartitionId, Bytes)>;
 
 impl Compaction {
     pub fn new(cold: Vec<ColdSegment>, seed: u64) -> Compaction {
@@ -169,10 +169,10 @@ impl Compaction {
             cold: cold.into_iter().map(|segment| (segment.info.id, segment)).collect(),
             target: None,
             victim: None,
-            found: LiveRecords::default(),
+            live_records: LiveRecords::default(),
             copying: None,
             stage: Stage::Idle,
-            damaged: BTreeSet::new(),
+            corrupt_segments: BTreeSet::new(),
             empty: BTreeMap::new(),
             bytes_min: COMPACTION_BYTES_MIN,
             piece_bytes: COMPACTION_PIECE_BYTES,
@@ -181,7 +181,7 @@ impl Compaction {
             is_full: false,
             evaluation: None,
             copied_bytes: 0,
-            random: ChaCha8Rng::seed_from_u64(seed),
+            rng: ChaCha8Rng::seed_from_u64(seed),
         }
     }
 
@@ -191,8 +191,8 @@ impl Compaction {
 
     /// True if enough is buffered to justify a copy and its sync before the scan ends.
     fn has_enough(&self) -> bool {
-        let has_pieces = |count: usize| self.found.source.len() >= count * self.piece();
-        let has_records = self.found.records.len() >= RECORDS_PER_COPY / self.rate.divisor();
+        let has_pieces = |count: usize| self.live_records.source.len() >= count * self.piece();
+        let has_records = self.live_records.records.len() >= RECORDS_PER_COPY / self.rate.divisor();
         has_pieces(PIECES_PER_COPY) && (has_records || has_pieces(PIECES_PER_COPY_MAX))
     }
 
@@ -218,7 +218,7 @@ impl Compaction {
 
     /// The first closed cold segment at or after `id` with no known corruption.
     pub fn full_from(&self, id: u32) -> Option<ColdSegment> {
-        let is_match = |id: &u32| Some(*id) != self.target && !self.damaged.contains(id) && !self.suspect.contains(id);
+        let is_match = |id: &u32| Some(*id) != self.target && !self.corrupt_segments.contains(id) && !self.suspect.contains(id);
         self.cold.range(id..).find(|(id, _)| is_match(id)).map(|(_, segment)| *segment)
     }
 
@@ -229,20 +229,20 @@ impl Compaction {
 
     /// Reports corruption in a cold segment. Its readable records will be moved and the rest repaired.
     pub fn suspect(&mut self, id: u32) {
-        if !self.damaged.contains(&id) {
+        if !self.corrupt_segments.contains(&id) {
             self.suspect.insert(id);
             self.evaluation = None;
         }
     }
 
     /// True if the segment has unreadable live records.
-    pub fn is_damaged(&self, id: u32) -> bool {
-        self.damaged.contains(&id)
+    pub fn is_corrupt(&self, id: u32) -> bool {
+        self.corrupt_segments.contains(&id)
     }
 
     /// The next wake-up time (monotonic milliseconds), given that the store becomes idle at `quiet_from`.
     pub fn next_wake(&self, quiet_from: u64) -> Option<u64> {
-        let waits_for_quiet = self.evaluation.is_some_and(|look| look.waits_for_quiet());
+        let waits_for_quiet = self.evaluation.is_some_and(|evaluation| evaluation.waits_for_quiet());
         match self.stage {
             Stage::Idle if self.next_piece().is_some() => Some(self.next.ms),
             Stage::Idle if waits_for_quiet => Some(self.next.ms.max(quiet_from)),
@@ -259,21 +259,22 @@ impl Compaction {
     /// Finds space for `bytes` in a cold segment. Returns the segment, the offset, and whether the file must be created. `fresh`
     /// supplies the number and size of a new segment.
     fn allocate(&mut self, bytes: u64, fresh: impl FnOnce() -> (u32, u64)) -> (SegmentInfo, u64, bool) {
-        let has_room = |segment: &ColdSegment| segment.end + bytes <= segment.info.size;
-        if let Some(open) = self.target.and_then(|id| self.cold.get(&id)).filter(|segment| has_room(segment)) {
+        let has_space = |segment: &ColdSegment| segment.end + bytes <= segment.info.size;
+        if let Some(open) = self.target.and_then(|id| self.cold.get(&id)).filter(|segment| has_space(segment)) {
             return (open.info, open.end, false);
         }
         let (number, size) = fresh();
-        let info = SegmentInfo { id: segment::cold(number), salt: self.random.next_u64(), size: size.max(job::BEGIN + bytes) };
-        self.cold.insert(info.id, ColdSegment { info, end: job::BEGIN });
+        let info =
+            SegmentInfo { id: segment::cold(number), salt: self.rng.next_u64(), size: size.max(job::FIRST_RECORD_OFFSET + bytes) };
+        self.cold.insert(info.id, ColdSegment { info, end: job::FIRST_RECORD_OFFSET });
         self.target = Some(info.id);
-        (info, job::BEGIN, true)
+        (info, job::FIRST_RECORD_OFFSET, true)
     }
 
     /// Stops appending to the target. An empty target is forgotten, since its file may never have been created.
     fn close_target(&mut self) {
         if let Some(id) = self.target.take()
-            && self.cold.get(&id).is_some_and(|segment| segment.end == job::BEGIN)
+            && self.cold.get(&id).is_some_and(|segment| segment.end == job::FIRST_RECORD_OFFSET)
         {
             self.cold.remove(&id);
         }
@@ -290,7 +291,7 @@ impl Compaction {
         if std::mem::take(&mut self.is_full) {
             self.next = Due::at(monotonic_ms + FULL_RETRY_MS);
         }
-        let is_due = self.next.is_over(monotonic_ms, cx.log.appended_bytes());
+        let is_due = self.next.is_reached(monotonic_ms, cx.log.appended_bytes());
         if is_due {
             self.evaluate_segments(cx, monotonic_ms);
         }
@@ -308,15 +309,15 @@ impl Compaction {
     /// Marks an unreferenced segment for dropping once the WAL is durable up to the current LSN.
     fn note_empty(&mut self, cx: &mut Cx<'_>, id: u32) {
         let last = cx.log.last();
-        if let Entry::Vacant(place) = self.empty.entry(id) {
-            place.insert(last);
+        if let Entry::Vacant(vacant) = self.empty.entry(id) {
+            vacant.insert(last);
             cx.flush.want_sync(last);
         }
     }
 
     /// Releases durably unreferenced segments. Some WAL segments return to the segment pool instead of being removed.
     fn drop_empty(&mut self, cx: &mut Cx<'_>) -> Option<DropSegments> {
-        if !cx.log.is_begun() {
+        if !cx.log.has_durable_record() {
             return None;
         }
         let mut durable = cx.log.progress().durable;
@@ -329,21 +330,21 @@ impl Compaction {
                 cx.identity.schedule_segment(cx.log.newest_ready());
                 continue;
             }
-            let is_damaged = self.damaged.contains(&id);
-            if is_damaged != job.aside.is_some() && !job.segments.is_empty() {
+            let is_corrupt = self.corrupt_segments.contains(&id);
+            if is_corrupt != job.aside.is_some() && !job.segments.is_empty() {
                 continue;
             }
             self.empty.remove(&id);
             self.suspect.remove(&id);
-            self.damaged.remove(&id);
+            self.corrupt_segments.remove(&id);
             cx.repair.forget(id);
             let is_kept = match is_cold(id) {
                 true => self.cold.remove(&id).is_none(),
-                false => cx.log.release_segment(id, !is_damaged && !cx.is_full()),
+                false => cx.log.release_segment(id, !is_corrupt && !cx.is_full()),
             };
             if !is_kept {
                 job.segments.push(id);
-                job.aside = is_damaged.then_some(cx.identity.current().start);
+                job.aside = is_corrupt.then_some(cx.identity.current().start);
             }
         }
         (!job.segments.is_empty()).then_some(job)
@@ -360,19 +361,19 @@ impl Compaction {
             Ok(piece) => piece,
             Err(error) => {
                 tracing::warn!(%error, "cannot read a whole segment for compaction; leaving its live records in place");
-                (self.victim, self.found) = (None, LiveRecords::default());
-                self.damaged.insert(done.segment);
+                (self.victim, self.live_records) = (None, LiveRecords::default());
+                self.corrupt_segments.insert(done.segment);
                 return None;
             }
         };
-        let (mut keys, mut places, mut hints) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut keys, mut origins, mut hints) = (Vec::new(), Vec::new(), Vec::new());
         for (at, size) in &piece.records {
             let bytes = &piece.bytes[*at as usize..][..*size as usize];
             let location = Location::new(done.segment, piece.from + u64::from(*at), bytes.len());
             match Record::read(bytes) {
                 Ok((_, Record::Entry { partition, key, .. })) if cx.index.has(PartitionId(partition)) => {
                     keys.push((PartitionId(partition), key));
-                    places.push((location, bytes));
+                    origins.push((location, bytes));
                 }
                 Ok((_, Record::Hint { partition, key, .. })) => {
                     hints.push((PartitionId(partition), piece.bytes.slice_ref(key), location));
@@ -382,9 +383,9 @@ impl Compaction {
         }
         self.next = self.next_due(cx, piece.bytes.len() as u64);
         // Most records are dead, so look up only their locations.
-        for (keys, places) in keys.chunks(LOOKED_FOR).zip(places.chunks(LOOKED_FOR)) {
-            let live = cx.index.locations(keys).into_iter().zip(places).filter(|(live, (location, _))| *live == Some(*location));
-            live.for_each(|(_, (location, bytes))| self.found.push(*location, bytes));
+        for (keys, origins) in keys.chunks(LOOKUP_BATCH).zip(origins.chunks(LOOKUP_BATCH)) {
+            let live = cx.index.locations(keys).into_iter().zip(origins).filter(|(live, (location, _))| *live == Some(*location));
+            live.for_each(|(_, (location, bytes))| self.live_records.push(*location, bytes));
         }
         if let Some(victim) = &mut self.victim {
             victim.at = piece.next.filter(|next| *next < victim.to);
@@ -397,7 +398,7 @@ impl Compaction {
     /// # Errors
     /// Any I/O error except a full disk, which is retried.
     pub fn on_copied(&mut self, cx: &mut Cx<'_>, result: Result<Copied, DiskError>) -> Result<Option<Relocated>, DiskError> {
-        let Copying { places, source, records, .. } = self.copying.take().expect("records are being copied");
+        let Copying { origins, source, records, .. } = self.copying.take().expect("records are being copied");
         let copied = match result {
             Ok(copied) => copied,
             Err(error) if error.reason == Reason::Full => {
@@ -416,12 +417,12 @@ impl Compaction {
         cold.end = copied.end;
         let mut moves = BytesMut::new();
         let keys: Vec<(PartitionId, &[u8])> = records.iter().map(|record| key_of(&source, *record)).collect();
-        for (number, ((from, (partition, key)), to)) in places.iter().zip(&keys).zip(copied.locations).enumerate() {
-            if number % LOOKED_FOR == 0 {
+        for (number, ((from, (partition, key)), to)) in origins.iter().zip(&keys).zip(copied.locations).enumerate() {
+            if number % LOOKUP_BATCH == 0 {
                 // Prefetch the cache and index entries about to be updated.
-                let some = number..keys.len().min(number + LOOKED_FOR);
-                places[some.clone()].iter().for_each(|place| cx.cache.fetch(*place));
-                cx.index.locations(&keys[some]);
+                let batch = number..keys.len().min(number + LOOKUP_BATCH);
+                origins[batch.clone()].iter().for_each(|origin| cx.cache.prefetch(*origin));
+                cx.index.locations(&keys[batch]);
             }
             if cx.index.relocate(*partition, key, (from.segment, from.offset), to) {
                 Moves::push(&mut moves, (*partition, key), *from, to);
@@ -429,24 +430,24 @@ impl Compaction {
             }
         }
         mutant!(MovedUntold, moves.clear());
-        Ok(Some(Relocated { from: places.first().map_or(0, |place| place.segment), to: target, moves }))
+        Ok(Some(Relocated { from: origins.first().map_or(0, |origin| origin.segment), to: target, moves }))
     }
 
     /// Advances the victim: keeps scanning, starts a copy, or finishes. Returns the keys left behind as corrupt.
-    pub fn advance(&mut self, cx: &mut Cx<'_>) -> Damaged {
+    pub fn advance(&mut self, cx: &mut Cx<'_>) -> CorruptKeys {
         let Some(victim) = self.victim.filter(|_| self.copying.is_none()) else { return Vec::new() };
-        let bytes = self.found.source.len() as u64;
+        let bytes = self.live_records.source.len() as u64;
         let is_full = cx.is_full();
         if (self.has_enough() && !is_full) || (victim.at.is_none() && bytes > 0) {
             if is_full {
                 // Use a new segment, which is removed entirely if the copy runs out of space.
                 self.close_target();
             }
-            let LiveRecords { places, source, records } = std::mem::take(&mut self.found);
+            let LiveRecords { origins, source, records } = std::mem::take(&mut self.live_records);
             let (target, at, is_new) = self.allocate(bytes, || (cx.log.allocate_segment_number(), cx.log.segment_bytes_max()));
             let source = source.freeze();
             let job = CopyRecords { target, at, is_new, source: source.clone(), records: records.clone() };
-            self.copying = Some(Copying { places, source, records, job: Some(job) });
+            self.copying = Some(Copying { origins, source, records, job: Some(job) });
             return Vec::new();
         }
         if victim.at.is_some() {
@@ -459,10 +460,10 @@ impl Compaction {
             self.note_empty(cx, id);
             return Vec::new();
         }
-        self.damaged.insert(id);
-        let damaged = cx.index.keys_at(|location| location.segment == id);
-        tracing::warn!(segment = id, keys = damaged.len(), "corrupt records; repairing them from the other owners");
-        damaged
+        self.corrupt_segments.insert(id);
+        let corrupt_keys = cx.index.keys_at(|location| location.segment == id);
+        tracing::warn!(segment = id, keys = corrupt_keys.len(), "corrupt records; repairing them from the other owners");
+        corrupt_keys
     }
 
     /// Completes a drop job.

@@ -46,8 +46,8 @@ pub(super) const QUIET_MS_MAX: u64 = 5_000;
 impl Compaction {
     /// Dead bytes in full WAL segments and cold segments.
     pub fn garbage(&self, log: &Log, index: &Index) -> u64 {
-        let full: u64 = log.full_segments().map(|(segment, _)| segment.size - job::BEGIN).sum();
-        let cold: u64 = self.cold.values().map(|segment| segment.end - job::BEGIN).sum();
+        let full: u64 = log.full_segments().map(|(segment, _)| segment.size - job::FIRST_RECORD_OFFSET).sum();
+        let cold: u64 = self.cold.values().map(|segment| segment.end - job::FIRST_RECORD_OFFSET).sum();
         (full + cold).saturating_sub(index.live_bytes())
     }
 
@@ -83,24 +83,25 @@ impl Compaction {
     pub(super) fn evaluate_segments(&mut self, cx: &mut Cx<'_>, monotonic_ms: u64) {
         let (appended, reflected, is_quiet) =
             (cx.log.appended_bytes(), cx.checkpoints.reflected(), self.is_quiet(cx, monotonic_ms));
-        let is_known = |look: Evaluation| {
-            let is_as_then = (look.reflected, look.is_quiet) == (reflected, is_quiet);
-            is_as_then && appended - look.appended < self.bytes_min / EVALUATIONS_PER_THRESHOLD
+        let is_current = |evaluation: Evaluation| {
+            let is_unchanged = (evaluation.reflected, evaluation.is_quiet) == (reflected, is_quiet);
+            is_unchanged && appended - evaluation.appended < self.bytes_min / EVALUATIONS_PER_THRESHOLD
         };
-        if self.evaluation.is_some_and(is_known) && !cx.is_full() {
+        if self.evaluation.is_some_and(is_current) && !cx.is_full() {
             return;
         }
         let current = cx.log.current_segment();
-        let of_log = cx.log.full_segments().filter(|(_, last)| cx.is_reflected(*last));
-        let of_log = of_log.map(|(info, last)| Victim { info, at: Some(job::BEGIN), to: info.size, last });
+        let in_log = cx.log.full_segments().filter(|(_, last)| cx.is_reflected(*last));
+        let in_log = in_log.map(|(info, last)| Victim { info, at: Some(job::FIRST_RECORD_OFFSET), to: info.size, last });
         let cold = self.cold.values().filter(|segment| Some(segment.info.id) != self.target);
-        let cold = cold.map(|cold| Victim { info: cold.info, at: Some(job::BEGIN), to: cold.end, last: cx.log.last() });
+        let cold =
+            cold.map(|cold| Victim { info: cold.info, at: Some(job::FIRST_RECORD_OFFSET), to: cold.end, last: cx.log.last() });
         let (mut empty, mut best) = (Vec::new(), None);
         let (garbage, allowed) = (self.garbage(cx.log, cx.index), self.garbage_threshold(cx, is_quiet));
         // Garbage that can be reclaimed now.
         let mut reclaimable = 0;
-        for victim in of_log.chain(cold) {
-            let (id, size) = (victim.info.id, victim.to - job::BEGIN);
+        for victim in in_log.chain(cold) {
+            let (id, size) = (victim.info.id, victim.to - job::FIRST_RECORD_OFFSET);
             let used = cx.index.bytes_of(id);
             if used == 0 {
                 empty.push(id);
@@ -115,7 +116,7 @@ impl Compaction {
                 false => (1.0 - share) * age / (1.0 + share),
             };
             let is_candidate = score.is_infinite() || share <= FULL_SHARE;
-            if is_candidate && !self.damaged.contains(&id) && best.is_none_or(|(known, _)| score > known) {
+            if is_candidate && !self.corrupt_segments.contains(&id) && best.is_none_or(|(known, _)| score > known) {
                 best = Some((score, victim));
             }
         }
@@ -127,11 +128,11 @@ impl Compaction {
         // Garbage cannot be reclaimed until the checkpoint passes its segment. Under write load that happens anyway; an idle store
         // must force a round, at the cost of extra writes. Force only one at a time: moved records dirty their partitions again, so
         // the rounds would never end.
-        let is_hurried = is_quiet && garbage > allowed && !cx.checkpoints.are_due() && {
+        let needs_checkpoint = is_quiet && garbage > allowed && !cx.checkpoints.is_due() && {
             let is_worth_it = cx.garbage_awaiting_checkpoint() > cx.checkpoints.bytes() / 2;
             is_worth_it && (garbage / 2 > allowed || self.has_spare_io(cx.log, cx.checkpoints))
         };
-        if is_hurried || cx.is_full() {
+        if needs_checkpoint || cx.is_full() {
             cx.checkpoints.expedite();
         }
         let exceeds_threshold = garbage > self.garbage_threshold(cx, true);
@@ -142,7 +143,7 @@ impl Compaction {
         };
         if self.victim.is_none_or(|victim| self.empty.contains_key(&victim.info.id)) {
             self.victim = best.map(|(_, victim)| victim);
-            self.found = LiveRecords::default();
+            self.live_records = LiveRecords::default();
         }
     }
 }
@@ -151,7 +152,7 @@ impl Cx<'_> {
     /// Dead bytes in segments that the checkpoint has not passed yet.
     fn garbage_awaiting_checkpoint(&self) -> u64 {
         let unknown = self.log.full_segments().filter(|(_, last)| !self.is_reflected(*last));
-        unknown.map(|(segment, _)| (segment.size - job::BEGIN).saturating_sub(self.index.bytes_of(segment.id))).sum()
+        unknown.map(|(segment, _)| (segment.size - job::FIRST_RECORD_OFFSET).saturating_sub(self.index.bytes_of(segment.id))).sum()
     }
 
     /// True if startup no longer needs the WAL up to `last`.

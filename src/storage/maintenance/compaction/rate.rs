@@ -46,7 +46,7 @@ impl Due {
         Due { ms, appended: u64::MAX }
     }
 
-    pub fn is_over(&self, monotonic_ms: u64, appended: u64) -> bool {
+    pub fn is_reached(&self, monotonic_ms: u64, appended: u64) -> bool {
         monotonic_ms >= self.ms || appended >= self.appended
     }
 }

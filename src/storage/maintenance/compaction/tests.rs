@@ -15,8 +15,8 @@ use std::cell::Cell;
 /// Recomputes segment usage from the index.
 fn usage(store: &Store) -> Usage {
     let mut usage = Usage::default();
-    for place in store.index().partitions() {
-        let slots = place.trie().scan(&[], None);
+    for partition in store.index().partitions() {
+        let slots = partition.trie().scan(&[], None);
         slots.for_each(|(_, slot)| usage.add(Location { segment: slot.segment, offset: slot.offset, class: slot.class }));
     }
     store.index().hints().iter().for_each(|(_, hint)| usage.add(hint.location));
@@ -27,23 +27,23 @@ fn assert_counted(store: &Store) {
     let counted = usage(store);
     assert_eq!(store.index().live_bytes(), counted.bytes());
     let ids = store.log().full_segments().map(|(segment, _)| segment.id).chain(store.compaction().cold.keys().copied());
-    ids.for_each(|id| assert_eq!(store.index().bytes_of(id), counted.of(id), "segment {id:x}"));
+    ids.for_each(|id| assert_eq!(store.index().bytes_of(id), counted.segment_bytes(id), "segment {id:x}"));
 }
 
 #[test]
 fn moved_records_survive_a_crash_at_any_point() {
     let (moved, dropped) = (Cell::new(0), Cell::new(0));
-    check_property(60, &vec(steps(200), 1..6), |lives| {
+    check_property(60, &vec(steps(200), 1..6), |runs| {
         let mut harness = Harness::new(1);
         harness.compact_from(5_000);
         harness.concurrency = 3;
-        for (number, life) in lives.iter().enumerate() {
-            for step in life {
+        for (number, run) in runs.iter().enumerate() {
+            for step in run {
                 harness.step(*step);
                 harness.work(usize::from(step.2 % 4));
             }
             if number % 2 == 0 {
-                harness.settle();
+                harness.run_until_idle();
                 prop_assert_eq!(&state(&open(&copy(&harness.disk), 900).0), &state(&harness.store));
             }
             assert_counted(&harness.store);
@@ -76,15 +76,15 @@ fn disk_usage_is_bounded_under_continuous_writes() {
             harness.step((3, (number % 256) as u8, number + round));
             harness.work(3);
         }
-        harness.settle();
+        harness.run_until_idle();
         if round % 7 == 0 {
             harness.restart();
         }
         sizes.push(harness.disk.files("").iter().map(|(_, bytes)| bytes.len() as u64).sum::<u64>());
     }
     let live = harness.store.index().live_bytes();
-    let most = sizes.iter().max().copied().unwrap_or_default();
-    assert!(most < 4 * live + 250_000, "{live} bytes are live, and up to {most} are on the disk: {sizes:?}");
+    let max = sizes.iter().max().copied().unwrap_or_default();
+    assert!(max < 4 * live + 250_000, "{live} bytes are live, and up to {max} are on the disk: {sizes:?}");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn throttled_compaction_keeps_up_with_writes() {
     let mut harness = Harness::new(9);
     harness.checkpoint_from(10_000);
     harness.compact_from(20_000);
-    let (mut moments, mut looked_through) = (0, 0);
+    let (mut scanning_writes, mut scanned) = (0, 0);
     for number in 0..6_000u32 {
         put(&mut harness, &Bytes::from(format!("key {}", number.wrapping_mul(2_654_435_761) % 300)));
         harness.ms += 1;
@@ -103,12 +103,12 @@ fn throttled_compaction_keeps_up_with_writes() {
             harness.store.on_disk(execute(&harness.disk, &mut harness.files, job));
         }
         if number > 2_000 {
-            (moments, looked_through) = (moments + usize::from(pieces > 0), looked_through + pieces);
+            (scanning_writes, scanned) = (scanning_writes + usize::from(pieces > 0), scanned + pieces);
         }
     }
     let (garbage, live) = (harness.store.garbage(), harness.store.index().live_bytes());
-    println!("{looked_through} pieces after {moments} of 4,000 writes; {garbage} bytes of garbage beside {live}");
-    assert!(looked_through > 1_000 && looked_through < 4 * moments, "{looked_through} pieces after {moments} writes");
+    println!("{scanned} pieces after {scanning_writes} of 4,000 writes; {garbage} bytes of garbage beside {live}");
+    assert!(scanned > 1_000 && scanned < 4 * scanning_writes, "{scanned} pieces after {scanning_writes} writes");
     assert!(garbage < live + 100_000, "{garbage} bytes of garbage beside {live}");
     assert_counted(&harness.store);
 
@@ -129,14 +129,14 @@ fn idle_store_checkpoints_to_reclaim_garbage() {
         harness.write();
     }
     harness.work(3);
-    let while_written = harness.store.garbage();
-    assert!(while_written > 150_000, "no image knows of it yet: {while_written}");
+    let under_load = harness.store.garbage();
+    assert!(under_load > 150_000, "no image knows of it yet: {under_load}");
     let wake = harness.store.next_wake().expect("it wants to be woken for it");
     assert!(wake <= harness.store.flush().active_ms() + QUIET_MS_MAX, "in {} ms", wake - harness.store.flush().active_ms());
     // Repeat, because the store also writes its own WAL marks in between.
     for _ in 0..3 {
         harness.sleep(2 * QUIET_MS_MAX);
-        harness.settle();
+        harness.run_until_idle();
     }
     assert!(harness.store.garbage() <= 40_000, "{} bytes are left", harness.store.garbage());
     assert_counted(&harness.store);
@@ -155,12 +155,15 @@ fn idle_compaction_terminates() {
     }
     for _ in 0..5 {
         harness.sleep(2 * QUIET_MS_MAX);
-        harness.settle();
+        harness.run_until_idle();
     }
     let (garbage, live) = (harness.store.garbage(), harness.store.index().live_bytes());
     assert!(garbage <= live / 10, "{garbage} bytes beside {live}");
-    let (made, images) = (harness.store.checkpoints().written_bytes(), harness.store.checkpoint_bytes());
-    assert!(made <= 3 * images, "images of {images} bytes were made anew until that came to {made}");
+    let (written_bytes, checkpoint_bytes) = (harness.store.checkpoints().written_bytes(), harness.store.checkpoint_bytes());
+    assert!(
+        written_bytes <= 3 * checkpoint_bytes,
+        "images of {checkpoint_bytes} bytes were made anew until that came to {written_bytes}"
+    );
     assert!(harness.store.next_wake().is_none_or(|wake| wake > harness.ms + 1_000), "it has come to rest");
     assert_counted(&harness.store);
 }
@@ -181,11 +184,11 @@ fn idle_store_reclaims_garbage_despite_high_checkpoint_cost() {
         !harness.store.compaction().has_spare_io(harness.store.log(), harness.store.checkpoints()),
         "its images have cost more than they may at rest"
     );
-    let while_written = harness.store.garbage();
-    assert!(while_written > 40_000, "more is let be while it is written to: {while_written}");
+    let under_load = harness.store.garbage();
+    assert!(under_load > 40_000, "more is let be while it is written to: {under_load}");
     for _ in 0..3 {
         harness.sleep(2 * QUIET_MS_MAX);
-        harness.settle();
+        harness.run_until_idle();
     }
     assert!(harness.store.garbage() <= 40_000, "{} bytes are left", harness.store.garbage());
     assert_counted(&harness.store);
@@ -196,18 +199,18 @@ fn either_identity_slot_suffices_after_segments_are_dropped() {
     let mut harness = Harness::new(8);
     harness.compact_from(5_000);
     let first_segment = |harness: &Harness| harness.disk.files("log/").first().map(|(path, _)| path.clone());
-    for start in 0..4 {
+    for generation in 0..4 {
         let first = first_segment(&harness);
         for number in 0..600 {
             put(&mut harness, &Bytes::from(format!("key {}", number % 10)));
             harness.work(3);
         }
-        harness.settle();
-        assert_ne!(first_segment(&harness), first, "start {start} has let go what the one before it had");
+        harness.run_until_idle();
+        assert_ne!(first_segment(&harness), first, "start {generation} has let go what the one before it had");
         for slot in ["NODE.0", "NODE.1"] {
             let disk = copy(&harness.disk);
             disk.flip(slot, 50);
-            assert_eq!(state(&open(&disk, 900).0), state(&harness.store), "start {start} without {slot}");
+            assert_eq!(state(&open(&disk, 900).0), state(&harness.store), "start {generation} without {slot}");
         }
         harness.restart();
     }
@@ -220,16 +223,16 @@ fn put(harness: &mut Harness, key: &Bytes) {
 }
 
 fn put_value(harness: &mut Harness, key: &Bytes, value: Bytes) {
-    let dot = harness.store.mint(PARTITION, 1);
+    let dot = harness.store.issue_dots(PARTITION, 1);
     let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(1), expiry_ms: 0 };
     let entry = pack(&Entry::new(vec![version], harness.store.clock(PARTITION).clone()));
-    harness.again(|store| store.take(PARTITION, key, &entry, None)).expect("it is taken in");
+    harness.with_reads(|store| store.apply(PARTITION, key, &entry, None)).expect("it is taken in");
 }
 
 fn remove(harness: &mut Harness, key: &Bytes) {
     let seen = harness.store.read_dots(PARTITION, key).expect("its dot stands in its slot").0.dots().collect();
     let removal = pack(&Entry::new(Vec::new(), seen));
-    harness.again(|store| store.take(PARTITION, key, &removal, None)).expect("it is taken in");
+    harness.with_reads(|store| store.apply(PARTITION, key, &removal, None)).expect("it is taken in");
 }
 
 #[test]
@@ -241,7 +244,7 @@ fn concurrent_scan_and_copy_lose_no_records() {
     harness.concurrency = 3;
     let value = |round: usize| Bytes::from(vec![round as u8; 100]);
     let mut written = vec![0; 600];
-    let (mut together, mut without_room) = (0, 0);
+    let (mut overlapping, mut while_full) = (0, 0);
     for round in 1..60 {
         for number in (0..written.len()).filter(|number| round == 1 || number * 5 % 7 == round % 7) {
             put_value(&mut harness, &Bytes::from(format!("key {number}")), value(round));
@@ -252,20 +255,20 @@ fn concurrent_scan_and_copy_lose_no_records() {
                 harness.work(1);
                 let compaction = harness.store.compaction();
                 let is_gathering = compaction.stage == Stage::Scanning;
-                together += u32::from(is_gathering && compaction.copying.is_some());
-                without_room += u32::from(is_gathering && compaction.is_full);
+                overlapping += u32::from(is_gathering && compaction.copying.is_some());
+                while_full += u32::from(is_gathering && compaction.is_full);
             }
         }
     }
-    println!("{together} steps with both under way, {without_room} after a copy for which there was no room");
-    assert!(together > 20 && without_room > 0, "{together} {without_room}");
+    println!("{overlapping} steps with both under way, {while_full} after a copy for which there was no room");
+    assert!(overlapping > 20 && while_full > 0, "{overlapping} {while_full}");
     harness.disk.set_capacity(0);
-    harness.settle();
+    harness.run_until_idle();
     assert_counted(&harness.store);
     for _ in 0..2 {
         for (number, round) in written.iter().enumerate() {
             let key = Bytes::from(format!("key {number}"));
-            let (entry, _) = harness.again(|store| store.read(PARTITION, &key)).expect("it can be read");
+            let (entry, _) = harness.with_reads(|store| store.read(PARTITION, &key)).expect("it can be read");
             assert_eq!(entry.versions().first().map(|version| &version.value), Some(&value(*round)), "key {number}");
         }
         harness.restart();
@@ -295,7 +298,7 @@ fn full_disk_accepts_deletes_and_recovers_space() {
         assert!(written > 600 && left > 32 << 10, "round {round}: {written} keys, {left} bytes are left");
         // Delete across the whole WAL, so that no segment empties without compaction.
         for (number, key) in keys[..written].iter().enumerate().filter(|(number, _)| number % 3 == round) {
-            assert!(harness.store.takes_removals(), "round {round}: key {number} cannot be removed");
+            assert!(harness.store.accepts_deletes(), "round {round}: key {number} cannot be removed");
             remove(&mut harness, key);
             harness.work(20);
         }
@@ -303,7 +306,7 @@ fn full_disk_accepts_deletes_and_recovers_space() {
         assert!(!harness.store.is_full(), "round {round}: {} bytes are left", capacity - harness.disk.used());
         assert_counted(&harness.store);
         harness.restart();
-        let held = keys[..written].iter().filter(|key| harness.store.knows(PARTITION, key)).count();
-        assert_eq!(held, (0..written).filter(|number| number % 3 != round).count());
+        let remaining = keys[..written].iter().filter(|key| harness.store.may_contain(PARTITION, key)).count();
+        assert_eq!(remaining, (0..written).filter(|number| number % 3 != round).count());
     }
 }

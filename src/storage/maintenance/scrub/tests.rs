@@ -1,11 +1,11 @@
 //! A scrub round finds all corruption, repairs it from memory where possible, and reports no false positives.
 
 use crate::ring::PartitionId;
-use crate::storage::checkpoint::images;
-use crate::storage::log::corrupt_range::{Surveyed, survey};
+use crate::storage::checkpoint::verify_files;
+use crate::storage::log::corrupt_range::{SegmentFindings, scan_segment};
 use crate::storage::meta::identity::slots;
 use crate::storage::testing::harness::{Harness, open, with_checkpoint};
-use crate::storage::{Lost, StoreBounds, SurveySegment, segment_path};
+use crate::storage::{LostRecord, ScanSegment, StoreBounds, segment_path};
 use bytes::Bytes;
 
 fn scrubbing() -> Harness {
@@ -17,20 +17,20 @@ fn scrubbing() -> Harness {
 
 /// Runs `count` more scrub rounds.
 fn rounds(harness: &mut Harness, count: u64) {
-    let until = harness.store.scrubbed().rounds + count;
+    let until = harness.store.scrub_metrics().rounds + count;
     for _ in 0..100_000 {
-        if harness.store.scrubbed().rounds >= until {
+        if harness.store.scrub_metrics().rounds >= until {
             return;
         }
         harness.work(1);
     }
-    panic!("a round does not end: {:?}", harness.store.scrubbed());
+    panic!("a round does not end: {:?}", harness.store.scrub_metrics());
 }
 
 /// A live key whose record is only on disk.
-fn a_key(harness: &Harness) -> ((PartitionId, Bytes), Lost) {
+fn oldest_key(harness: &Harness) -> ((PartitionId, Bytes), LostRecord) {
     let (listed, _) = harness.store.list(&[1], b"user:", &[], 100);
-    let lost = |key: &[u8]| harness.store.lost(PartitionId(1), key).expect("it is listed");
+    let lost = |key: &[u8]| harness.store.lost_record(PartitionId(1), key).expect("it is listed");
     let keys = listed.into_iter().map(|listed| ((PartitionId(1), Bytes::from(listed.key.clone())), lost(&listed.key)));
     keys.min_by_key(|(_, lost)| lost.location).expect("there are keys")
 }
@@ -42,8 +42,8 @@ fn concurrent_writes_cause_no_false_positives() {
         harness.step(((number % 24) as u8, (number * 7 % 256) as u8, number));
         harness.work(3);
     }
-    let scrubbed = harness.store.scrubbed();
-    assert!(scrubbed.rounds > 3 && scrubbed.bytes > 100_000 && scrubbed.damaged == 0, "{scrubbed:?}");
+    let metrics = harness.store.scrub_metrics();
+    assert!(metrics.rounds > 3 && metrics.bytes > 100_000 && metrics.damaged == 0, "{metrics:?}");
 }
 
 #[test]
@@ -53,10 +53,10 @@ fn a_corrupt_file_outside_the_log_is_rewritten_from_memory() {
         let mut harness = scrubbing();
         harness.disk.flip(&path, 40);
         rounds(&mut harness, 3);
-        assert!(harness.store.scrubbed().damaged > 0, "{path}");
-        let files = images(&harness.disk, harness.store.actor()).expect("it can be read");
+        assert!(harness.store.scrub_metrics().damaged > 0, "{path}");
+        let files = verify_files(&harness.disk, harness.store.actor()).expect("it can be read");
         assert!(files.len() > 5 && files.iter().all(|(.., bad)| bad.is_none()), "{path}: {files:?}");
-        assert!(slots(&harness.disk).expect("they can be read").iter().all(|(_, is_whole)| *is_whole != Some(false)), "{path}");
+        assert!(slots(&harness.disk).expect("they can be read").iter().all(|(_, is_intact)| *is_intact != Some(false)), "{path}");
         let before = harness.store.digest();
         let (store, found) = open(&harness.disk, 905);
         assert_eq!((found.is_checkpoint_hurt, store.digest()), (false, before), "{path}");
@@ -66,42 +66,42 @@ fn a_corrupt_file_outside_the_log_is_rewritten_from_memory() {
 #[test]
 fn an_unread_corrupt_record_is_found_and_queued_for_repair() {
     let mut harness = scrubbing();
-    let (place, lost) = a_key(&harness);
-    assert!(!harness.store.is_in_gap(&place));
+    let (key, lost) = oldest_key(&harness);
+    assert!(!harness.store.is_in_corrupt_range(&key));
     harness.disk.flip(&segment_path(lost.location.segment), lost.location.byte() as usize + 20);
     rounds(&mut harness, 2);
-    assert!(harness.store.is_in_gap(&place));
-    let damaged = harness.store.scrubbed().damaged;
+    assert!(harness.store.is_in_corrupt_range(&key));
+    let corruptions = harness.store.scrub_metrics().damaged;
     rounds(&mut harness, 2);
-    assert_eq!((damaged, harness.store.scrubbed().damaged), (1, 1), "it is counted once");
+    assert_eq!((corruptions, harness.store.scrub_metrics().damaged), (1, 1), "it is counted once");
 }
 
 #[test]
 fn findings_do_not_depend_on_slice_size() {
     let harness = with_checkpoint();
-    let (_, lost) = a_key(&harness);
+    let (_, lost) = oldest_key(&harness);
     let id = lost.location.segment;
-    let whole = harness.store.log().survey_job(id).expect("it is there");
-    let surveyed = |bytes_max: u64| {
-        let (mut gaps, mut from, mut slices) = (Vec::new(), None, 0);
+    let job = harness.store.log().scan_job(id).expect("it is there");
+    let scan = |bytes_max: u64| {
+        let (mut ranges, mut from, mut slices) = (Vec::new(), None, 0);
         loop {
-            let found = survey(&harness.disk, &SurveySegment { from, bytes_max, ..whole.clone() }).expect("it can be read");
-            let Surveyed { gaps: some, next, is_open, is_header_worn } = found;
+            let found = scan_segment(&harness.disk, &ScanSegment { from, bytes_max, ..job.clone() }).expect("it can be read");
+            let SegmentFindings { gaps: slice_ranges, next, is_open, is_header_worn } = found;
             assert!(!is_open && !is_header_worn);
-            gaps.extend(some);
+            ranges.extend(slice_ranges);
             slices += 1;
             match next {
                 Some(next) => from = Some(next),
-                None => return (gaps, slices),
+                None => return (ranges, slices),
             }
         }
     };
-    assert_eq!(surveyed(u64::MAX), (Vec::new(), 1));
+    assert_eq!(scan(u64::MAX), (Vec::new(), 1));
     harness.disk.flip(&segment_path(id), lost.location.byte() as usize + 20);
-    let (gaps, _) = surveyed(u64::MAX);
-    assert!(gaps.len() == 1 && gaps[0].holds(lost.location), "{gaps:?}");
+    let (ranges, _) = scan(u64::MAX);
+    assert!(ranges.len() == 1 && ranges[0].contains(lost.location), "{ranges:?}");
     for bytes_max in [1, 8, 100, 1_000] {
-        let (found, slices) = surveyed(bytes_max);
-        assert!(found == gaps && slices > 3, "{bytes_max}: {found:?} in {slices} slices");
+        let (found, slices) = scan(bytes_max);
+        assert!(found == ranges && slices > 3, "{bytes_max}: {found:?} in {slices} slices");
     }
 }

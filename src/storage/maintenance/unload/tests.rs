@@ -1,7 +1,7 @@
 //! Unloaded partitions reload unchanged and are never mistaken for empty.
 
 use crate::ring::PartitionId;
-use crate::storage::checkpoint::image_path;
+use crate::storage::checkpoint::checkpoint_path;
 use crate::storage::testing::harness::{Harness, check_property, state, steps, with_checkpoint};
 use crate::storage::{DiskEvent, DiskJob, execute};
 use proptest::collection::vec;
@@ -10,23 +10,23 @@ use std::cell::Cell;
 
 #[test]
 fn unloading_preserves_state_and_accounting() {
-    let (unloaded, lives_seen) = (Cell::new(0), Cell::new(0));
-    check_property(60, &vec(steps(100), 1..6), |lives| {
+    let (unloaded, runs_seen) = (Cell::new(0), Cell::new(0));
+    check_property(60, &vec(steps(100), 1..6), |runs| {
         let mut harness = Harness::new(1);
         harness.compact_from(20_000);
         harness.unload();
-        for (number, life) in lives.iter().enumerate() {
-            life.iter().for_each(|step| harness.step(*step));
+        for (number, run) in runs.iter().enumerate() {
+            run.iter().for_each(|step| harness.step(*step));
             // Let idle-time compaction finish first.
-            harness.rest();
+            harness.idle();
             harness.load();
             let kept = |harness: &Harness| {
                 harness.store.index().partitions().iter().map(|partition| partition.bytes()).collect::<Vec<_>>()
             };
             let (before, digest, live) = (state(&harness.store), harness.store.digest(), harness.store.index().live_bytes());
             let memory = kept(&harness);
-            unloaded.set(unloaded.get() + harness.rest());
-            lives_seen.set(lives_seen.get() + 1);
+            unloaded.set(unloaded.get() + harness.idle());
+            runs_seen.set(runs_seen.get() + 1);
             prop_assert_eq!((harness.store.digest(), harness.store.index().live_bytes()), (digest, live));
             prop_assert_eq!(kept(&harness), memory, "nobody else gets their room");
             if number % 3 == 2 {
@@ -37,14 +37,14 @@ fn unloading_preserves_state_and_accounting() {
         }
         Ok(())
     });
-    assert!(unloaded.get() * 2 > lives_seen.get(), "{} partitions went in {} lives", unloaded.get(), lives_seen.get());
+    assert!(unloaded.get() * 2 > runs_seen.get(), "{} partitions went in {} lives", unloaded.get(), runs_seen.get());
 }
 
 #[test]
 fn partitions_in_use_stay_loaded() {
     let mut harness = with_checkpoint();
     harness.unload();
-    harness.rest();
+    harness.idle();
     let (used, other) = (PartitionId(1), PartitionId(2));
     harness.load();
     for _ in 0..20 {
@@ -54,7 +54,7 @@ fn partitions_in_use_stay_loaded() {
     }
     assert!(harness.store.is_loaded(used) && !harness.store.is_loaded(other));
     assert!(!harness.store.ensure_loaded(other), "they are on their way");
-    harness.settle();
+    harness.run_until_idle();
     assert!(harness.store.ensure_loaded(other));
 }
 
@@ -63,9 +63,9 @@ fn a_restart_recovers_an_unloaded_partition_with_a_corrupt_checkpoint_file() {
     let mut harness = with_checkpoint();
     let before = state(&harness.store);
     harness.unload();
-    assert!(harness.rest() > 0);
+    assert!(harness.idle() > 0);
     let partition = PartitionId(1);
-    let path = image_path(harness.store.checkpoints().named(2).number);
+    let path = checkpoint_path(harness.store.checkpoints().named(2).number);
     let (_, mut bytes) = harness.disk.files(&path).pop().expect("its image is there");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 4;
