@@ -140,7 +140,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let (old, new) = (Location { segment: 6, offset: 512, class: 1 }, Location { segment: 9, offset: 2_048, class: 1 });
     let mut moves = BytesMut::new();
     Moves::push(&mut moves, (PartitionId(PARTITION), b"user7"), old, new);
-    let change = rmp_serde::to_vec(&change()).expect("a change is plain data");
+    let change = rmp_serde::to_vec(&change()).expect("a membership change always serializes");
     for (name, record) in [
         ("record-entry", plain),
         (
@@ -165,13 +165,13 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         ("record-fence", Record::Fence { actor: BOB, member: MEMBER, below: GENERATION }),
         ("record-member", Record::Member(logged)),
         ("record-healed", Record::Healed { gap: range, hints: 2, digest: 0xd1d2_d3d4_d5d6_d7d8 }),
-        ("record-moved", Record::Moved { from: 6, to: cold(9), moves: Moves::new(&moves).expect("they make sense") }),
+        ("record-moved", Record::Moved { from: 6, to: cold(9), moves: Moves::new(&moves).expect("the moves are valid") }),
         ("record-standing", Record::Standing { partition: PARTITION, epoch: 0, incomplete: true, compared: &partners }),
     ] {
         let bytes = framed(&record);
         assert_eq!(size(&bytes[..8], 1 << 20), Ok(bytes.len()), "{name}");
         assert_eq!(verify(&bytes, SEGMENT.salt, RECORD_AT.0), Ok(()), "{name}");
-        assert!(verify(&bytes, SEGMENT.salt, RECORD_AT.0 + 8).is_err(), "{name} at another place");
+        assert!(verify(&bytes, SEGMENT.salt, RECORD_AT.0 + 8).is_err(), "{name} at another offset");
         assert_eq!(Record::read(&bytes), Ok((RECORD_AT.1, record)), "{name}");
         examples.insert(name, bytes);
     }
@@ -192,7 +192,7 @@ fn blocks(examples: &mut BTreeMap<&'static str, Vec<u8>>, file: &[u8], names: &[
         examples.insert(name, file[at..at + size].to_vec());
         at += size;
     }
-    assert_eq!(at + size(&file[at..], 1 << 20).expect("the last block"), file.len(), "{names:?} are all");
+    assert_eq!(at + size(&file[at..], 1 << 20).expect("the last block"), file.len(), "unexpected blocks after {names:?}");
 }
 
 /// Adds the checkpoint file and manifest examples. The `checkpoint` tests cover decoding.
@@ -260,7 +260,7 @@ fn examples() -> BTreeMap<&'static str, Vec<u8>> {
         ("entry-document", document()),
     ] {
         let packed = pack(&entry);
-        let unpacked = unpack(&packed).expect("what was packed");
+        let unpacked = unpack(&packed).expect("the entry decodes");
         assert!(unpacked == entry && unpacked.context() == entry.context(), "{name}");
         examples.insert(name, packed.to_vec());
     }
@@ -286,7 +286,7 @@ fn examples_of(page: &str) -> BTreeMap<&str, Vec<u8>> {
         let digits: String = block.lines().flat_map(|line| line.split("  ").next()).flat_map(str::split_whitespace).collect();
         let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).unwrap_or_else(|_| panic!("{name}: {digits}"));
         let bytes = (0..digits.len()).step_by(2).map(byte).collect();
-        assert!(found.insert(name, bytes).is_none(), "{name} stands twice in the page");
+        assert!(found.insert(name, bytes).is_none(), "{name} appears twice in the page");
     }
     found
 }
@@ -307,7 +307,7 @@ fn documented_examples_match_the_encoders() {
         }
     }
     let unknown: Vec<_> = page.keys().filter(|name| !code.contains_key(*name)).collect();
-    assert!(wrong.is_empty() && unknown.is_empty(), "not made by the code: {unknown:?}\n{wrong}");
+    assert!(wrong.is_empty() && unknown.is_empty(), "examples without an encoder: {unknown:?}\n{wrong}");
 }
 
 #[test]

@@ -164,14 +164,14 @@ mod tests {
             let key = rng.random_range(1..4_000u64) << 32 | rng.random_range(0..2);
             match buckets.find(key) {
                 Some(bucket) if !grows || rng.random_bool(0.2) => {
-                    let (marked, entry) = map.remove(&key).expect("it is there");
+                    let (marked, entry) = map.remove(&key).expect("it exists");
                     assert_eq!(buckets.unmark(bucket), marked);
                     assert_eq!(buckets.remove(bucket), entry);
                 }
                 Some(bucket) => {
                     assert_eq!(buckets.get(bucket), Some((key, &map[&key].1)));
                     buckets.mark(bucket);
-                    map.get_mut(&key).expect("it is there").0 = true;
+                    map.get_mut(&key).expect("it exists").0 = true;
                 }
                 None if grows => {
                     let entry = Bytes::copy_from_slice(&round.to_le_bytes());

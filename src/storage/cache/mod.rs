@@ -157,7 +157,7 @@ mod tests {
         (0..100).for_each(|n| drop(cache.insert(at(n), &[n as u8; 100])));
         assert!((0..50).all(|n| cache.get(at(n)).is_some_and(|entry| entry[0] == n as u8)));
         (100..150).for_each(|n| drop(cache.insert(at(n), &[n as u8; 100])));
-        assert_eq!((0..50).filter(|n| cache.get(at(*n)).is_some()).count(), 50, "they were read");
+        assert_eq!((0..50).filter(|n| cache.get(at(*n)).is_some()).count(), 50, "referenced entries survive");
         assert_eq!(cache.bytes, 100 * (100 + OVERHEAD_BYTES));
         cache.insert(at(3), &[9; 50]);
         assert!(cache.remove(at(4)).is_some() && cache.remove(at(4)).is_none());
@@ -168,7 +168,7 @@ mod tests {
         assert_eq!((cache.count, cache.bytes), (1, OVERHEAD_BYTES));
         let buckets: usize = cache.shards.iter().map(Buckets::buckets).sum();
         assert!(buckets <= (SHARDS + 1) * BUCKETS_KEPT, "{buckets}");
-        assert!(cache.get(at(9_999)).is_some(), "the newest stays");
+        assert!(cache.get(at(9_999)).is_some(), "the newest entry is never evicted");
     }
 
     #[test]

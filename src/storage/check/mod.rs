@@ -124,7 +124,7 @@ pub fn check<D: Disk>(disk: &D) -> Result<CheckReport, CheckError> {
     report.segments.extend(segments::check_cold(disk, &cold)?);
     for segment in report.segments.clone() {
         for (from, to, reason) in segment.damage {
-            report.add_finding(&segment.file, format!("bytes {from} to {to} are damaged: {reason}"), false);
+            report.add_finding(&segment.file, format!("bytes {from} to {to} are corrupt: {reason}"), false);
         }
     }
     report.images = verify_files(disk, identity.actor)?;

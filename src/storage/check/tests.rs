@@ -14,20 +14,20 @@ fn populated_store() -> Harness {
     }
     harness.run_until_idle();
     // Write the second identity slot, as a restart would.
-    let identity = load_identity(&harness.disk).expect("it can be read").expect("it is there");
-    store_identity(&harness.disk, identity).expect("it is stored");
+    let identity = load_identity(&harness.disk).expect("the read succeeds").expect("it exists");
+    store_identity(&harness.disk, identity).expect("the write succeeds");
     harness
 }
 
 fn check_unmodified(disk: &MemoryDisk) -> CheckReport {
     let before = disk.clone_files();
-    let checked = check(disk).expect("it can be looked at");
-    assert!(disk.clone_files() == before, "nothing has been changed");
+    let checked = check(disk).expect("the check runs");
+    assert!(disk.clone_files() == before, "the check must not modify the disk");
     checked
 }
 
 fn state_of(checked: &CheckReport) -> &RecoveredState {
-    checked.holds.as_ref().expect("a start is not refused")
+    checked.holds.as_ref().expect("startup succeeds")
 }
 
 #[test]
@@ -91,11 +91,11 @@ fn corruption_before_the_checkpoint_is_reported_with_affected_keys() {
     disk.flip(&path, location.byte() as usize + 20);
     let report = check_unmodified(&disk);
     let file_findings: Vec<_> = report.findings.iter().filter(|finding| finding.file == path).collect();
-    assert!(file_findings.iter().any(|finding| finding.what.contains("are damaged: a checksum of")), "{file_findings:?}");
+    assert!(file_findings.iter().any(|finding| finding.what.contains("are corrupt: a checksum of")), "{file_findings:?}");
     assert!(file_findings.iter().any(|finding| finding.what.contains("the record of key \"user:")), "{file_findings:?}");
     assert!(report.findings.iter().all(|finding| !finding.prevents_start) && report.holds.is_some());
     let options = OpenOptions::new(1_800_000_000_000, 5);
-    assert_eq!(repair(&disk, &options), Ok(false), "a start is not refused");
+    assert_eq!(repair(&disk, &options), Ok(false), "startup succeeds");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn repair_allows_startup_and_deletes_nothing() {
     assert_eq!(repaired.findings, []);
     assert!(state_of(&repaired).keys > 0 && state_of(&repaired).incomplete == 4, "{:?}", repaired.holds);
     let kept: Vec<Vec<u8>> = disk.files("quarantine/").into_iter().map(|(_, bytes)| bytes).collect();
-    assert!(log.iter().all(|(_, bytes)| kept.contains(bytes)), "the old log is all there");
+    assert!(log.iter().all(|(_, bytes)| kept.contains(bytes)), "the whole old log is quarantined");
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(in crate::storage) struct GlobalState<'a> {
 pub(in crate::storage) fn encode_global(header: &Header, global: &GlobalState<'_>) -> Bytes {
     let mut writer = Writer::new(header);
     writer.rows(block::RECORDS, global.membership.iter().enumerate(), |out, (index, change)| {
-        let change = rmp_serde::to_vec(change).expect("a change is plain data");
+        let change = rmp_serde::to_vec(change).expect("a membership change always serializes");
         Batch::push(out, &Record::Membership { index: index as u32, change: &change });
     });
     writer.rows(block::RECORDS, global.fences.iter(), |out, (actor, fence)| {

@@ -48,7 +48,7 @@ fn checkpoint_recovery_matches_full_replay_and_live_state() {
         }
         Ok(())
     });
-    assert!(short.get() * 3 > startups.get(), "of {} starts {} read less than all of the log", startups.get(), short.get());
+    assert!(short.get() * 3 > startups.get(), "{} startups, of which only {} skipped part of the log", startups.get(), short.get());
     assert!(file_count.get() > 0);
 }
 
@@ -70,7 +70,7 @@ fn obsolete_checkpoint_files_are_reused() {
             harness.store.on_disk(execute(&harness.disk, &mut harness.files, job));
         }
     }
-    assert!(file_count > 10 && new == 0, "{new} of {file_count} images are new files");
+    assert!(file_count > 10 && new == 0, "{new} of {file_count} checkpoint files were not recycled");
     assert_eq!(files(&harness), before);
 }
 
@@ -132,7 +132,7 @@ fn checkpoint_bit_flips_are_detected_and_recovered_from() {
             assert_eq!(
                 recovery.records,
                 if remedy == Remedy::WholeLog { all } else { short },
-                "{path}, bit {bit}: it was believed"
+                "{path}, bit {bit}: the corruption went undetected"
             );
             if flips % 50 == 0 {
                 // The spare copy omits the dedup table.
@@ -144,7 +144,7 @@ fn checkpoint_bit_flips_are_detected_and_recovered_from() {
                 assert_eq!(disk.files("quarantine/").into_iter().map(|(_, kept)| kept).collect::<Vec<_>>(), [corrupted], "{path}");
                 // The store-wide tables are rewritten only once the store is running.
                 let is_rewritten = !path.ends_with(".img") || remedy == Remedy::WholeLog;
-                assert_eq!(open(&disk, 901).1.is_checkpoint_hurt, !is_rewritten, "the next start: {path}, bit {bit}");
+                assert_eq!(open(&disk, 901).1.is_checkpoint_hurt, !is_rewritten, "second startup: {path}, bit {bit}");
             }
             flips += 1;
         }
@@ -161,7 +161,7 @@ fn open_without_membership(
     let log = copy.files("log/");
     let (path, bytes) = &log[0];
     let needle = b"sixteen byte key";
-    let at = bytes.windows(needle.len()).position(|window| window == needle).expect("the list of members begins with it");
+    let at = bytes.windows(needle.len()).position(|window| window == needle).expect("the membership record contains the secret");
     copy.flip(path, at);
     change(&copy);
     let log = OpenOptions {
@@ -176,15 +176,15 @@ fn open_without_membership(
 #[test]
 fn wal_rebuild_recovers_membership_from_the_checkpoint() {
     let harness = with_checkpoint();
-    let refuse = |disk: &MemoryDisk| store_refusal(disk, "it is an old copy").expect("it is stored");
-    let (store, _) = open_without_membership(&harness.disk, refuse).expect("the checkpoint knows the list");
+    let refuse = |disk: &MemoryDisk| store_refusal(disk, "it is an old copy").expect("the write succeeds");
+    let (store, _) = open_without_membership(&harness.disk, refuse).expect("the checkpoint has the membership");
     assert_eq!((store.keys(), store.has_partition(PartitionId(0))), (0, true));
     assert!(!store.is_complete(PartitionId(0)) && store.actor() != harness.store.actor());
     let lost = open_without_membership(&harness.disk, |disk| {
         refuse(disk);
         disk.forget(CHECKPOINT_DIR);
     });
-    assert!(matches!(lost, Err(StoreOpenError::Log(OpenError::MembersLost(_)))), "nobody knows it");
+    assert!(matches!(lost, Err(StoreOpenError::Log(OpenError::MembersLost(_)))), "no copy of the membership remains");
 }
 
 #[test]
@@ -207,10 +207,10 @@ fn missing_truncated_or_swapped_files_are_rejected() {
             assert_eq!(store.digest(), harness.store.digest(), "{path}");
             let kept = disk.files(CHECKPOINT_DIR);
             if remedy_for(&harness.disk, path) == Remedy::WholeLog {
-                assert_eq!((recovery.records, kept.len()), (all, 0), "{path}: what is not believed is removed");
+                assert_eq!((recovery.records, kept.len()), (all, 0), "{path}: a rejected checkpoint is removed");
             } else {
                 assert_eq!(recovery.records, short, "{path}");
-                assert!(manifest_of(&disk) == manifest_of(&harness.disk), "both copies are there again");
+                assert!(manifest_of(&disk) == manifest_of(&harness.disk), "both manifest copies are restored");
             }
         }
     }
@@ -255,7 +255,7 @@ fn wal_ending_before_the_manifest_lsn_is_corruption() {
     let used: Vec<String> =
         files.iter().filter(|(path, bytes)| path.starts_with("log/") && begun(bytes)).map(|(path, _)| path.clone()).collect();
     for path in &used[used.len() - 2..] {
-        files.get_mut(path).expect("it is there")[4_096..].fill(0);
+        files.get_mut(path).expect("it exists")[4_096..].fill(0);
     }
     let disk = MemoryDisk::default();
     disk.restore(&files);
@@ -263,8 +263,8 @@ fn wal_ending_before_the_manifest_lsn_is_corruption() {
     let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log };
     let manifest = manifest_of(&disk);
     let end = open(&without_checkpoint(&disk), 900).0.appended();
-    assert!(end < manifest.proven(), "the log is cut before what was named: {end:?} {:?}", manifest.proven());
-    let refused = Store::open(&disk, &options).expect_err("it is refused").to_string();
+    assert!(end < manifest.proven(), "the log must end before the manifest's LSN: {end:?} {:?}", manifest.proven());
+    let refused = Store::open(&disk, &options).expect_err("startup fails").to_string();
     assert!(refused.contains("the checkpoint was made when the log was durable"), "{refused}");
 }
 
@@ -307,7 +307,7 @@ fn malformed_checkpoint_with_valid_checksums_never_panics() {
                 let count = if recovery.records == all { &refused } else { &accepted };
                 count.set(count.get() + 1);
                 store.index().partitions().iter().for_each(|partition| {
-                    partition.trie().check().expect("a trie that was taken is sound");
+                    partition.trie().check().expect("an accepted trie is valid");
                     assert_eq!(partition.trie().scan(&[], None).count() as u64, partition.trie().len());
                 });
             }

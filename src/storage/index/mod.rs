@@ -322,7 +322,7 @@ impl Index {
         (location, position): (Location, Position),
     ) -> Result<(), String> {
         mutant!(HintUnreplayed, return Ok(()));
-        let targets = decode_targets(targets).ok_or("its members are not in order")?;
+        let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
         let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
         let hint = Hint::new(&hint_key.1, &entry, packed, targets, since_ms);
         self.hints.set(&hint_key, Hint { location, position, ..hint }, entry.dots());

@@ -138,7 +138,7 @@ mod tests {
             let mut reader = Reader::new(&out);
             assert_eq!(reader.varint(), Some(value));
             assert!(reader.is_empty());
-            assert_eq!(Reader::new(&out[..out.len() - 1]).varint(), None, "{value} cut short");
+            assert_eq!(Reader::new(&out[..out.len() - 1]).varint(), None, "{value} truncated");
         }
     }
 

@@ -14,7 +14,7 @@ pub enum RecoveryError {
     #[error(transparent)]
     Rot(Box<LogCorruption>),
     /// A segment's header is corrupt, which makes the whole file unreadable.
-    #[error("{file} is damaged: {found}. {ADVICE}")]
+    #[error("{file} is corrupt: {found}. {ADVICE}")]
     Header {
         /// The file.
         file: String,
@@ -53,7 +53,7 @@ pub enum RecoveryError {
 
 /// Corruption of a previously durable log record.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{file} is damaged at byte {offset}: expected record {}, found {found}; {proof}, so this is not a torn write. {ADVICE}", .position.0)]
+#[error("{file} is corrupt at byte {offset}: expected record {}, found {found}; {proof}, so this is not a torn write. {ADVICE}", .position.0)]
 pub struct LogCorruption {
     /// The file.
     pub file: String,
@@ -68,5 +68,5 @@ pub struct LogCorruption {
 }
 
 const ADVICE: &str = "Nothing was changed. Check the disk; then restore the file from a backup, or run `henge serve \
-     --quarantine` once, with the peer's usual flags: readable data is kept, the damaged log is moved to quarantine/, and the \
+     --quarantine` once, with the peer's usual flags: readable data is kept, the corrupt log is moved to quarantine/, and the \
      other owners restore the rest";

@@ -90,7 +90,7 @@ pub enum ReadError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The record is corrupt.
-    #[error("{file} is damaged at byte {offset}: {found}")]
+    #[error("{file} is corrupt at byte {offset}: {found}")]
     Damaged {
         /// The file, relative to the data directory.
         file: String,

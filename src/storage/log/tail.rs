@@ -138,7 +138,7 @@ mod tests {
         let mut tail = TailCache::new();
         let none = batch(&mut tail, &[1; 80]);
         tail.push(1, 64, none);
-        assert_eq!(tail.at(at(1, 64)), None, "it may keep nothing yet");
+        assert_eq!(tail.at(at(1, 64)), None, "the initial limit is 0");
         let bytes_max = 800 << 10;
         tail.set_bytes_max(bytes_max);
         let written: Vec<(u32, u64, Vec<u8>)> =
@@ -150,7 +150,7 @@ mod tests {
             let mut is_kept = false;
             for (segment, offset, bytes) in &written[..=number] {
                 let found = tail.at(at(*segment, *offset as u32 + 8));
-                assert!(found.is_some() || !is_kept, "whatever came later is there too");
+                assert!(found.is_some() || !is_kept, "eviction is oldest first");
                 is_kept = found.is_some();
                 assert!(found.is_none_or(|found| found == &bytes[8..]));
             }
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(tail.at(at(3, 64)), None);
         let large = batch(&mut tail, &vec![9; 2 * bytes_max]);
         tail.push(3, 64, large);
-        assert_eq!((tail.at(at(3, 64)), tail.bytes()), (None, 0), "it is more than all that may be kept");
+        assert_eq!((tail.at(at(3, 64)), tail.bytes()), (None, 0), "the batch exceeds the limit");
     }
 
     #[test]
@@ -169,7 +169,7 @@ mod tests {
         tail.set_bytes_max(64 << 20);
         let mut buffer = tail.buffer();
         (0..5).for_each(|_| buffer.extend_from_slice(&vec![1; 1 << 20]));
-        assert!(buffer.capacity() > buffer.len(), "it has grown by more than it took");
+        assert!(buffer.capacity() > buffer.len(), "the buffer has spare capacity");
         let oversized = tail.complete(buffer);
         assert_eq!((oversized.len(), tail.free_bytes()), (5 << 20, 0));
     }
@@ -184,6 +184,6 @@ mod tests {
             addresses.insert(next.as_ptr() as usize);
             tail.push(1, 64 + number * 1_000, next);
         }
-        assert!(addresses.len() < 200, "{} places for a thousand batches, of which 62 are kept", addresses.len());
+        assert!(addresses.len() < 200, "{} addresses for 1,000 batches, of which 62 are cached", addresses.len());
     }
 }

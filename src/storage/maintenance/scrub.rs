@@ -187,16 +187,16 @@ impl Scrub {
             None => Cursor::Segment(id + 1, None),
         };
         if findings.is_header_worn {
-            tracing::warn!("one of the two copies of the header of {file} is damaged: using the other copy");
+            tracing::warn!("one of the two copies of the header of {file} is corrupt: using the other copy");
         }
         if findings.is_open {
-            tracing::warn!("{file} is damaged to an unknown extent: checkpointing all data that startup would need from it");
+            tracing::warn!("{file} is corrupt to an unknown extent: checkpointing all data that startup would need from it");
             cx.checkpoints.expedite();
         }
         let new = findings.gaps.iter().filter(|range| !cx.repair.contains_range(range)).count() as u64;
         self.metrics.damaged += new + u64::from(findings.is_open) + u64::from(findings.is_header_worn);
         if new > 0 {
-            tracing::warn!("{file} is damaged: repairing the affected records from the other owners");
+            tracing::warn!("{file} is corrupt: repairing the affected records from the other owners");
             cx.repair.schedule_scan(done.segment, cx.log.progress().durable);
         }
     }
@@ -228,7 +228,7 @@ impl Scrub {
                     return;
                 };
                 if let Err(bad) = &done.result {
-                    tracing::warn!("{name} is damaged ({bad}): rebuilding it");
+                    tracing::warn!("{name} is corrupt ({bad}): rebuilding it");
                     self.metrics.damaged += 1;
                     cx.checkpoints.rewrite(part, Position(cx.log.last().0 + 1));
                 }

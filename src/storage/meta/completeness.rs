@@ -138,7 +138,7 @@ mod tests {
         for owners in 1..=7 {
             let majority = owners / 2 + 1;
             assert_eq!(needed(owners) + majority, owners + 1);
-            assert!(owners == 1 || needed(owners) < owners, "there are so many others");
+            assert!(owners == 1 || needed(owners) < owners, "enough other owners exist");
         }
     }
 

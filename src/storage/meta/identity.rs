@@ -126,7 +126,7 @@ pub enum IdentityError {
     Disk(#[from] DiskError),
     /// Both slots exist and both are corrupt.
     #[error(
-        "NODE.0 and NODE.1 are both damaged, so the member id is unknown; restore one of them from a backup, or move the data \
+        "NODE.0 and NODE.1 are both corrupt, so the member id is unknown; restore one of them from a backup, or move the data \
          directory aside and replace the member: `henge serve --replace MEMBER --from ADDR`"
     )]
     Damaged,

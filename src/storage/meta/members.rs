@@ -109,7 +109,7 @@ mod tests {
     }
 
     fn replay(members: &mut Members, record: &MemberRecord) {
-        with_logged_member(record, |logged| members.replay(&logged).expect("it makes sense"));
+        with_logged_member(record, |logged| members.replay(&logged).expect("the record is valid"));
     }
 
     #[test]
@@ -137,7 +137,7 @@ mod tests {
                 (LoggedMember { ended: &many, ..logged }, "it has 65 retired actors"),
             ];
             for (logged, expected) in wrong {
-                let reason = members.replay(&logged).expect_err("it makes no sense");
+                let reason = members.replay(&logged).expect_err("the record is invalid");
                 assert!(reason.contains(expected), "{reason}");
                 members.replay_or_warn(&logged);
             }

@@ -68,7 +68,7 @@ pub enum OpenError {
     Identity(#[from] IdentityError),
     /// A log exists without an identity.
     #[error(
-        "NODE.0 and NODE.1 are missing or damaged, but there is a log ({0}); restore NODE.0 or NODE.1 from a backup, or move the \
+        "NODE.0 and NODE.1 are missing or corrupt, but there is a log ({0}); restore NODE.0 or NODE.1 from a backup, or move the \
          data directory aside and replace the member: `henge serve --replace MEMBER --from ADDR`"
     )]
     Nameless(String),

@@ -45,7 +45,7 @@ impl PartialPartition {
         match record {
             Record::Entry { key, entry, gone, .. } => self.apply_entry(key, entry, gone),
             Record::Hint { since_ms, owed: targets, key, entry, .. } => {
-                let targets = decode_targets(targets).ok_or("its members are not in order")?;
+                let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
                 let hint = RecoveredHint { position, since_ms: *since_ms, targets, entry: Bytes::copy_from_slice(entry) };
                 self.hints.insert(Bytes::copy_from_slice(key), hint);
                 Ok(())

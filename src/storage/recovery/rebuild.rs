@@ -126,7 +126,7 @@ pub fn replace<D: Disk>(
     let mut rng = ChaCha8Rng::seed_from_u64(!options.seed);
     let first = newest_segment(disk)? + 1;
     let mut log = NewLog::begin(disk, options, &mut rng, (first, last))?;
-    let encoded = |change: &Change| rmp_serde::to_vec(change).expect("a change is plain data");
+    let encoded = |change: &Change| rmp_serde::to_vec(change).expect("a membership change always serializes");
     let changes = changes.iter().enumerate().map(|(index, change)| (index as u32, encoded(change))).collect();
     log.append_metadata(&changes, &BTreeMap::new(), &Members::default())?;
     let segment = log.finish()?;

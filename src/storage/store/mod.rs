@@ -219,7 +219,7 @@ impl Store {
     /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
     pub fn append_membership(&mut self, change: &Change) -> Position {
         assert!(self.index.membership().is_empty(), "a peer is formed once");
-        let bytes = rmp_serde::to_vec(change).expect("a change is plain data");
+        let bytes = rmp_serde::to_vec(change).expect("a membership change always serializes");
         let (position, _) = self.append(&Record::Membership { index: 0, change: &bytes });
         self.want_sync(position);
         let Change::Formed { cluster, .. } = change;

@@ -54,7 +54,7 @@ pub fn copy(disk: &MemoryDisk) -> MemoryDisk {
 pub fn manifest_of(disk: &MemoryDisk) -> Manifest {
     let copies = ManifestCopies::read(disk);
     assert!(copies.bad.is_empty() && copies.are_same, "{copies:?}");
-    copies.manifest.expect("it is there")
+    copies.manifest.expect("it exists")
 }
 
 impl Harness {
@@ -286,7 +286,7 @@ impl Harness {
 pub fn state(store: &Store) -> String {
     let mut text = format!("{:?}\n", store.index().membership());
     for (index, partition) in store.index().partitions().iter().enumerate() {
-        partition.trie().check().expect("the trie is sound");
+        partition.trie().check().expect("the trie is valid");
         let contexts: Vec<_> = partition
             .contexts()
             .iter()
@@ -297,10 +297,10 @@ pub fn state(store: &Store) -> String {
             })
             .collect();
         writeln!(text, "{index}: {:?} {:?} {contexts:?} {:?}", partition.clock(), partition.completeness(), partition.expiries())
-            .expect("it is a string");
+            .expect("writing to a String cannot fail");
         for (key, slot) in partition.trie().scan(&[], None) {
             let located = store.index().locate_with_dot(PartitionId(index as u16), &key);
-            writeln!(text, "  {key:?} {:x} {located:?}", slot.hash).expect("it is a string");
+            writeln!(text, "  {key:?} {:x} {located:?}", slot.hash).expect("writing to a String cannot fail");
         }
     }
     let hints: Vec<_> = store.index().hints().iter().collect();
@@ -308,9 +308,9 @@ pub fn state(store: &Store) -> String {
     let members: Vec<_> = store.members().collect();
     let fences: Vec<_> = store.fences().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
     let backlogs: Vec<_> = store.hint_backlogs().collect();
-    writeln!(text, "{hints:?} {backlogs:?} {due:?} {members:?} {fences:?}").expect("it is a string");
+    writeln!(text, "{hints:?} {backlogs:?} {due:?} {members:?} {fences:?}").expect("writing to a String cannot fail");
     let dedup: Vec<_> = store.checkpoints().dedup_log().encoded().collect();
-    writeln!(text, "{dedup:?} {:?} {}", store.repair().repaired(), store.digest()).expect("it is a string");
+    writeln!(text, "{dedup:?} {:?} {}", store.repair().repaired(), store.digest()).expect("writing to a String cannot fail");
     text
 }
 

@@ -78,7 +78,7 @@ impl Trie {
         reached[Kind::OVERFLOW.index()] += self.slabs.label_pieces(handle);
         if kind.is_leaf() {
             let fits = kind == leaf::kind_for(self.slabs.label_length(handle));
-            return if fits { Ok(()) } else { violation("a leaf's kind does not match its text") };
+            return if fits { Ok(()) } else { violation("a leaf's kind does not match its label") };
         }
         if !kind.is_inner() {
             return violation("dangling node handle");
@@ -87,7 +87,7 @@ impl Trie {
         if !terminal.is_null() {
             reached[terminal.kind().index()] += 1;
             if terminal.kind() != Kind::LEAF7 || self.slabs.label_length(terminal) != 0 {
-                return violation("the leaf of a key that ends at a node has a text");
+                return violation("the leaf of a key that ends at a node has a label");
             }
         }
         let bytes = self.slabs.get(handle);

@@ -136,7 +136,7 @@ impl TrieDecoder {
         if !self.root.is_null() {
             self.reach(self.root)?;
             if self.root.kind() == Kind::OVERFLOW {
-                return Err(BadTrie("the root is a text fragment"));
+                return Err(BadTrie("the root is an overflow slot"));
             }
         }
         for chunk in 0..self.used.len() {
@@ -161,7 +161,7 @@ impl TrieDecoder {
                 }
                 Ok(())
             })
-            .expect("nothing is refused");
+            .expect("the visitor never fails");
         }
     }
 
@@ -202,7 +202,7 @@ impl TrieDecoder {
         if !terminal.is_null() {
             self.reach(terminal)?;
             if terminal.kind() != Kind::LEAF7 || self.slabs.label_length(terminal) != 0 {
-                return Err(BadTrie("the leaf of a key that ends at a node has a text"));
+                return Err(BadTrie("the leaf of a key that ends at a node has a label"));
             }
             total = self.slabs.summary(terminal);
         } else if children.len() < 2 {
@@ -210,7 +210,7 @@ impl TrieDecoder {
         }
         for child in children {
             if child.kind() == Kind::OVERFLOW {
-                return Err(BadTrie("a node points to a text fragment"));
+                return Err(BadTrie("a node points to an overflow slot"));
             }
             total = total.combine(self.slabs.summary(child));
         }
@@ -224,20 +224,20 @@ impl TrieDecoder {
         let slot = self.slabs.get(handle);
         if slot[at] != label::LONG {
             let length = usize::from(slot[at]);
-            return if length <= fits { Ok(length) } else { Err(BadTrie("a text overflows its slot")) };
+            return if length <= fits { Ok(length) } else { Err(BadTrie("a label overflows its slot")) };
         }
         let length = usize::from(u16::from_le_bytes([slot[at + 1], slot[at + 2]]));
         if !(fits + 1..=KEY_BYTES_MAX).contains(&length) {
-            return Err(BadTrie("a long text has an invalid length"));
+            return Err(BadTrie("a long label has an invalid length"));
         }
         let mut piece = Handle::from_bits(u32_at(slot, at + 3));
         for _ in 0..length.div_ceil(label::OVERFLOW_LABEL_BYTES) {
             self.reach(piece)?;
             if piece.kind() != Kind::OVERFLOW {
-                return Err(BadTrie("a text continues in a slot that is not a text fragment"));
+                return Err(BadTrie("a label continues in a slot that is not an overflow slot"));
             }
             piece = Handle::from_bits(u32_at(self.slabs.get(piece), 0));
         }
-        if piece.is_null() { Ok(length) } else { Err(BadTrie("a text continues past its length")) }
+        if piece.is_null() { Ok(length) } else { Err(BadTrie("a label continues past its length")) }
     }
 }

@@ -69,7 +69,7 @@ impl Slabs {
                 None => index -= part.len(),
             }
         }
-        panic!("text index {index} is out of bounds")
+        panic!("label index {index} is out of bounds")
     }
 
     /// Strips the node's label from the front of `key`; `None` on mismatch. Runs at every step of a lookup.

@@ -345,6 +345,6 @@ impl Default for Trie {
 
 impl std::fmt::Debug for Trie {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Trie({} keys, sum {:016x})", self.len(), self.root_hash())
+        write!(f, "Trie({} keys, hash {:016x})", self.len(), self.root_hash())
     }
 }

@@ -144,8 +144,8 @@ fn random_operations_match_an_ordered_map() {
                 assert!(trie.scan(&[], None).eq(model.iter().map(|(key, slot)| (key.clone(), *slot))));
             }
         }
-        assert!(model.len() > 30, "manner {distribution} has kept only {} keys", model.len());
-        assert_eq!(shape(&trie), shape(&build(&model)), "the shape is that of a trie which never held anything else");
+        assert!(model.len() > 30, "distribution {distribution} has kept only {} keys", model.len());
+        assert_eq!(shape(&trie), shape(&build(&model)), "the shape is canonical");
     }
 }
 
@@ -188,7 +188,7 @@ fn place_is_valid_until_a_key_is_inserted_or_removed() {
         assert!(leaf_refs.iter().all(|(_, leaf_ref)| next.at(leaf_ref).is_none()));
         assert!(trie.scan(&[], None).eq(model.iter().map(|(key, slot)| (key.clone(), *slot))));
     }
-    assert!(valid > 500 && outdated > 500, "{valid} held, {outdated} did not");
+    assert!(valid > 500 && outdated > 500, "{valid} valid, {outdated} stale");
 }
 
 #[test]
@@ -350,12 +350,12 @@ fn deleting_all_keys_frees_memory() {
             for key in &keys {
                 trie.insert(key, rng.slot());
             }
-            assert!(trie.bytes() > empty + 1_000, "manner {distribution}, round {round}");
+            assert!(trie.bytes() > empty + 1_000, "distribution {distribution}, round {round}");
             for key in &keys {
                 trie.remove(key);
             }
             assert!(trie.is_empty());
-            assert!(trie.bytes() <= empty + 2_000, "manner {distribution}, round {round}: {} bytes are left", trie.bytes());
+            assert!(trie.bytes() <= empty + 2_000, "distribution {distribution}, round {round}: {} bytes are left", trie.bytes());
         }
     }
 }
@@ -386,7 +386,7 @@ fn per_key_memory_overhead_is_bounded() {
         }
         let beyond = trie.bytes() as u64 / bound - 16;
         let at_most = if bound == 10 { 500 } else { 50 };
-        assert!(beyond <= at_most, "{beyond} bytes a key beyond the key with {bound} keys");
+        assert!(beyond <= at_most, "{beyond} bytes of overhead per key with {bound} keys");
     }
 }
 
@@ -410,7 +410,7 @@ fn check_detects_wrong_summaries_and_leaked_slots() {
     assert!(wrong.check().is_err());
     let mut wrong = trie;
     wrong.slabs.label_replace(child, b"longer");
-    assert!(wrong.check().is_ok() && wrong.get(&[0, 7]).is_none(), "another text is another key, not a contradiction");
+    assert!(wrong.check().is_ok() && wrong.get(&[0, 7]).is_none(), "a changed label renames keys but violates no invariant");
 }
 
 /// Round-trips a trie through its checkpoint encoding.
@@ -446,7 +446,7 @@ fn serialized_trie_round_trips_and_stays_usable() {
             decoded.check().unwrap();
             assert_eq!(shape(&decoded), shape(&trie));
             assert!(decoded.scan(&[], None).eq(model.iter().map(|(key, slot)| (key.clone(), *slot))));
-            assert_eq!(decoded.bytes().abs_diff(trie.bytes()) / 4_096, 0, "it takes the same memory but for the tables");
+            assert_eq!(decoded.bytes().abs_diff(trie.bytes()) / 4_096, 0, "memory use differs only in table capacity");
             trie = decoded;
         }
     }

@@ -134,7 +134,7 @@ fn limits_reject_only_new_or_growing_hints() {
     let hint = Hint::new(b"key", &entry, b"", vec![MemberId(1)], 5);
     let bytes = hint.bytes;
     hints.set(&hint_key(0, 1), Hint { position: Position(1), ..hint }, entry.dots());
-    assert!(hints.is_full() && hints.would_overflow(None, 1), "one is enough");
+    assert!(hints.is_full() && hints.would_overflow(None, 1), "the count limit is 1");
     assert!(!hints.would_overflow(Some(bytes), bytes) && !hints.would_overflow(Some(bytes), 100));
     assert!(hints.would_overflow(Some(bytes), 101));
     assert_eq!(

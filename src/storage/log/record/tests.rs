@@ -68,7 +68,7 @@ fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
     let mut batch = BytesMut::new();
     simple.iter().for_each(|record| Batch::push(&mut batch, record));
     simple.iter().for_each(&mut visit);
-    visit(&Record::Batch(Batch::new(&batch).expect("it was made by push")));
+    visit(&Record::Batch(Batch::new(&batch).expect("the batch is valid")));
     visit(&Record::Mark { durable, start: Start(epoch), clean: *flag });
     visit(&Record::Seal { durable, next: epoch });
 }
@@ -133,7 +133,7 @@ fn unknown_kinds_and_flags_are_distinguished_from_malformed_bodies() {
         assert_eq!(Record::decode(kind, &[]), Err(Malformed::Unknown { kind, flags: 0 }));
     }
     assert_eq!(Record::decode(kind::ENTRY, &[0x84]), Err(Malformed::Unknown { kind: kind::ENTRY, flags: 0x84 }));
-    assert_eq!(Record::decode(kind::HINT, &[0, 0, 0, 0, 0]), Err(Malformed::Body { kind: kind::HINT }), "owed to nobody");
+    assert_eq!(Record::decode(kind::HINT, &[0, 0, 0, 0, 0]), Err(Malformed::Body { kind: kind::HINT }), "a hint needs a target");
     assert_eq!(Record::decode(kind::ENTRY, &[0, 1, 1, 9]), Err(Malformed::Body { kind: kind::ENTRY }));
 }
 

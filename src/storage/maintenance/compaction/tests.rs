@@ -51,7 +51,7 @@ fn moved_records_survive_a_crash_at_any_point() {
             dropped.set(
                 dropped.get() + u64::from(harness.disk.files("log/").first().is_some_and(|(path, _)| !path.ends_with("01.seg"))),
             );
-            let checked = check(&harness.disk).expect("it can be looked at");
+            let checked = check(&harness.disk).expect("the check runs");
             prop_assert_eq!(&checked.findings, &vec![]);
             harness.restart();
             assert_counted(&harness.store);
@@ -60,7 +60,7 @@ fn moved_records_survive_a_crash_at_any_point() {
     });
     assert!(
         moved.get() > 100_000 && dropped.get() > 20,
-        "{} bytes moved, {} logs without their beginning",
+        "{} bytes moved, {} logs whose first segment was dropped",
         moved.get(),
         dropped.get()
     );
@@ -107,16 +107,16 @@ fn throttled_compaction_keeps_up_with_writes() {
         }
     }
     let (garbage, live) = (harness.store.garbage(), harness.store.index().live_bytes());
-    println!("{scanned} pieces after {scanning_writes} of 4,000 writes; {garbage} bytes of garbage beside {live}");
+    println!("{scanned} pieces after {scanning_writes} of 4,000 writes; {garbage} bytes of garbage, {live} live");
     assert!(scanned > 1_000 && scanned < 4 * scanning_writes, "{scanned} pieces after {scanning_writes} writes");
-    assert!(garbage < live + 100_000, "{garbage} bytes of garbage beside {live}");
+    assert!(garbage < live + 100_000, "{garbage} bytes of garbage, {live} live");
     assert_counted(&harness.store);
 
-    assert!(harness.store.take_background_job(harness.ms, 0).is_none(), "it waits for more writes, or until there are none");
+    assert!(harness.store.take_background_job(harness.ms, 0).is_none(), "throttled compaction waits for more writes or idleness");
     harness.store.on_space_measured(0);
     harness.store.on_wake();
     let next = harness.store.take_background_job(harness.ms, 0);
-    assert!(matches!(next, Some(DiskJob::Gather(_))), "on a full disk it waits for nothing: {next:?}");
+    assert!(matches!(next, Some(DiskJob::Gather(_))), "a full disk lifts the throttle: {next:?}");
 }
 
 #[test]
@@ -130,8 +130,8 @@ fn idle_store_checkpoints_to_reclaim_garbage() {
     }
     harness.work(3);
     let under_load = harness.store.garbage();
-    assert!(under_load > 150_000, "no image knows of it yet: {under_load}");
-    let wake = harness.store.next_wake().expect("it wants to be woken for it");
+    assert!(under_load > 150_000, "garbage stays until the next checkpoint: {under_load}");
+    let wake = harness.store.next_wake().expect("a compaction timer is set");
     assert!(wake <= harness.store.flush().active_ms() + QUIET_MS_MAX, "in {} ms", wake - harness.store.flush().active_ms());
     // Repeat, because the store also writes its own WAL marks in between.
     for _ in 0..3 {
@@ -158,13 +158,10 @@ fn idle_compaction_terminates() {
         harness.run_until_idle();
     }
     let (garbage, live) = (harness.store.garbage(), harness.store.index().live_bytes());
-    assert!(garbage <= live / 10, "{garbage} bytes beside {live}");
+    assert!(garbage <= live / 10, "{garbage} bytes of garbage, {live} live");
     let (written_bytes, checkpoint_bytes) = (harness.store.checkpoints().written_bytes(), harness.store.checkpoint_bytes());
-    assert!(
-        written_bytes <= 3 * checkpoint_bytes,
-        "images of {checkpoint_bytes} bytes were made anew until that came to {written_bytes}"
-    );
-    assert!(harness.store.next_wake().is_none_or(|wake| wake > harness.ms + 1_000), "it has come to rest");
+    assert!(written_bytes <= 3 * checkpoint_bytes, "wrote {written_bytes} bytes for a checkpoint of {checkpoint_bytes}");
+    assert!(harness.store.next_wake().is_none_or(|wake| wake > harness.ms + 1_000), "maintenance has finished");
     assert_counted(&harness.store);
 }
 
@@ -182,10 +179,10 @@ fn idle_store_reclaims_garbage_despite_high_checkpoint_cost() {
     }
     assert!(
         !harness.store.compaction().has_spare_io(harness.store.log(), harness.store.checkpoints()),
-        "its images have cost more than they may at rest"
+        "checkpoints have used up the idle I/O budget"
     );
     let under_load = harness.store.garbage();
-    assert!(under_load > 40_000, "more is let be while it is written to: {under_load}");
+    assert!(under_load > 40_000, "more garbage is tolerated under load: {under_load}");
     for _ in 0..3 {
         harness.sleep(2 * QUIET_MS_MAX);
         harness.run_until_idle();
@@ -206,11 +203,11 @@ fn either_identity_slot_suffices_after_segments_are_dropped() {
             harness.work(3);
         }
         harness.run_until_idle();
-        assert_ne!(first_segment(&harness), first, "start {generation} has let go what the one before it had");
+        assert_ne!(first_segment(&harness), first, "generation {generation} drops its predecessor's segments");
         for slot in ["NODE.0", "NODE.1"] {
             let disk = copy(&harness.disk);
             disk.flip(slot, 50);
-            assert_eq!(state(&open(&disk, 900).0), state(&harness.store), "start {generation} without {slot}");
+            assert_eq!(state(&open(&disk, 900).0), state(&harness.store), "generation {generation} without {slot}");
         }
         harness.restart();
     }
@@ -226,13 +223,13 @@ fn put_value(harness: &mut Harness, key: &Bytes, value: Bytes) {
     let dot = harness.store.issue_dots(PARTITION, 1);
     let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(1), expiry_ms: 0 };
     let entry = pack(&Entry::new(vec![version], harness.store.clock(PARTITION).clone()));
-    harness.with_reads(|store| store.apply(PARTITION, key, &entry, None)).expect("it is taken in");
+    harness.with_reads(|store| store.apply(PARTITION, key, &entry, None)).expect("the entry is applied");
 }
 
 fn remove(harness: &mut Harness, key: &Bytes) {
-    let seen = harness.store.read_dots(PARTITION, key).expect("its dot stands in its slot").0.dots().collect();
+    let seen = harness.store.read_dots(PARTITION, key).expect("a plain dot needs no disk read").0.dots().collect();
     let removal = pack(&Entry::new(Vec::new(), seen));
-    harness.with_reads(|store| store.apply(PARTITION, key, &removal, None)).expect("it is taken in");
+    harness.with_reads(|store| store.apply(PARTITION, key, &removal, None)).expect("the entry is applied");
 }
 
 #[test]
@@ -260,7 +257,7 @@ fn concurrent_scan_and_copy_lose_no_records() {
             }
         }
     }
-    println!("{overlapping} steps with both under way, {while_full} after a copy for which there was no room");
+    println!("{overlapping} steps with scan and copy in flight, {while_full} after a copy hit a full disk");
     assert!(overlapping > 20 && while_full > 0, "{overlapping} {while_full}");
     harness.disk.set_capacity(0);
     harness.run_until_idle();
@@ -268,7 +265,7 @@ fn concurrent_scan_and_copy_lose_no_records() {
     for _ in 0..2 {
         for (number, round) in written.iter().enumerate() {
             let key = Bytes::from(format!("key {number}"));
-            let (entry, _) = harness.with_reads(|store| store.read(PARTITION, &key)).expect("it can be read");
+            let (entry, _) = harness.with_reads(|store| store.read(PARTITION, &key)).expect("the read succeeds");
             assert_eq!(entry.versions().first().map(|version| &version.value), Some(&value(*round)), "key {number}");
         }
         harness.restart();
@@ -298,7 +295,7 @@ fn full_disk_accepts_deletes_and_recovers_space() {
         assert!(written > 600 && left > 32 << 10, "round {round}: {written} keys, {left} bytes are left");
         // Delete across the whole WAL, so that no segment empties without compaction.
         for (number, key) in keys[..written].iter().enumerate().filter(|(number, _)| number % 3 == round) {
-            assert!(harness.store.accepts_deletes(), "round {round}: key {number} cannot be removed");
+            assert!(harness.store.accepts_deletes(), "round {round}: key {number} cannot be deleted");
             remove(&mut harness, key);
             harness.work(20);
         }

@@ -24,13 +24,13 @@ fn rounds(harness: &mut Harness, count: u64) {
         }
         harness.work(1);
     }
-    panic!("a round does not end: {:?}", harness.store.scrub_metrics());
+    panic!("the scrub round did not finish: {:?}", harness.store.scrub_metrics());
 }
 
 /// A live key whose record is only on disk.
 fn oldest_key(harness: &Harness) -> ((PartitionId, Bytes), LostRecord) {
     let (listed, _) = harness.store.list(&[1], b"user:", &[], 100);
-    let lost = |key: &[u8]| harness.store.lost_record(PartitionId(1), key).expect("it is listed");
+    let lost = |key: &[u8]| harness.store.lost_record(PartitionId(1), key).expect("a listed key is live");
     let keys = listed.into_iter().map(|listed| ((PartitionId(1), Bytes::from(listed.key.clone())), lost(&listed.key)));
     keys.min_by_key(|(_, lost)| lost.location).expect("there are keys")
 }
@@ -54,9 +54,12 @@ fn a_corrupt_file_outside_the_log_is_rewritten_from_memory() {
         harness.disk.flip(&path, 40);
         rounds(&mut harness, 3);
         assert!(harness.store.scrub_metrics().damaged > 0, "{path}");
-        let files = verify_files(&harness.disk, harness.store.actor()).expect("it can be read");
+        let files = verify_files(&harness.disk, harness.store.actor()).expect("the read succeeds");
         assert!(files.len() > 5 && files.iter().all(|(.., bad)| bad.is_none()), "{path}: {files:?}");
-        assert!(slots(&harness.disk).expect("they can be read").iter().all(|(_, is_intact)| *is_intact != Some(false)), "{path}");
+        assert!(
+            slots(&harness.disk).expect("the slots are readable").iter().all(|(_, is_intact)| *is_intact != Some(false)),
+            "{path}"
+        );
         let before = harness.store.digest();
         let (store, found) = open(&harness.disk, 905);
         assert_eq!((found.is_checkpoint_hurt, store.digest()), (false, before), "{path}");
@@ -81,11 +84,11 @@ fn findings_do_not_depend_on_slice_size() {
     let harness = with_checkpoint();
     let (_, lost) = oldest_key(&harness);
     let id = lost.location.segment;
-    let job = harness.store.log().scan_job(id).expect("it is there");
+    let job = harness.store.log().scan_job(id).expect("it exists");
     let scan = |bytes_max: u64| {
         let (mut ranges, mut from, mut slices) = (Vec::new(), None, 0);
         loop {
-            let found = scan_segment(&harness.disk, &ScanSegment { from, bytes_max, ..job.clone() }).expect("it can be read");
+            let found = scan_segment(&harness.disk, &ScanSegment { from, bytes_max, ..job.clone() }).expect("the read succeeds");
             let SegmentFindings { gaps: slice_ranges, next, is_open, is_header_worn } = found;
             assert!(!is_open && !is_header_worn);
             ranges.extend(slice_ranges);

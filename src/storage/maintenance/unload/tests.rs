@@ -28,7 +28,7 @@ fn unloading_preserves_state_and_accounting() {
             unloaded.set(unloaded.get() + harness.idle());
             runs_seen.set(runs_seen.get() + 1);
             prop_assert_eq!((harness.store.digest(), harness.store.index().live_bytes()), (digest, live));
-            prop_assert_eq!(kept(&harness), memory, "nobody else gets their room");
+            prop_assert_eq!(kept(&harness), memory, "unloaded partitions keep their memory reservation");
             if number % 3 == 2 {
                 harness.restart();
             }
@@ -37,7 +37,7 @@ fn unloading_preserves_state_and_accounting() {
         }
         Ok(())
     });
-    assert!(unloaded.get() * 2 > runs_seen.get(), "{} partitions went in {} lives", unloaded.get(), runs_seen.get());
+    assert!(unloaded.get() * 2 > runs_seen.get(), "{} partitions unloaded in {} runs", unloaded.get(), runs_seen.get());
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn partitions_in_use_stay_loaded() {
         harness.store.unload_unused(harness.ms, true);
     }
     assert!(harness.store.is_loaded(used) && !harness.store.is_loaded(other));
-    assert!(!harness.store.ensure_loaded(other), "they are on their way");
+    assert!(!harness.store.ensure_loaded(other), "the load is still pending");
     harness.run_until_idle();
     assert!(harness.store.ensure_loaded(other));
 }
@@ -66,12 +66,12 @@ fn a_restart_recovers_an_unloaded_partition_with_a_corrupt_checkpoint_file() {
     assert!(harness.idle() > 0);
     let partition = PartitionId(1);
     let path = checkpoint_path(harness.store.checkpoints().named(2).number);
-    let (_, mut bytes) = harness.disk.files(&path).pop().expect("its image is there");
+    let (_, mut bytes) = harness.disk.files(&path).pop().expect("the checkpoint file exists");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 4;
     harness.disk.put(&path, bytes);
     assert!(!harness.store.ensure_loaded(partition));
-    let job = harness.store.take_background_job(harness.ms, 0).expect("it is to be loaded");
+    let job = harness.store.take_background_job(harness.ms, 0).expect("a load is scheduled");
     assert!(matches!(job, DiskJob::Load(_)));
     let event = harness.store.on_disk(execute(&harness.disk, &mut harness.files, job));
     assert!(matches!(&event, DiskEvent::Lost { reason } if reason.contains(&path)), "{event:?}");

@@ -56,7 +56,7 @@ fn checkpoint_path_of(disk: &MemoryDisk, partition: u16) -> String {
 
 fn keys(store: &Store, partition: u16) -> Vec<(Vec<u8>, LostRecord)> {
     let (listed, _) = store.list(&[partition], &[], &[], 10_000);
-    let lost = |key: &[u8]| store.lost_record(PartitionId(partition), key).expect("it is listed");
+    let lost = |key: &[u8]| store.lost_record(PartitionId(partition), key).expect("a listed key is live");
     listed.into_iter().map(|listed| (listed.key.clone(), lost(&listed.key))).collect()
 }
 
@@ -74,7 +74,7 @@ fn a_corrupt_checkpoint_file_rebuilds_only_its_partition_from_the_remaining_log(
         }
         let (store, recovery) = open(&disk, 901);
         assert_eq!((recovery.lost_partitions, recovery.has_images, recovery.is_checkpoint_hurt), (1, true, true));
-        assert_eq!(disk.files("quarantine/").len(), usize::from(!is_missing), "the bad file is kept for a look");
+        assert_eq!(disk.files("quarantine/").len(), usize::from(!is_missing), "the corrupt file is quarantined");
         assert_eq!(store.actor(), harness.store.actor());
         for other in (0..PARTITIONS).filter(|other| *other != partition) {
             assert_eq!(store.summary(PartitionId(other)), harness.store.summary(PartitionId(other)));
@@ -83,17 +83,17 @@ fn a_corrupt_checkpoint_file_rebuilds_only_its_partition_from_the_remaining_log(
         }
         assert!(!store.is_complete(PartitionId(partition)));
         let (before, after) = (keys(&harness.store, partition), keys(&store, partition));
-        assert!(!after.is_empty() && after.len() <= before.len(), "some are left: {} of {}", after.len(), before.len());
+        assert!(!after.is_empty() && after.len() <= before.len(), "keys recovered: {} of {}", after.len(), before.len());
         forgotten += before.len() - after.len();
         for (key, lost) in &before {
             match after.iter().find(|(other, _)| other == key) {
-                Some((_, left)) => assert_eq!(left.hash, lost.hash, "what is left is the last state of its key"),
+                Some((_, left)) => assert_eq!(left.hash, lost.hash, "a recovered key has its latest state"),
                 // A lost dot in the clock would mark a version as deleted that other owners still hold.
                 None => assert!(lost.dot.is_none_or(|dot| !store.clock(PartitionId(partition)).contains(dot)), "{key:?}"),
             }
         }
     }
-    assert!(forgotten > 0, "some keys stood in the images alone");
+    assert!(forgotten > 0, "some keys existed only in the checkpoint");
 }
 
 #[test]
