@@ -218,8 +218,8 @@ impl BlockCursor {
     }
 }
 
-/// Reads about `bytes_max` bytes of blocks starting at `cursor`. Returns the header and where to resume, or `None` at the end of the
-/// file.
+/// Reads about `bytes_max` bytes of blocks starting at `cursor`. Returns the header and where to resume, or `None` at the end of
+/// the file.
 pub(in crate::storage) fn read_blocks<D: Disk>(
     disk: &D,
     file: &D::File,

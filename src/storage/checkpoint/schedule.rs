@@ -150,7 +150,7 @@ pub(in crate::storage) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Creates the state after recovery, which loaded `verify_files` and replayed `read_bytes` of WAL.
+    /// Creates the state after recovery, which loaded `files` and replayed `read_bytes` of WAL.
     pub fn new(files: Vec<ManifestEntry>, dirty: DirtyParts, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
         Checkpoints {
             file_bytes: files.iter().map(|entry| entry.bytes).sum(),

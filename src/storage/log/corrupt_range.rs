@@ -1,4 +1,4 @@
-//! Corrupt ranges of the log (`CorruptRange`), each bounded by readable records, and the online segment scan (`scan_segment`) that finds them.
+//! Corrupt ranges of the log, each bounded by readable records, and the online segment scan that finds them.
 //!
 //! A range includes the LSNs of the lost records, and thus where the log resumes. Once their live data has been rewritten, a
 //! [`Record::Healed`](crate::storage::Record::Healed) is logged, which lets recovery skip exactly that range.

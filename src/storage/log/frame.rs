@@ -43,7 +43,7 @@ pub(in crate::storage) fn encode_unstamped(out: &mut BytesMut, record: &Record<'
     padded(length)
 }
 
-/// Fast path of `encode_unstamped` for a [`Record::Entry`] without `gone` or `dedup_entry`. The two slices of `entry` are concatenated.
+/// Fast path of `encode_unstamped` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
 #[inline(always)]
 pub(in crate::storage) fn put_entry(out: &mut BytesMut, partition_epoch: (u16, u32), key: &[u8], entry: [&[u8]; 2]) -> usize {
     let mut head = StackBuffer::default();

@@ -186,8 +186,8 @@ impl SegmentPool {
         self.full_until.filter(|_| self.preparing.is_none())
     }
 
-    /// Removes an obsolete segment. Returns true if it is kept for recycling, which `may_recycle` permits; otherwise the caller must
-    /// delete its file.
+    /// Removes an obsolete segment. Returns true if it is kept for recycling, which `may_recycle` permits; otherwise the caller
+    /// must delete its file.
     pub fn release(&mut self, id: u32, may_recycle: bool) -> bool {
         let segment = self.segments.remove(&id).expect("the segment exists");
         self.firsts.remove(&id);

@@ -1,6 +1,6 @@
 //! Log record types and the encoding of their bodies. See [`frame`](crate::storage::log::frame) for the framing.
 //!
-//! A small entry record (no `dedup_entry`, no `gone`) adds 22 bytes plus padding to its key and packed entry, frame included.
+//! A small entry record (no `retry`, no `gone`) adds 22 bytes plus padding to its key and packed entry, frame included.
 
 use super::corrupt_range::CorruptRange;
 use super::frame::FRAME_BYTES;
@@ -69,7 +69,7 @@ pub enum Record<'a> {
         /// Creation time in Unix milliseconds.
         since_ms: u64,
         /// The hint targets: 16 bytes each, big-endian, sorted, never empty.
-        targets: &'a [u8],
+        owed: &'a [u8],
         /// The key.
         key: &'a [u8],
         /// The packed entry.

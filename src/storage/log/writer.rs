@@ -161,7 +161,7 @@ impl Log {
         self.append_by(|chunk, salt| frame::encode_unstamped(chunk, record, salt))
     }
 
-    /// Fast path of `append` for a [`Record::Entry`] without `gone` or `dedup_entry`. The two slices of `entry` are concatenated.
+    /// Fast path of `append` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
     #[inline]
     pub(in crate::storage) fn append_entry(&mut self, partition: u16, key: &[u8], entry: [&[u8]; 2]) -> Result<Appended, TooLarge> {
         self.append_by(|chunk, _| frame::put_entry(chunk, (partition, 0), key, entry))

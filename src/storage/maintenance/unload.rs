@@ -79,7 +79,7 @@ impl Unloader {
     pub fn take_load(&mut self, checkpoints: &Checkpoints, identity: &Identity) -> Option<LoadPartition> {
         let (partition, is_in_flight) = self.pending.iter_mut().find(|(_, is_in_flight)| !**is_in_flight)?;
         *is_in_flight = true;
-        let entry = checkpoints.named(usize::from(partition.0) + 1);
+        let entry = checkpoints.entry(usize::from(partition.0) + 1);
         Some(LoadPartition { partition: *partition, entry, actor: identity.actor })
     }
 

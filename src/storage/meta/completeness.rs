@@ -71,7 +71,7 @@ impl ReplicaCompleteness {
         }
     }
 
-    /// Encodes `partners` for a log record.
+    /// Encodes `compared` for a log record.
     pub(in crate::storage) fn encoded(&self) -> Vec<u8> {
         match self {
             ReplicaCompleteness::Complete => Vec::new(),

@@ -1,13 +1,13 @@
 //! Log recovery: reads the log in order and, at the first bad record, determines whether it was ever durable.
 //!
-//! * **Corruption** (`LogCorruption`): a later mark or seal records it as durable, or a later segment has records (its predecessor was synced
-//!   first). Recovery changes nothing and returns an error with the file and offset.
+//! * **Corruption** (`LogCorruption`): a later mark or seal records it as durable, or a later segment has records (its predecessor
+//!   was synced first). Recovery changes nothing and returns an error with the file and offset.
 //! * **Torn tail**: there is no such proof. The write was interrupted and never reported as durable, so it is discarded. The log
 //!   continues in a *new* segment, whose first record reuses the first discarded LSN. That LSN defines the end of the old segment
 //!   from then on; the torn bytes stay on disk and are ignored.
 //!
-//! Corruption that was repaired online is skipped (see `repaired`), but only the exact range in the repair record, and only if replay
-//! reaches that record with the same state that the store had when writing it.
+//! Corruption that was repaired online is skipped (see `repair_marker`), but only the exact range in the repair record, and only if
+//! replay reaches that record with the same state that the store had when writing it.
 //!
 //! After a process crash, records in the last segment that no mark proves durable may exist only in the page cache. After a failed
 //! sync their pages may even be marked clean and never reach the disk. Recovery therefore rewrites them unchanged and syncs. A

@@ -62,8 +62,8 @@ impl Store {
         rest.is_subset_of(context)
     }
 
-    /// Reads an entry with its context relative to `base_clock`: their union is the full causal context. `base_clock` must be the current
-    /// or an earlier value of this partition's clock.
+    /// Reads an entry with its context relative to `base_clock`: their union is the full causal context. `base_clock` must be the
+    /// current or an earlier value of this partition's clock.
     pub fn read_relative_to(&mut self, partition: PartitionId, key: &[u8], base_clock: &Seen) -> Result<Entry, StoreError> {
         let (mut entry, _) = self.read(partition, key)?;
         entry.fill(self.clock(partition));

@@ -53,7 +53,7 @@ pub struct HintBacklog {
 }
 
 impl Store {
-    /// Stores an entry as a hint for the targets in `targets`, merging entry and targets with any existing hint. `wall_ms` is the
+    /// Stores an entry as a hint for `targets`, merging entry and targets with any existing hint. `wall_ms` is the
     /// current time. The result reports no versions, since a fallback node does not know the key's full state.
     ///
     /// # Errors

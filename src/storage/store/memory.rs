@@ -16,7 +16,8 @@ impl Store {
         self.budget.is_accounting_due(self.log.appended_bytes())
     }
 
-    /// Recomputes memory usage and gives the remainder to the cache. `external_bytes` is the process's usage outside the store, in bytes.
+    /// Recomputes memory usage and gives the remainder to the cache. `external_bytes` is the process's usage outside the store, in
+    /// bytes.
     pub fn account_memory(&mut self, external_bytes: usize) {
         let sizes = self.index.partitions().iter().map(Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));

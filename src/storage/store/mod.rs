@@ -372,8 +372,8 @@ impl Store {
     }
 
     /// Writes a locally coordinated value with a new dot and the partition clock as its context. Returns the dot, the packed entry
-    /// to replicate, and the LSN that must be durable before the ack. Sets the dot in `dedup_entry`. Requires [`Store::can_put_plain`],
-    /// and `current` fresh from [`Store::plain_state`].
+    /// to replicate, and the LSN that must be durable before the ack. Sets the dot in `dedup_entry`. Requires
+    /// [`Store::can_put_plain`], and `current` fresh from [`Store::plain_state`].
     pub fn put_plain(
         &mut self,
         partition: PartitionId,
@@ -504,7 +504,7 @@ impl Store {
         self.append(&Record::Entry { partition: partition.0, epoch: 0, key, entry, gone: &gone, retry: dedup_entry })
     }
 
-    /// Logs a plain entry without `gone` or `dedup_entry`.
+    /// Logs a plain entry without `gone` or `retry`.
     #[inline]
     fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Position, Location) {
         let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);

@@ -5,7 +5,7 @@ use super::{Summary, Trie, leaf, node};
 
 /// A violated trie invariant, caused by a bug or faulty memory.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the trie is inconsistent at the key prefix {prefix:02x?}: {message}; load the partition again")]
+#[error("the trie is inconsistent at the key prefix {prefix:02x?}: {what}; load the partition again")]
 pub struct InvariantViolation {
     /// The key prefix of the offending node.
     pub prefix: Vec<u8>,

@@ -11,9 +11,9 @@
 //! | `label`, `leaf`, `node` | byte layouts of labels, leaves and inner nodes |
 //! | `insert`, `remove` | updates, each along a single path |
 //! | `scan` | ordered iteration from any key |
-//! | `nibbles`, `compare` | 16-way descent for anti-entropy |
+//! | `nibbles`, `merkle` | 16-way descent for anti-entropy |
 //! | `check` | invariant checks |
-//! | `decoded` | serialization for checkpoints |
+//! | `codec` | serialization for checkpoints |
 //!
 //! All traversals are iterative, since a 4,096-byte key can be 4,096 nodes deep.
 

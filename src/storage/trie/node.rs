@@ -7,7 +7,7 @@
 //! Map32…128 28 bitmap 256 bits | 60 ranks [u8; 4] | 64 handles [u32; 32, 64 or 128], by rank
 //! Node256   28 handles [u32; 256], by byte
 //! ```
-//! `count` and `hash` (the Merkle hash) summarize the subtree. `terminal` is the leaf of the key that ends at this node, which allows one
+//! `count` and the Merkle `hash` summarize the subtree. `terminal` is the leaf of the key that ends at this node, which allows one
 //! key to be a prefix of another. Children are sorted by byte. `ranks` holds the number of bits set before each 64-bit word of the
 //! bitmap.
 //!

@@ -65,7 +65,7 @@ fn a_restart_recovers_an_unloaded_partition_with_a_corrupt_checkpoint_file() {
     harness.unload();
     assert!(harness.idle() > 0);
     let partition = PartitionId(1);
-    let path = checkpoint_path(harness.store.checkpoints().named(2).number);
+    let path = checkpoint_path(harness.store.checkpoints().entry(2).number);
     let (_, mut bytes) = harness.disk.files(&path).pop().expect("the checkpoint file exists");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 4;
