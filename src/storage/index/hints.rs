@@ -252,8 +252,8 @@ impl Hints {
 
     /// Removes the hints of all matching partitions.
     pub fn clear_partitions(&mut self, is_match: impl Fn(PartitionId) -> bool) {
-        let places: Vec<HintKey> = self.hints.keys().filter(|hint_key| is_match(hint_key.0)).cloned().collect();
-        places.iter().for_each(|hint_key| drop(self.remove(hint_key)));
+        let keys: Vec<HintKey> = self.hints.keys().filter(|hint_key| is_match(hint_key.0)).cloned().collect();
+        keys.iter().for_each(|hint_key| drop(self.remove(hint_key)));
     }
 
     pub fn set_bounds(&mut self, bytes_max: u64, count_max: usize) {

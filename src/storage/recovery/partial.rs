@@ -5,7 +5,7 @@
 //! because they may include dots whose entries were only in the checkpoint file. The partition is reset to incomplete, the
 //! recovered entries are applied like replicated writes with only their explicit contexts, and anti-entropy restores the rest.
 //!
-//! **The actor is kept.** A log with a hole needs a new actor (`renewal`) because anything may have been lost. Here only one
+//! **The actor is kept.** A log with a hole needs a new actor (`rebuild`) because anything may have been lost. Here only one
 //! partition's entries and clock are lost, as when a replica is dropped, and the three guarantees tied to an actor still hold:
 //! * *A dot identifies one value.* Counters derive from the generation, which is synced to the `NODE` files before any write. No
 //!   later generation reissues a dot, whatever the clock has lost (mutants `no_start`, `drop_counter`).

@@ -264,7 +264,7 @@ impl<D: Disk> Scanner<'_, D> {
             let proof = "a segment is started only after all earlier records are durable".into();
             return Err(self.corruption(info.id, HEADER_BYTES, found, proof));
         }
-        // First LSNs strictly increase, except after an interrupted log rebuild; see `renewal`.
+        // First LSNs strictly increase, except after an interrupted log rebuild; see `rebuild`.
         if let Some((id, next_first)) = next.filter(|next| next.1 <= first) {
             let found = format!("record {}", next_first.0);
             let proof = format!("{} begins with record {}", segment_path(info.id), first.0);

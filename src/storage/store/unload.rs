@@ -8,9 +8,9 @@ impl Store {
     /// reported by [`DiskEvent::Loaded`](crate::storage::DiskEvent::Loaded).
     #[inline]
     pub fn ensure_loaded(&mut self, partition: PartitionId) -> bool {
-        let place = self.index.partition_mut(partition);
-        place.mark_used();
-        place.is_loaded() || self.request_load(partition)
+        let state = self.index.partition_mut(partition);
+        state.mark_used();
+        state.is_loaded() || self.request_load(partition)
     }
 
     /// Like `ensure_loaded` for several partitions, ignoring those that do not exist.

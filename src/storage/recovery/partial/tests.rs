@@ -125,10 +125,10 @@ fn partial_recovery_survives_a_crash_at_each_stage() {
 #[test]
 fn two_corrupt_partition_files_lose_two_partitions_but_no_metadata() {
     let (harness, disk) = with_truncated_log();
-    let tables = checkpoint_path(manifest_of(&disk).entries[&Part::Global].number);
+    let global = checkpoint_path(manifest_of(&disk).entries[&Part::Global].number);
     disk.flip(&checkpoint_path_of(&disk, 0), 300);
     disk.flip(&checkpoint_path_of(&disk, 2), 300);
-    disk.flip(&tables, 100);
+    disk.flip(&global, 100);
     disk.flip("checkpoint/MANIFEST.1", 70);
     let (store, recovery) = open(&disk, 901);
     assert_eq!((recovery.lost_partitions, store.membership() == harness.store.membership()), (2, true));
