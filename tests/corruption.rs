@@ -71,7 +71,7 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
     assert_eq!(code, Some(4), "{stderr}");
     assert_contains(
         &stderr,
-        &[&name, "is damaged", &format!("it has {} bytes", end - 101), "its header specifies", "Nothing was changed"],
+        &[&name, "is corrupt", &format!("it has {} bytes", end - 101), "its header specifies", "Nothing was changed"],
     );
     assert!(read_segments(peer) == before, "a failed startup changed the log");
 
@@ -84,7 +84,7 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
         let (code, stderr) = peer.run_until_exit().await;
         assert_eq!(code, Some(4), "{stderr}");
         let advice = ["Nothing was changed", "restore the file from a backup", "henge serve --quarantine"];
-        assert_contains(&stderr, &[&name, "is damaged at byte", "expected record", "found", "so this is not a torn write"]);
+        assert_contains(&stderr, &[&name, "is corrupt at byte", "expected record", "found", "so this is not a torn write"]);
         assert_contains(&stderr, &advice);
         let offset: usize =
             stderr.split("at byte ").nth(1).and_then(|rest| rest.split(':').next()?.parse().ok()).expect("an offset");
@@ -97,7 +97,7 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
     let dir = peer.dir.clone();
     let report = check(dir.clone()).await;
     assert_eq!(report.code, Some(6), "{}", report.stderr);
-    assert_contains(&report.stdout, &[&format!("DAMAGED {name}: bytes "), "are damaged: a ", "DAMAGED log: startup would fail"]);
+    assert_contains(&report.stdout, &[&format!("DAMAGED {name}: bytes "), "are corrupt: a ", "DAMAGED log: startup would fail"]);
     std::fs::write(&path, &intact).expect("written");
     let report = check(dir).await;
     assert_eq!(report.code, Some(0), "{}", report.stdout);
@@ -133,7 +133,7 @@ async fn a_quarantined_log_is_repaired_from_replicas_while_reads_stay_correct() 
     std::fs::write(&path, &bytes).expect("written");
     let (code, stderr) = cluster.peers[0].run_until_exit().await;
     assert_eq!(code, Some(4), "{stderr}");
-    assert_contains(&stderr, &["is damaged at byte", "henge serve --quarantine"]);
+    assert_contains(&stderr, &["is corrupt at byte", "henge serve --quarantine"]);
 
     cluster.peers[0].arguments = vec!["--quarantine".into()];
     cluster.peers[0].start().await;

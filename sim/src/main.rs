@@ -5,7 +5,7 @@ mod cli;
 use clap::{Args, Parser, Subcommand};
 use cli::seeds::{self, SeedCommand};
 use cli::{chaos, fuzz, suites};
-use sim::crash::{Extent, exhaust, lying_disk_is_noticed};
+use sim::crash::{CrashConfig, detects_noop_syncs, run_all};
 use sim::gossip::print_table;
 use sim::runner::ledger::LedgerEntry;
 use std::process::ExitCode;
@@ -56,7 +56,7 @@ enum Command {
 #[derive(Args)]
 struct CrashArguments {
     /// Number of histories, each with different record sizes.
-    #[arg(long, default_value_t = Extent::full().histories)]
+    #[arg(long, default_value_t = CrashConfig::full().histories)]
     histories: u64,
     /// Samples one in this many bits, bytes and subsets.
     #[arg(long, default_value_t = 1)]
@@ -91,15 +91,15 @@ const CRASH_SLICES: [(u64, (u64, usize)); 5] = [(460, (4, 1)), (115, (1, 1)), (4
 fn crash(arguments: &CrashArguments) -> ExitCode {
     let started = Instant::now();
     let mut line = LedgerEntry::default();
-    if !lying_disk_is_noticed() {
+    if !detects_noop_syncs() {
         line.add_violations(["the control failed: a disk that ignores syncs was not detected".to_string()]);
     }
     let slice = |seconds: u64| CRASH_SLICES.iter().find(|(takes, _)| *takes <= seconds).map(|(_, slice)| *slice);
     let (histories, every) = arguments.seconds.and_then(slice).unwrap_or((arguments.histories, arguments.every.max(1)));
-    let full = Extent::full();
-    let (every_call, subsets_max) = ((every / 4).max(1), (full.subsets_max / every).max(16));
-    let extent = Extent { histories, every_bit: every, every_byte: every, every_call, subsets_max, ..full };
-    match exhaust(extent) {
+    let full = CrashConfig::full();
+    let (call_stride, subsets_max) = ((every / 4).max(1), (full.subsets_max / every).max(16));
+    let extent = CrashConfig { histories, bit_stride: every, byte_stride: every, call_stride, subsets_max, ..full };
+    match run_all(extent) {
         Ok(counts) => {
             let seconds = started.elapsed().as_secs_f64();
             println!("{counts:#?}");

@@ -1,7 +1,7 @@
 //! A short fuzz run of every decoder, plus deliberately faulty decoders that test the fuzzer itself. `cargo sim fuzz` runs longer.
 
-use sim::dice::Dice;
 use sim::fuzz::{Failure, FuzzConfig, Outcome, Probe, Property, Report, Target, fuzz, outcome_class, run_input, shrink, targets};
+use sim::rng::SimRng;
 
 const CONFIG: FuzzConfig = FuzzConfig { runs: 3_000, seed: 1, jobs: 2, shows_progress: false };
 
@@ -12,7 +12,7 @@ fn toy_target(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Target
         seeds: || vec![b"henge\x04four".to_vec()],
         dictionary: &[],
         fix_up: |_| {},
-        mutate_structure: |_: &mut Vec<u8>, _: &[u8], _: &mut Dice| {},
+        mutate_structure: |_: &mut Vec<u8>, _: &[u8], _: &mut SimRng| {},
         check,
         memory_max: |bytes| 64 + bytes,
     }

@@ -7,7 +7,7 @@ use henge::storage::{
     segment_path,
 };
 use henge::vclock::Start;
-use sim::disk::{Fate, Faults, SimDisk};
+use sim::disk::{Faults, SimDisk, WriteFate};
 
 fn options(wall_ms: u64) -> OpenOptions {
     OpenOptions { segment_bytes_min: 8 << 10, segment_bytes_max: 32 << 10, ..OpenOptions::new(wall_ms, wall_ms + 1) }
@@ -143,7 +143,7 @@ fn written_records_are_not_durable_until_synced() {
     assert_eq!(run_disk_jobs(&disk, &mut log, true), (1, 1));
     assert!(log.progress().durable > appended.position);
     assert_eq!(log.take_write(true), None);
-    let cut = disk.after_power_cut(|_| Fate::Lost);
+    let cut = disk.after_power_cut(|_| WriteFate::Lost);
     assert_eq!(open_at(&cut, 0).1, [(b"a".to_vec(), appended.position)]);
 }
 
@@ -199,7 +199,7 @@ fn writes_resume_without_loss_after_a_full_disk() {
     log.on_prepared(done).expect("the disk has space again");
     assert!(!log.is_full());
     run_disk_jobs(&disk, &mut log, true);
-    assert_eq!(open_at(&disk.after_power_cut(|_| Fate::Lost), 0).1.len(), 40);
+    assert_eq!(open_at(&disk.after_power_cut(|_| WriteFate::Lost), 0).1.len(), 40);
 }
 
 #[test]
@@ -230,14 +230,14 @@ fn two_records_in_one_batch() -> (SimDisk, SimDisk) {
     log.append(&entry(b"second", &[2; 700])).expect("the record fits");
     let write = log.take_write(false).expect("a batch is pending");
     execute(&disk, &mut OpenFiles::default(), DiskJob::Write(write));
-    (disk.copy(), disk.after_power_cut(|_| Fate::Kept))
+    (disk.copy(), disk.after_power_cut(|_| WriteFate::Kept))
 }
 
 #[test]
 fn the_tail_of_a_torn_batch_never_joins_a_later_batch() {
     let (unsynced, _) = two_records_in_one_batch();
     // Lose the sector with the mark and most of the first record. The second record stays intact.
-    let disk = unsynced.after_power_cut(|piece| if piece == 0 { Fate::Lost } else { Fate::Kept });
+    let disk = unsynced.after_power_cut(|piece| if piece == 0 { WriteFate::Lost } else { WriteFate::Kept });
     let (mut opened, found) = open_at(&disk, 0);
     assert!(found.is_empty() && opened.recovered.cut_bytes > 700);
     // Append the first record again. It ends where the stale second record begins, which has the next LSN.
@@ -250,7 +250,7 @@ fn the_tail_of_a_torn_batch_never_joins_a_later_batch() {
 #[test]
 fn a_reappearing_sector_does_not_resurrect_truncated_records() {
     let (unsynced, intact) = two_records_in_one_batch();
-    let disk = unsynced.after_power_cut(|piece| if piece == 2 { Fate::Lost } else { Fate::Kept });
+    let disk = unsynced.after_power_cut(|piece| if piece == 2 { WriteFate::Lost } else { WriteFate::Kept });
     let (mut opened, found) = open_at(&disk, 0);
     assert_eq!(found.len(), 1);
     opened.log.append(&entry(b"third", &[3; 50])).expect("the record fits");

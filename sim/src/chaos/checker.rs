@@ -2,7 +2,7 @@
 
 use super::recorder::parse_key;
 use crate::history::{History, KeyId, Values};
-use crate::oracle::siblings::Healed;
+use crate::oracle::siblings::HealedKey;
 use crate::oracle::{Violation, reads, siblings};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,15 +56,15 @@ pub fn check_history_with(
     replicas: usize,
 ) -> Vec<Violation> {
     let min_acks = if allowances.disks_lost { replicas / 2 + 1 } else { 1 };
-    let mut violations = reads::judge_from(history, first_read, replicas, min_acks);
+    let mut violations = reads::check_from(history, first_read, replicas, min_acks);
     violations.retain(|violation| !allowances.stale_disk_restored || violation.oracle != "e");
     for (key, states) in &final_state.states {
         let distinct: BTreeSet<&Values> = states.iter().map(|(_, live)| live).collect();
         for live in &distinct {
             let Allowances { disks_lost, clocks_jumped, .. } = allowances;
             let (live, clocks_agree) = ((*live).clone(), !clocks_jumped);
-            let healed = Healed { key: *key, live, replicas, disks_lost, clocks_agree, wall_ms: 0 };
-            violations.extend(siblings::judge(history, &healed));
+            let healed = HealedKey { key: *key, live, replicas, disks_lost, clocks_agree, wall_ms: 0 };
+            violations.extend(siblings::check(history, &healed));
         }
         if distinct.len() > 1 {
             violations.push(Violation::new("c", format!("peers disagree about key {}: {states:?}", key.0)));
@@ -190,7 +190,7 @@ mod tests {
         let (mut history, final_state) = scenario(&[LEFT, RIGHT], &[], &["key:0"]);
         let (client, path, session) = (0, String::new(), Values::new());
         let (invoked, ended) = (60_000, 70_000);
-        history.note_read(Read { client, key: KeyId(0), path, r: 3, invoked, ended, wall_ms: 0, shown: ids(&[LOADED]), session });
+        history.record_read(Read { client, key: KeyId(0), path, r: 3, invoked, ended, wall_ms: 0, shown: ids(&[LOADED]), session });
         assert_eq!(oracles((history, final_state)), BTreeSet::from(["e"]));
     }
 }

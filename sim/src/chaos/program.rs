@@ -2,7 +2,7 @@
 
 use super::disks::Disks;
 use super::namespaces::Namespaces;
-use crate::building::Built;
+use crate::tooling::build::Build;
 use henge::broken::Rule;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,9 +33,9 @@ impl Program {
         if !Rule::ALL.iter().any(|(known, ..)| *known == name) {
             return Err(format!("unknown mutant {name:?}; see src/broken.rs for the list"));
         }
-        let built = Built::here()?;
+        let built = Build::current()?;
         let environment = vec![("HENGE_BROKEN".to_string(), name.to_string())];
-        Ok(Program { environment, ..Program::built(built.cargo_with_bugs("build"), &built.with_bugs())? })
+        Ok(Program { environment, ..Program::built(built.cargo_with_mutants("build"), &built.with_mutants())? })
     }
 
     /// Makes every sync report success without syncing.
@@ -53,11 +53,11 @@ impl Program {
     /// # Errors
     /// The harness is not in a cargo target directory, or cargo cannot be started or fails.
     pub fn build() -> Result<Program, String> {
-        let built = Built::here().map_err(|error| format!("{error}; pass a binary with --program"))?;
+        let built = Build::current().map_err(|error| format!("{error}; pass a binary with --program"))?;
         Program::built(built.cargo("build"), &built)
     }
 
-    fn built(mut cargo: Command, into: &Built) -> Result<Program, String> {
+    fn built(mut cargo: Command, into: &Build) -> Result<Program, String> {
         let status = cargo
             .args(["--workspace", "--bin", "henge"])
             .status()

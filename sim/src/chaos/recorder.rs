@@ -5,8 +5,8 @@
 
 use crate::history::{Expiry, History, KeyId, Outcome, Read, Scope, Target, ValueId, Values, Write, WriteId, values_in};
 use crate::oracle::Violation;
-use crate::oracle::dots::{Dots, Named};
-use crate::oracle::receipts::{Takers, judge_acks};
+use crate::oracle::dots::{DotValue, Dots};
+use crate::oracle::receipts::{Participants, check_acks};
 use bytes::Bytes;
 use henge::client::{Client, Options};
 use henge::message::{
@@ -199,8 +199,8 @@ impl SharedHistory {
         let key = history.write(id).key;
         let partition = self.partition(key);
         let acked: BTreeSet<MemberId> = receipt.acks.iter().map(|ack| ack.member).collect();
-        let ackers = Takers { owners: &owners, acked: &acked, stood_in: &receipt.stood_in };
-        violations.extend(judge_acks(history.write(id), replicas / 2 + 1, &ackers));
+        let ackers = Participants { owners: &owners, acked: &acked, stood_in: &receipt.stood_in };
+        violations.extend(check_acks(history.write(id), replicas / 2 + 1, &ackers));
         *fallback_writes += u64::from(!receipt.stood_in.is_empty());
         violations.extend(record_dots(dots, history, id, partition, &receipt.dots));
         let all_known = receipt.covered.iter().all(|dot| dots.is_known(partition, *dot));
@@ -254,7 +254,7 @@ impl SharedHistory {
             let message = format!("a read of key {} returned {live:?}, but its dots identify {named:?}", key.0);
             recorded.violations.push(Violation::new("b: phantom", message));
         }
-        recorded.history.note_read(read);
+        recorded.history.record_read(read);
         Some(ReadResult { context: Context { signed, supersedes: live.clone() }, live, owners: usize::from(owners), is_agreed })
     }
 }
@@ -411,8 +411,9 @@ fn record_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, 
         let message = format!("a write of {} leaves of key {} issued {} dots", values.len(), write.key.0, issued.len());
         return vec![Violation::new("a″", message)];
     }
-    let note =
-        |((path, value), dot): ((String, ValueId), &Dot)| dots.note(partition, *dot, Named { key: write.key, path, value }).err();
+    let note = |((path, value), dot): ((String, ValueId), &Dot)| {
+        dots.record(partition, *dot, DotValue { key: write.key, path, value }).err()
+    };
     values.into_iter().zip(issued).filter_map(note).collect()
 }
 

@@ -3,14 +3,14 @@
 use clap::Args;
 use henge::limits::SYNC_INTERVAL_MS_MAX;
 use henge::message::SyncMode;
-use sim::chaos::cluster::Shape;
-use sim::chaos::fates::Cut;
-use sim::chaos::halves;
-use sim::chaos::machine::{begin_anew_in_user_namespace, namespaces};
+use sim::chaos::capabilities::{namespaces, reexec_in_user_namespace};
+use sim::chaos::cluster::ClusterConfig;
+use sim::chaos::nemesis::faults::{KINDS, Kind};
+use sim::chaos::nemesis::{self, NETWORKS, Network, Summary};
+use sim::chaos::partition;
+use sim::chaos::partition_plan::Cut;
 use sim::chaos::program::Program;
 use sim::chaos::soak;
-use sim::chaos::storm::faults::{KINDS, Kind};
-use sim::chaos::storm::{self, NETWORKS, Network, Summary};
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -98,7 +98,7 @@ pub fn chaos(arguments: ChaosArguments) -> ExitCode {
     let outcome = program(&arguments).and_then(|program| {
         // Enter the namespace after the build, since cargo may need the network.
         if arguments.network != Network::Proxy {
-            begin_anew_in_user_namespace();
+            reexec_in_user_namespace();
         }
         match arguments.scenario.as_str() {
             "halves" => run_partition(&arguments, &program),
@@ -137,7 +137,7 @@ pub fn soak(arguments: SoakArguments) -> ExitCode {
 fn program(arguments: &ChaosArguments) -> Result<Program, String> {
     match (&arguments.program, arguments.control.as_deref()) {
         (Some(path), _) => Ok(Program::at(path)),
-        (None, Some(bug)) if bug != "lying-sync" => Program::with_bug(bug),
+        (None, Some(bug)) if bug != "lying-sync" => Program::with_mutant(bug),
         (None, _) => Program::build(),
     }
 }
@@ -152,7 +152,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, String> {
 /// Returns true if there were no violations or, with `--control`, if the bug was detected.
 fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, String> {
     let skips_syncs = arguments.control.as_deref() == Some("lying-sync");
-    let program = if skips_syncs { program.with_lying_syncs() } else { program };
+    let program = if skips_syncs { program.with_noop_syncs() } else { program };
     let all = KINDS.map(|(_, kind)| kind);
     let wanted: &[Kind] = match arguments.faults.as_slice() {
         [] if skips_syncs => &[Kind::Power],
@@ -161,19 +161,19 @@ fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, Str
     };
     let random_seed = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64 % 1_000_000);
     let (peers, replicas, partitions) = (usize::from(arguments.peers), arguments.replicas, arguments.partitions);
-    let options = storm::Options {
-        shape: Shape { peers, replicas, partitions, sync: arguments.sync, ..Shape::default() },
+    let options = nemesis::Options {
+        config: ClusterConfig { peers, replicas, partitions, sync: arguments.sync, ..ClusterConfig::default() },
         time: Duration::from_secs_f64(arguments.minutes.max(0.0) * 60.0),
         faults: wanted.to_vec(),
         seed: arguments.seed.unwrap_or_else(random_seed),
-        only_blackouts: skips_syncs,
+        only_full_power_cuts: skips_syncs,
         network: arguments.network,
     };
     eprintln!("seed {}", options.seed);
     let summary = runtime()?.block_on(async {
         // In both branches, dropping the cluster stops everything that it started.
         tokio::select! {
-            summary = storm::run(&program, &options, |summary| show_progress(summary, arguments.verbose)) => Ok(summary),
+            summary = nemesis::run(&program, &options, |summary| show_progress(summary, arguments.verbose)) => Ok(summary),
             _ = tokio::signal::ctrl_c() => Err("interrupted".to_string()),
         }
     })?;
@@ -228,14 +228,14 @@ fn run_partition(arguments: &ChaosArguments, program: &Program) -> Result<bool, 
         (Err(reason), Network::Namespaces) => return Err(format!("network namespaces are unavailable: {reason}")),
         (Err(reason), _) => println!("network: proxies; no namespaces: {reason}"),
     }
-    let shape = Shape { in_namespaces: namespaces.is_ok(), ..Shape::default() };
+    let config = ClusterConfig { in_namespaces: namespaces.is_ok(), ..ClusterConfig::default() };
     let mut failed = 0;
     for iteration in 1..=arguments.times {
         for cut in &arguments.cut {
             let started = Instant::now();
             let name = Cut::ALL.iter().find(|(_, known)| known == cut).map_or("", |(name, _)| *name);
-            let report = runtime.block_on(halves::run_over(program, shape, *cut, arguments.keys));
-            let failure_reasons = report.as_ref().map_or_else(|reason| vec![reason.clone()], |report| report.objections.clone());
+            let report = runtime.block_on(partition::run_with(program, config, *cut, arguments.keys));
+            let failure_reasons = report.as_ref().map_or_else(|reason| vec![reason.clone()], |report| report.failures.clone());
             println!(
                 "{}: {} / {name}, run {iteration} of {}, {} keys ({:.1} s)",
                 if failure_reasons.is_empty() { "passed" } else { "FAILED" },

@@ -2,7 +2,9 @@
 
 use super::seeds::{cores, finish};
 use clap::Args;
-use sim::fuzz::{Extent, Report, Target, from_hex, fuzz, hex, judge, listen_to_panics, print, retry_line, shrink, targets};
+use sim::fuzz::{
+    FuzzConfig, Report, Target, from_hex, fuzz, hex, install_panic_hook, print, repro_command, run_input, shrink, targets,
+};
 use sim::runner::ledger::LedgerEntry;
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -49,7 +51,7 @@ pub fn execute(arguments: FuzzArguments) -> ExitCode {
     let (started, shows_progress) = (Instant::now(), std::io::stderr().is_terminal());
     let mut line = LedgerEntry::default();
     for seed in seed.. {
-        let reports = fuzz(&chosen, Extent { runs, seed, jobs, shows_progress });
+        let reports = fuzz(&chosen, FuzzConfig { runs, seed, jobs, shows_progress });
         print(&reports);
         line.fuzz_runs += reports.iter().map(|report| report.runs).sum::<u64>();
         line.add_violations(chosen.iter().zip(&reports).filter_map(|(target, report)| report_failure(target, report)));
@@ -65,22 +67,22 @@ pub fn execute(arguments: FuzzArguments) -> ExitCode {
 fn report_failure(target: &Target, report: &Report) -> Option<String> {
     let (input, failure) = report.failure.as_ref()?;
     println!("FAILED: {}: {failure}", target.name);
-    let shortest = shrink(target, input, failure.law);
+    let shortest = shrink(target, input, failure.property);
     println!("  shrunk input: {}", hex(&shortest));
-    println!("  replay it with: {}", retry_line(target.name, &shortest));
+    println!("  replay it with: {}", repro_command(target.name, &shortest));
     Some(format!("{}: {failure}", target.name))
 }
 
 fn try_one(target: &Target, input: &[u8]) -> ExitCode {
-    listen_to_panics();
-    match judge(target, input) {
+    install_panic_hook();
+    match run_input(target, input) {
         (Ok(outcome), memory) => {
             println!("{}: {outcome:?}, {memory} bytes of memory for {}", target.name, input.len());
             ExitCode::SUCCESS
         }
         (Err(failure), _) => {
             println!("FAILED: {}: {failure}", target.name);
-            println!("  shrunk input: {}", hex(&shrink(target, input, failure.law)));
+            println!("  shrunk input: {}", hex(&shrink(target, input, failure.property)));
             ExitCode::FAILURE
         }
     }

@@ -7,7 +7,7 @@
 use super::power_cuts::random_cut;
 use super::wal_run::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
 use super::{Counts, CrashConfig, OTHER, bootstrap_change, run_parallel};
-use crate::disk::{Fate, Faults, SimDisk};
+use crate::disk::{Faults, SimDisk, WriteFate};
 use bytes::Bytes;
 use henge::message::{Position, SyncMode};
 use henge::ring::PartitionId;
@@ -82,8 +82,8 @@ fn each_call(seed: u64, config: CrashConfig, compaction_threshold: u64) -> Resul
                 return Err(Violation::new("a failed call went unnoticed", scenario("")));
             }
             run.disk.set_faults(Faults::default());
-            let lost = run.disk.after_power_cut(|_| Fate::Lost);
-            let kept = run.disk.after_power_cut(|_| Fate::Kept);
+            let lost = run.disk.after_power_cut(|_| WriteFate::Lost);
+            let kept = run.disk.after_power_cut(|_| WriteFate::Kept);
             run.check_recovery(&run.disk, &mut counts, &|| scenario("process restart"))?;
             run.check_recovery(&lost, &mut counts, &|| scenario("all unsynced data lost"))?;
             run.check_recovery(&kept, &mut counts, &|| scenario("all unsynced data kept"))?;
@@ -92,13 +92,13 @@ fn each_call(seed: u64, config: CrashConfig, compaction_threshold: u64) -> Resul
             }
             // Lose exactly one unsynced piece, or keep exactly one.
             for piece in 0..run.disk.unsynced() {
-                let one_lost = run.disk.after_power_cut(|at| if at == piece { Fate::Lost } else { Fate::Kept });
-                let one_kept = run.disk.after_power_cut(|at| if at == piece { Fate::Kept } else { Fate::Lost });
+                let one_lost = run.disk.after_power_cut(|at| if at == piece { WriteFate::Lost } else { WriteFate::Kept });
+                let one_kept = run.disk.after_power_cut(|at| if at == piece { WriteFate::Kept } else { WriteFate::Lost });
                 run.check_recovery(&one_lost, &mut counts, &|| scenario(&format!("piece {piece} is lost")))?;
                 run.check_recovery(&one_kept, &mut counts, &|| scenario(&format!("piece {piece} is kept")))?;
             }
             for at in (0..512).step_by(config.byte_stride * 8) {
-                let torn = run.disk.after_power_cut(|_| Fate::Torn(at));
+                let torn = run.disk.after_power_cut(|_| WriteFate::Torn(at));
                 run.check_recovery(&torn, &mut counts, &|| scenario(&format!("torn at {at}")))?;
             }
             // A crash must never invalidate a checkpoint: once segments are freed there is no fallback.
@@ -257,11 +257,11 @@ impl StoreRun {
 
     /// Flips bits in the checkpoint files and manifest. Recovery must still reach the same state.
     fn bit_flips(&self, config: CrashConfig, scenario: &(dyn Fn(String) -> String + Sync)) -> Result<Counts, Violation> {
-        let disk = self.disk.after_power_cut(|_| Fate::Lost);
+        let disk = self.disk.after_power_cut(|_| WriteFate::Lost);
         // Startup removes files that the manifest does not list.
         open(&disk, 999, self.compaction_threshold)
             .map_err(|error| Violation::new(error, scenario("before flipping bits".into())))?;
-        let disk = disk.after_power_cut(|_| Fate::Kept);
+        let disk = disk.after_power_cut(|_| WriteFate::Kept);
         let files = disk.durable_files().into_iter().filter(|(path, _)| path.starts_with(CHECKPOINT_DIR));
         let bits: Vec<(String, usize)> = files
             .flat_map(|(path, bytes)| (0..bytes.len() * 8).step_by(config.bit_stride).map(move |bit| (path.clone(), bit)))

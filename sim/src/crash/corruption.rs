@@ -3,7 +3,7 @@
 use super::power_cuts::BATCHES;
 use super::wal_run::{Halt, History, RecoveryFailure, Step, Violation, WalRun, check_recovery, script};
 use super::{Counts, CrashConfig, run_parallel};
-use crate::disk::{Fate, SECTOR_BYTES, SimDisk};
+use crate::disk::{SECTOR_BYTES, SimDisk, WriteFate};
 use henge::message::Position;
 use henge::storage::{OpenError, RecoveryError};
 use std::ops::Range;
@@ -53,7 +53,7 @@ fn fixture(seed: u64) -> Result<Fixture, Violation> {
     run.run(&steps).map_err(failed)?;
     let history = run.history;
     // The last batch is torn: one sector in its middle is missing.
-    let disk = disk.after_power_cut(|piece| if piece == 2 { Fate::Lost } else { Fate::Kept });
+    let disk = disk.after_power_cut(|piece| if piece == 2 { WriteFate::Lost } else { WriteFate::Kept });
     let mut run = WalRun::new(&disk, history);
     run.run(&script(seed + 1_000, BATCHES / 4)).map_err(failed)?;
     let history = run.history;
@@ -63,7 +63,7 @@ fn fixture(seed: u64) -> Result<Fixture, Violation> {
     run.run(&[&tail[..], &[Step::Append(400), Step::Commit(true)]].concat()).map_err(failed)?;
     let files = files(&disk);
     let spans = spans(&files);
-    Ok(Fixture { history: run.history, disk: disk.after_power_cut(|_| Fate::Lost), files, older, spans })
+    Ok(Fixture { history: run.history, disk: disk.after_power_cut(|_| WriteFate::Lost), files, older, spans })
 }
 
 fn files(disk: &SimDisk) -> Vec<(String, Vec<u8>)> {

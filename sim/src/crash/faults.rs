@@ -3,7 +3,7 @@
 use super::power_cuts::{BATCHES, random_cut};
 use super::wal_run::{Halt, History, Step, Violation, WalRun, must_open, script, second_script};
 use super::{Counts, CrashConfig, run_parallel};
-use crate::disk::{Fate, Faults, SimDisk};
+use crate::disk::{Faults, SimDisk, WriteFate};
 
 /// Fails each call of a first run, and each call of a second run that recovers from a crash.
 pub(super) fn failing_calls(seed: u64, config: CrashConfig) -> Result<Counts, Violation> {
@@ -68,8 +68,8 @@ fn check_restarts(disk: &SimDisk, history: &History, scenario: &dyn Fn() -> Stri
     let mut states = 0;
     let cuts = [
         ("a process restart", disk.copy()),
-        ("a power cut that loses all unsynced data", disk.after_power_cut(|_| Fate::Lost)),
-        ("a power cut that keeps all unsynced data", disk.after_power_cut(|_| Fate::Kept)),
+        ("a power cut that loses all unsynced data", disk.after_power_cut(|_| WriteFate::Lost)),
+        ("a power cut that keeps all unsynced data", disk.after_power_cut(|_| WriteFate::Kept)),
         ("a power cut", random_cut(disk, 1)),
         ("a power cut", random_cut(disk, 2)),
         ("a power cut", random_cut(disk, 3)),
@@ -80,7 +80,7 @@ fn check_restarts(disk: &SimDisk, history: &History, scenario: &dyn Fn() -> Stri
         must_open(&start.copy(), history, &scenario)?;
         let mut run = WalRun::new(&start, history.clone());
         run.run(&second_script(seed as u64)).map_err(|halt| violation(halt, &scenario()))?;
-        let end = start.after_power_cut(|_| Fate::Lost);
+        let end = start.after_power_cut(|_| WriteFate::Lost);
         must_open(&end, &run.history, &|| format!("{}, more writes, and a power cut that loses all unsynced data", scenario()))?;
         states += 3;
     }

@@ -2,7 +2,7 @@
 
 use super::wal_run::{Halt, History, Step, Violation, WalRun, must_open, script, second_script};
 use super::{Counts, CrashConfig, run_parallel};
-use crate::disk::{Fate, Faults, SimDisk};
+use crate::disk::{Faults, SimDisk, WriteFate};
 use henge::storage::Call;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -57,7 +57,8 @@ fn subsets(
         masks.truncate(subsets_max);
     }
     for mask in masks {
-        let cut = disk.after_power_cut(|piece| if piece < 64 && mask >> piece & 1 == 1 { Fate::Kept } else { Fate::Lost });
+        let cut =
+            disk.after_power_cut(|piece| if piece < 64 && mask >> piece & 1 == 1 { WriteFate::Kept } else { WriteFate::Lost });
         visit(mask, cut)?;
     }
     Ok(())
@@ -111,9 +112,9 @@ pub(super) fn torn_writes(seed: u64, config: CrashConfig) -> Result<Counts, Viol
         for (torn, size) in snapshot.disk.unsynced_sizes().into_iter().enumerate() {
             for byte in (index % config.byte_stride..size).step_by(config.byte_stride) {
                 let cut = snapshot.disk.after_power_cut(|piece| match piece.cmp(&torn) {
-                    std::cmp::Ordering::Less => Fate::Kept,
-                    std::cmp::Ordering::Equal => Fate::Torn(byte),
-                    std::cmp::Ordering::Greater => Fate::Lost,
+                    std::cmp::Ordering::Less => WriteFate::Kept,
+                    std::cmp::Ordering::Equal => WriteFate::Torn(byte),
+                    std::cmp::Ordering::Greater => WriteFate::Lost,
                 });
                 let scenario = || format!("history {seed}, write {index} torn in piece {torn} at byte {byte}");
                 must_open(&cut, &snapshot.history, &scenario)?;
@@ -129,7 +130,7 @@ pub(super) fn noop_syncs(seed: u64) -> Result<(), Violation> {
     let disk = SimDisk::new();
     disk.set_faults(Faults { sync_lies: true, ..Faults::default() });
     for snapshot in snapshots(&disk, &History::default(), &script(seed, BATCHES))? {
-        let cut = snapshot.disk.after_power_cut(|_| Fate::Lost);
+        let cut = snapshot.disk.after_power_cut(|_| WriteFate::Lost);
         must_open(&cut, &snapshot.history, &|| "a disk with no-op syncs".into())?;
     }
     Ok(())
@@ -138,5 +139,5 @@ pub(super) fn noop_syncs(seed: u64) -> Result<(), Violation> {
 /// A power cut that keeps a seeded random subset of the unsynced pieces.
 pub(super) fn random_cut(disk: &SimDisk, seed: u64) -> SimDisk {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    disk.after_power_cut(|_| if rng.random_bool(0.5) { Fate::Kept } else { Fate::Lost })
+    disk.after_power_cut(|_| if rng.random_bool(0.5) { WriteFate::Kept } else { WriteFate::Lost })
 }

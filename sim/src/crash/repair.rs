@@ -6,7 +6,7 @@
 use super::power_cuts::random_cut;
 use super::wal_run::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
 use super::{Counts, CrashConfig, OTHER, bootstrap_change, run_parallel};
-use crate::disk::{Fate, Faults, SimDisk};
+use crate::disk::{Faults, SimDisk, WriteFate};
 use bytes::Bytes;
 use henge::message::SyncMode;
 use henge::ring::PartitionId;
@@ -67,7 +67,7 @@ pub(super) fn interrupted_repairs(seed: u64, config: CrashConfig) -> Result<Coun
         if !baseline.repair(None) {
             return Err(Violation::new("repair failed without an injected fault", scenario("repair")));
         }
-        for (description, disk) in [("lost", baseline.disk.after_power_cut(|_| Fate::Lost)), ("kept", baseline.disk.copy())] {
+        for (description, disk) in [("lost", baseline.disk.after_power_cut(|_| WriteFate::Lost)), ("kept", baseline.disk.copy())] {
             if baseline.opens(&disk, &|| scenario(description))? != corruption.is_repairable() {
                 return Err(Violation::new("the store must open exactly if the corruption was repairable", scenario(description)));
             }
@@ -79,11 +79,11 @@ pub(super) fn interrupted_repairs(seed: u64, config: CrashConfig) -> Result<Coun
             fixture.disk.set_faults(Faults::default());
             let mut cuts = vec![
                 fixture.disk.copy(),
-                fixture.disk.after_power_cut(|_| Fate::Lost),
-                fixture.disk.after_power_cut(|_| Fate::Kept),
+                fixture.disk.after_power_cut(|_| WriteFate::Lost),
+                fixture.disk.after_power_cut(|_| WriteFate::Kept),
             ];
             cuts.extend((0..8).map(|seed| random_cut(&fixture.disk, seed)));
-            cuts.extend((0..64).step_by(config.byte_stride).map(|at| fixture.disk.after_power_cut(|_| Fate::Torn(at * 8))));
+            cuts.extend((0..64).step_by(config.byte_stride).map(|at| fixture.disk.after_power_cut(|_| WriteFate::Torn(at * 8))));
             let mut counts = Counts::default();
             for (number, disk) in cuts.iter().enumerate() {
                 counts.repairs += 1;
@@ -217,7 +217,7 @@ impl CorruptStore {
         for round in 0..2 {
             let store = match Store::open(disk, &options(1_000 + round)) {
                 Ok((store, _)) => store,
-                Err(error) if round == 0 && error.to_string().contains("is damaged at byte") => return Ok(false),
+                Err(error) if round == 0 && error.to_string().contains("is corrupt at byte") => return Ok(false),
                 Err(error) => return violation(format!("failed to open: {error}")),
             };
             let differs = |(key, entry): &(&Bytes, &Entry)| {

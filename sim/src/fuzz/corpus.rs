@@ -2,7 +2,7 @@
 
 use super::Outcome;
 use super::probe::outcome_class;
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use std::collections::BTreeSet;
 
 /// Capacity of the accepted and rejected pools, each. When one is full, a new input replaces a random non-seed.
@@ -30,7 +30,7 @@ impl Corpus {
         Corpus { seeds: seeds.len(), accepted: seeds, rejected: Vec::new(), features, outcomes }
     }
 
-    pub(super) fn pick(&self, rng: &mut Dice) -> &[u8] {
+    pub(super) fn pick(&self, rng: &mut SimRng) -> &[u8] {
         let pool = if self.rejected.is_empty() || rng.chance(FROM_ACCEPTED) { &self.accepted } else { &self.rejected };
         rng.pick::<Vec<u8>>(pool)
     }
@@ -40,7 +40,7 @@ impl Corpus {
     }
 
     /// Keeps an input if its outcome is new.
-    pub(super) fn add_if_new(&mut self, input: Vec<u8>, outcome: Outcome, memory: u64, rng: &mut Dice) {
+    pub(super) fn add_if_new(&mut self, input: Vec<u8>, outcome: Outcome, memory: u64, rng: &mut SimRng) {
         let (class, pool, first) = match outcome {
             Outcome::Accepted(class) => (class, &mut self.accepted, self.seeds),
             Outcome::Rejected(class) => (outcome_class("refused", &[]) ^ class, &mut self.rejected, 0),

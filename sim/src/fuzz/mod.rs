@@ -19,7 +19,7 @@ pub use mutate::mutate;
 pub use probe::{Failure, Outcome, Probe, Property, install_panic_hook, outcome_class, repro_command, run_input};
 pub use shrink::shrink;
 
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use corpus::Corpus;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -48,7 +48,7 @@ pub struct Target {
     /// Fixes up lengths and checksums. Idempotent.
     pub fix_up: fn(&mut Vec<u8>),
     /// Structure-aware mutation, which may splice from a second input.
-    pub mutate_structure: fn(&mut Vec<u8>, &[u8], &mut Dice),
+    pub mutate_structure: fn(&mut Vec<u8>, &[u8], &mut SimRng),
     /// Decodes an input inside [`Probe::decode`] and checks the target's properties. The error describes the violated one.
     pub check: fn(&[u8], &mut Probe) -> Result<Outcome, String>,
     /// Peak memory allowed for an input of the given length, in bytes.
@@ -122,7 +122,7 @@ pub fn fuzz(targets: &[Target], config: FuzzConfig) -> Vec<Report> {
 fn run_shard(target: &Target, runs: u64, seed: u64, shard: u64, progress: &Progress) -> Report {
     let started_at = Instant::now();
     // A separate RNG stream per target and shard, so that adding a target does not affect the others.
-    let mut rng = Dice::of(seed, outcome_class(target.name, &[]) << 8 | shard);
+    let mut rng = SimRng::new(seed, outcome_class(target.name, &[]) << 8 | shard);
     let seeds = (target.seeds)();
     let mut corpus = Corpus::new(seeds.clone());
     let mut report = Report { name: target.name, ..Report::default() };
@@ -155,14 +155,14 @@ fn run_shard(target: &Target, runs: u64, seed: u64, shard: u64, progress: &Progr
 }
 
 /// Generates an input by mutating one from the corpus.
-fn generate(target: &Target, corpus: &Corpus, rng: &mut Dice) -> Vec<u8> {
+fn generate(target: &Target, corpus: &Corpus, rng: &mut SimRng) -> Vec<u8> {
     let mut input = corpus.pick(rng).to_vec();
     let other = corpus.pick(rng);
     if rng.chance(STRUCTURE_PROBABILITY) {
         (target.mutate_structure)(&mut input, other, rng);
     }
     // Favour one or two mutations: heavily mutated inputs are rejected early.
-    for _ in 0..rng.spread(1, 9).saturating_sub(u64::from(rng.chance(0.3))) {
+    for _ in 0..rng.log_uniform(1, 9).saturating_sub(u64::from(rng.chance(0.3))) {
         mutate(&mut input, other, target.dictionary, rng);
     }
     if rng.chance(FIX_UP_PROBABILITY) {

@@ -1,7 +1,7 @@
 //! Format-agnostic byte mutations.
 
 use super::INPUT_BYTES_MAX;
-use crate::dice::Dice;
+use crate::rng::SimRng;
 
 /// Boundary values of integers, varints and MessagePack markers.
 const BOUNDARY_BYTES: [u8; 28] = [
@@ -21,9 +21,9 @@ const VARINTS: [&[u8]; 7] = [
 ];
 
 /// Applies one mutation. `other` is an input to splice from and `dictionary` is the target's dictionary.
-pub fn mutate(input: &mut Vec<u8>, other: &[u8], dictionary: &[&[u8]], rng: &mut Dice) {
+pub fn mutate(input: &mut Vec<u8>, other: &[u8], dictionary: &[&[u8]], rng: &mut SimRng) {
     if input.is_empty() {
-        input.extend_from_slice(&other[..other.len().min(rng.spread(1, 64) as usize)]);
+        input.extend_from_slice(&other[..other.len().min(rng.log_uniform(1, 64) as usize)]);
         return;
     }
     let length = input.len() as u64;
@@ -31,7 +31,7 @@ pub fn mutate(input: &mut Vec<u8>, other: &[u8], dictionary: &[&[u8]], rng: &mut
     match rng.below(16) {
         0 | 1 => input[at] ^= 1 << rng.below(8),
         2 => input[at] = *rng.pick(&BOUNDARY_BYTES),
-        3 => input[at] = rng.number() as u8,
+        3 => input[at] = rng.next_u64() as u8,
         4 => {
             let delta = rng.between(1, 16) as u8;
             input[at] = if rng.chance(0.5) { input[at].wrapping_add(delta) } else { input[at].wrapping_sub(delta) };
@@ -42,17 +42,17 @@ pub fn mutate(input: &mut Vec<u8>, other: &[u8], dictionary: &[&[u8]], rng: &mut
         8 if !dictionary.is_empty() => replace(input, at, rng.below(5) as usize, rng.pick::<&[u8]>(dictionary)),
         9 => input.truncate(at),
         10 => {
-            let end = input.len().min(at + rng.spread(1, 64) as usize);
+            let end = input.len().min(at + rng.log_uniform(1, 64) as usize);
             input.drain(at..end);
         }
         11 => {
-            let more: Vec<u8> = (0..rng.spread(1, 32)).map(|_| rng.number() as u8).collect();
+            let more: Vec<u8> = (0..rng.log_uniform(1, 32)).map(|_| rng.next_u64() as u8).collect();
             input.extend(more);
         }
         12 => {
             // Occasionally repeat the slice many times, to provoke large allocations.
             let chunk = random_chunk(input, rng);
-            let times = if rng.chance(0.8) { 1 } else { rng.spread(2, 2_000) as usize };
+            let times = if rng.chance(0.8) { 1 } else { rng.log_uniform(2, 2_000) as usize };
             let times = times.min(INPUT_BYTES_MAX.saturating_sub(input.len()) / chunk.len().max(1) + 1);
             replace(input, at, 0, &chunk.repeat(times));
         }
@@ -75,9 +75,9 @@ pub fn mutate(input: &mut Vec<u8>, other: &[u8], dictionary: &[&[u8]], rng: &mut
 }
 
 /// A random slice, with a length spread across orders of magnitude.
-fn random_chunk(from: &[u8], rng: &mut Dice) -> Vec<u8> {
+fn random_chunk(from: &[u8], rng: &mut SimRng) -> Vec<u8> {
     let at = rng.below(from.len() as u64) as usize;
-    let length = rng.spread(1, 256) as usize;
+    let length = rng.log_uniform(1, 256) as usize;
     from.iter().skip(at).take(length).copied().collect()
 }
 
@@ -88,7 +88,7 @@ fn replace(input: &mut Vec<u8>, at: usize, removed: usize, replacement: &[u8]) {
 }
 
 /// Overwrites bytes with an integer that resembles a correct, off-by-one or huge length.
-fn put_number(input: &mut [u8], at: usize, rng: &mut Dice) {
+fn put_number(input: &mut [u8], at: usize, rng: &mut SimRng) {
     let left = (input.len() - at) as u64;
     let number =
         *rng.pick(&[0, 1, left, left.wrapping_sub(1), left + 1, left / 2, u64::MAX, u64::MAX >> 1, 1 << 31, 1 << 20, 1 << 16]);

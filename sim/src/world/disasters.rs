@@ -220,14 +220,14 @@ impl World {
 
     pub(super) fn record_disaster(&mut self, n: usize, kind: Disaster, name: Option<OccurrenceId>) {
         if let Some(name) = name {
-            self.record(name, |world| format!("the disk of {} is damaged: {kind:?}", world.nodes[n].name));
+            self.record(name, |world| format!("the disk of {} is corrupt: {kind:?}", world.nodes[n].name));
         }
         self.record_lost_values(n);
         self.disks_lost += 1;
         self.disk_rolled_back |= kind == Disaster::Old;
         self.stats.count_fault(&format!("{kind:?} disk"));
         self.trace.event(self.time, format_args!("disaster {n} {kind:?}"), || {
-            format!("the disk of {} is damaged: {kind:?}", self.nodes[n].name)
+            format!("the disk of {} is corrupt: {kind:?}", self.nodes[n].name)
         });
     }
 

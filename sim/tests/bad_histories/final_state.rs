@@ -48,7 +48,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a scan misses a live key",
-        expected: &[("c", "B does not list a key that is there: 0")],
+        expected: &[("c", "B does not list a live key: 0")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(&[1]);
@@ -57,7 +57,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a scan returns a key that is gone",
-        expected: &[("c", "B lists a key that is gone: 1")],
+        expected: &[("c", "B lists a deleted key: 1")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(&[1]);
@@ -67,7 +67,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a scan returns a key that was never written",
-        expected: &[("b: phantom", "B lists b\"nonsense\", which nobody wrote")],
+        expected: &[("b: phantom", "B lists b\"nonsense\", which was never written")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(&[1]);

@@ -2,7 +2,7 @@
 
 use crate::chaos::capabilities::Capabilities;
 use crate::chaos::proxy::Link;
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use henge::message::SyncMode;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -174,7 +174,7 @@ impl Plan {
     }
 
     /// Generates the next round's steps.
-    pub fn draw(&mut self, rng: &mut Dice) -> Vec<Step> {
+    pub fn draw(&mut self, rng: &mut SimRng) -> Vec<Step> {
         if self.only_full_power_cuts {
             return vec![Step::Sleep(Duration::from_millis(1_500)), Step::PowerOff((0..self.peers).collect())];
         }
@@ -202,7 +202,7 @@ impl Plan {
             steps.insert(to, Step::ClearFaults);
             // Some cuts last long enough for failure detection and fallback nodes to take effect.
             let is_long = kind == Kind::Cuts && rng.below(LONG_CUTS) == 0;
-            let duration_ms = if is_long { rng.between(5_000, 15_000) } else { rng.spread(50, 2_500) };
+            let duration_ms = if is_long { rng.between(5_000, 15_000) } else { rng.log_uniform(50, 2_500) };
             steps.insert(from, Step::Sleep(Duration::from_millis(duration_ms)));
             steps.insert(from, self.network_fault(kind, rng));
         }
@@ -210,7 +210,7 @@ impl Plan {
     }
 
     /// Draws one of `candidates` from the deck. Returns `None` after a round's first two faults, leaving the choice to the weights.
-    fn draw_from_deck(&mut self, number: u64, candidates: &[Kind], rng: &mut Dice) -> Option<Kind> {
+    fn draw_from_deck(&mut self, number: u64, candidates: &[Kind], rng: &mut SimRng) -> Option<Kind> {
         if candidates.is_empty() || number >= 2 {
             return None;
         }
@@ -224,7 +224,7 @@ impl Plan {
         Some(self.deck.remove(at))
     }
 
-    fn peer_fault(&self, kind: Kind, rng: &mut Dice) -> Step {
+    fn peer_fault(&self, kind: Kind, rng: &mut SimRng) -> Step {
         let peer = rng.below(self.peers as u64) as usize;
         if kind != Kind::Power {
             return Step::Inject(kind, peer);
@@ -235,7 +235,7 @@ impl Plan {
         Step::PowerOff(all)
     }
 
-    fn network_fault(&self, kind: Kind, rng: &mut Dice) -> Step {
+    fn network_fault(&self, kind: Kind, rng: &mut SimRng) -> Step {
         let one = rng.below(self.peers as u64) as usize;
         let another = (one + 1 + rng.below(self.peers as u64 - 1) as usize) % self.peers;
         let split = rng.between(1, self.peers as u64 / 2) as usize;
@@ -255,7 +255,7 @@ impl Plan {
         match kind {
             Kind::Cuts => Step::Cut(links),
             _ if rng.chance(0.3) => Step::Stop(links),
-            _ => Step::Slow(links, Duration::from_millis(rng.spread(10, 1_500))),
+            _ => Step::Slow(links, Duration::from_millis(rng.log_uniform(10, 1_500))),
         }
     }
 }
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn every_kind_is_scheduled_with_one_heavy_fault_per_round() {
         let all = KINDS.map(|(_, kind)| kind);
-        let (mut plan, mut rng) = (Plan::new(&all, 5), Dice::of(1, 0));
+        let (mut plan, mut rng) = (Plan::new(&all, 5), SimRng::new(1, 0));
         let rounds: Vec<Vec<Step>> = (0..6).map(|_| plan.draw(&mut rng)).collect();
         for (name, kind) in KINDS.iter().filter(|(_, kind)| !kind.is_network() && *kind != Kind::Power) {
             assert!(rounds.iter().flatten().any(|step| matches!(step, Step::Inject(injected, _) if injected == kind)), "{name}");
@@ -299,7 +299,7 @@ mod tests {
             assert!(steps[start..].contains(&Step::ClearFaults));
         }
         assert!(rounds.iter().flatten().any(|step| matches!(step, Step::PowerOff(_))));
-        let (mut again, mut rng) = (Plan::new(&all, 5), Dice::of(1, 0));
+        let (mut again, mut rng) = (Plan::new(&all, 5), SimRng::new(1, 0));
         assert_eq!(rounds[0], again.draw(&mut rng), "the seed determines the schedule");
     }
 }

@@ -8,7 +8,7 @@ use crate::chaos::keeper::run;
 use crate::chaos::program::{Launch, Program};
 use crate::chaos::recorder::SharedHistory;
 use crate::chaos::{WAIT_TIMEOUT, wait_until};
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub struct Injector<'a> {
     /// Faults in the current history that weaken the guarantees.
     pub allowances: Allowances,
     /// Random number generator.
-    pub rng: Dice,
+    pub rng: SimRng,
     /// Replay connections in progress.
     pub replays: JoinSet<Result<(), String>>,
 }
@@ -82,7 +82,7 @@ impl Injector<'_> {
             Step::Inject(kind, peer) => self.inject(*kind, *peer).await?,
         }
         // Let the cluster run briefly before the next fault.
-        let pause_ms = self.rng.spread(20, 250);
+        let pause_ms = self.rng.log_uniform(20, 250);
         sleep(Duration::from_millis(pause_ms)).await;
         Ok(())
     }
@@ -94,7 +94,7 @@ impl Injector<'_> {
                 self.cluster.kill(peer);
                 if self.rng.chance(0.2) {
                     // Stay down long enough for a fallback node to take over.
-                    let downtime_ms = self.rng.spread(100, 3_000);
+                    let downtime_ms = self.rng.log_uniform(100, 3_000);
                     sleep(Duration::from_millis(downtime_ms)).await;
                 }
                 self.start(peer).await
@@ -126,7 +126,7 @@ impl Injector<'_> {
     async fn pause(&mut self, peer: usize) -> Result<(), String> {
         self.count(Kind::Pause.name());
         self.cluster.pause(peer);
-        let duration_ms = self.rng.spread(50, 3_000);
+        let duration_ms = self.rng.log_uniform(50, 3_000);
         sleep(Duration::from_millis(duration_ms)).await;
         self.cluster.resume(peer);
         Ok(())
@@ -136,7 +136,7 @@ impl Injector<'_> {
         self.cluster.kill(peer);
         for _ in 0..self.rng.between(2, 6) {
             self.cluster.spawn(self.program, peer, &Launch::Plain)?;
-            let duration_ms = self.rng.spread(2, 150);
+            let duration_ms = self.rng.log_uniform(2, 150);
             sleep(Duration::from_millis(duration_ms)).await;
             if !self.cluster.is_running(peer) {
                 break;
@@ -153,7 +153,7 @@ impl Injector<'_> {
         }
         let links: Vec<_> = self.cluster.links().filter(|link| link.from == peer || link.to == peer).collect();
         for link in links {
-            let bytes = self.rng.spread(1, 20_000);
+            let bytes = self.rng.log_uniform(1, 20_000);
             self.cluster.link_faults().break_after(link, bytes);
         }
     }
@@ -166,10 +166,10 @@ impl Injector<'_> {
         let all: BTreeSet<_> = peer_links.chain(existing_cuts.iter().copied()).collect();
         for _ in 0..self.rng.between(2, 8) {
             network.set(all.clone()).await?;
-            let duration_ms = self.rng.spread(5, 250);
+            let duration_ms = self.rng.log_uniform(5, 250);
             sleep(Duration::from_millis(duration_ms)).await;
             network.set(existing_cuts.clone()).await?;
-            let duration_ms = self.rng.spread(5, 250);
+            let duration_ms = self.rng.log_uniform(5, 250);
             sleep(Duration::from_millis(duration_ms)).await;
         }
         network.check().await?;
@@ -222,7 +222,7 @@ impl Injector<'_> {
     async fn fail_sync(&mut self, peer: usize) -> Result<(), String> {
         self.shared_history.lock().may_fail_storage = true;
         self.cluster.kill(peer);
-        let nth_call = self.rng.spread(1, 40);
+        let nth_call = self.rng.log_uniform(1, 40);
         let call = *self.rng.pick(&["fdatasync", "fdatasync", "fsync"]);
         let failing = Launch::InjectFaults(format!("{call}:error=EIO:when={nth_call}"));
         self.cluster.spawn(self.program, peer, &failing)?;
@@ -249,7 +249,7 @@ impl Injector<'_> {
     /// Slows syncs on one peer or all, then cuts power to all while much data is unsynced. Catches acks sent before the sync.
     async fn slow_disks(&mut self, peer: usize) -> Result<(), String> {
         let peers: Vec<usize> = if self.rng.chance(0.7) { (0..self.cluster.len()).collect() } else { vec![peer] };
-        let micros = self.rng.spread(5_000, 100_000);
+        let micros = self.rng.log_uniform(5_000, 100_000);
         let slow = Launch::InjectFaults(format!("fdatasync:delay_enter={micros}"));
         for peer in &peers {
             self.cluster.kill(*peer);
@@ -351,7 +351,7 @@ impl Injector<'_> {
         let library = self.capabilities.faketime.clone()?;
         self.allowances.clocks_jumped = true;
         let years = 10 * 365 * 24 * 3_600;
-        let offset_s = self.rng.spread(1, years) as i64 * if self.rng.chance(0.5) { 1 } else { -1 };
+        let offset_s = self.rng.log_uniform(1, years) as i64 * if self.rng.chance(0.5) { 1 } else { -1 };
         self.cluster.kill(peer);
         self.count(Kind::Clock.name());
         let started = self.cluster.start_with(self.program, peer, &Launch::Clock { library, offset_s }).await;

@@ -23,9 +23,9 @@ use super::namespaces::Namespaces;
 use super::partition::fetch_ring;
 use super::program::Program;
 use super::recorder::SharedHistory;
-use crate::dice::Dice;
 use crate::history::{KeyId, Outcome, Write};
 use crate::oracle::Violation;
+use crate::rng::SimRng;
 use faults::{Kind, Plan, available};
 use injector::Injector;
 use round_check::{FinalValues, RoundResult, check_round};
@@ -209,7 +209,7 @@ async fn run_cluster(
         disks.sync(&(0..config.peers).collect::<Vec<_>>()).await?;
     }
     let shared_history = SharedHistory::new(fetch_ring(cluster.client_address(0)).await?);
-    let (counts, allowances, rng) = (BTreeMap::new(), Allowances::default(), Dice::of(seed, 0));
+    let (counts, allowances, rng) = (BTreeMap::new(), Allowances::default(), SimRng::new(seed, 0));
     let mut injector =
         Injector { program, capabilities, cluster, shared_history, counts, allowances, rng, replays: JoinSet::new() };
     let dir = injector.cluster.dir().display().to_string();
@@ -295,7 +295,7 @@ async fn run_round(
     }
     executed.and(cleared)?;
     let healed = Instant::now();
-    let mut rng = Dice::of(seed, 1_000 + round);
+    let mut rng = SimRng::new(seed, 1_000 + round);
     let checked = check_round(injector, &clients.workload, (&clients.keys, &clients.settled), reads, &mut rng).await;
     let RoundResult { violations, live, waited_for } =
         checked.map_err(|error| format!("{error}; in round {round}, with steps {steps:?}"))?;

@@ -7,9 +7,9 @@ use crate::chaos::cluster::name;
 use crate::chaos::partition::{HEALTHY_DEADLINE_MS, convergence_blocker, for_each, with_retries};
 use crate::chaos::recorder::Recorder;
 use crate::chaos::wait_until;
-use crate::dice::Dice;
 use crate::history::{KeyId, Values};
 use crate::oracle::Violation;
+use crate::rng::SimRng;
 use henge::message::Quorum;
 use henge::ring::MemberId;
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ pub async fn check_round(
     workload: &Workload,
     (keys, settled): (&[KeyId], &FinalValues),
     first_read: usize,
-    rng: &mut Dice,
+    rng: &mut SimRng,
 ) -> Result<RoundResult, String> {
     let mut final_state = FinalState::default();
     let mut waited_for = Vec::new();
@@ -146,7 +146,7 @@ async fn read_keys(recorder: &Recorder, keys: &[KeyId], r: Quorum) -> Result<Vec
 }
 
 /// Reads a sample of keys settled in earlier rounds with R=all and checks that they are unchanged.
-async fn check_settled_keys(reader: &Recorder, settled: &FinalValues, rng: &mut Dice) -> Result<Vec<Violation>, String> {
+async fn check_settled_keys(reader: &Recorder, settled: &FinalValues, rng: &mut SimRng) -> Result<Vec<Violation>, String> {
     let all: Vec<KeyId> = settled.keys().copied().collect();
     let sample: Vec<KeyId> = (0..SETTLED_SAMPLE_SIZE.min(all.len())).map(|_| *rng.pick(&all)).collect();
     let mut violations = Vec::new();

@@ -2,8 +2,8 @@
 
 use crate::chaos::cluster::Cluster;
 use crate::chaos::recorder::{Context, Recorder, SharedHistory, WriteOp};
-use crate::dice::Dice;
 use crate::history::KeyId;
+use crate::rng::SimRng;
 use henge::message::Quorum;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl Workload {
         let is_stopped = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
         for (number, recorder) in self.recorders.iter().enumerate() {
-            tasks.spawn(run_client(recorder.clone(), keys.to_vec(), Dice::of(seed, 1 + number as u64), is_stopped.clone()));
+            tasks.spawn(run_client(recorder.clone(), keys.to_vec(), SimRng::new(seed, 1 + number as u64), is_stopped.clone()));
         }
         RunningWorkload { tasks, is_stopped }
     }
@@ -82,7 +82,7 @@ fn is_document(key: KeyId) -> bool {
     key.0 % 3 == 2
 }
 
-async fn run_client(recorder: Recorder, keys: Vec<KeyId>, mut rng: Dice, is_stopped: Arc<AtomicBool>) {
+async fn run_client(recorder: Recorder, keys: Vec<KeyId>, mut rng: SimRng, is_stopped: Arc<AtomicBool>) {
     let mut contexts: BTreeMap<KeyId, Context> = BTreeMap::new();
     while !is_stopped.load(Ordering::Relaxed) {
         let key = *rng.pick(&keys);
@@ -121,7 +121,7 @@ async fn run_client(recorder: Recorder, keys: Vec<KeyId>, mut rng: Dice, is_stop
 }
 
 /// Picks a write other than a delete.
-fn pick_write(key: KeyId, rng: &mut Dice) -> WriteOp {
+fn pick_write(key: KeyId, rng: &mut SimRng) -> WriteOp {
     if is_document(key) {
         return *rng.pick(&[
             WriteOp::PutDocument(&["one", "other", "shared"]),

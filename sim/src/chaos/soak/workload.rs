@@ -3,7 +3,7 @@
 
 use super::samples::Traffic;
 use crate::chaos::wait_until;
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::client::Client;
 use henge::message::{Body, Get, List, Put, Quorum, Remove, Reply, Request, Update, Value};
@@ -69,9 +69,9 @@ impl Workload {
         // At low rates, more clients would only wait for their turn long after the run has ended.
         let clients = CLIENTS.min((1.0 / self.write_interval.as_secs_f64()).ceil() as u64);
         for number in 0..clients {
-            tasks.spawn_local(self.clone().write_and_read(Dice::of(number, 0)));
+            tasks.spawn_local(self.clone().write_and_read(SimRng::new(number, 0)));
         }
-        tasks.spawn_local(self.clone().scan(Dice::of(CLIENTS, 0)));
+        tasks.spawn_local(self.clone().scan(SimRng::new(CLIENTS, 0)));
     }
 
     pub fn stop(&self) {
@@ -112,7 +112,7 @@ impl Workload {
         failures
     }
 
-    async fn write_and_read(self: Rc<Self>, mut rng: Dice) {
+    async fn write_and_read(self: Rc<Self>, mut rng: SimRng) {
         while !self.state.borrow().is_stopped {
             let due = self.state.borrow().next_write;
             self.state.borrow_mut().next_write += self.write_interval;
@@ -133,7 +133,7 @@ impl Workload {
         }
     }
 
-    fn session_write(&self, rng: &mut Dice) -> Request {
+    fn session_write(&self, rng: &mut SimRng) -> Request {
         let ttl_ms = rng.between(1_000, 10_000);
         let (context, w) = (Bytes::new(), Quorum::Default);
         let key = match rng.below(100) {
@@ -164,13 +164,13 @@ impl Workload {
         Request::Put(Put { key, body, context, w, deadline_ms: 0, retry: None, strict: false, ttl_ms, wants_context: false })
     }
 
-    fn active_session(&self, rng: &mut Dice) -> Bytes {
+    fn active_session(&self, rng: &mut SimRng) -> Bytes {
         let sessions = self.state.borrow().sessions;
         session_key(sessions - rng.below(sessions.clamp(1, ACTIVE_SESSIONS)))
     }
 
     /// Pages through the sessions, over and over.
-    async fn scan(self: Rc<Self>, mut rng: Dice) {
+    async fn scan(self: Rc<Self>, mut rng: SimRng) {
         let mut after = Bytes::new();
         while !self.state.borrow().is_stopped {
             let list = List { prefix: "session:".into(), after, limit: 100, r: Quorum::Default, deadline_ms: 0 };
@@ -183,7 +183,7 @@ impl Workload {
     }
 
     /// Latency counts from when the request was `due`, so that a stall is not hidden by the requests it delayed.
-    async fn send(&self, request: Request, due: Instant, rng: &mut Dice) -> Reply {
+    async fn send(&self, request: Request, due: Instant, rng: &mut SimRng) -> Reply {
         let mut peer = rng.below(self.addresses.len() as u64) as usize;
         if self.state.borrow().avoided == Some(peer) {
             peer = (peer + 1) % self.addresses.len();

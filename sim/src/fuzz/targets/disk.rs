@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, msgpack, no_structure};
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use henge::message::Position;
 use henge::ring::{Change, Placement};
 use henge::storage::coded::{
@@ -117,7 +117,7 @@ fn contents(record: &[u8]) -> Option<&[u8]> {
 }
 
 /// Changes the kind, swaps in the other record's body, or builds a possibly nested batch.
-fn mutate_record(record: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
+fn mutate_record(record: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
     let (Some(mine), Some(theirs)) = (contents(record), contents(other)) else { return };
     let length_prefixed = |contents: &[u8]| {
         let mut encoded: Vec<u8> = Vec::new();

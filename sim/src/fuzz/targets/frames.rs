@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{msgpack, no_fix_up, no_structure, sample_frames};
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::Message;
@@ -114,7 +114,7 @@ fn fix_up_frame(frame: &mut [u8]) {
     frame[13..17].copy_from_slice(&body.to_be_bytes());
 }
 
-fn mutate_frame(frame: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
+fn mutate_frame(frame: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
     let (Some(_), Some(theirs)) = (frame.get(HEADER_BYTES), other.get(HEADER_BYTES..)) else { return };
     if rng.chance(0.05) {
         // Relabel the body as another kind.

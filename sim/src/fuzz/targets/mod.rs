@@ -11,7 +11,7 @@ mod values;
 
 use super::Target;
 use super::corpus::from_hex;
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use std::sync::LazyLock;
 
 /// All targets.
@@ -29,7 +29,7 @@ pub fn named(name: &str) -> Option<Target> {
 fn no_fix_up(_: &mut Vec<u8>) {}
 
 /// For formats that are best changed byte by byte.
-fn no_structure(_: &mut Vec<u8>, _: &[u8], _: &mut Dice) {}
+fn no_structure(_: &mut Vec<u8>, _: &[u8], _: &mut SimRng) {}
 
 /// The hex examples in docs/storage-format.md whose names start with `prefix`.
 fn examples(prefix: &str) -> Vec<Vec<u8>> {

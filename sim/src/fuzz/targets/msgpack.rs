@@ -1,6 +1,6 @@
 //! Structure-aware MessagePack mutations: replace, repeat or remove values, keeping array lengths consistent.
 
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use std::ops::Range;
 
 /// A value's byte range and, if its parent is a fixarray, the offset of that array's marker.
@@ -56,7 +56,7 @@ fn walk(body: &[u8], at: usize, fixarray: Option<usize>, depth: usize, spans: &m
 }
 
 /// Mutates one value of a body.
-pub(super) fn mutate_structure(body: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
+pub(super) fn mutate_structure(body: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
     let (mine, theirs) = (spans(body), spans(other));
     if mine.is_empty() || theirs.is_empty() {
         return;
@@ -77,7 +77,7 @@ pub(super) fn mutate_structure(body: &mut Vec<u8>, other: &[u8], rng: &mut Dice)
         }
         // Repeat the element many times.
         (2, Some(array), Some(count)) if rng.chance(0.3) => {
-            let more = rng.spread(1, 1_000) as usize;
+            let more = rng.log_uniform(1, 1_000) as usize;
             body.splice(span.value.end..span.value.end, value.repeat(more));
             let total = u16::try_from(more).unwrap_or(u16::MAX) + u16::from(count);
             body.splice(array..=array, [0xdc, (total >> 8) as u8, total as u8]);

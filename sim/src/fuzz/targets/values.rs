@@ -2,7 +2,7 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, no_fix_up};
-use crate::dice::Dice;
+use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::vclock::{
@@ -105,15 +105,15 @@ fn re_sign(signed: &mut Vec<u8>) {
     }
 }
 
-fn random_interval(rng: &mut Dice) -> Interval {
-    let first = rng.spread(1, u64::MAX) - 1;
-    let last = first.saturating_add(rng.spread(1, 1 << 40) - 1);
-    Interval { actor: Actor(if rng.chance(0.7) { rng.below(8) } else { rng.number() }), first, last }
+fn random_interval(rng: &mut SimRng) -> Interval {
+    let first = rng.log_uniform(1, u64::MAX) - 1;
+    let last = first.saturating_add(rng.log_uniform(1, 1 << 40) - 1);
+    Interval { actor: Actor(if rng.chance(0.7) { rng.below(8) } else { rng.next_u64() }), first, last }
 }
 
-fn mutate_dot_set(input: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
+fn mutate_dot_set(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
     let Ok(mut dots) = decode_seen(&mut input.as_slice()) else { return };
-    for _ in 0..rng.spread(1, 30) {
+    for _ in 0..rng.log_uniform(1, 30) {
         dots.insert_interval(random_interval(rng));
     }
     if let Ok(other) = decode_seen(&mut &*other)
@@ -124,9 +124,9 @@ fn mutate_dot_set(input: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
     *input = encoded(&dots);
 }
 
-fn mutate_context(input: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
+fn mutate_context(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
     let Some(mut signed) = input.get(2..input.len().saturating_sub(MAC_BYTES)).and_then(decode_context) else { return };
-    for _ in 0..rng.spread(1, 8) {
+    for _ in 0..rng.log_uniform(1, 8) {
         let interval = random_interval(rng);
         if rng.chance(0.5) { signed.live.insert_interval(interval) } else { signed.context.insert_interval(interval) }
     }
@@ -137,7 +137,7 @@ fn mutate_context(input: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
 }
 
 /// Adds or removes a version, changes its kind, path, time or expiry, extends the context, or splices in another entry's versions.
-fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
+fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
     let Ok(entry) = unpack(&Bytes::copy_from_slice(input)) else { return };
     let (mut versions, mut context) = entry.into_parts();
     let at = rng.below(versions.len() as u64) as usize;
@@ -148,11 +148,11 @@ fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
         }
         1 if !versions.is_empty() => {
             let mut more = versions[at].clone();
-            more.dot.counter = rng.number() >> rng.below(64);
+            more.dot.counter = rng.next_u64() >> rng.below(64);
             versions.push(more);
         }
-        2 if !versions.is_empty() => versions[at].time = Timestamp(rng.number() >> rng.below(64)),
-        3 if !versions.is_empty() => versions[at].expiry_ms = rng.number() >> rng.below(64),
+        2 if !versions.is_empty() => versions[at].time = Timestamp(rng.next_u64() >> rng.below(64)),
+        3 if !versions.is_empty() => versions[at].expiry_ms = rng.next_u64() >> rng.below(64),
         4 if !versions.is_empty() => {
             let name: &str = rng.pick::<&str>(&["", "a", "b\u{1}\0", "long names take room"]);
             versions[at].path = versions[at].path.push(name).unwrap_or_default();

@@ -3,7 +3,7 @@
 pub mod versions;
 
 use bytes::Bytes;
-use sim::chaos::verdict::{self, Aftermath};
+use sim::chaos::checker::{self, FinalState};
 use sim::history::{Expiry, History, KeyId, Outcome, Read, Scope, Target, ValueId, Values, Write, WriteId};
 use sim::oracle::dots::Dots;
 use sim::oracle::durability::Shadow;
@@ -24,7 +24,7 @@ pub struct Fixture {
     pub history: History,
     pub dots: Dots,
     pub shadow: Shadow,
-    pub aftermath: Aftermath,
+    pub aftermath: FinalState,
     /// Violations reported by checks that run immediately.
     pub violations: Vec<Violation>,
     disks_lost: bool,
@@ -54,7 +54,7 @@ impl Fixture {
             history: History::default(),
             dots: Dots::default(),
             shadow: Shadow::default(),
-            aftermath: Aftermath::default(),
+            aftermath: FinalState::default(),
             violations: Vec::new(),
             disks_lost: false,
             clocks_jumped: false,
@@ -109,7 +109,7 @@ impl Fixture {
 
     /// After healing, `peer` returns these values for `key`.
     pub fn peer_returns(&mut self, peer: &str, key: u16, live: &[u64]) {
-        self.aftermath.note(peer.to_string(), KeyId(key), ids(live));
+        self.aftermath.record(peer.to_string(), KeyId(key), ids(live));
     }
 
     /// After healing, `peer` lists these keys. Without this call, a correct listing is assumed.
@@ -152,7 +152,7 @@ impl Fixture {
         }
         // The chaos harness's checks, which here make no allowance for faults or expiry.
         if !disks_lost && clocks_agree && wall_ms == 0 {
-            found.extend(verdict::judge(history, &self.aftermath, REPLICAS));
+            found.extend(checker::check_history(history, &self.aftermath, REPLICAS));
         }
         let mut distinct: Vec<Violation> = Vec::new();
         found.into_iter().for_each(|violation| {

@@ -117,5 +117,5 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     let disk = MemoryDisk::default();
     disk.restore(&cluster.machines[fallback].disk.clone_files());
     let refused = Store::open(&disk, &options(&cluster, false)).err().map(|error| error.to_string());
-    assert!(refused.is_some_and(|reason| reason.contains("is damaged at byte")), "lost data is not skipped");
+    assert!(refused.is_some_and(|reason| reason.contains("is corrupt at byte")), "lost data is not skipped");
 }

@@ -50,7 +50,7 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     cluster.machines[0].disk.flip(&path, node);
     let refused =
         Store::open(&cluster.machines[0].disk, &options(&cluster, false)).map(drop).expect_err("the data is corrupt").to_string();
-    assert!(refused.contains("henge serve --quarantine") && refused.contains("is damaged at byte"), "{refused}");
+    assert!(refused.contains("henge serve --quarantine") && refused.contains("is corrupt at byte"), "{refused}");
 
     start_with_quarantine(&mut cluster, 0);
     let store = cluster.peer(0).store();
@@ -363,7 +363,7 @@ fn startup_skips_only_repaired_ranges_with_an_intact_marker() {
     // Both the original record and its replacement are corrupt.
     let mut cluster = repaired();
     flip_last(&cluster, b"needle-key");
-    assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")));
+    assert!(refused(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")));
     cluster.kill(0);
     start_with_quarantine(&mut cluster, 0);
     assert!(cluster.peer(0).store().keys() == 2 && !cluster.peer(0).store().is_complete(PartitionId(0)));
@@ -373,14 +373,14 @@ fn startup_skips_only_repaired_ranges_with_an_intact_marker() {
         let cluster = repaired();
         flip_last(&cluster, other.as_bytes());
         assert!(checkpoints_suffice(&cluster), "{other}");
-        assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")), "{other}");
+        assert!(refused(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")), "{other}");
     }
 
     // The repair marker is corrupt.
     let cluster = repaired();
     let marker = repair_marker(&cluster);
     cluster.machines[0].disk.flip(&marker.0, marker.1 + 20);
-    assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")));
+    assert!(refused(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")));
 }
 
 /// The file and offset of the repair marker.
@@ -420,7 +420,7 @@ fn repair_includes_neighbouring_keys_but_replay_cannot_skip_a_corrupt_delete() {
         let refused = refused(&cluster);
         assert_eq!(refused.is_some(), is_removed, "{refused:?}");
         if let Some(reason) = refused {
-            assert!(reason.contains("is damaged at byte"), "{reason}");
+            assert!(reason.contains("is corrupt at byte"), "{reason}");
             cluster.kill(0);
             start_with_quarantine(&mut cluster, 0);
             assert!(!cluster.peer(0).store().is_complete(PartitionId(0)));
@@ -461,7 +461,7 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     assert!(matches!(cluster.get(0, "key"), Reply::Missing(_)));
     cluster.wait(2_000);
     let reason = reopened(&cluster).err();
-    assert!(reason.is_some_and(|reason| reason.contains("is damaged at byte")), "lost data is not skipped");
+    assert!(reason.is_some_and(|reason| reason.contains("is corrupt at byte")), "lost data is not skipped");
 }
 
 /// Sets up three owners of the document "key". While the first is down, the document is deleted, expires or gains a leaf, depending
