@@ -6,7 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 use henge::message::{Body, Form, Get, Lsn, Message, Put, Quorum, Reply, Request, SyncMode};
-use henge::peer::{Found, Input, Now, Origin, Output, Peer, PeerConfig};
+use henge::peer::{Input, LookupHints, Now, Origin, Output, Peer, PeerConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
@@ -41,7 +41,7 @@ impl Cluster {
         let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
         let now = Now { monotonic_ms: 1, wall_ms };
         let nodes: Vec<Node> = (0..3).map(|index| node(&dir.join(format!("peer-{index}")), index, now)).collect();
-        let ids: Vec<MemberId> = nodes.iter().map(|node| node.peer.introduction().member).collect();
+        let ids: Vec<MemberId> = nodes.iter().map(|node| node.peer.identity().member).collect();
         let mut cluster = Cluster {
             nodes,
             ids,
@@ -80,7 +80,7 @@ impl Cluster {
             );
         }
         for (a, b) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
-            let other = self.nodes[b].peer.introduction();
+            let other = self.nodes[b].peer.identity();
             self.step(a, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
         }
         self.run();
@@ -94,12 +94,12 @@ impl Cluster {
     fn handle_batch(&mut self, index: usize, inputs: &mut Vec<Input>) {
         let mut outbox = std::mem::take(&mut self.outbox);
         let peer = &mut self.nodes[index].peer;
-        let mut hints = if inputs.len() > 1 { peer.look_ahead(inputs.iter()) } else { Found::default() };
+        let mut hints = if inputs.len() > 1 { peer.prefetch(inputs.iter()) } else { LookupHints::default() };
         for mut input in inputs.drain(..) {
-            let hint = hints.next_of(&input);
-            peer.take(self.now, &mut input, hint, &mut outbox);
+            let hint = hints.next_for(&input);
+            peer.handle(self.now, &mut input, hint, &mut outbox);
         }
-        peer.settle(self.now, &mut outbox);
+        peer.flush(self.now, &mut outbox);
         for output in outbox.drain(..) {
             match output {
                 Output::Send { to, message, after } => {
@@ -131,7 +131,7 @@ impl Cluster {
 
     /// Delivers messages until none are left.
     fn run(&mut self) {
-        let start = self.nodes[0].peer.introduction().start;
+        let start = self.nodes[0].peer.identity().start;
         while self.in_flight.iter().flatten().any(|buffer| !buffer.is_empty()) {
             for index in 0..3 {
                 let mut inputs = std::mem::take(&mut self.inputs);

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_MAX;
 use henge::message::*;
 use henge::ring::MemberId;
-use henge::vclock::{Actor, Dot, Dots, Start};
+use henge::vclock::{Actor, Dot, Dots, Generation};
 use henge::wire::{Frame, decode_message, decode_reply, decode_request, encode_message, encode_reply, encode_request, take_frame};
 use std::hint::black_box;
 use std::time::Instant;
@@ -62,8 +62,8 @@ fn main() {
     let value = Bytes::from(vec![b'v'; 100]);
     let context = Bytes::from(vec![7; 48]);
     let member = |n: u128| MemberId(0x0123_4567_89ab_cdef_0123_4567_89ab_cd00 + n);
-    let dot = Dot { actor: Actor(0xa1a2_a3a4_a5a6_a7a8), counter: Start(0x6553_f100).base() + 77 };
-    let coordinator = Attempt { member: member(1), start: Start(0x6553_f100) };
+    let dot = Dot { actor: Actor(0xa1a2_a3a4_a5a6_a7a8), counter: Generation(0x6553_f100).base() + 77 };
+    let coordinator = Attempt { member: member(1), start: Generation(0x6553_f100) };
     let retry = Some(Retry { session: 0xfeed_face_cafe_beef, number: 7, first: None });
     let put = Put {
         key: key.clone(),

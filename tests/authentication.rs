@@ -6,7 +6,7 @@ use crate::stale_data_dir::copy_dir;
 use bytes::BytesMut;
 use henge::client::{Client, ClientError, Connection, Options};
 use henge::message::{Reply, Request, Status};
-use henge::vclock::Start;
+use henge::vclock::Generation;
 use henge::wire::{
     Hello, Identity, RefusalCode, Refused, Role, Secret, Versions, WireError, decode_hello, encode_hello, encode_proof,
     encode_refused, encode_request,
@@ -74,7 +74,7 @@ async fn unproven_handshakes(peer: &Peer) -> Vec<Vec<u8>> {
     let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Client, true)).await;
     let Role::Peer(real) = decode_hello(&raw.frame().await.unwrap()).unwrap().role else { panic!("expected a peer") };
-    let later = Role::Peer(Identity { start: Start(real.start.0 + 100_000), previous: real.start, ..real });
+    let later = Role::Peer(Identity { start: Generation(real.start.0 + 100_000), previous: real.start, ..real });
     let message = format!("stop\nFORGED LINE \x1b[2J{}", "x".repeat(30_000));
     let refusal = frame(|out| encode_refused(&Refused { code: RefusalCode::OldStart, message }, out));
     let wrong_proof = frame(|out| encode_proof(&[0; 16], out));

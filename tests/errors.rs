@@ -11,7 +11,7 @@ use henge::client::{Client, Read};
 use henge::limits;
 use henge::message::{Body, Failure, FailureKind, Get, List, PatchBody, Put, Quorum, Request, Update};
 use henge::ring::{ClusterId, MemberId};
-use henge::vclock::{Actor, Start};
+use henge::vclock::{Actor, Generation};
 use henge::wire::{
     Frame, Hello, Identity, RefusalCode, Refused, Role, Versions, decode_hello, decode_refused, decode_reply, encode_hello,
     encode_request, take_frame,
@@ -340,8 +340,8 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
         cluster: Some(ClusterId(0xabcd_0123 << 96)),
         member: MemberId(0x1234_5678 << 96),
         actor: Actor(1),
-        start: Start(1),
-        previous: Start(0),
+        start: Generation(1),
+        previous: Generation(0),
         earlier: Vec::new(),
         address: "127.0.0.1:1".into(),
         name: "stranger".into(),
@@ -371,7 +371,7 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::OldStart, "{refused:?}");
     assert_contains(&refused.message, &[&known.name, &known.address, &peer.address, "with a different nonce"]);
-    let old = Identity { start: Start(1), ..known };
+    let old = Identity { start: Generation(1), ..known };
     let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Peer(old))).await;
     let refused = raw.refused().await;

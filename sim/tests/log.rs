@@ -1,12 +1,12 @@
 //! The WAL on a simulated disk: normal operation and error reporting.
 
 use henge::limits::RECORD_BYTES_MAX;
-use henge::message::Position;
+use henge::message::Lsn;
 use henge::storage::{
     DiskDone, DiskJob, Log, OpenError, OpenFiles, OpenOptions, Opened, ReadError, Record, RecoveryError, execute, open,
     segment_path,
 };
-use henge::vclock::Start;
+use henge::vclock::Generation;
 use sim::disk::{Faults, SimDisk, WriteFate};
 
 fn options(wall_ms: u64) -> OpenOptions {
@@ -14,7 +14,7 @@ fn options(wall_ms: u64) -> OpenOptions {
 }
 
 /// Opens the store and also returns the recovered keys and LSNs.
-fn open_at(disk: &SimDisk, wall_ms: u64) -> (Opened, Vec<(Vec<u8>, Position)>) {
+fn open_at(disk: &SimDisk, wall_ms: u64) -> (Opened, Vec<(Vec<u8>, Lsn)>) {
     let mut found = Vec::new();
     let opened = open(disk, &options(wall_ms), &mut |_, lsn, record| match record {
         Record::Entry { key, .. } => found.push((key.to_vec(), lsn)),
@@ -60,7 +60,7 @@ fn all_records_are_recovered_across_segments_and_restarts() {
         assert_eq!(opened.stopped_cleanly, generation > 0);
         assert_eq!(
             (opened.identity.start, opened.previous),
-            (Start(generation + 1), (generation > 0).then_some(Start(generation)))
+            (Generation(generation + 1), (generation > 0).then_some(Generation(generation)))
         );
         let mut log = opened.log;
         for number in 0..100u32 {
@@ -89,15 +89,15 @@ fn a_clean_stop_applies_only_to_its_own_generation() {
     let (opened, _) = open_at(&disk, 0);
     assert!(opened.stopped_cleanly);
     let (opened, _) = open_at(&disk, 0);
-    assert_eq!((opened.stopped_cleanly, opened.recovered.clean), (false, Some(Start(1))));
+    assert_eq!((opened.stopped_cleanly, opened.recovered.clean), (false, Some(Generation(1))));
 }
 
 #[test]
 fn generations_follow_the_wall_clock_but_never_decrease() {
     let disk = SimDisk::new();
-    assert_eq!(open_at(&disk, 50_000).0.identity.start, Start(50));
+    assert_eq!(open_at(&disk, 50_000).0.identity.start, Generation(50));
     let (first, second) = (open_at(&disk, 50_000).0.identity, open_at(&disk, 9_000).0.identity);
-    assert_eq!((first.start, second.start), (Start(51), Start(52)));
+    assert_eq!((first.start, second.start), (Generation(51), Generation(52)));
     assert_eq!((first.member, first.actor), (second.member, second.actor));
 }
 
@@ -111,7 +111,7 @@ fn appends_during_a_write_form_the_next_batch() {
     let second = log.append(&entry(b"b", b"2")).expect("the record fits");
     let third = log.append(&entry(b"c", b"3")).expect("the record fits");
     assert_eq!(log.take_write(true), None);
-    assert_eq!(log.progress().durable, Position(0));
+    assert_eq!(log.progress().durable, Lsn(0));
     for (appended, key) in [(first, b"a"), (second, b"b"), (third, b"c")] {
         let (lsn, record) =
             Record::read(log.peek(appended.location).expect("the record is pending")).expect("the record is intact");
@@ -137,7 +137,7 @@ fn written_records_are_not_durable_until_synced() {
     let mut log = open_at(&disk, 0).0.log;
     let appended = log.append(&entry(b"a", b"1")).expect("the record fits");
     assert_eq!(run_disk_jobs(&disk, &mut log, false), (1, 0));
-    assert_eq!((log.progress().written, log.progress().durable), (appended.position, Position(0)));
+    assert_eq!((log.progress().written, log.progress().durable), (appended.position, Lsn(0)));
     assert_eq!(log.take_write(false), None);
     assert!(!log.needs_idle_mark());
     assert_eq!(run_disk_jobs(&disk, &mut log, true), (1, 1));
@@ -181,7 +181,7 @@ fn a_failed_sync_ends_the_log() {
     assert!(log.on_write_done(done).is_err());
     log.append(&entry(b"b", b"2")).expect("the record fits");
     assert_eq!((log.take_write(true), log.take_idle_mark(), log.take_prepare(0, 0)), (None, None, None));
-    assert_eq!(log.progress().durable, Position(0));
+    assert_eq!(log.progress().durable, Lsn(0));
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn one_corrupt_identity_slot_is_tolerated_but_not_two() {
         let copy = disk.copy();
         copy.damage(slot, |bytes| bytes.truncate(7));
         let reopened = open_at(&copy, 0).0.identity;
-        assert_eq!((reopened.member, reopened.start), (identity.member, Start(2)));
+        assert_eq!((reopened.member, reopened.start), (identity.member, Generation(2)));
     }
     let both = disk.copy();
     ["NODE.0", "NODE.1"].into_iter().for_each(|slot| both.damage(slot, |bytes| bytes[30] ^= 1));

@@ -23,7 +23,7 @@ pub struct ClockGap {
     pub actor: Actor,
     /// The member that the actor belongs to; 0 if it is orphaned.
     pub member: MemberId,
-    /// The first generation that has not ended; `Start(u32::MAX)` for an ended actor.
+    /// The first generation that has not ended; `Generation(u32::MAX)` for an ended actor.
     pub below: Generation,
 }
 

@@ -4,7 +4,7 @@
 //! A denial is permanent, so responses need no ids or ordering: the actor predates the query, and a member that has moved on to
 //! another actor never returns to it. This state is not persisted; only the resulting fence is.
 
-use crate::limits::STRANGERS_MAX;
+use crate::limits::ORPHANED_ACTORS_MAX;
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ impl OrphanDetector {
     pub fn track(&mut self, unknown: &BTreeSet<Actor>, others: &BTreeSet<MemberId>) -> Vec<(MemberId, Actor)> {
         self.pending.retain(|actor, _| unknown.contains(actor));
         for actor in unknown {
-            if self.pending.len() < STRANGERS_MAX {
+            if self.pending.len() < ORPHANED_ACTORS_MAX {
                 self.pending.entry(*actor).or_insert_with(|| others.clone());
             }
         }
@@ -74,9 +74,9 @@ mod tests {
     #[test]
     fn number_of_tracked_actors_is_bounded() {
         let mut detector = OrphanDetector::default();
-        let unknown: BTreeSet<Actor> = (1..=STRANGERS_MAX as u64 + 1).map(Actor).collect();
-        assert_eq!(detector.track(&unknown, &members(1..2)).len(), STRANGERS_MAX);
-        let last = Actor(STRANGERS_MAX as u64 + 1);
+        let unknown: BTreeSet<Actor> = (1..=ORPHANED_ACTORS_MAX as u64 + 1).map(Actor).collect();
+        assert_eq!(detector.track(&unknown, &members(1..2)).len(), ORPHANED_ACTORS_MAX);
+        let last = Actor(ORPHANED_ACTORS_MAX as u64 + 1);
         assert!(!detector.on_denial(MemberId(1), last), "the actor over the limit is not tracked");
         // Resolved actors free their slots.
         assert!(detector.track(&BTreeSet::from([Actor(2), last]), &members(1..2)).contains(&(MemberId(1), last)));

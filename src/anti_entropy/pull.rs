@@ -15,11 +15,11 @@
 
 use super::walk::{self, Differences};
 use crate::broken::mutant;
-use crate::limits::{FETCH_KEYS_MAX, PULL_ANSWER_MS, PULL_TRIES_MAX, WALK_PREFIXES_MAX, WALK_PREFIXES_OPEN_MAX};
-use crate::message::{Compare, Compared, Comparing, Entries, FetchEntries, KeyContext, OperationId, Position, Walk, Walked};
+use crate::limits::{FETCH_KEYS_MAX, PULL_TIMEOUT_MS, PULL_TRIES_MAX, WALK_PREFIXES_MAX, WALK_PREFIXES_OPEN_MAX};
+use crate::message::{Compare, Compared, Entries, ExchangeMessage, FetchEntries, KeyContext, Lsn, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::trie::Nibbles;
-use crate::storage::{Late, Store, clock_digest};
+use crate::storage::{LateArrivals, Store, clock_digest};
 use crate::vclock::{DotSet, Generation, pack, unpack};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ impl PulledItem {
 #[derive(Clone, PartialEq, Debug)]
 pub enum PullAction {
     /// Send this request. The number counts its keys or prefixes, for throttling.
-    Ask(Comparing, u64),
+    Ask(ExchangeMessage, u64),
     /// Wait for a response or for the disk.
     Wait,
     /// Everything has been compared; merge the clock.
@@ -123,7 +123,7 @@ struct FirstResponse {
 #[derive(Debug)]
 struct PendingRequest {
     request_id: u32,
-    message: Comparing,
+    message: ExchangeMessage,
     /// The requested prefixes, for a walk request.
     prefixes: Vec<Nibbles>,
     sent_ms: u64,
@@ -200,21 +200,21 @@ impl Pull {
         if let Some((snapshot, page)) = self.page {
             let (pull, partition, known_digest) = (self.id, self.partition.0, self.known_digest);
             let compare = Compare { pull, partition, known: known_digest, snapshot, page };
-            return self.send(now_ms, Comparing::Compare(compare), Vec::new(), 1);
+            return self.send(now_ms, ExchangeMessage::Compare(compare), Vec::new(), 1);
         }
         if self.pending_prefixes.len() > WALK_PREFIXES_OPEN_MAX {
             return PullAction::Fail("the remote peer reported an impossible number of differences".into());
         }
         // Skip the tracked keys after a failure: a key that cannot be read or applied would be refetched forever.
         if self.pending_keys.is_empty() && self.pending_prefixes.is_empty() && self.failure.is_none() {
-            let mut late = store.late(self.id.0);
+            let mut late = store.late_arrivals(self.id.0);
             mutant!(LateTakeover, late = None);
             match late {
-                Some(Late::TooMany) => {
-                    store.settle_all_late(self.id.0);
+                Some(LateArrivals::TooMany) => {
+                    store.clear_late_arrivals(self.id.0);
                     self.pending_prefixes.push(Nibbles::default());
                 }
-                Some(Late::Keys(keys)) => self.pending_keys.extend(keys.iter().take(FETCH_KEYS_MAX).cloned()),
+                Some(LateArrivals::Keys(keys)) => self.pending_keys.extend(keys.iter().take(FETCH_KEYS_MAX).cloned()),
                 None => {}
             }
         }
@@ -224,7 +224,7 @@ impl Pull {
             let known_digest = self.partner_clock.as_ref().map_or(0, |partner_clock| partner_clock.0);
             let count = keys.len() as u64;
             let fetch = FetchEntries { pull, ask: request_id, partition, known: known_digest, keys };
-            return self.send(now_ms, Comparing::FetchEntries(fetch), Vec::new(), count);
+            return self.send(now_ms, ExchangeMessage::FetchEntries(fetch), Vec::new(), count);
         }
         if !self.pending_prefixes.is_empty() {
             let mut prefixes = self.pending_prefixes.split_off(self.pending_prefixes.len().saturating_sub(WALK_PREFIXES_MAX));
@@ -232,7 +232,7 @@ impl Pull {
             prefixes.dedup();
             let (pull, request_id, partition, count) = (self.id, self.request_count + 1, self.partition.0, prefixes.len() as u64);
             let walk = Walk { pull, ask: request_id, partition, prefixes: prefixes.iter().map(walk::to_wire_prefix).collect() };
-            return self.send(now_ms, Comparing::Walk(walk), prefixes, count);
+            return self.send(now_ms, ExchangeMessage::Walk(walk), prefixes, count);
         }
         match self.failure.take() {
             Some(reason) => PullAction::Fail(reason),
@@ -240,9 +240,9 @@ impl Pull {
         }
     }
 
-    fn send(&mut self, now_ms: u64, message: Comparing, prefixes: Vec<Nibbles>, count: u64) -> PullAction {
+    fn send(&mut self, now_ms: u64, message: ExchangeMessage, prefixes: Vec<Nibbles>, count: u64) -> PullAction {
         self.request_count += 1;
-        self.metrics.sent_bytes += message.bytes_about();
+        self.metrics.sent_bytes += message.approx_bytes();
         self.request = Some(PendingRequest {
             request_id: self.request_count,
             message: message.clone(),
@@ -255,7 +255,7 @@ impl Pull {
 
     /// When the outstanding request times out (monotonic milliseconds).
     pub fn due_ms(&self) -> Option<u64> {
-        self.request.as_ref().map(|request| request.sent_ms + (PULL_ANSWER_MS << (request.attempts - 1)))
+        self.request.as_ref().map(|request| request.sent_ms + (PULL_TIMEOUT_MS << (request.attempts - 1)))
     }
 
     /// Resends the request if it has timed out. Fails after `PULL_TRIES_MAX` attempts.
@@ -267,7 +267,7 @@ impl Pull {
                 }
                 request.attempts += 1;
                 request.sent_ms = now_ms;
-                self.metrics.sent_bytes += request.message.bytes_about();
+                self.metrics.sent_bytes += request.message.approx_bytes();
                 PullAction::Ask(request.message.clone(), 0)
             }
             _ => PullAction::Wait,
@@ -275,19 +275,19 @@ impl Pull {
     }
 
     /// Handles a response and returns the data to apply. An error message ends the pull.
-    pub fn on_response(&mut self, response: Comparing, store: &mut Store) -> Result<Vec<PulledItem>, String> {
-        self.metrics.received_bytes += response.bytes_about();
+    pub fn on_response(&mut self, response: ExchangeMessage, store: &mut Store) -> Result<Vec<PulledItem>, String> {
+        self.metrics.received_bytes += response.approx_bytes();
         let Some(request) = self.request.take() else { return Ok(Vec::new()) };
         match (response, &request.message) {
-            (Comparing::Declined(declined), _) => Err(declined.reason),
-            (Comparing::Compared(compared), Comparing::Compare(compare)) if compared.page == compare.page => {
+            (ExchangeMessage::Declined(declined), _) => Err(declined.reason),
+            (ExchangeMessage::Compared(compared), ExchangeMessage::Compare(compare)) if compared.page == compare.page => {
                 Ok(self.on_root_response(compared, store))
             }
-            (Comparing::Walked(walked), Comparing::Walk(_)) if walked.ask == request.request_id => {
+            (ExchangeMessage::Walked(walked), ExchangeMessage::Walk(_)) if walked.ask == request.request_id => {
                 self.on_walk_response(walked, request.prefixes, store)?;
                 Ok(Vec::new())
             }
-            (Comparing::Entries(entries), Comparing::FetchEntries(fetch)) if entries.ask == request.request_id => {
+            (ExchangeMessage::Entries(entries), ExchangeMessage::FetchEntries(fetch)) if entries.ask == request.request_id => {
                 self.on_entries(entries, &fetch.keys)
             }
             _ => {
@@ -308,7 +308,7 @@ impl Pull {
             let was_equal = is_equal && clock_digest(store.clock(self.partition)) == digest;
             if let Some(clock) = &clock {
                 store.watch(self.id.0, self.partition, clock);
-                mutant!(EarlyTakeover, store.take_clock(self.partition, clock));
+                mutant!(EarlyTakeover, store.merge_clock(self.partition, clock));
             }
             if !is_equal {
                 self.pending_prefixes.push(Nibbles::default());
@@ -328,7 +328,7 @@ impl Pull {
             return None;
         }
         mutant!(SkipContexts, return None);
-        if store.has_seen_of(self.partition, &key, &context) {
+        if store.has_seen_dots(self.partition, &key, &context) {
             return None;
         }
         Some(PulledItem::Context { key, hash, context })
@@ -390,7 +390,7 @@ impl Pull {
         self.pending_applies = self.pending_applies.saturating_sub(1);
         if let PulledItem::Entry { key, .. } = item {
             self.metrics.fetched += 1;
-            store.settle_late(self.id.0, key);
+            store.clear_late_arrival(self.id.0, key);
         }
     }
 
@@ -408,10 +408,10 @@ impl Pull {
 
     /// Merges the partner's clock. Returns the LSN that must be durable before the pull is relied on. Call only after `next`
     /// returned `PullAction::Finish`.
-    pub fn finish(&self, store: &mut Store) -> Position {
+    pub fn finish(&self, store: &mut Store) -> Lsn {
         store.unwatch(self.id.0);
         match self.first.as_ref().and_then(|first| first.clock.as_ref()) {
-            Some(clock) => store.take_clock(self.partition, clock),
+            Some(clock) => store.merge_clock(self.partition, clock),
             None => store.appended(),
         }
     }

@@ -1,12 +1,12 @@
 //! Tracks a peer's pulls from their start until their results are durable, within the concurrency and rate limits.
 
-use super::{Ended, Next, Pull, Rounds, Throttle};
+use super::{Pull, PullAction, PullResult, PullScheduler, Throttle};
 use crate::broken::mutant;
-use crate::limits::{PULL_QUESTIONS_MAX, PULL_YIELDS_FROM_OPERATIONS, PULLS_MAX, PULLS_SETTLING_MAX};
-use crate::message::{Comparing, OperationId, Position, SyncMode};
+use crate::limits::{PULL_REQUESTS_MAX, PULL_THROTTLE_OPERATIONS, PULLS_AWAITING_SYNC_MAX, PULLS_MAX};
+use crate::message::{ExchangeMessage, Lsn, OperationId, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The pulls that this peer has started.
@@ -22,7 +22,7 @@ pub(crate) struct Pulls {
 
 #[derive(Debug)]
 pub(crate) struct FinishedPull {
-    after: Position,
+    after: Lsn,
     pub partition: PartitionId,
     pub partner: MemberId,
     pub began: u64,
@@ -48,48 +48,48 @@ impl Pulls {
 
     /// The next timeout or end of throttling (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        let resume = (!self.ready.is_empty() && self.requests_in_flight() < PULL_QUESTIONS_MAX).then(|| self.throttle.resume_ms());
+        let resume = (!self.ready.is_empty() && self.requests_in_flight() < PULL_REQUESTS_MAX).then(|| self.throttle.resume_ms());
         self.in_flight.values().filter_map(Pull::due_ms).chain(resume).min()
     }
 
     pub fn requests_in_flight(&self) -> usize {
-        self.in_flight.values().filter(|pull| pull.is_asking()).count()
+        self.in_flight.values().filter(|pull| pull.has_pending_request()).count()
     }
 
     pub fn partition_of(&self, pull: OperationId) -> Option<PartitionId> {
         self.in_flight.get(&pull).map(Pull::partition)
     }
 
-    pub fn finish(&mut self, now_ms: u64, store: &mut Store, rounds: &mut Rounds, id: OperationId) {
+    pub fn finish(&mut self, now_ms: u64, store: &mut Store, rounds: &mut PullScheduler, id: OperationId) {
         let Some(pull) = self.in_flight.remove(&id) else { return };
         let (partition, partner) = (pull.partition(), pull.partner());
         let mut after = pull.finish(store);
-        let ended = Ended::TakenOver { digest: pull.digest(), was_equal: pull.was_equal() };
-        let began = rounds.end(now_ms, partition, partner, ended, pull.figures());
+        let ended = PullResult::TakenOver { digest: pull.digest(), was_equal: pull.was_equal() };
+        let began = rounds.end(now_ms, partition, partner, ended, pull.metrics());
         if store.sync_mode() == SyncMode::Never {
             // Nothing else would ever sync it.
-            match rounds.is_wanted(partition, partner) {
+            match rounds.is_requested(partition, partner) {
                 true => store.want_durable(after),
-                false => after = Position(0),
+                false => after = Lsn(0),
             }
         }
         let partner_is_complete = pull.partner_is_complete();
         self.pending_sync.push_back(FinishedPull { after, partition, partner, began, partner_is_complete });
     }
 
-    pub fn abandon(&mut self, now_ms: u64, store: &mut Store, rounds: &mut Rounds, id: OperationId, reason: &str) {
+    pub fn abandon(&mut self, now_ms: u64, store: &mut Store, rounds: &mut PullScheduler, id: OperationId, reason: &str) {
         let Some(pull) = self.in_flight.remove(&id) else { return };
         let (partition, partner) = (pull.partition(), pull.partner());
         store.unwatch(id.0);
         tracing::debug!(partition = partition.0, from = ?partner, reason, "anti-entropy exchange did not complete");
-        rounds.end(now_ms, partition, partner, Ended::Unfinished, pull.figures());
+        rounds.end(now_ms, partition, partner, PullResult::Unfinished, pull.metrics());
     }
 
     pub fn abandon_all(
         &mut self,
         now_ms: u64,
         store: &mut Store,
-        rounds: &mut Rounds,
+        rounds: &mut PullScheduler,
         matches: impl Fn(&&Pull) -> bool,
         reason: &str,
     ) {
@@ -108,7 +108,7 @@ impl Pulls {
 
     /// How many more pulls may start.
     pub fn free_slots(&self) -> usize {
-        PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.pending_sync.len())).saturating_sub(self.in_flight.len())
+        PULLS_MAX.min(PULLS_AWAITING_SYNC_MAX.saturating_sub(self.pending_sync.len())).saturating_sub(self.in_flight.len())
     }
 
     pub fn insert(&mut self, id: OperationId, pull: Pull) {
@@ -118,16 +118,16 @@ impl Pulls {
 
     /// Throttles pulls while many client requests are in flight.
     pub fn set_client_load(&mut self, requests: usize) {
-        self.throttle.set_busy(requests >= PULL_YIELDS_FROM_OPERATIONS);
+        self.throttle.set_busy(requests >= PULL_THROTTLE_OPERATIONS);
     }
 
     /// Advances the next ready pull, if the limits allow. `outstanding` counts the requests in flight.
-    pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, Next)> {
-        while *outstanding < PULL_QUESTIONS_MAX && self.throttle.resume_ms() <= now_ms {
+    pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, PullAction)> {
+        while *outstanding < PULL_REQUESTS_MAX && self.throttle.resume_ms() <= now_ms {
             let id = self.ready.pop_front()?;
             let Some(pull) = self.in_flight.get_mut(&id) else { continue };
             let next = pull.next(now_ms, store);
-            if let Next::Ask(_, items) = next {
+            if let PullAction::Ask(_, items) = next {
                 *outstanding += 1;
                 self.throttle.charge(now_ms, items, 0);
             }
@@ -137,14 +137,20 @@ impl Pulls {
     }
 
     /// Returns the pull that a response belongs to, and charges the rate limit. `None` if the sender or its generation differs.
-    pub fn accept_response(&mut self, now_ms: u64, from: MemberId, generation: Start, response: &Comparing) -> Option<&mut Pull> {
+    pub fn accept_response(
+        &mut self,
+        now_ms: u64,
+        from: MemberId,
+        generation: Generation,
+        response: &ExchangeMessage,
+    ) -> Option<&mut Pull> {
         let pull = self.in_flight.get_mut(&response.pull())?;
-        let mut is_stale = pull.start() != generation;
+        let mut is_stale = pull.generation() != generation;
         mutant!(StaleTakeover, is_stale = false);
         if pull.partner() != from || is_stale {
             return None;
         }
-        self.throttle.charge(now_ms, 0, response.bytes_about());
+        self.throttle.charge(now_ms, 0, response.approx_bytes());
         Some(pull)
     }
 
@@ -155,7 +161,7 @@ impl Pulls {
     }
 
     /// Removes a finished pull whose results are durable.
-    pub fn pop_durable(&mut self, durable: Position) -> Option<FinishedPull> {
+    pub fn pop_durable(&mut self, durable: Lsn) -> Option<FinishedPull> {
         let index = self.pending_sync.iter().position(|pull| pull.after <= durable)?;
         self.pending_sync.remove(index)
     }

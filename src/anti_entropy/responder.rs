@@ -2,8 +2,10 @@
 //! with the clock. Contexts that do not fit in one response are therefore paged from a snapshot.
 
 use super::walk;
-use crate::limits::{ANSWERS_MAX, CONTEXT_PAGE_BYTES, FETCH_ANSWER_BYTES, FETCH_KEYS_MAX, SNAPSHOT_KEPT_MS, SNAPSHOTS_MAX};
-use crate::message::{Compare, Compared, Comparing, Declined, Entries, FetchEntries, KeyContext, OperationId, Walk, Walked};
+use crate::limits::{
+    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX,
+};
+use crate::message::{Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Store, clock_digest};
 use crate::vclock::{DotSet, Entry, pack};
@@ -46,9 +48,16 @@ struct PendingResponse {
 impl PullResponder {
     /// Responds with a partition's root, clock and contexts, read atomically, or with a further page of those contexts. `complete`
     /// is true if this store has lost no data in the partition.
-    pub fn compare(&mut self, now_ms: u64, from: MemberId, request: &Compare, complete: bool, store: &mut Store) -> Comparing {
-        self.snapshots.retain(|_, snapshot| snapshot.used_ms + SNAPSHOT_KEPT_MS > now_ms);
-        let declined = |reason: &str| Comparing::Declined(Declined { pull: request.pull, reason: reason.into() });
+    pub fn compare(
+        &mut self,
+        now_ms: u64,
+        from: MemberId,
+        request: &Compare,
+        complete: bool,
+        store: &mut Store,
+    ) -> ExchangeMessage {
+        self.snapshots.retain(|_, snapshot| snapshot.used_ms + SNAPSHOT_IDLE_TIMEOUT_MS > now_ms);
+        let declined = |reason: &str| ExchangeMessage::Declined(Declined { pull: request.pull, reason: reason.into() });
         if request.snapshot != 0 {
             let Some(snapshot) = self.snapshots.get_mut(&request.snapshot).filter(|snapshot| snapshot.requester == from) else {
                 return declined("the contexts of this exchange are no longer available");
@@ -61,7 +70,7 @@ impl PullResponder {
             // Keep the snapshot after its last page, because the response may be lost.
             let next = if page == snapshot.pages.len() { 0 } else { request.snapshot };
             let first = &snapshot.first;
-            return Comparing::Compared(Compared { page: request.page, contexts, snapshot: next, ..first.clone() });
+            return ExchangeMessage::Compared(Compared { page: request.page, contexts, snapshot: next, ..first.clone() });
         }
         let partition = PartitionId(request.partition);
         let mut pages = pages(store.explicit_contexts(partition));
@@ -94,20 +103,20 @@ impl PullResponder {
         }
         first.contexts = pages.pop().unwrap_or_default();
         first.clock = (digest != request.known).then_some(clock);
-        Comparing::Compared(first)
+        ExchangeMessage::Compared(first)
     }
 
     /// Responds with the hashes or keys under the requested prefixes.
-    pub fn walk(request: &Walk, store: &Store) -> Comparing {
+    pub fn walk(request: &Walk, store: &Store) -> ExchangeMessage {
         match walk::respond(store, PartitionId(request.partition), &request.prefixes) {
-            Some(steps) => Comparing::Walked(Walked { pull: request.pull, ask: request.ask, steps }),
-            None => Comparing::Declined(Declined { pull: request.pull, reason: "invalid prefix".into() }),
+            Some(steps) => ExchangeMessage::Walked(Walked { pull: request.pull, ask: request.ask, steps }),
+            None => ExchangeMessage::Declined(Declined { pull: request.pull, reason: "invalid prefix".into() }),
         }
     }
 
     /// Starts assembling an `Entries` response. Returns its id and the keys to read, or an error message if too many are pending.
     pub fn begin_entries(&mut self, from: MemberId, request: FetchEntries, store: &Store) -> Result<(u64, Vec<Bytes>), String> {
-        if self.responses.len() >= ANSWERS_MAX {
+        if self.responses.len() >= FETCHES_SERVED_MAX {
             return Err("too many exchanges are waiting for disk I/O".into());
         }
         let clock = store.clock(PartitionId(request.partition)).clone();
@@ -145,9 +154,9 @@ impl PullResponder {
             return;
         };
         // Entries that do not fit are requested again. The first is always included.
-        if response.bytes < FETCH_ANSWER_BYTES {
+        if response.bytes < FETCH_RESPONSE_BYTES {
             let packed = pack(entry);
-            if response.entries.is_empty() || response.bytes + packed.len() <= FETCH_ANSWER_BYTES {
+            if response.entries.is_empty() || response.bytes + packed.len() <= FETCH_RESPONSE_BYTES {
                 response.bytes += packed.len();
                 response.entries.push((index, packed));
             }
@@ -155,7 +164,7 @@ impl PullResponder {
     }
 
     /// Returns the recipient and the response once all entries have been read.
-    pub fn take_entries(&mut self, id: u64) -> Option<(MemberId, Comparing)> {
+    pub fn take_entries(&mut self, id: u64) -> Option<(MemberId, ExchangeMessage)> {
         if self.responses.get(&id)?.pending_reads > 0 {
             return None;
         }
@@ -163,7 +172,7 @@ impl PullResponder {
             self.responses.remove(&id)?;
         entries.sort_by_key(|entry| entry.0);
         let clock = (!omit_clock).then_some(clock);
-        Some((to, Comparing::Entries(Entries { pull, ask: request_id, digest, clock, entries, unreadable })))
+        Some((to, ExchangeMessage::Entries(Entries { pull, ask: request_id, digest, clock, entries, unreadable })))
     }
 
     /// Drops the snapshots of a member that went down.
@@ -178,7 +187,7 @@ fn pages(contexts: &BTreeMap<Bytes, DotSet>) -> Vec<Vec<KeyContext>> {
     let mut bytes = usize::MAX;
     for (key, context) in contexts {
         let context = KeyContext { key: key.clone(), hash: 0, context: context.clone() };
-        let size = context.bytes_about();
+        let size = context.approx_bytes();
         if bytes.saturating_add(size) > CONTEXT_PAGE_BYTES {
             pages.push(Vec::new());
             bytes = 0;

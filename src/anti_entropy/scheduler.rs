@@ -2,7 +2,7 @@
 //! immediately.
 
 use super::PullMetrics;
-use crate::limits::{COMPARE_BURST_MS, COMPARE_ROUND_MS, PULL_BACKOFF_MS};
+use crate::limits::{EXCHANGE_BURST_MS, EXCHANGE_ROUND_MS, PULL_BACKOFF_MS};
 use crate::ring::{MemberId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,7 +86,7 @@ impl Default for PullScheduler {
             pairs: BTreeMap::new(),
             requested: BTreeSet::new(),
             last_ticket: 0,
-            round_ms: Some(COMPARE_ROUND_MS),
+            round_ms: Some(EXCHANGE_ROUND_MS),
             cursor: None,
             burst_ms: 0,
             carry: 0,
@@ -101,7 +101,7 @@ impl PullScheduler {
         let old = std::mem::take(&mut self.pairs);
         self.pairs = pairs.into_iter().map(|pair| (pair, old.get(&pair).copied().unwrap_or_default())).collect();
         self.requested.retain(|(_, pair)| self.pairs.contains_key(pair));
-        self.burst_ms = now_ms + COMPARE_BURST_MS;
+        self.burst_ms = now_ms + EXCHANGE_BURST_MS;
     }
 
     /// Sets the duration of a round (milliseconds). `None` disables rounds, but on-demand pulls still run.
@@ -163,7 +163,7 @@ impl PullScheduler {
         }
         if now_ms >= self.burst_ms {
             let quota = self.burst_quota(now_ms);
-            self.burst_ms = now_ms + COMPARE_BURST_MS;
+            self.burst_ms = now_ms + EXCHANGE_BURST_MS;
             // The round goes first. Under constant writes the same pairs need a follow-up every time, and would take all the slots.
             self.advance_round(quota, slots, &mut started, can_start);
             let needs_follow_up = |state: &PairState| state.follow_up_ms.is_some_and(|at| at <= now_ms);
@@ -185,7 +185,7 @@ impl PullScheduler {
     /// Number of pairs to visit in this burst.
     fn burst_quota(&mut self, now_ms: u64) -> usize {
         let Some(round_ms) = self.round_ms else { return 0 };
-        let elapsed = (now_ms + COMPARE_BURST_MS).saturating_sub(self.burst_ms).min(round_ms);
+        let elapsed = (now_ms + EXCHANGE_BURST_MS).saturating_sub(self.burst_ms).min(round_ms);
         self.carry += elapsed * self.pairs.len() as u64;
         let quota = self.carry / round_ms;
         self.carry %= round_ms;
@@ -226,7 +226,7 @@ impl PullScheduler {
                 // After finding differences, follow up to confirm convergence. If the follow-up differs but fetches nothing, leave
                 // the pair to the round.
                 let may_follow_up = state.in_sync || state.finished_ms.is_none() || metrics.fetched > 0;
-                state.follow_up_ms = (!was_equal && may_follow_up).then_some(now_ms + COMPARE_BURST_MS);
+                state.follow_up_ms = (!was_equal && may_follow_up).then_some(now_ms + EXCHANGE_BURST_MS);
                 state.in_sync = was_equal;
                 state.known_digest = digest;
                 (state.failures, state.retry_ms) = (0, 0);
@@ -236,7 +236,7 @@ impl PullScheduler {
                 state.started_ticket = state.finished;
                 state.failures += 1;
                 let backoff = PULL_BACKOFF_MS << state.failures.min(16);
-                state.retry_ms = now_ms + backoff.min(COMPARE_ROUND_MS);
+                state.retry_ms = now_ms + backoff.min(EXCHANGE_ROUND_MS);
             }
         }
         state.started_ticket
@@ -297,7 +297,7 @@ mod tests {
         let mut scheduler = PullScheduler::default();
         scheduler.set_pairs(0, (0..256).map(|partition| (PartitionId(partition), MemberId(1))));
         let mut compared = BTreeSet::new();
-        for now_ms in (0..=COMPARE_ROUND_MS).step_by(COMPARE_BURST_MS as usize) {
+        for now_ms in (0..=EXCHANGE_ROUND_MS).step_by(EXCHANGE_BURST_MS as usize) {
             for (partition, partner, _) in scheduler.begin(now_ms, 32, |_| true) {
                 let differed = PullResult::TakenOver { digest: 1, was_equal: false };
                 scheduler.end(now_ms, partition, partner, differed, PullMetrics { fetched: 1, ..PullMetrics::default() });

@@ -4,7 +4,7 @@
 //! all that a pull requires.
 
 use crate::broken::mutant;
-use crate::limits::{KEY_BYTES_MAX, WALK_ALONE_KEYS_MAX, WALK_ANSWER_BYTES, WALK_LIST_KEYS_MAX, WALK_PREFIXES_MAX};
+use crate::limits::{KEY_BYTES_MAX, WALK_LIST_KEYS_MAX, WALK_LOCAL_ONLY_KEYS_MAX, WALK_PREFIXES_MAX, WALK_RESPONSE_BYTES};
 use crate::message::{Prefix, Step};
 use crate::ring::PartitionId;
 use crate::storage::Store;
@@ -36,8 +36,8 @@ pub(super) fn respond(store: &Store, partition: PartitionId, prefixes: &[Prefix]
     let mut bytes = 0;
     for prefix in prefixes.iter().take(WALK_PREFIXES_MAX) {
         let step = describe_subtree(store, partition, &Nibbles::from_parts(&prefix.bytes, prefix.odd)?);
-        bytes += step.bytes_about();
-        if bytes > WALK_ANSWER_BYTES && !steps.is_empty() {
+        bytes += step.approx_bytes();
+        if bytes > WALK_RESPONSE_BYTES && !steps.is_empty() {
             break;
         }
         steps.push(step);
@@ -59,7 +59,7 @@ fn describe_subtree(store: &Store, partition: PartitionId, prefix: &Nibbles) -> 
     match store.list_below(partition, prefix, WALK_LIST_KEYS_MAX) {
         Some(keys) => {
             let keys = Step::Keys(keys.into_iter().map(|(key, hash)| (Bytes::from(key).slice(prefix_bytes..), hash)).collect());
-            if keys.bytes_about() <= hashes.bytes_about() + STEP_SAVED_BYTES { keys } else { hashes }
+            if keys.approx_bytes() <= hashes.approx_bytes() + STEP_SAVED_BYTES { keys } else { hashes }
         }
         None => hashes,
     }
@@ -127,7 +127,7 @@ fn diff_outside_subtree(
 ) {
     match store.common_below(partition, prefix) {
         None => return,
-        Some(local) if local.len() >= node.len() && node.begins(&local.to_parts().0) => return,
+        Some(local) if local.len() >= node.len() && node.is_prefix_of(&local.to_parts().0) => return,
         Some(_) => {}
     }
     let mut ancestor = prefix.clone();
@@ -147,7 +147,7 @@ fn diff_outside_subtree(
 
 /// Handles a subtree that exists only locally: requests its keys if they are few, and descends otherwise.
 fn diff_local_only(store: &Store, partition: PartitionId, prefix: Nibbles, diff: &mut Differences) {
-    match store.list_below(partition, &prefix, WALK_ALONE_KEYS_MAX) {
+    match store.list_below(partition, &prefix, WALK_LOCAL_ONLY_KEYS_MAX) {
         Some(keys) => diff.keys.extend(keys.into_iter().map(|(key, _)| Bytes::from(key))),
         None => diff.subtrees.push(prefix),
     }
@@ -167,7 +167,7 @@ fn compare_keys(
     let mut remote_keys: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
     for (rest, hash) in remote {
         let key = [&prefix_bytes[..], rest].concat();
-        if key.is_empty() || key.len() > KEY_BYTES_MAX || !prefix.begins(&key) {
+        if key.is_empty() || key.len() > KEY_BYTES_MAX || !prefix.is_prefix_of(&key) {
             return Err(InvalidResponse);
         }
         remote_keys.insert(key, *hash);
@@ -179,7 +179,7 @@ fn compare_keys(
             diff.keys.insert(key.clone().into());
         }
     }
-    match store.list_below(partition, prefix, WALK_ALONE_KEYS_MAX + remote.len()) {
+    match store.list_below(partition, prefix, WALK_LOCAL_ONLY_KEYS_MAX + remote.len()) {
         Some(local) => {
             mutant!(WalkOneWay, return Ok(()));
             let local_only = local.into_iter().filter(|(key, _)| !remote_keys.contains_key(key));

@@ -4,7 +4,7 @@ use super::layout::plural;
 use super::{Exit, Global, output};
 use crate::server::file_disk::FileDisk;
 use crate::server::refusal;
-use crate::storage::{Checked, OpenOptions, check, repair};
+use crate::storage::{CheckReport, OpenOptions, check, repair};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -32,7 +32,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     }
     let disk = FileDisk::open(&args.dir).map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?;
     let mut report = inspect(&disk)?;
-    let blocks_startup = |report: &Checked| report.findings.iter().any(|finding| finding.prevents_start);
+    let blocks_startup = |report: &CheckReport| report.findings.iter().any(|finding| finding.prevents_start);
     let is_repaired = args.repair && blocks_startup(&report) && {
         if !global.json {
             print(&args.dir, &report)?;
@@ -56,7 +56,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     if report.findings.is_empty() { Ok(()) } else { Err(Exit::silent(Exit::DAMAGED)) }
 }
 
-fn inspect(disk: &FileDisk) -> Result<Checked, Exit> {
+fn inspect(disk: &FileDisk) -> Result<CheckReport, Exit> {
     check(disk).map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))
 }
 
@@ -71,7 +71,7 @@ fn not_a_data_dir(dir: &Path) -> String {
     }
 }
 
-fn print(dir: &Path, report: &Checked) -> Result<(), Exit> {
+fn print(dir: &Path, report: &CheckReport) -> Result<(), Exit> {
     let identity = &report.identity;
     let mut lines = vec![format!("{}: member {}, generation {}", dir.display(), identity.member, identity.start.0)];
     let (records, bytes) = totals(report);
@@ -118,13 +118,13 @@ fn print(dir: &Path, report: &Checked) -> Result<(), Exit> {
 }
 
 /// Total records and file bytes across all segments.
-fn totals(report: &Checked) -> (u64, u64) {
+fn totals(report: &CheckReport) -> (u64, u64) {
     let sum = |(records, bytes), segment: &crate::storage::CheckedSegment| (records + segment.records, bytes + segment.bytes);
     report.segments.iter().fold((0, 0), sum)
 }
 
-fn report_json(dir: &Path, report: &Checked, is_repaired: bool) -> String {
-    let Checked { identity, segments, images: checkpoints, holds: contents, notes, findings } = report;
+fn report_json(dir: &Path, report: &CheckReport, is_repaired: bool) -> String {
+    let CheckReport { identity, segments, images: checkpoints, holds: contents, notes, findings } = report;
     let segments = segments.iter().map(|segment| {
         let damage =
             segment.damage.iter().map(|(from, to, reason)| json!({ "from": from, "to": to, "why": reason })).collect::<Vec<_>>();

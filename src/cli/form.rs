@@ -28,8 +28,8 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let formed = form(&args.founders, args.replicas, args.partitions, global.options()?).await?;
     let Change::Formed { cluster, partitions, replicas, founders, .. } = &formed.change;
     let names = DisplayNames::new(founders);
-    if let Some(duplicate) = founders.iter().find(|founder| formed.new && names.of(founder.member) != founder.name) {
-        let (name, display_name) = (&duplicate.name, names.of(duplicate.member));
+    if let Some(duplicate) = founders.iter().find(|founder| formed.new && names.name_of(founder.member) != founder.name) {
+        let (name, display_name) = (&duplicate.name, names.name_of(duplicate.member));
         output::eprint_line(format!(
             "warning: several peers are named {name:?} (see `serve --name`); status and metrics show them like {display_name:?}"
         ));

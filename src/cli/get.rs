@@ -5,9 +5,9 @@ use super::layout::plural;
 use super::request_flags::ReadFlags;
 use super::{Exit, Global, output};
 use crate::client::{Client, Read};
-use crate::gateway::json::{ConflictShown, ValueShown};
+use crate::gateway::json::{ConflictJson, ValueJson};
 use crate::message::{Conflict, Found, Get, Missing, Value};
-use crate::vclock::Sealed;
+use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
@@ -89,7 +89,7 @@ fn show_found(command: &ReadCommand, found: &Found, json: bool) -> Result<(), Ex
         show_conflicts(found)?;
     }
     if command.flags.print_context && !json {
-        output::print_line(Sealed::to_text(&found.context))?;
+        output::print_line(SignedContext::to_text(&found.context))?;
     }
     if found.hidden > 0 {
         output::eprint_if_terminal(format!("{} not shown", plural(found.hidden, "older sibling")));
@@ -149,7 +149,7 @@ fn found_json(command: &ReadCommand, found: &Found) -> String {
         "agreed": found.agreed,
         "stood_in": found.stood_in,
         "expiry_ms": found.expiry_ms,
-        "context": Sealed::to_text(&found.context),
+        "context": SignedContext::to_text(&found.context),
     });
     with_values(&summary, found)
 }
@@ -158,8 +158,8 @@ fn found_json(command: &ReadCommand, found: &Found) -> String {
 pub(super) fn with_values(summary: &serde_json::Value, found: &Found) -> String {
     let mut fields: BTreeMap<&str, _> =
         summary.as_object().into_iter().flatten().map(|(name, field)| (&**name, raw(field))).collect();
-    fields.insert("value", raw(&found.value.as_ref().map(ValueShown::new)));
-    fields.insert("conflicts", raw(&ConflictShown::all(&found.conflicts)));
+    fields.insert("value", raw(&found.value.as_ref().map(ValueJson::new)));
+    fields.insert("conflicts", raw(&ConflictJson::all(&found.conflicts)));
     raw(&fields).to_string()
 }
 
@@ -168,7 +168,7 @@ fn raw(value: &impl serde::Serialize) -> Box<RawValue> {
 }
 
 fn show_missing(command: &ReadCommand, missing: &Missing, json: bool) -> Result<(), Exit> {
-    let (key, context) = (output::key_text(&command.key), Sealed::to_text(&missing.context));
+    let (key, context) = (output::key_text(&command.key), SignedContext::to_text(&missing.context));
     if json {
         output::print_line(json!({
             "key": key, "path": command.path, "found": false, "answered": missing.answered, "context": context,

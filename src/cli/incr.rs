@@ -6,7 +6,7 @@ use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, Global, output, receipt};
 use crate::client::{Client, Read};
 use crate::message::{Get, Quorum, Receipt, Update};
-use crate::vclock::Sealed;
+use crate::vclock::SignedContext;
 use serde_json::json;
 
 /// The flags of `henge incr`.
@@ -88,7 +88,7 @@ async fn show_counter(target: &KeyPath, receipt: &Receipt, flags: &WriteFlags, c
     if json {
         output::print_line(json!({
             "key": output::key_text(&target.key), "path": target.path, "value": value.as_ref().map(output::value_json),
-            "acks": receipt.acks.len(), "context": Sealed::to_text(&receipt.context),
+            "acks": receipt.acks.len(), "context": SignedContext::to_text(&receipt.context),
         }))?;
     }
     match value {

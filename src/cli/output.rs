@@ -2,7 +2,7 @@
 
 use super::Exit;
 use super::indent::indent;
-use crate::gateway::json::ValueShown;
+use crate::gateway::json::ValueJson;
 use crate::message::Value;
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -70,7 +70,7 @@ pub(super) fn print_value(value: &Value) -> Result<(), Exit> {
 /// Converts a value to the HTTP API's JSON form: a document is unchanged, a counter is a number and a set is an array. Bytes become
 /// `{"text": …}` if they are UTF-8 and `{"base64": …}` otherwise, plus any `content_type`.
 pub(super) fn value_json(value: &Value) -> serde_json::Value {
-    as_json(&ValueShown::new(value))
+    as_json(&ValueJson::new(value))
 }
 
 fn as_json(value: &impl serde::Serialize) -> serde_json::Value {
@@ -132,7 +132,7 @@ mod tests {
         let typed = Value::Typed(crate::message::Typed::new("image/png", b"\xff\xfe").unwrap());
         assert_eq!(value_json(&typed).to_string(), r#"{"base64":"//4=","content_type":"image/png"}"#);
         assert_eq!(value_bytes(&typed, true), b"\xff\xfe");
-        let names = Value::Set(crate::message::Members::of([&b"a"[..], b"\xff"]));
+        let names = Value::Set(crate::message::Members::new([&b"a"[..], b"\xff"]));
         assert_eq!(value_bytes(&names, true), br#"["a",{"base64":"/w=="}]"#);
     }
 

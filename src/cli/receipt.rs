@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::gateway::json::{Names, receipt_json};
 use crate::message::{Ack, Receipt, SyncMode};
 use crate::ring::MemberId;
-use crate::vclock::Sealed;
+use crate::vclock::SignedContext;
 
 /// Prints a write receipt as JSON, in verbose form, or as one line on a terminal. `action` is the command's verb in the past tense.
 pub(super) fn show(
@@ -20,7 +20,7 @@ pub(super) fn show(
     json: bool,
 ) -> Result<(), Exit> {
     if json {
-        let names = client.known_ring().map(|table| Names::of(&table)).unwrap_or_default();
+        let names = client.known_ring().map(|table| Names::from_ring(&table)).unwrap_or_default();
         return output::print_line(receipt_json(key, receipt, &names));
     }
     let sync = weakest_sync(&receipt.acks).map_or(String::new(), |sync| format!(", sync {}", format_sync(sync)));
@@ -43,12 +43,12 @@ pub(super) fn show(
         if let Some(counts) = nonzero(&[(receipt.dots.len() as u64, "written"), (receipt.covered.len() as u64, "superseded")]) {
             output::eprint_line(format!("  versions: {counts}"));
         }
-        output::eprint_line(format!("  context {}", Sealed::to_text(&receipt.context)));
+        output::eprint_line(format!("  context {}", SignedContext::to_text(&receipt.context)));
     } else {
         output::eprint_if_terminal(line);
     }
     if flags.print_context {
-        output::print_line(Sealed::to_text(&receipt.context))?;
+        output::print_line(SignedContext::to_text(&receipt.context))?;
     }
     Ok(())
 }

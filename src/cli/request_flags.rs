@@ -3,7 +3,7 @@
 use super::Exit;
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::Quorum;
-use crate::vclock::Sealed;
+use crate::vclock::SignedContext;
 use bytes::Bytes;
 
 /// The flags of a read.
@@ -75,7 +75,7 @@ impl WriteFlags {
 
 fn read_context(text: Option<&str>) -> Result<Bytes, Exit> {
     let Some(text) = text else { return Ok(Bytes::new()) };
-    Sealed::from_text(text).map_err(|error| Exit::new(Exit::USAGE, format!("--context: {error}")))
+    SignedContext::from_text(text).map_err(|error| Exit::new(Exit::USAGE, format!("--context: {error}")))
 }
 
 /// Parses R or W.

@@ -5,7 +5,7 @@ use super::{Exit, Global, output};
 use crate::client::{Client, Read};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::{Get, List, Value};
-use crate::vclock::Sealed;
+use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
 
@@ -107,7 +107,7 @@ fn get(args: &Args, key: Bytes, session: Bytes) -> Get {
 fn show_value(key: &[u8], response: Read, out: &mut Vec<u8>, json: bool) {
     let Read::Found(found) = response else { return };
     if json {
-        let summary = json!({ "key": output::key_text(key), "context": Sealed::to_text(&found.context) });
+        let summary = json!({ "key": output::key_text(key), "context": SignedContext::to_text(&found.context) });
         out.extend(super::get::with_values(&summary, &found).bytes());
     } else {
         out.extend(key);

@@ -11,7 +11,7 @@ use crate::limits;
 use crate::ring::{Change, Founder};
 use crate::server::names::DisplayNames;
 use crate::server::{Config, Gateway, Replacement, ServeError, ServeOptions, check_dial_address, serve_with};
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use crate::wire::Secret;
 use clap::ArgMatches;
 use std::collections::BTreeSet;
@@ -167,7 +167,8 @@ async fn fetch_replacement(member: &str, from: &str, secret: Option<Secret>) -> 
     }
     let names = DisplayNames::new(founders);
     let is_match = |founder: &&Founder| {
-        [&founder.name, &names.of(founder.member), &founder.address, &founder.member.to_string()].contains(&&member.to_string())
+        [&founder.name, &names.name_of(founder.member), &founder.address, &founder.member.to_string()]
+            .contains(&&member.to_string())
     };
     let matching: Vec<&Founder> = founders.iter().filter(is_match).collect();
     match matching.as_slice() {
@@ -176,12 +177,12 @@ async fn fetch_replacement(member: &str, from: &str, secret: Option<Secret>) -> 
         }
         [founder] => {
             let last =
-                description.starts.iter().find(|(member, _)| *member == founder.member).map_or(Start(0), |(_, start)| *start);
+                description.starts.iter().find(|(member, _)| *member == founder.member).map_or(Generation(0), |(_, start)| *start);
             Ok(Replacement { member: founder.member, last, changes: description.changes.clone() })
         }
         _ => {
             let known: Vec<String> =
-                founders.iter().map(|founder| format!("{} ({})", names.of(founder.member), founder.address)).collect();
+                founders.iter().map(|founder| format!("{} ({})", names.name_of(founder.member), founder.address)).collect();
             let message = format!("{member} matches {} members; set --replace to one of: {}", matching.len(), known.join(", "));
             Err(Exit::new(Exit::USAGE, message))
         }

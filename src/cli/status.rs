@@ -76,7 +76,7 @@ async fn collect(client: &Client, json: bool) -> Result<Vec<Report>, Exit> {
     if !json {
         let names = DisplayNames::new(&members);
         for (report, founder) in reports.iter_mut().zip(&members) {
-            report.name = names.of(founder.member);
+            report.name = names.name_of(founder.member);
             if let Ok(status) = &mut report.response {
                 names.apply(status);
                 status.member.name.clone_from(&report.name);

@@ -2,7 +2,7 @@
 
 use crate::message::*;
 use crate::ring::{ClusterId, Founder, MemberId};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use crate::wire::{
     FrameCodec, Hello, Identity, Refused, Role, Versions, decode_hello, decode_request, encode_hello, encode_refused, encode_reply,
 };
@@ -28,7 +28,7 @@ pub(super) enum Action {
 #[derive(Clone)]
 pub(super) struct MockPeer {
     pub(super) founder: Founder,
-    start: Start,
+    start: Generation,
     actions: Arc<Mutex<VecDeque<Action>>>,
     received: Arc<Mutex<Vec<Request>>>,
     pub(super) table: Arc<Mutex<Option<RingTable>>>,
@@ -97,7 +97,7 @@ impl MockPeer {
             member,
             actor: Actor(1),
             start: self.start,
-            previous: Start(0),
+            previous: Generation(0),
             earlier: Vec::new(),
             address,
             name,
@@ -144,7 +144,7 @@ pub(super) async fn three_peers() -> Vec<MockPeer> {
         let founder = Founder { member: MemberId(number.into()), name: format!("p{number}"), address, zone: "z".into(), weight: 1 };
         let peer = MockPeer {
             founder,
-            start: Start(9),
+            start: Generation(9),
             actions: Arc::default(),
             received: Arc::default(),
             table: Arc::default(),

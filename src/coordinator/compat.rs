@@ -1,9 +1,9 @@
 //! Deprecated names, kept for source compatibility.
 
 use super::{
-    CounterCompaction, DedupEntry, DedupTable, Draft, DraftError, Effects, FirstAttempt, Intent, LocalRead, Merged, Outcome,
-    PreferenceList, RankedOwners, Read, ReadFilter, ReadTargets, ReceiptContext, Responsiveness, Verdict, View, WhyQuery,
-    WhyReport, Write, WriteConcern,
+    CounterCompaction, DedupTable, Draft, DraftError, Effects, FirstAttempt, Intent, LocalRead, Merged, Outcome, PreferenceList,
+    RankedOwners, Read, ReadFilter, ReadTargets, ReceiptContext, RecordedWrite, Responsiveness, Verdict, View, WhyQuery, WhyReport,
+    Write, WriteConcern,
 };
 use crate::message::{Agreed, Attempt, OperationId, Retry};
 use crate::ring::MemberId;
@@ -18,8 +18,8 @@ pub type Demand = WriteConcern;
 pub type RetryMemory = DedupTable;
 
 #[doc(hidden)]
-#[deprecated = "renamed to `DedupEntry`"]
-pub type Remembered = DedupEntry;
+#[deprecated = "renamed to `RecordedWrite`"]
+pub type Remembered = RecordedWrite;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `FirstAttempt`"]
@@ -133,7 +133,7 @@ impl DedupTable {
     }
 }
 
-impl DedupEntry {
+impl RecordedWrite {
     #[doc(hidden)]
     #[deprecated = "renamed to `first_attempt`"]
     pub fn first_try(&self, monotonic_ms: u64, demand: WriteConcern) -> FirstAttempt {

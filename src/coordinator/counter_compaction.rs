@@ -9,8 +9,8 @@
 //!   second. So absorbing an unacknowledged fold also supersedes every dot that it superseded.
 
 use crate::broken::mutant;
-use crate::limits::FOLDS_MAX;
-use crate::vclock::{Dot, Seen};
+use crate::limits::COUNTER_COMPACTIONS_MAX;
+use crate::vclock::{Dot, DotSet};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ struct KeyCompactions {
     /// Folds that the local replica may not have applied.
     unapplied: Vec<Dot>,
     /// Unacknowledged folds, each with the dots it supersedes.
-    unacked: BTreeMap<Dot, Seen>,
+    unacked: BTreeMap<Dot, DotSet>,
 }
 
 impl CounterCompaction {
@@ -45,10 +45,10 @@ impl CounterCompaction {
                 return false;
             }
         }
-        if self.count >= FOLDS_MAX {
+        if self.count >= COUNTER_COMPACTIONS_MAX {
             self.evict_applied();
         }
-        self.count < FOLDS_MAX
+        self.count < COUNTER_COMPACTIONS_MAX
     }
 
     /// Call once per increment. Periodically drops the folds that the local replica has applied; otherwise a counter that is never
@@ -70,9 +70,9 @@ impl CounterCompaction {
     }
 
     /// The dots superseded by any unacknowledged folds among `compacted`.
-    pub fn superseded_by(&self, key: &[u8], compacted: &[Dot]) -> Seen {
-        mutant!(FoldsAlone, return Seen::new());
-        let mut below = Seen::new();
+    pub fn superseded_by(&self, key: &[u8], compacted: &[Dot]) -> DotSet {
+        mutant!(FoldsAlone, return DotSet::new());
+        let mut below = DotSet::new();
         if let Some(compactions) = self.keys.get(key) {
             compacted
                 .iter()
@@ -83,7 +83,7 @@ impl CounterCompaction {
     }
 
     /// Registers a fold that supersedes `context`.
-    pub fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: Seen) {
+    pub fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: DotSet) {
         // A copy, because the key may be a slice of a large receive buffer.
         let compactions = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
         compactions.unapplied.push(fold);
@@ -125,7 +125,7 @@ mod tests {
         Dot { actor: Actor(1), counter }
     }
 
-    fn seen(counters: &[u64]) -> Seen {
+    fn seen(counters: &[u64]) -> DotSet {
         counters.iter().map(|counter| dot(*counter)).collect()
     }
 
@@ -148,23 +148,23 @@ mod tests {
         assert_eq!(tracker.superseded_by(&KEY, &[dot(2)]), seen(&[1]));
         tracker.begin(&KEY, dot(3), seen(&[1, 2]));
         assert_eq!(tracker.superseded_by(&KEY, &[dot(3)]), seen(&[1, 2]));
-        assert_eq!(tracker.superseded_by(&KEY, &[dot(9)]), Seen::new());
+        assert_eq!(tracker.superseded_by(&KEY, &[dot(9)]), DotSet::new());
         tracker.acknowledge(&KEY, &[dot(3)]);
-        assert_eq!(tracker.superseded_by(&KEY, &[dot(2), dot(3)]), Seen::new());
+        assert_eq!(tracker.superseded_by(&KEY, &[dot(2), dot(3)]), DotSet::new());
         assert_eq!(tracker.count, 0);
     }
 
     #[test]
     fn full_table_evicts_applied_entries_or_disables_compaction() {
         let mut tracker = CounterCompaction::default();
-        for n in 0..FOLDS_MAX as u64 {
-            tracker.begin(&Bytes::from(n.to_be_bytes().to_vec()), dot(n + 1), Seen::new());
+        for n in 0..COUNTER_COMPACTIONS_MAX as u64 {
+            tracker.begin(&Bytes::from(n.to_be_bytes().to_vec()), dot(n + 1), DotSet::new());
         }
         assert!(!tracker.may_compact(&KEY, |_| true), "none of them is known to be seen");
         assert!(tracker.may_compact(&0u64.to_be_bytes(), |_| true), "that of this key is");
-        assert_eq!(tracker.count, FOLDS_MAX - 1);
+        assert_eq!(tracker.count, COUNTER_COMPACTIONS_MAX - 1);
         assert!(tracker.may_compact(&KEY, |_| false));
-        tracker.begin(&KEY, dot(9), Seen::new());
+        tracker.begin(&KEY, dot(9), DotSet::new());
         assert!(!tracker.may_compact(b"other", |_| true));
     }
 }

@@ -2,15 +2,15 @@
 
 use super::write::WriteConcern;
 use crate::broken::mutant;
-use crate::limits::{REQUEST_DEADLINE_MS_MAX, RETRY_MEMORY_MAX, RETRY_MEMORY_MS, RETRY_NUMBERS_MAX};
+use crate::limits::{DEDUP_ENTRIES_MAX, DEDUP_SESSION_ENTRIES_MAX, DEDUP_TTL_MS, REQUEST_DEADLINE_MS_MAX};
 use crate::message::{Attempt, Receipt, Retry};
-use crate::vclock::{Dot, Dots, Seen};
+use crate::vclock::{Dot, DotSet, Dots};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// A dedup table entry for a write coordinated by this peer.
 #[derive(Clone, PartialEq, Debug)]
-pub struct DedupEntry {
+pub struct RecordedWrite {
     /// Request digest, to check that a retry is the same request.
     pub digest: u64,
     /// The first of the write's consecutive dots. Meaningless if `count` is 0.
@@ -18,7 +18,7 @@ pub struct DedupEntry {
     /// Number of dots that the write created.
     pub count: u32,
     /// The dots it superseded on the coordinator when it started.
-    pub covered: Seen,
+    pub covered: DotSet,
     /// Deadline of the first attempt (monotonic milliseconds); 0 if it started in an earlier generation.
     pub until_ms: u64,
     /// The result. Stored only for a delete without a context that created no dot.
@@ -49,7 +49,7 @@ pub enum FirstAttempt {
     Unknown,
 }
 
-impl DedupEntry {
+impl RecordedWrite {
     /// The dots of the write.
     pub fn dots(&self) -> Dots {
         (0..u64::from(self.count)).map(|n| Dot { actor: self.first.actor, counter: self.first.counter + n }).collect()
@@ -68,7 +68,7 @@ impl DedupEntry {
 /// The dedup table: each client session's recent writes, kept for a few minutes.
 #[derive(Debug, Default)]
 pub struct DedupTable {
-    sessions: BTreeMap<u64, VecDeque<(u64, DedupEntry)>>,
+    sessions: BTreeMap<u64, VecDeque<(u64, RecordedWrite)>>,
     /// Eviction queue of (monotonic time, session, request number), oldest first.
     order: VecDeque<(u64, u64, u64)>,
     /// Forwarded writes by session and request number. A retry must reach the same coordinator as the first attempt.
@@ -81,7 +81,7 @@ pub struct DedupTable {
 
 impl DedupTable {
     /// Looks up a write by session and request number.
-    pub fn get(&self, session: u64, number: u64) -> Option<&DedupEntry> {
+    pub fn get(&self, session: u64, number: u64) -> Option<&RecordedWrite> {
         mutant!(RetryForgotten, return None);
         let writes = self.sessions.get(&session)?;
         index_of(writes, number).ok().map(|index| &writes[index].1)
@@ -93,25 +93,25 @@ impl DedupTable {
         match self.sessions.get(&session) {
             // Eviction is oldest first, and an older write of the session is still here.
             Some(writes) if writes.front().is_some_and(|oldest| oldest.0 < number) => false,
-            Some(writes) if writes.len() >= RETRY_NUMBERS_MAX => true,
+            Some(writes) if writes.len() >= DEDUP_SESSION_ENTRIES_MAX => true,
             _ => self.evicted_ms.is_some_and(|began_ms| monotonic_ms <= began_ms + REQUEST_DEADLINE_MS_MAX),
         }
     }
 
     /// Records a write that starts now.
-    pub fn insert(&mut self, monotonic_ms: u64, session: u64, number: u64, write: DedupEntry) {
+    pub fn insert(&mut self, monotonic_ms: u64, session: u64, number: u64, write: RecordedWrite) {
         let writes = self.sessions.entry(session).or_default();
         match index_of(writes, number) {
             Ok(index) => writes[index].1 = write,
             Err(index) => {
                 // Evict before inserting, or the deque would double its capacity.
-                let is_full = writes.len() >= RETRY_NUMBERS_MAX && writes.pop_front().is_some();
+                let is_full = writes.len() >= DEDUP_SESSION_ENTRIES_MAX && writes.pop_front().is_some();
                 writes.insert(index.saturating_sub(usize::from(is_full)), (number, write));
             }
         }
         self.order.push_back((monotonic_ms, session, number));
-        while self.order.len() > RETRY_MEMORY_MAX
-            || self.order.front().is_some_and(|first| first.0.saturating_add(RETRY_MEMORY_MS) < monotonic_ms)
+        while self.order.len() > DEDUP_ENTRIES_MAX
+            || self.order.front().is_some_and(|first| first.0.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
         {
             self.evict_oldest();
         }
@@ -130,8 +130,8 @@ impl DedupTable {
     pub fn record_forward(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
         self.forwarded.insert((retry.session, retry.number), to);
         self.forward_order.push_back((monotonic_ms, retry.session, retry.number));
-        while self.forward_order.len() > RETRY_MEMORY_MAX
-            || self.forward_order.front().is_some_and(|first| first.0.saturating_add(RETRY_MEMORY_MS) < monotonic_ms)
+        while self.forward_order.len() > DEDUP_ENTRIES_MAX
+            || self.forward_order.front().is_some_and(|first| first.0.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
         {
             let Some((began_ms, session, number)) = self.forward_order.pop_front() else { break };
             self.evicted_ms = self.evicted_ms.max(Some(began_ms));
@@ -164,7 +164,7 @@ impl DedupTable {
 
     /// Approximate memory use (bytes), assuming 50% spare capacity in the queues.
     pub fn bytes(&self) -> usize {
-        let each = size_of::<(u64, DedupEntry)>() + size_of::<(u64, u64, u64)>();
+        let each = size_of::<(u64, RecordedWrite)>() + size_of::<(u64, u64, u64)>();
         let per_forward = size_of::<((u64, u64), Attempt)>() + size_of::<(u64, u64, u64)>();
         (self.order.len() * each + self.forward_order.len() * per_forward) * 3 / 2
     }
@@ -181,7 +181,7 @@ impl DedupTable {
 }
 
 /// Binary search by request number, with shortcuts for the common cases: a new highest number, and the oldest entry.
-fn index_of(writes: &VecDeque<(u64, DedupEntry)>, number: u64) -> Result<usize, usize> {
+fn index_of(writes: &VecDeque<(u64, RecordedWrite)>, number: u64) -> Result<usize, usize> {
     match (writes.front(), writes.back()) {
         (_, Some(newest)) if newest.0 < number => Err(writes.len()),
         (Some(oldest), _) if oldest.0 == number => Ok(0),
@@ -194,12 +194,12 @@ mod tests {
     use super::*;
     use crate::message::{Acks, Attempt};
     use crate::ring::MemberId;
-    use crate::vclock::{Actor, Start};
+    use crate::vclock::{Actor, Generation};
     use bytes::Bytes;
 
-    fn write(n: u64) -> DedupEntry {
+    fn write(n: u64) -> RecordedWrite {
         let first = Dot { actor: Actor(1), counter: n };
-        DedupEntry { digest: n, first, count: 2, covered: Seen::new(), until_ms: 0, acknowledged: None }
+        RecordedWrite { digest: n, first, count: 2, covered: DotSet::new(), until_ms: 0, acknowledged: None }
     }
 
     fn write_concern(w: usize, strict: bool) -> WriteConcern {
@@ -209,11 +209,11 @@ mod tests {
     #[test]
     fn delete_status_depends_on_deadline_and_write_concern() {
         let mut table = DedupTable::default();
-        table.insert(1_000, 7, 1, DedupEntry { until_ms: 6_000, count: 0, ..write(1) });
+        table.insert(1_000, 7, 1, RecordedWrite { until_ms: 6_000, count: 0, ..write(1) });
         let first_attempt = |table: &DedupTable, index, concern| table.get(7, 1).map(|write| write.first_attempt(index, concern));
         assert_eq!(first_attempt(&table, 5_999, write_concern(2, false)), Some(FirstAttempt::UnderWay));
         assert_eq!(first_attempt(&table, 6_000, write_concern(2, false)), Some(FirstAttempt::Unknown));
-        let coordinator = Attempt { member: MemberId(1), start: Start(1) };
+        let coordinator = Attempt { member: MemberId(1), start: Generation(1) };
         let receipt = Receipt {
             coordinator,
             acks: Acks::new(),
@@ -241,10 +241,10 @@ mod tests {
     #[test]
     fn keeps_only_the_latest_writes_of_a_session() {
         let mut table = DedupTable::default();
-        for n in 0..RETRY_NUMBERS_MAX as u64 + 5 {
+        for n in 0..DEDUP_SESSION_ENTRIES_MAX as u64 + 5 {
             table.insert(1_000, 7, n, write(n));
         }
-        assert_eq!(table.len(), RETRY_NUMBERS_MAX);
+        assert_eq!(table.len(), DEDUP_SESSION_ENTRIES_MAX);
         assert!(table.get(7, 4).is_none() && table.get(7, 5).is_some() && table.get(8, 5).is_none());
         assert_eq!(table.get(7, 5).map(|write| write.dots().len()), Some(2));
     }
@@ -253,7 +253,7 @@ mod tests {
     fn old_entries_expire() {
         let mut table = DedupTable::default();
         table.insert(1_000, 7, 1, write(1));
-        table.insert(1_001 + RETRY_MEMORY_MS, 8, 1, write(2));
+        table.insert(1_001 + DEDUP_TTL_MS, 8, 1, write(2));
         assert!(table.get(7, 1).is_none() && table.get(8, 1).is_some());
         assert_eq!(table.len(), 1);
     }
@@ -263,7 +263,7 @@ mod tests {
         let mut table = DedupTable::default();
         table.insert(1_000, 7, 1, write(1));
         assert!(!table.may_have_evicted(1_000, 6, 1));
-        (0..RETRY_MEMORY_MAX as u64).for_each(|n| table.insert(1_500, 8, n, write(n)));
+        (0..DEDUP_ENTRIES_MAX as u64).for_each(|n| table.insert(1_500, 8, n, write(n)));
         assert!(table.get(7, 1).is_none() && table.may_have_evicted(2_000, 7, 1));
         assert!(!table.may_have_evicted(2_000, 8, u64::MAX), "newer than writes that are still known");
         assert!(!table.may_have_evicted(2_000 + REQUEST_DEADLINE_MS_MAX, 6, 1));
@@ -274,7 +274,7 @@ mod tests {
         let mut table = DedupTable::default();
         [5, 1, 3, 1].into_iter().for_each(|n| table.insert(0, 7, n, write(n)));
         assert!([1, 3, 5].into_iter().all(|n| table.get(7, n) == Some(&write(n))));
-        let last = RETRY_NUMBERS_MAX as u64 + 5;
+        let last = DEDUP_SESSION_ENTRIES_MAX as u64 + 5;
         (6..=last).chain([4]).for_each(|n| table.insert(0, 7, n, write(n)));
         assert!(
             (7..=last).chain([4]).all(|n| table.get(7, n) == Some(&write(n))),

@@ -3,10 +3,10 @@
 use super::write::{Plan, ReceiptContext};
 use crate::broken::mutant;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX};
-use crate::message::{Body, Naming, PatchBody, Scope, Uncovered};
+use crate::message::{Body, DotFilter, DotReport, PatchBody, Scope};
 use crate::vclock::{
-    Change, DocumentError, Dot, Dots, Entry, Interval, Kind, Leaf, Path, PathError, Sealed, Seen, Timestamp, Version, Versions,
-    draft, elements, leaves_from_json, merge_patch, pack, remove, set, term_of,
+    DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Timestamp,
+    Version, Versions, elements, increment_expiry, leaves_from_json, merge_patch, pack, prepare_edit, remove, set,
 };
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
@@ -21,7 +21,7 @@ pub enum Intent {
     /// Replaces the whole value with these leaves. An empty list deletes the key.
     Whole(Leaves),
     /// Changes individual paths.
-    Changes(Vec<Change>),
+    Changes(Vec<DocumentEdit>),
     /// Increments a counter.
     Increment {
         /// The counter's path.
@@ -44,7 +44,7 @@ pub struct View<'a> {
     /// The local entry, with its explicit context only (not filled from the clock). Values may be omitted.
     pub entry: &'a Entry,
     /// The partition clock.
-    pub clock: &'a Seen,
+    pub clock: &'a DotSet,
     /// An increment may compact amounts that this dot's actor issued after this dot. `None` disables compaction.
     pub folds: Option<Dot>,
     /// The coordinator's time (milliseconds since 1970).
@@ -105,12 +105,12 @@ pub struct Draft {
     leaves: Leaves,
     /// Timestamp to preserve for each leaf. If missing or `None`, the write's timestamp is used.
     times: Vec<Option<Timestamp>>,
-    context: Seen,
+    context: DotSet,
     covered: Dots,
     naming: Option<Scope>,
-    receipt: Seen,
+    receipt: DotSet,
     /// Live dots of the client's context that the patch does not supersede.
-    left: Seen,
+    left: DotSet,
     /// Overrides the expiry of the request (milliseconds since 1970; 0: never).
     expiry_ms: Option<u64>,
 }
@@ -166,7 +166,7 @@ impl Intent {
         match self {
             Intent::Whole(leaves) => leaves.is_empty(),
             Intent::Changes(changes) => {
-                changes.iter().any(|change| matches!(change, Change::Remove { .. } | Change::Discard { .. }))
+                changes.iter().any(|change| matches!(change, DocumentEdit::Remove { .. } | DocumentEdit::Discard { .. }))
             }
             Intent::Increment { .. } | Intent::Expire { .. } => false,
         }
@@ -177,7 +177,7 @@ impl Intent {
         match self {
             Intent::Whole(leaves) => leaves.is_empty(),
             Intent::Changes(changes) => {
-                changes.iter().all(|change| matches!(change, Change::Remove { .. } | Change::Discard { .. }))
+                changes.iter().all(|change| matches!(change, DocumentEdit::Remove { .. } | DocumentEdit::Discard { .. }))
             }
             Intent::Increment { .. } | Intent::Expire { .. } => false,
         }
@@ -188,7 +188,7 @@ impl Intent {
     /// With a context, the write supersedes the dots in that context. Without one, it supersedes the local versions and the
     /// replicas report any others. A whole-value write carries the filled context; a patch carries only the dots it replaces
     /// (mutant `filled_patch`).
-    pub fn draft(&self, view: View<'_>, signed: Option<&Sealed>) -> Result<Draft, DraftError> {
+    pub fn draft(&self, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
         let drafted = match self {
             Intent::Whole(leaves) => draft_whole(leaves, view, signed),
             Intent::Changes(changes) => draft_patch(changes, view, signed)?,
@@ -201,7 +201,7 @@ impl Intent {
     }
 }
 
-fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&Sealed>) -> Draft {
+fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) -> Draft {
     let mut context = match signed {
         Some(signed) => signed.context.clone(),
         None => view.clock.clone(),
@@ -223,19 +223,19 @@ fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&Sealed>) -> Draf
         naming: signed.is_none().then(Scope::whole),
         receipt: context.clone(),
         context,
-        left: Seen::new(),
+        left: DotSet::new(),
         expiry_ms: None,
     }
 }
 
-fn draft_patch(changes: &[Change], view: View<'_>, signed: Option<&Sealed>) -> Result<Draft, DraftError> {
+fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
     let mut freshness = check_seen(view, signed);
     mutant!(BlindPatch, freshness = Ok(()));
     freshness?;
-    let drafted = draft(view.entry, changes);
+    let drafted = prepare_edit(view.entry, changes);
     let allowed = |dot: &Dot| signed.is_none_or(|signed| signed.context.contains(*dot) || signed.live.contains(*dot));
     let superseded: Dots = drafted.covers.into_iter().filter(allowed).collect();
-    let mut context: Seen = superseded.iter().copied().collect();
+    let mut context: DotSet = superseded.iter().copied().collect();
     mutant!(FilledPatch, context.union_with(view.clock));
     let scope = Scope { set: drafted.paths.into(), removed: drafted.removed, objects: drafted.objects };
     let mut receipt = context.clone();
@@ -249,7 +249,7 @@ fn draft_patch(changes: &[Change], view: View<'_>, signed: Option<&Sealed>) -> R
 }
 
 /// This replica must have seen every dot that the client saw live.
-pub(super) fn check_seen(view: View<'_>, signed: Option<&Sealed>) -> Result<(), DraftError> {
+pub(super) fn check_seen(view: View<'_>, signed: Option<&SignedContext>) -> Result<(), DraftError> {
     let Some(signed) = signed else { return Ok(()) };
     let mut unseen = signed.live.clone();
     unseen.subtract(view.clock);
@@ -260,7 +260,7 @@ pub(super) fn check_seen(view: View<'_>, signed: Option<&Sealed>) -> Result<(), 
 /// Prepares a new amount that absorbs the live amounts issued by this copy of the partition. Only those are safe to compact,
 /// because no other peer or earlier generation can have reissued them under new dots (mutants `folds_others`, `folds_older`). No
 /// other amount is superseded, and replicas report no siblings.
-fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, signed: Option<&Sealed>) -> Draft {
+fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, signed: Option<&SignedContext>) -> Draft {
     let here = || versions_at(view.entry, path);
     let (mut sum, mut superseded) = (amount, Dots::new());
     let (expired, running): (Vec<Version>, Vec<Version>) =
@@ -270,7 +270,8 @@ fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, 
     }
     // Amounts with different expiry times must not be compacted together.
     let remaining: Vec<Version> = if has_ttl { expired } else { counter_ttls(here()).cloned().collect() };
-    let has_same_ttl = |version: &Version| term_of(&remaining, path, version.time) == term_of(&remaining, path, view.time);
+    let has_same_ttl =
+        |version: &Version| increment_expiry(&remaining, path, version.time) == increment_expiry(&remaining, path, view.time);
     let is_own = |dot: Dot| {
         let Some(bound) = view.folds else { return false };
         mutant!(FoldsOlder, return dot.actor == bound.actor);
@@ -287,9 +288,9 @@ fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, 
     }
     let amount = Leaf { path: path.clone(), kind: Kind::Amount, value: Bytes::copy_from_slice(&sum.to_le_bytes()) };
     let ttl = has_ttl.then(|| ttl_leaf(path));
-    let context: Seen = superseded.iter().copied().collect();
+    let context: DotSet = superseded.iter().copied().collect();
     let mut receipt = context.clone();
-    let mut remaining = Seen::new();
+    let mut remaining = DotSet::new();
     if let Some(signed) = signed {
         // An increment does not depend on the client's context, which is only passed through to the receipt.
         receipt.union_with(&signed.context);
@@ -311,7 +312,7 @@ fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, 
 
 /// Rewrites all live versions with new dots and their original timestamps. Counters get a TTL version (`Kind::Term`) instead,
 /// because other actors' amounts must keep their dots.
-fn draft_expiry(never: bool, view: View<'_>, signed: Option<&Sealed>) -> Result<Draft, DraftError> {
+fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
     check_seen(view, signed)?;
     let is_live = |version: &&Version| {
         let expiry_ms = view.entry.expiry_of(version);
@@ -335,7 +336,7 @@ fn draft_expiry(never: bool, view: View<'_>, signed: Option<&Sealed>) -> Result<
             }
         }
     }
-    let context: Seen = superseded.iter().copied().collect();
+    let context: DotSet = superseded.iter().copied().collect();
     let mut receipt = context.clone();
     if let Some(signed) = signed {
         receipt.union_with(&signed.context);
@@ -360,7 +361,7 @@ fn ttl_leaf(path: &Path) -> Leaf {
 
 /// The client's live dots that a patch does not supersede. The receipt repeats them, because the coordinator of the next patch with
 /// that context must be able to map each to its leaf (mutant `blind_patch`).
-fn surviving_dots(entry: &Entry, signed: &Sealed, superseded: &Seen) -> Seen {
+fn surviving_dots(entry: &Entry, signed: &SignedContext, superseded: &DotSet) -> DotSet {
     entry.dots().filter(|dot| signed.live.contains(*dot) && !superseded.contains(*dot)).collect()
 }
 
@@ -371,18 +372,18 @@ impl Draft {
     }
 
     /// The explicit context sent with the write.
-    pub fn context(&self) -> &Seen {
+    pub fn context(&self) -> &DotSet {
         &self.context
     }
 
     /// Also supersedes these dots, which were absorbed by earlier counter compactions that may not have reached the replicas.
-    pub fn extend_context(&mut self, compacted: &Seen) {
+    pub fn extend_context(&mut self, compacted: &DotSet) {
         self.context.union_with(compacted);
         self.receipt.union_with(compacted);
     }
 
     /// Also supersedes the dots that an earlier attempt superseded.
-    pub fn supersede(&mut self, superseded: &Seen) {
+    pub fn supersede(&mut self, superseded: &DotSet) {
         self.extend_context(superseded);
         let more: Dots = superseded.dots().filter(|dot| !self.covered.contains(dot)).collect();
         self.covered.extend(more);
@@ -397,7 +398,7 @@ impl Draft {
     }
 
     /// Carries the client's context over to the receipt of a write that was prepared under a narrower one.
-    pub(super) fn with_client_context(mut self, entry: &Entry, signed: Option<&Sealed>) -> Draft {
+    pub(super) fn with_client_context(mut self, entry: &Entry, signed: Option<&SignedContext>) -> Draft {
         if let Some(signed) = signed {
             self.receipt.union_with(&signed.context);
             self.receipt.union_with(&signed.live);
@@ -465,9 +466,9 @@ impl Draft {
         let shown = Some(Box::new(ReceiptContext { context: self.receipt, left: self.left }));
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };
         let naming = match self.naming {
-            None => Naming::Nothing,
-            Some(scope) if scope.is_whole() && !dots.is_empty() => Naming::Rest,
-            Some(scope) => Naming::Of(Arc::new(Uncovered { scope, dots: dots.clone(), before })),
+            None => DotReport::Nothing,
+            Some(scope) if scope.is_whole() && !dots.is_empty() => DotReport::Rest,
+            Some(scope) => DotReport::Of(Arc::new(DotFilter { scope, dots: dots.clone(), before })),
         };
         Plan { key, entry, naming, dots, covered: self.covered, shown }
     }

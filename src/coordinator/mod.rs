@@ -21,7 +21,7 @@ mod write;
 
 pub use compat::*;
 pub use counter_compaction::CounterCompaction;
-pub use dedup::{Acknowledged, DedupEntry, DedupTable, FirstAttempt};
+pub use dedup::{Acknowledged, DedupTable, FirstAttempt, RecordedWrite};
 pub use draft::{Draft, DraftError, Intent, View};
 pub use fallback::PreferenceList;
 pub(crate) use prepare::PrepareError;
@@ -32,7 +32,7 @@ pub use tally::{Tally, quorum_size};
 pub use why::{WhyQuery, WhyReport};
 pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};
 
-use crate::limits::INPUTS_PER_TURN_MAX;
+use crate::limits::INPUTS_PER_BATCH_MAX;
 use crate::message::{Apply, Fetch, Message, Recipients};
 use crate::ring::MemberId;
 use smallvec::smallvec;
@@ -53,7 +53,7 @@ impl Effects {
     /// Replicates an entry. A small entry that satisfies `Apply::is_usual` joins a recent batch for the same recipients, but never
     /// overtakes another message about its key.
     pub fn send_entry(&mut self, to: Recipients, apply: Apply) {
-        let can_batch = |apply: &Apply| apply.is_usual() && apply.entry.len() <= BATCHED_ENTRY_BYTES_MAX;
+        let can_batch = |apply: &Apply| apply.is_batchable() && apply.entry.len() <= BATCHED_ENTRY_BYTES_MAX;
         let lookback = if can_batch(&apply) { LOOKBACK_MAX } else { 0 };
         for (earlier_to, earlier) in self.sends.iter_mut().rev().take(lookback) {
             match earlier {
@@ -79,7 +79,7 @@ impl Effects {
 }
 
 /// Maximum entries per `ApplyAll`: one input batch at the receiver.
-const BATCH_ENTRIES_MAX: usize = INPUTS_PER_TURN_MAX;
+const BATCH_ENTRIES_MAX: usize = INPUTS_PER_BATCH_MAX;
 /// Larger entries (bytes) are not batched, to keep messages small.
 const BATCHED_ENTRY_BYTES_MAX: usize = 4 << 10;
 /// How many queued messages are searched for a batch to join.

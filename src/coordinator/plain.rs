@@ -2,8 +2,8 @@
 //! that is absent or holds one plain version. The partition clock then covers everything that the write supersedes.
 
 use super::{Intent, Plan, ReceiptContext};
-use crate::message::Naming;
-use crate::vclock::{Dot, Leaf, Seen, Version, pack_single};
+use crate::message::DotReport;
+use crate::vclock::{Dot, DotSet, Leaf, Version, pack_single};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -21,14 +21,14 @@ impl Intent {
 impl Plan {
     /// The plan that replaces `current`, which `clock` must contain, with `version`.
     #[inline]
-    pub(crate) fn plain(key: Bytes, version: &Version, current: Option<Dot>, clock: &Seen, wants_context: bool) -> Plan {
+    pub(crate) fn plain(key: Bytes, version: &Version, current: Option<Dot>, clock: &DotSet, wants_context: bool) -> Plan {
         Plan {
             key,
             entry: pack_single(version, clock),
-            naming: Naming::Rest,
+            naming: DotReport::Rest,
             dots: smallvec![version.dot],
             covered: current.into_iter().collect(),
-            shown: wants_context.then(|| Box::new(ReceiptContext { context: clock.clone(), left: Seen::new() })),
+            shown: wants_context.then(|| Box::new(ReceiptContext { context: clock.clone(), left: DotSet::new() })),
         }
     }
 }
@@ -50,9 +50,11 @@ mod tests {
             let intent = Intent::put(body).unwrap();
             let leaf = intent.plain_leaf().unwrap();
             let dots = 0..rng.random_range(0..20);
-            let clock: Seen = dots.map(|_| Dot { actor: Actor(rng.random_range(1..4)), counter: rng.random_range(1..9) }).collect();
+            let clock: DotSet =
+                dots.map(|_| Dot { actor: Actor(rng.random_range(1..4)), counter: rng.random_range(1..9) }).collect();
             let current = clock.dots().nth(rng.random_range(0..9));
-            let entry = Entry::new(Vec::from_iter(current.map(|dot| leaf.clone().into_version(dot, Timestamp(1), 0))), Seen::new());
+            let entry =
+                Entry::new(Vec::from_iter(current.map(|dot| leaf.clone().into_version(dot, Timestamp(1), 0))), DotSet::new());
             let (dot, time, expiry_ms) = (Dot { actor: Actor(1), counter: 9 }, Timestamp(2), rng.random_range(0..3));
             let view = View { entry: &entry, clock: &clock, folds: None, wall_ms: 0, time };
             let general = intent.prepare(view, None, expiry_ms > 0).unwrap().plan("k".into(), dot, time, expiry_ms);

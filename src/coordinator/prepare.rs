@@ -6,7 +6,7 @@
 use super::draft::{Draft, DraftError, Intent, View, check_seen};
 use crate::vclock::array::{self, BadIndex};
 use crate::vclock::{
-    Actor, Change, Dot, Entry, Kind, Leaf, Path, Sealed, Seen, Timestamp, Value, Version, counter_add, render, set,
+    Actor, DocumentEdit, Dot, DotSet, Entry, Kind, Leaf, Path, SignedContext, Timestamp, Value, Version, counter_add, render, set,
 };
 use bytes::Bytes;
 
@@ -35,7 +35,7 @@ impl Intent {
     /// The path of a write that sets or removes exactly one path. A merge patch has none: it never indexes into arrays.
     pub(crate) fn target(&self) -> Option<&Path> {
         match self.changes() {
-            [Change::Set { path, .. } | Change::Remove { path }] => Some(path),
+            [DocumentEdit::Set { path, .. } | DocumentEdit::Remove { path }] => Some(path),
             _ => None,
         }
     }
@@ -47,7 +47,7 @@ impl Intent {
     }
 
     /// Like [`Intent::draft`], but resolves the write against the stored value first.
-    pub(crate) fn prepare(&self, view: View<'_>, signed: Option<&Sealed>, has_ttl: bool) -> Result<Draft, PrepareError> {
+    pub(crate) fn prepare(&self, view: View<'_>, signed: Option<&SignedContext>, has_ttl: bool) -> Result<Draft, PrepareError> {
         let is_in_array = |path: &Path| unexpired(view).any(|version| version.is_array_above(path));
         if let Intent::Increment { path, amount, .. } = self {
             if is_in_array(path) {
@@ -58,25 +58,27 @@ impl Intent {
             counter_add(sum, *amount).ok_or(PrepareError::Overflow { sum, amount: *amount })?;
         }
         match self.changes() {
-            [Change::Set { path, .. }] if has_ttl && is_in_array(path) => Err(PrepareError::TtlInArray(path.clone())),
-            [Change::Set { path, leaves }] if is_in_array(path) => edit_array(path, Some(&json_of(leaves, path)), view, signed),
-            [Change::Set { path, .. }] if is_in_set(view, path) => Err(PrepareError::InsideSet(path.clone())),
-            [Change::Remove { path }] if is_in_array(path) => edit_array(path, None, view, signed),
-            [Change::Remove { .. }] => Ok(self.draft(view, signed)?.inheriting_expiry(view.entry)),
-            [Change::Add { path } | Change::Discard { path }, ..] if is_in_array(path) => {
+            [DocumentEdit::Set { path, .. }] if has_ttl && is_in_array(path) => Err(PrepareError::TtlInArray(path.clone())),
+            [DocumentEdit::Set { path, leaves }] if is_in_array(path) => {
+                edit_array(path, Some(&json_of(leaves, path)), view, signed)
+            }
+            [DocumentEdit::Set { path, .. }] if is_in_set(view, path) => Err(PrepareError::InsideSet(path.clone())),
+            [DocumentEdit::Remove { path }] if is_in_array(path) => edit_array(path, None, view, signed),
+            [DocumentEdit::Remove { .. }] => Ok(self.draft(view, signed)?.inheriting_expiry(view.entry)),
+            [DocumentEdit::Add { path } | DocumentEdit::Discard { path }, ..] if is_in_array(path) => {
                 Err(PrepareError::CrdtInArray(path.clone()))
             }
             _ => Ok(self.draft(view, signed)?),
         }
     }
 
-    fn changes(&self) -> &[Change] {
+    fn changes(&self) -> &[DocumentEdit] {
         if let Intent::Changes(changes) = self { changes } else { &[] }
     }
 }
 
 /// Sets or removes a path inside an array.
-fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, signed: Option<&Sealed>) -> Result<Draft, PrepareError> {
+fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, PrepareError> {
     check_seen(view, signed)?;
     let is_known = |dot: Dot| signed.is_none_or(|signed| signed.context.contains(dot) || signed.live.contains(dot));
     let known = || unexpired(view).filter(|version| is_known(version.dot));
@@ -90,8 +92,8 @@ fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, signed: Option<
         .map_err(|error| PrepareError::BadIndex(path.clone(), error))?
         .expect("the path is below the array, so the array remains");
     let rewrite = Intent::Changes(set(base.path.clone(), &edited).map_err(DraftError::from)?);
-    let copies: Seen = known().filter(|version| is_copy(version)).map(|version| version.dot).collect();
-    let read = Sealed { live: Seen::new(), context: copies };
+    let copies: DotSet = known().filter(|version| is_copy(version)).map(|version| version.dot).collect();
+    let read = SignedContext { live: DotSet::new(), context: copies };
     Ok(rewrite.draft(view, Some(&read))?.inheriting_expiry(view.entry).with_client_context(view.entry, signed))
 }
 
@@ -111,7 +113,7 @@ fn is_unexpired(view: View<'_>, version: &Version) -> bool {
 /// The JSON text that was split into these leaves.
 fn json_of(leaves: &[Leaf], path: &Path) -> Bytes {
     let version = |(counter, leaf): (u64, &Leaf)| leaf.clone().into_version(Dot { actor: Actor(0), counter }, Timestamp(0), 0);
-    let entry = Entry::new((1..).zip(leaves).map(version).collect::<Vec<_>>(), Seen::new());
+    let entry = Entry::new((1..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new());
     match render(&entry, path, 0, false).and_then(|rendered| rendered.value) {
         Some(Value::Json(json)) => json,
         other => unreachable!("the leaves of one JSON value render as {other:?}"),

@@ -10,9 +10,9 @@
 
 use super::{Effects, Outcome};
 use crate::broken::mutant;
-use crate::message::{Agreed, Apply, Fetch, FetchMode, Fetched, Message, Naming, OperationId};
+use crate::message::{Agreed, Apply, DotReport, Fetch, FetchMode, Fetched, Message, OperationId};
 use crate::ring::MemberId;
-use crate::vclock::{Dot, Entry, Kind, Path, Seen, Version, pack, pack_bare, unpack};
+use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Version, pack, pack_without_values, unpack};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -48,7 +48,7 @@ pub struct Read {
     /// The owners in query order, followed by the fallback nodes.
     replicas: Vec<Replica>,
     /// Dots that the result must have seen, for session guarantees.
-    must_see: Seen,
+    must_see: DotSet,
     /// Digest of the local entry, which is then in `replicas[0]`. 0 disables digest reads.
     hash: u64,
 }
@@ -187,7 +187,7 @@ impl Read {
     pub fn new(
         (key, filter): (Bytes, ReadFilter),
         targets: ReadTargets,
-        (mut needed, must_see): (usize, Seen),
+        (mut needed, must_see): (usize, DotSet),
         me: MemberId,
     ) -> Read {
         let ReadTargets { mut owners, stand_ins: fallbacks } = targets;
@@ -506,7 +506,7 @@ impl Read {
         if full().any(|response| same_dots(self.entry_of(response), merged)) {
             return Vec::new();
         }
-        let valued: Seen = full().flat_map(|response| self.entry_of(response).dots()).collect();
+        let valued: DotSet = full().flat_map(|response| self.entry_of(response).dots()).collect();
         merged.dots().filter(|dot| !valued.contains(*dot)).collect()
     }
 
@@ -584,7 +584,7 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
         return;
     }
     let mut entry = pack(&merged.entry);
-    mutant!(RepairBare, entry = pack_bare(&merged.entry));
+    mutant!(RepairBare, entry = pack_without_values(&merged.entry));
     mutant!(
         RepairPicks,
         if let Some(newest) = merged.entry.versions().iter().max_by_key(|version| version.time) {
@@ -593,12 +593,12 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
             entry = pack(&Entry::new(vec![newest.clone()], context));
         }
     );
-    let apply = Apply { operation, key: key.clone(), entry, naming: Naming::Nothing, owed: Vec::new(), relief: false };
+    let apply = Apply { operation, key: key.clone(), entry, naming: DotReport::Nothing, owed: Vec::new(), relief: false };
     effects.send_to_all(merged.behind.iter().copied().collect(), Message::Apply(apply));
 }
 
 /// True if an entry has seen all of these dots.
-fn is_seen(dots: &Seen, entry: &Entry) -> bool {
+fn is_seen(dots: &DotSet, entry: &Entry) -> bool {
     let mut unseen = dots.clone();
     unseen.subtract(entry.context());
     if !unseen.is_empty() {

@@ -3,7 +3,7 @@
 use super::read::Merged;
 use super::write::{ReceiptContext, Written};
 use crate::message::{Attempt, Found, Missing, Receipt, Reply, Value};
-use crate::vclock::{Entry, Kind, Path, Plain, SealKeys, Sealed, Seen, render};
+use crate::vclock::{DotSet, Entry, Kind, Path, PlainHeader, SignedContext, SigningKeys, render};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -18,13 +18,13 @@ pub fn found_or_missing(
     path: &Path,
     wall_ms: u64,
     lww: bool,
-    signing_keys: Option<SealKeys>,
+    signing_keys: Option<SigningKeys>,
 ) -> Reply {
     let rendered = render(&merged.entry, path, wall_ms, lww);
     let context = signing_keys.map(|signing_keys| {
-        let live: Seen = rendered.iter().flat_map(|rendered| rendered.dots.iter().copied()).collect();
+        let live: DotSet = rendered.iter().flat_map(|rendered| rendered.dots.iter().copied()).collect();
         let context = if path.is_root() { filled(&merged.entry) } else { live.clone() };
-        Sealed { live, context }.seal(&signing_keys, key)
+        SignedContext { live, context }.sign(&signing_keys, key)
     });
     let context = context.unwrap_or_default();
     match rendered {
@@ -45,7 +45,7 @@ pub fn found_or_missing(
 
 /// Fast path of [`found_or_missing`] for the common case: a whole-key read of one plain version, with no context requested. Returns
 /// `None` if the value is not bytes or has expired.
-pub fn plain_found(plain: &Plain, value: Bytes, answered: u8, wall_ms: u64) -> Option<Reply> {
+pub fn plain_found(plain: &PlainHeader, value: Bytes, answered: u8, wall_ms: u64) -> Option<Reply> {
     if plain.kind != Kind::Bytes || (plain.expiry_ms != 0 && plain.expiry_ms <= wall_ms) {
         return None;
     }
@@ -63,19 +63,19 @@ pub fn plain_found(plain: &Plain, value: Bytes, answered: u8, wall_ms: u64) -> O
 }
 
 /// The response to a write. It has a context only if `signing_keys` is given.
-pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], signing_keys: Option<SealKeys>) -> Receipt {
+pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], signing_keys: Option<SigningKeys>) -> Receipt {
     let Written { acks, stood_in: fallbacks_used, dots, covered: superseded, shown } = written;
     let context = signing_keys.map(|signing_keys| {
         let ReceiptContext { mut context, left: remaining } = shown.map(|shown| *shown).unwrap_or_default();
-        let mut live: Seen = dots.iter().copied().collect();
+        let mut live: DotSet = dots.iter().copied().collect();
         live.union_with(&remaining);
         context.union_with(&live);
-        Sealed { live, context }.seal(&signing_keys, key)
+        SignedContext { live, context }.sign(&signing_keys, key)
     });
     Receipt { coordinator, acks, dots, covered: superseded, context: context.unwrap_or_default(), stood_in: fallbacks_used }
 }
 
-fn filled(entry: &Entry) -> Seen {
+fn filled(entry: &Entry) -> DotSet {
     let mut seen = entry.context().clone();
     entry.dots().for_each(|dot| seen.insert(dot));
     seen
@@ -94,7 +94,7 @@ mod tests {
         {
             let (dot, value) = (Dot { actor: Actor(1), counter: 2 }, Bytes::from_static(b"1"));
             let version = Version { dot, path: Path::ROOT, kind, value: value.clone(), time: Timestamp(3), expiry_ms };
-            let entry = Entry::new([version], Seen::new());
+            let entry = Entry::new([version], DotSet::new());
             let at_once = plain_found(&plain(&pack(&entry)).expect("it is plain"), value, 2, NOW_MS);
             let merged = Merged { entry, answered: 2, agreed: 2, stood_in: 0, behind: Vec::new() };
             let in_the_end = found_or_missing(&merged, b"k", &Path::ROOT, NOW_MS, false, None);

@@ -3,9 +3,11 @@
 use super::read::{ReadFilter, Verdict, is_plain_version, verdict};
 use super::{Effects, Outcome};
 use crate::limits::WHY_VERSIONS_MAX;
-use crate::message::{Choice, Fate, Fetch, FetchMode, Fetched, Held, Holding, Judged, Message, OperationId, Says, Would};
+use crate::message::{
+    Choice, Fate, Fetch, FetchMode, Fetched, Held, Judged, Message, OperationId, ReplicaDiagnostics, Says, Would,
+};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Typed, Version, unpack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Typed, Version, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -27,7 +29,7 @@ struct Response {
     /// `None` if the member holds the key but cannot read it.
     entry: Option<Entry>,
     complete: bool,
-    holding: Holding,
+    holding: ReplicaDiagnostics,
 }
 
 /// The result of a `why` request.
@@ -239,7 +241,7 @@ fn live_state(versions: &[&VersionPresence<'_>]) -> Entry {
 }
 
 fn state_of<'a>(versions: impl Iterator<Item = &'a Version>) -> Entry {
-    Entry::new(versions.cloned().collect::<Vec<_>>(), Seen::new())
+    Entry::new(versions.cloned().collect::<Vec<_>>(), DotSet::new())
 }
 
 fn dot_of(presence: &&VersionPresence<'_>) -> Dot {

@@ -14,9 +14,9 @@ use super::tally::Tally;
 use super::{Effects, Outcome};
 use crate::broken::mutant;
 use crate::fetch::fetch;
-use crate::message::{Ack, Acks, Applied, Apply, Message, Naming, OperationId, Recipients, StoodIn, SyncMode};
+use crate::message::{Ack, Acks, Applied, Apply, DotReport, Message, OperationId, Recipients, StoodIn, SyncMode};
 use crate::ring::MemberId;
-use crate::vclock::{Dot, Dots, Entry, Seen, pack, unpack};
+use crate::vclock::{Dot, DotSet, Dots, Entry, pack, unpack};
 use bytes::Bytes;
 
 /// A prepared write, ready for replication.
@@ -27,7 +27,7 @@ pub struct Plan {
     /// The packed entry that every owner applies.
     pub entry: Bytes,
     /// Which siblings the owners must report.
-    pub naming: Naming,
+    pub naming: DotReport,
     /// The dots that the write created.
     pub dots: Dots,
     /// The dots it superseded on the coordinator.
@@ -40,9 +40,9 @@ pub struct Plan {
 #[derive(Clone, Default, Debug)]
 pub struct ReceiptContext {
     /// The write's causal context.
-    pub context: Seen,
+    pub context: DotSet,
     /// Live dots of the client's context that the write does not supersede.
-    pub left: Seen,
+    pub left: DotSet,
 }
 
 /// The write concern: which acks a write needs.
@@ -192,7 +192,7 @@ impl Write {
     }
 
     fn apply(&self, operation: OperationId, hint_targets: &[MemberId]) -> Apply {
-        let naming = if hint_targets.is_empty() { self.plan.naming.clone() } else { Naming::Nothing };
+        let naming = if hint_targets.is_empty() { self.plan.naming.clone() } else { DotReport::Nothing };
         Apply {
             operation,
             key: self.plan.key.clone(),
@@ -279,7 +279,7 @@ impl Write {
     }
 
     fn start_second_round(&mut self) {
-        let reported: Seen = self.reported().iter().copied().collect();
+        let reported: DotSet = self.reported().iter().copied().collect();
         // Include the write's versions. Otherwise a replica that missed the first round would lose the old value without getting
         // the new one.
         let (mut versions, mut context) = unpack(&self.plan.entry).expect("a locally packed entry is valid").into_parts();
@@ -288,7 +288,7 @@ impl Write {
         mutant!(CoverAlone, versions.clear());
         context.union_with(&reported);
         self.plan.entry = pack(&Entry::new(versions, context));
-        self.plan.naming = Naming::Nothing;
+        self.plan.naming = DotReport::Nothing;
         if let Some(shown) = &mut self.plan.shown {
             shown.context.union_with(&reported);
         }

@@ -1,6 +1,6 @@
 //! The broadcast queue: recent updates, each transmitted a bounded number of times.
 
-use crate::message::{News, Rank};
+use crate::message::{MemberUpdate, Rank};
 use crate::ring::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ enum Topic {
 
 #[derive(Clone, Debug)]
 struct Broadcast {
-    update: News,
+    update: MemberUpdate,
     /// Transmit count.
     transmits: u32,
     /// Sequence number.
@@ -41,9 +41,9 @@ impl BroadcastQueue {
     }
 
     /// Queues an update and drops those it makes obsolete.
-    pub(super) fn push(&mut self, update: News) {
+    pub(super) fn push(&mut self, update: MemberUpdate) {
         let (member, rank) = (update.member(), rank(&update));
-        let is_record = matches!(update, News::Record(_));
+        let is_record = matches!(update, MemberUpdate::Record(_));
         self.remove_obsolete(member, |old| !is_relevant(old, rank, is_record));
         self.remove(subject(&update));
         self.last_sequence += 1;
@@ -59,7 +59,7 @@ impl BroadcastQueue {
 
     /// Takes up to `bytes_max` of updates for one message, least transmitted first. An update is dropped after `transmit_limit`
     /// transmissions.
-    pub(super) fn take(&mut self, bytes_max: usize, transmit_limit: u32) -> Vec<News> {
+    pub(super) fn take(&mut self, bytes_max: usize, transmit_limit: u32) -> Vec<MemberUpdate> {
         let mut remaining = bytes_max;
         let mut chosen = Vec::new();
         for (_, _, subject) in &self.order {
@@ -92,7 +92,7 @@ impl BroadcastQueue {
         Some(broadcast)
     }
 
-    fn remove_obsolete(&mut self, member: MemberId, is_obsolete: impl Fn(&News) -> bool) {
+    fn remove_obsolete(&mut self, member: MemberId, is_obsolete: impl Fn(&MemberUpdate) -> bool) {
         let topic = (member, Topic::Record)..=(member, Topic::Death);
         let old: Vec<Subject> = self
             .broadcasts
@@ -111,28 +111,28 @@ fn priority(subject: Subject, broadcast: &Broadcast) -> Priority {
     (broadcast.transmits, u64::MAX - broadcast.sequence, subject)
 }
 
-fn subject(update: &News) -> Subject {
+fn subject(update: &MemberUpdate) -> Subject {
     let topic = match update {
-        News::Record(_) => Topic::Record,
-        News::Suspect { from, .. } => Topic::SuspectedBy(*from),
-        News::Dead { .. } => Topic::Death,
+        MemberUpdate::Record(_) => Topic::Record,
+        MemberUpdate::Suspect { from, .. } => Topic::SuspectedBy(*from),
+        MemberUpdate::Dead { .. } => Topic::Death,
     };
     (update.member(), topic)
 }
 
-fn rank(update: &News) -> Rank {
+fn rank(update: &MemberUpdate) -> Rank {
     match update {
-        News::Record(record) => record.rank(),
-        News::Suspect { rank, .. } | News::Dead { rank, .. } => *rank,
+        MemberUpdate::Record(record) => record.rank(),
+        MemberUpdate::Suspect { rank, .. } | MemberUpdate::Dead { rank, .. } => *rank,
     }
 }
 
 /// True if `old` is still relevant after an update at rank `newer` about the same member. Only a record invalidates a record; any
 /// higher rank invalidates a suspicion or death.
-fn is_relevant(old: &News, newer: Rank, is_record: bool) -> bool {
+fn is_relevant(old: &MemberUpdate, newer: Rank, is_record: bool) -> bool {
     match old {
-        News::Record(_) => !is_record,
-        News::Suspect { rank, .. } | News::Dead { rank, .. } => *rank >= newer,
+        MemberUpdate::Record(_) => !is_record,
+        MemberUpdate::Suspect { rank, .. } | MemberUpdate::Dead { rank, .. } => *rank >= newer,
     }
 }
 
@@ -142,8 +142,12 @@ mod tests {
     use crate::gossip::testing::record;
     use crate::vclock::Generation;
 
-    fn suspect(id: u128, incarnation: u32, from: u128) -> News {
-        News::Suspect { member: MemberId(id), rank: Rank { actors: 0, start: Generation(1), incarnation }, from: MemberId(from) }
+    fn suspect(id: u128, incarnation: u32, from: u128) -> MemberUpdate {
+        MemberUpdate::Suspect {
+            member: MemberId(id),
+            rank: Rank { actors: 0, start: Generation(1), incarnation },
+            from: MemberId(from),
+        }
     }
 
     #[test]
@@ -167,8 +171,8 @@ mod tests {
         let mut received = std::collections::BTreeSet::new();
         for _ in 0..10 {
             let taken = queue.take(540, 4);
-            assert!(taken.iter().map(News::bytes).sum::<usize>() <= 540);
-            received.extend(taken.iter().map(News::member));
+            assert!(taken.iter().map(MemberUpdate::bytes).sum::<usize>() <= 540);
+            received.extend(taken.iter().map(MemberUpdate::member));
         }
         assert_eq!(received.len(), 100, "every update is sent before any is repeated");
     }
@@ -178,8 +182,8 @@ mod tests {
         let mut queue = BroadcastQueue::default();
         queue.push(suspect(1, 0, 8));
         queue.push(suspect(1, 0, 9));
-        queue.push(News::Record(Box::new(record(1, 1, 1))));
-        assert_eq!(queue.take(10_000, 4), [News::Record(Box::new(record(1, 1, 1)))]);
+        queue.push(MemberUpdate::Record(Box::new(record(1, 1, 1))));
+        assert_eq!(queue.take(10_000, 4), [MemberUpdate::Record(Box::new(record(1, 1, 1)))]);
         queue.push(suspect(1, 1, 8));
         assert_eq!(queue.take(10_000, 4).len(), 2, "a suspicion at the same rank keeps the record queued");
         queue.retract_suspicions_by(MemberId(8));

@@ -5,7 +5,7 @@ use super::probe_order::{ProbeOrder, random_below, shuffle};
 use super::swim::{ClockReading, GossipOutput, Swim};
 use super::view::MemberState;
 use crate::limits::MEMBERS_MAX;
-use crate::message::{Gossip, News, Probe};
+use crate::message::{Gossip, MemberUpdate, Probe};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::BTreeMap;
@@ -179,7 +179,7 @@ impl Swim {
             && state != MemberState::Dead
         {
             let me = self.me.member;
-            self.merge_update(now, me, News::Suspect { member: current.target, rank, from: me }, true, out);
+            self.merge_update(now, me, MemberUpdate::Suspect { member: current.target, rank, from: me }, true, out);
         }
     }
 

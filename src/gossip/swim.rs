@@ -8,8 +8,8 @@ use super::probe::Prober;
 use super::suspicion::Suspicion;
 use super::view::{MemberState, Transition, View, own_contribution};
 use crate::broken::mutant;
-use crate::limits::{CATCH_UP_BYTES_MAX, CLOCK_AHEAD_MS_MAX, ENDED_ACTORS_MAX, NEWS_BYTES_MAX};
-use crate::message::{EndedActor, Gossip, MemberRecord, News, Rank, Standing};
+use crate::limits::{BROADCAST_BYTES_MAX, CATCH_UP_BYTES_MAX, CLOCK_AHEAD_MS_MAX, ENDED_ACTORS_MAX};
+use crate::message::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Rank, RetiredActor};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Generation};
 use rand::SeedableRng;
@@ -110,7 +110,7 @@ impl Swim {
         self.linked.insert(member);
         let change = self.view.on_handshake(member, actor, generation, now.monotonic_ms);
         emit_transition(member, change, out);
-        let mut news = vec![News::Record(Box::new(self.me.clone()))];
+        let mut news = vec![MemberUpdate::Record(Box::new(self.me.clone()))];
         news.extend(self.accusation(member));
         out.sends.push((member, Gossip::Tell { news }));
         self.run_timers(now, out);
@@ -224,7 +224,14 @@ impl Swim {
     // Incoming broadcasts.
 
     /// Merges updates and, if `rebroadcast` is set, rebroadcasts the new ones.
-    fn merge_updates(&mut self, now: ClockReading, from: MemberId, news: Vec<News>, rebroadcast: bool, out: &mut GossipOutput) {
+    fn merge_updates(
+        &mut self,
+        now: ClockReading,
+        from: MemberId,
+        news: Vec<MemberUpdate>,
+        rebroadcast: bool,
+        out: &mut GossipOutput,
+    ) {
         for update in news {
             self.merge_update(now, from, update, rebroadcast, out);
         }
@@ -234,7 +241,7 @@ impl Swim {
         &mut self,
         now: ClockReading,
         from: MemberId,
-        news: News,
+        news: MemberUpdate,
         rebroadcast: bool,
         out: &mut GossipOutput,
     ) {
@@ -244,21 +251,21 @@ impl Swim {
         }
         let now_ms = now.monotonic_ms;
         let ended = match &news {
-            News::Record(record) => self.unretired_record(record),
+            MemberUpdate::Record(record) => self.unretired_record(record),
             _ => None,
         };
         let change = match &news {
-            News::Record(record) => self.view.merge_record(record, now_ms),
-            News::Dead { rank, .. } => self.view.merge_claim(member, MemberState::Dead, *rank, now_ms),
-            News::Suspect { rank, from: accuser, .. } => self.merge_suspicion(member, *rank, *accuser, now_ms),
+            MemberUpdate::Record(record) => self.view.merge_record(record, now_ms),
+            MemberUpdate::Dead { rank, .. } => self.view.merge_claim(member, MemberState::Dead, *rank, now_ms),
+            MemberUpdate::Suspect { rank, from: accuser, .. } => self.merge_suspicion(member, *rank, *accuser, now_ms),
         };
         emit_transition(member, change, out);
-        if change.is_some() && matches!(news, News::Record(_)) {
+        if change.is_some() && matches!(news, MemberUpdate::Record(_)) {
             out.learnt.push(member);
         }
         if let Some(known) = ended.filter(|_| change.is_some() || from == member) {
             // The member's store was replaced. Send it the old record, so that it can broadcast that the old actor has ended.
-            out.sends.push((member, Gossip::Tell { news: vec![News::Record(Box::new(known))] }));
+            out.sends.push((member, Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(known))] }));
         }
         if change.is_some() && rebroadcast {
             self.broadcasts.push(news);
@@ -268,7 +275,7 @@ impl Swim {
     /// The known record of the same member, if it has a different actor that `record` does not list as ended.
     fn unretired_record(&self, record: &MemberRecord) -> Option<MemberRecord> {
         let known = self.view.record(record.member)?;
-        (known.actor != record.actor && record.ended_at(known.actor).is_none()).then(|| known.clone())
+        (known.actor != record.actor && record.retired_at(known.actor).is_none()).then(|| known.clone())
     }
 
     /// Merges a new suspicion or a confirmation of an existing one.
@@ -290,10 +297,10 @@ impl Swim {
     }
 
     /// Handles an update about this member, refuting a suspicion or death.
-    fn on_update_about_self(&mut self, from: MemberId, news: News, out: &mut GossipOutput) {
+    fn on_update_about_self(&mut self, from: MemberId, news: MemberUpdate, out: &mut GossipOutput) {
         match news {
-            News::Record(record) => self.on_own_record(&record, out),
-            News::Suspect { rank, .. } | News::Dead { rank, .. } => {
+            MemberUpdate::Record(record) => self.on_own_record(&record, out),
+            MemberUpdate::Suspect { rank, .. } | MemberUpdate::Dead { rank, .. } => {
                 let local = self.me.rank();
                 if (rank.actors, rank.start) == (local.actors, local.start) && rank >= local {
                     self.health.worsen(1);
@@ -301,7 +308,7 @@ impl Swim {
                 }
                 if rank < self.me.rank() && self.linked.contains(&from) {
                     // Refute directly to the sender. The others get the broadcast.
-                    out.sends.push((from, Gossip::Tell { news: vec![News::Record(Box::new(self.me.clone()))] }));
+                    out.sends.push((from, Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(self.me.clone()))] }));
                 }
             }
         }
@@ -314,7 +321,7 @@ impl Swim {
         }
         let me = format!("{} at {} (member {:?}, generation {})", self.me.name, self.me.address, self.me.member, self.me.start.0);
         let other = format!("{} at {} (generation {})", record.name, record.address, record.start.0);
-        if record.ended_at(self.me.actor).is_some() {
+        if record.retired_at(self.me.actor).is_some() {
             out.events.push(Event::Copy(format!(
                 "{me} writes as actor {}, which is retired: {other} has replaced it. This is an old copy of its data directory; \
                  start the peer from its newest data directory",
@@ -336,7 +343,7 @@ impl Swim {
         let mut ended = record.ended.clone();
         if record.actor != self.me.actor {
             // This is how a member that lost its disk discovers its previous actor.
-            ended.push(EndedActor { actor: record.actor, last: record.start });
+            ended.push(RetiredActor { actor: record.actor, last: record.start });
         }
         let has_changed = self.merge_ended_actors(&ended);
         if has_changed {
@@ -347,7 +354,7 @@ impl Swim {
         }
     }
 
-    fn merge_ended_actors(&mut self, ended: &[EndedActor]) -> bool {
+    fn merge_ended_actors(&mut self, ended: &[RetiredActor]) -> bool {
         let before = self.me.ended.clone();
         for new in ended.iter().filter(|new| new.actor != self.me.actor) {
             let has_capacity = self.me.ended.len() < ENDED_ACTORS_MAX;
@@ -365,25 +372,25 @@ impl Swim {
     fn announce(&mut self, above: u32) {
         self.me.incarnation = above.saturating_add(1);
         mutant!(Unrefuted, self.me.incarnation = above);
-        self.broadcasts.push(News::Record(Box::new(self.me.clone())));
+        self.broadcasts.push(MemberUpdate::Record(Box::new(self.me.clone())));
     }
 
     // Outgoing broadcasts.
 
     /// The updates to piggyback for `member`. Its own suspicion or death comes first, so that it can refute it.
-    pub(super) fn updates_for(&mut self, member: MemberId) -> Vec<News> {
+    pub(super) fn updates_for(&mut self, member: MemberId) -> Vec<MemberUpdate> {
         let accusation = self.accusation(member);
-        let used_bytes = accusation.as_ref().map_or(0, News::bytes);
+        let used_bytes = accusation.as_ref().map_or(0, MemberUpdate::bytes);
         let transmit_limit = self.config.transmit_limit(self.view.len() + 1);
-        accusation.into_iter().chain(self.broadcasts.take(NEWS_BYTES_MAX - used_bytes, transmit_limit)).collect()
+        accusation.into_iter().chain(self.broadcasts.take(BROADCAST_BYTES_MAX - used_bytes, transmit_limit)).collect()
     }
 
-    fn accusation(&self, member: MemberId) -> Option<News> {
+    fn accusation(&self, member: MemberId) -> Option<MemberUpdate> {
         let (state, rank) = self.view.state(member)?;
         match state {
             MemberState::Alive => None,
-            MemberState::Suspect => Some(News::Suspect { member, rank, from: self.me.member }),
-            MemberState::Dead => Some(News::Dead { member, rank }),
+            MemberState::Suspect => Some(MemberUpdate::Suspect { member, rank, from: self.me.member }),
+            MemberState::Dead => Some(MemberUpdate::Dead { member, rank }),
         }
     }
 
@@ -413,21 +420,21 @@ impl Swim {
         let is_due = now.monotonic_ms >= self.compare_ms && (self.broadcasts.is_empty() || has_waited);
         if digest != self.digest() && is_due && self.linked.contains(&member) {
             self.compare_ms = now.monotonic_ms + self.config.period_ms;
-            let me = Standing { member: self.me.member, record: self.me.rank(), dead: None };
+            let me = MemberSummary { member: self.me.member, record: self.me.rank(), dead: None };
             let summaries = self.view.summaries().chain([me]).collect();
             out.sends.push((member, Gossip::Compare { standings: summaries }));
         }
     }
 
-    fn on_compare(&mut self, now: ClockReading, from: MemberId, summaries: &[Standing], out: &mut GossipOutput) {
-        for Standing { member, dead, .. } in summaries {
+    fn on_compare(&mut self, now: ClockReading, from: MemberId, summaries: &[MemberSummary], out: &mut GossipOutput) {
+        for MemberSummary { member, dead, .. } in summaries {
             if let Some(rank) = *dead {
-                self.merge_update(now, from, News::Dead { member: *member, rank }, false, out);
+                self.merge_update(now, from, MemberUpdate::Dead { member: *member, rank }, false, out);
             }
         }
-        let remote_summaries: std::collections::BTreeMap<MemberId, &Standing> =
+        let remote_summaries: std::collections::BTreeMap<MemberId, &MemberSummary> =
             summaries.iter().map(|summary| (summary.member, summary)).collect();
-        let me = Standing { member: self.me.member, record: self.me.rank(), dead: None };
+        let me = MemberSummary { member: self.me.member, record: self.me.rank(), dead: None };
         let (mut news, mut wanted) = (Vec::new(), Vec::new());
         for local in self.view.summaries().chain([me]) {
             let remote = remote_summaries.get(&local.member).map_or(Rank::default(), |remote| remote.record);
@@ -441,7 +448,7 @@ impl Swim {
             if let Some(rank) = local.dead
                 && remote_dead < Some(rank)
             {
-                news.push(News::Dead { member: local.member, rank });
+                news.push(MemberUpdate::Dead { member: local.member, rank });
             }
         }
         // The next comparison carries the updates that do not fit.
@@ -457,19 +464,19 @@ impl Swim {
 
     fn send_records(&mut self, to: MemberId, wanted: &[MemberId], out: &mut GossipOutput) {
         let mut bytes = 0;
-        let fits = |update: &News| {
+        let fits = |update: &MemberUpdate| {
             bytes += update.bytes();
             bytes <= CATCH_UP_BYTES_MAX
         };
-        let news: Vec<News> = wanted.iter().filter_map(|member| self.record_of(*member)).take_while(fits).collect();
+        let news: Vec<MemberUpdate> = wanted.iter().filter_map(|member| self.record_of(*member)).take_while(fits).collect();
         if !news.is_empty() && self.linked.contains(&to) {
             out.sends.push((to, Gossip::CatchUp { news, wanted: Vec::new() }));
         }
     }
 
-    fn record_of(&self, member: MemberId) -> Option<News> {
+    fn record_of(&self, member: MemberId) -> Option<MemberUpdate> {
         let record = if member == self.me.member { &self.me } else { self.view.record(member)? };
-        Some(News::Record(Box::new(record.clone())))
+        Some(MemberUpdate::Record(Box::new(record.clone())))
     }
 
     // Timers.
@@ -506,7 +513,7 @@ impl Swim {
             .filter_map(|(member, _)| Some((member, self.view.state(member)?.1)))
             .collect();
         for (member, rank) in expired {
-            self.merge_update(now, self.me.member, News::Dead { member, rank }, true, out);
+            self.merge_update(now, self.me.member, MemberUpdate::Dead { member, rank }, true, out);
         }
         self.send_broadcasts(now, out);
         self.wake_ms = self.earliest_timer();

@@ -2,7 +2,7 @@
 
 use super::suspicion::Suspicion;
 use crate::broken::mutant;
-use crate::message::{MemberRecord, Rank, Standing};
+use crate::message::{MemberRecord, MemberSummary, Rank};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Generation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,8 +168,12 @@ impl View {
     }
 
     /// A summary of each member for view comparison, in id order.
-    pub fn summaries(&self) -> impl Iterator<Item = Standing> + '_ {
-        self.entries.iter().map(|(member, entry)| Standing { member: *member, record: entry.record_rank(), dead: entry.dead() })
+    pub fn summaries(&self) -> impl Iterator<Item = MemberSummary> + '_ {
+        self.entries.iter().map(|(member, entry)| MemberSummary {
+            member: *member,
+            record: entry.record_rank(),
+            dead: entry.dead(),
+        })
     }
 
     /// All members, in id order.

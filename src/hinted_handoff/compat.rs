@@ -1,7 +1,7 @@
 //! Deprecated aliases of renamed items.
 
 use super::*;
-use crate::message::{OperationId, Position};
+use crate::message::{Lsn, OperationId};
 use crate::ring::MemberId;
 
 #[doc(hidden)]
@@ -23,7 +23,7 @@ impl Handoff {
 
     #[doc(hidden)]
     #[deprecated = "renamed to `next_cursor`"]
-    pub fn turn(&mut self, now_ms: u64, member: MemberId) -> Option<Position> {
+    pub fn turn(&mut self, now_ms: u64, member: MemberId) -> Option<Lsn> {
         self.next_cursor(now_ms, member)
     }
 }

@@ -4,10 +4,10 @@
 //! decrease). A failed hint does not block later ones; it is retried in the next round.
 
 use crate::broken::mutant;
-use crate::limits::{HINT_ANSWER_MS, HINT_BYTES_IN_FLIGHT_MAX, HINT_REST_MS_MAX, HINT_REST_MS_MIN, HINTS_IN_FLIGHT_MAX};
-use crate::message::{OperationId, Position};
+use crate::limits::{HINT_BACKOFF_MS_MAX, HINT_BACKOFF_MS_MIN, HINT_BYTES_IN_FLIGHT_MAX, HINT_TIMEOUT_MS, HINTS_IN_FLIGHT_MAX};
+use crate::message::{Lsn, OperationId};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::OwedHint;
+use crate::storage::PendingHint;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub struct Delivery {
     /// Its key.
     pub key: Bytes,
     /// The LSN of the hint's record, which identifies the hint.
-    pub position: Position,
+    pub position: Lsn,
     bytes: u64,
     sent_ms: u64,
 }
@@ -38,7 +38,7 @@ pub struct Delivery {
 #[derive(Debug)]
 struct Target {
     /// The LSN of the last hint sent in this round.
-    cursor: Position,
+    cursor: Lsn,
     window: usize,
     in_flight: usize,
     bytes_in_flight: u64,
@@ -55,14 +55,14 @@ const INITIAL_WINDOW: usize = 4;
 
 impl Handoff {
     /// If another hint may be sent to this reachable member, returns the LSN after which to look for it.
-    pub fn next_cursor(&mut self, now_ms: u64, member: MemberId) -> Option<Position> {
+    pub fn next_cursor(&mut self, now_ms: u64, member: MemberId) -> Option<Lsn> {
         let target = self.targets.entry(member).or_insert(Target {
-            cursor: Position(0),
+            cursor: Lsn(0),
             window: INITIAL_WINDOW,
             in_flight: 0,
             bytes_in_flight: 0,
             backoff_until_ms: 0,
-            backoff_ms: HINT_REST_MS_MIN,
+            backoff_ms: HINT_BACKOFF_MS_MIN,
             needs_wake: false,
         });
         target.needs_wake = now_ms < target.backoff_until_ms;
@@ -80,17 +80,17 @@ impl Handoff {
             target.backoff_until_ms = target.backoff_until_ms.max(now_ms + target.backoff_ms);
             target.needs_wake = true;
             mutant!(PaysOnce, return);
-            target.cursor = Position(0);
+            target.cursor = Lsn(0);
         }
     }
 
     /// Registers a delivery under `id`. It counts as in flight even while the hint is being read from disk.
-    pub fn send(&mut self, now_ms: u64, id: OperationId, member: MemberId, hint: OwedHint) {
+    pub fn send(&mut self, now_ms: u64, id: OperationId, member: MemberId, hint: PendingHint) {
         let Some(target) = self.targets.get_mut(&member) else { return };
         target.cursor = target.cursor.max(hint.position);
         target.in_flight += 1;
         target.bytes_in_flight += hint.bytes;
-        let OwedHint { partition, key, position, bytes } = hint;
+        let PendingHint { partition, key, position, bytes } = hint;
         self.deliveries.insert(id, Delivery { member, partition, key, position, bytes, sent_ms: now_ms });
     }
 
@@ -104,7 +104,7 @@ impl Handoff {
         let delivery = self.take(id, Some(from))?;
         let target = self.targets.get_mut(&delivery.member)?;
         target.window = (target.window + 1).min(HINTS_IN_FLIGHT_MAX);
-        target.backoff_ms = HINT_REST_MS_MIN;
+        target.backoff_ms = HINT_BACKOFF_MS_MIN;
         *self.delivered.entry(delivery.member).or_default() += 1;
         Some(delivery)
     }
@@ -136,7 +136,7 @@ impl Handoff {
         self.targets.values_mut().for_each(|target| target.needs_wake &= now_ms < target.backoff_until_ms);
         // Operation ids are sequential, so the first entry is the oldest.
         while let Some((id, delivery)) = self.deliveries.first_key_value()
-            && delivery.sent_ms + HINT_ANSWER_MS <= now_ms
+            && delivery.sent_ms + HINT_TIMEOUT_MS <= now_ms
         {
             let (id, member) = (*id, delivery.member);
             self.on_refused(now_ms, id, member);
@@ -145,7 +145,7 @@ impl Handoff {
 
     /// The next delivery timeout or end of a backoff (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        let timeout = self.deliveries.first_key_value().map(|(_, delivery)| delivery.sent_ms + HINT_ANSWER_MS);
+        let timeout = self.deliveries.first_key_value().map(|(_, delivery)| delivery.sent_ms + HINT_TIMEOUT_MS);
         let backoff_ends = self.targets.values().filter(|target| target.needs_wake).map(|target| target.backoff_until_ms);
         backoff_ends.chain(timeout).min()
     }
@@ -175,7 +175,7 @@ impl Target {
         if now_ms >= self.backoff_until_ms {
             self.window = (self.window / 2).max(1);
             self.backoff_until_ms = now_ms + self.backoff_ms;
-            self.backoff_ms = (self.backoff_ms * 2).min(HINT_REST_MS_MAX);
+            self.backoff_ms = (self.backoff_ms * 2).min(HINT_BACKOFF_MS_MAX);
             self.needs_wake = true;
         }
     }

@@ -1,8 +1,8 @@
 use super::*;
-use crate::limits::{HINT_ANSWER_MS, HINT_REST_MS_MIN, HINTS_IN_FLIGHT_MAX};
-use crate::message::{OperationId, Position};
+use crate::limits::{HINT_BACKOFF_MS_MIN, HINT_TIMEOUT_MS, HINTS_IN_FLIGHT_MAX};
+use crate::message::{Lsn, OperationId};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::OwedHint;
+use crate::storage::PendingHint;
 use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Timestamp, Version, pack, unpack};
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ impl Fixture {
             };
             self.operations += 1;
             let id = OperationId(self.operations);
-            let hint = OwedHint { partition: PartitionId(0), key: Bytes::new(), position: Position(lsn), bytes: 100 };
+            let hint = PendingHint { partition: PartitionId(0), key: Bytes::new(), position: Lsn(lsn), bytes: 100 };
             self.handoff.send(self.now, id, TARGET, hint);
             sent.push((id, lsn));
         }
@@ -78,7 +78,7 @@ fn rejected_hint_backs_off_without_blocking_later_hints() {
     assert!(fixture.handoff.on_refused(fixture.now, sent[0].0, TARGET));
     assert_eq!(fixture.send(), [], "nothing is sent during the backoff");
     sent[1..].iter().for_each(|(id, _)| fixture.ack(*id));
-    fixture.now += HINT_REST_MS_MIN;
+    fixture.now += HINT_BACKOFF_MS_MIN;
     assert_eq!(fixture.handoff.next_wake(), Some(fixture.now));
     let next: Vec<u64> = fixture.send().iter().map(|(_, lsn)| *lsn).collect();
     assert_eq!(next, [5, 6], "unsent hints go first");
@@ -105,8 +105,8 @@ fn elapsed_backoff_without_pending_hints_leaves_no_timer() {
 fn unacknowledged_hints_time_out_and_are_resent() {
     let mut fixture = Fixture::new(2);
     fixture.send();
-    assert_eq!(fixture.handoff.next_wake(), Some(fixture.now + HINT_ANSWER_MS));
-    fixture.now += HINT_ANSWER_MS;
+    assert_eq!(fixture.handoff.next_wake(), Some(fixture.now + HINT_TIMEOUT_MS));
+    fixture.now += HINT_TIMEOUT_MS;
     fixture.handoff.on_wake(fixture.now);
     assert_eq!(fixture.handoff.progress(TARGET), (0, 0));
     for _ in 0..3 {

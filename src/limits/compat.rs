@@ -205,14 +205,6 @@ pub const RESP_KEYS_AT_ONCE: usize = super::RESP_CONCURRENT_KEYS;
 pub const RESP_ANSWER_BYTES_MAX: usize = super::RESP_RESPONSE_BYTES_MAX;
 
 #[doc(hidden)]
-#[deprecated = "renamed to `RESP_DISCARD_ARG_BYTES_MAX`"]
-pub const RESP_DISCARD_WORD_BYTES_MAX: usize = super::RESP_DISCARD_ARG_BYTES_MAX;
-
-#[doc(hidden)]
-#[deprecated = "renamed to `RESP_DISCARD_ARGS_MAX`"]
-pub const RESP_DISCARD_WORDS_MAX: usize = super::RESP_DISCARD_ARGS_MAX;
-
-#[doc(hidden)]
 #[deprecated = "renamed to `REVERSE_DIAL_DELAY_MS`"]
 pub const REDIAL_OUT_OF_TURN_MS: u64 = super::REVERSE_DIAL_DELAY_MS;
 

@@ -4,7 +4,7 @@ use super::{
     Apply, DotFilter, DotReport, ExchangeMessage, KeyContext, MemberRecord, MemberSummary, MemberUpdate, Message, OperationId,
     OperationOwner, ReplicaDiagnostics, RetiredActor, Step, dot_set_approx_bytes,
 };
-use crate::vclock::{Actor, Entry, Seen, Start};
+use crate::vclock::{Actor, Entry, Generation, Seen};
 use smallvec::SmallVec;
 
 #[doc(hidden)]
@@ -92,7 +92,7 @@ impl DotFilter {
 impl MemberRecord {
     #[doc(hidden)]
     #[deprecated = "renamed to `retired_at`"]
-    pub fn ended_at(&self, actor: Actor) -> Option<Start> {
+    pub fn ended_at(&self, actor: Actor) -> Option<Generation> {
         self.retired_at(actor)
     }
 }

@@ -4,7 +4,7 @@
 //! for a snapshot of the explicit contexts that did not fit one response.
 
 use super::OperationId;
-use crate::vclock::Seen;
+use crate::vclock::DotSet;
 use bytes::Bytes;
 
 /// An anti-entropy message.
@@ -55,7 +55,7 @@ pub struct Compared {
     /// Digest of the partition clock.
     pub digest: u64,
     /// The partition clock. Sent only on the first page, and only if the initiator does not already have it.
-    pub clock: Option<Seen>,
+    pub clock: Option<DotSet>,
     /// Keys with an explicit context.
     pub contexts: Vec<KeyContext>,
     /// Snapshot from which to request the next page; 0 on the last page.
@@ -72,7 +72,7 @@ pub struct KeyContext {
     /// Hash of the key's live state; 0 if nothing is live. Equal hashes imply equal live dots.
     pub hash: u64,
     /// The key's causal context, minus the dots in the partition clock.
-    pub context: Seen,
+    pub context: DotSet,
 }
 
 /// Requests the Merkle trie nodes below some prefixes.
@@ -149,7 +149,7 @@ pub struct Entries {
     /// Digest of the partition clock that completes the entries' contexts.
     pub digest: u64,
     /// That clock, unless the initiator already has it.
-    pub clock: Option<Seen>,
+    pub clock: Option<DotSet>,
     /// Packed entries, each with its key's index in the request. Their contexts must be filled from the clock. Omitted keys did not
     /// fit and must be requested again.
     pub entries: Vec<(u16, Bytes)>,
@@ -220,6 +220,6 @@ impl Step {
 }
 
 /// Approximate encoded size of a dot set, in bytes.
-pub fn dot_set_approx_bytes(dots: &Seen) -> usize {
+pub fn dot_set_approx_bytes(dots: &DotSet) -> usize {
     2 + dots.runs().map(|(_, intervals)| 10 + 10 * intervals.len()).sum::<usize>()
 }

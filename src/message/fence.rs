@@ -2,7 +2,7 @@
 
 use super::OperationId;
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use serde::{Deserialize, Serialize};
 
 /// Asks a member to fence an actor: to reject, from now on, anything sent by its generations before `below`.
@@ -15,7 +15,7 @@ pub struct FenceAsk {
     /// The member the actor belongs or belonged to; 0 for a retired actor whose member is unknown.
     pub member: MemberId,
     /// The first generation that is not fenced.
-    pub below: Start,
+    pub below: Generation,
 }
 
 /// Asks whether a member owns an actor or knows its owner. Sent to every member when an actor appears in partition clocks but no
@@ -44,7 +44,7 @@ pub struct FencePromise {
     /// The fenced actor.
     pub actor: Actor,
     /// The first generation that is not fenced.
-    pub below: Start,
+    pub below: Generation,
     /// Partitions for which the sender holds a hint with a live dot from a fenced generation, sorted.
     pub hinted: Vec<u16>,
 }

@@ -1,7 +1,7 @@
 //! SWIM gossip messages: probes, member records and broadcasts.
 
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 
 /// A member's description of itself. Only that member writes it; others relay it unchanged.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -13,7 +13,7 @@ pub struct MemberRecord {
     /// Its retired actors, which never write again. Sorted; at most `limits::ENDED_ACTORS_MAX`.
     pub ended: Vec<RetiredActor>,
     /// Its generation.
-    pub start: Start,
+    pub start: Generation,
     /// Random value drawn at startup. Distinguishes cloned peers that have the same generation.
     pub nonce: u64,
     /// SWIM incarnation within this generation. Incremented to refute a suspicion and whenever the record changes.
@@ -32,7 +32,7 @@ pub struct RetiredActor {
     /// The actor.
     pub actor: Actor,
     /// The last generation that used it.
-    pub last: Start,
+    pub last: Generation,
 }
 
 /// Orders gossip about a member by recency. A member's rank only increases.
@@ -44,7 +44,7 @@ pub struct Rank {
     /// Number of the member's retired actors.
     pub actors: u16,
     /// Its generation.
-    pub start: Start,
+    pub start: Generation,
     /// Its incarnation within the generation.
     pub incarnation: u32,
 }
@@ -52,7 +52,7 @@ pub struct Rank {
 impl Default for Rank {
     /// Lower than the rank of any real record.
     fn default() -> Rank {
-        Rank { actors: 0, start: Start(0), incarnation: 0 }
+        Rank { actors: 0, start: Generation(0), incarnation: 0 }
     }
 }
 
@@ -70,7 +70,7 @@ impl MemberRecord {
     }
 
     /// The last generation of `actor`, if it is retired.
-    pub fn retired_at(&self, actor: Actor) -> Option<Start> {
+    pub fn retired_at(&self, actor: Actor) -> Option<Generation> {
         self.ended.iter().find(|ended| ended.actor == actor).map(|ended| ended.last)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::why::Explained;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
-use crate::vclock::{Dots, Start};
+use crate::vclock::{Dots, Generation};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -152,7 +152,7 @@ pub struct Description {
     /// authenticated with the shared secret.
     pub changes: Vec<Change>,
     /// The latest generation it knows for each member. A member's replacement must use a later one.
-    pub starts: Vec<(MemberId, Start)>,
+    pub starts: Vec<(MemberId, Generation)>,
 }
 
 /// A peer's health and metrics.
@@ -191,7 +191,7 @@ pub struct MemberView {
     /// Time in that state, in milliseconds.
     pub since_ms: u64,
     /// Its latest known generation; 0 if unknown.
-    pub start: Start,
+    pub start: Generation,
     /// Its incarnation within that generation.
     pub incarnation: u32,
     /// Number of its partitions with unrepaired data loss, as it reports.
@@ -241,7 +241,7 @@ pub struct MemberStatus {
     /// Cluster ID, once the cluster is formed.
     pub cluster: Option<ClusterId>,
     /// Generation, which increases at every startup.
-    pub start: Start,
+    pub start: Generation,
     /// The henge version.
     pub version: String,
     /// Sync mode of the write-ahead log.

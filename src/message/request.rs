@@ -2,7 +2,7 @@
 
 use super::why::Why;
 use crate::ring::{Change, MemberId};
-use crate::vclock::{Start, Typed, TypedError};
+use crate::vclock::{Generation, Typed, TypedError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +88,7 @@ pub struct Attempt {
     /// The coordinator.
     pub member: MemberId,
     /// Its generation at the time.
-    pub start: Start,
+    pub start: Generation,
 }
 
 /// A value to write: opaque bytes, bytes with a content type, or JSON text, which is stored as a document.

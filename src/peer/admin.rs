@@ -3,22 +3,22 @@
 use super::request::admit::{Rejection, not_formed};
 use super::request::operation::{ReplyTo, send_reply, send_uncounted};
 use super::{Now, Output, Peer};
-use crate::message::{FailureKind, Position, Reply, Request};
+use crate::message::{FailureKind, Lsn, Reply, Request};
 use crate::ring::{Change, Placement};
 
 impl Peer {
     pub(super) fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &Request, outbox: &mut Vec<Output>) {
         let (reply, after) = match request {
-            Request::Describe => (Reply::Description(self.description()), Position(0)),
-            Request::Status => (Reply::Status(Box::new(self.status(now))), Position(0)),
+            Request::Describe => (Reply::Description(self.description()), Lsn(0)),
+            Request::Status => (Reply::Status(Box::new(self.status(now))), Lsn(0)),
             Request::Form(form) => match self.form(now, form.change.clone(), outbox) {
                 Ok(after) => (Reply::Formed, after),
-                Err(reason) => (Rejection(FailureKind::BadRequest, reason, 0).into(), Position(0)),
+                Err(reason) => (Rejection(FailureKind::BadRequest, reason, 0).into(), Lsn(0)),
             },
             Request::Ring => {
                 // Every client asks when it connects, `henge form` included, so having no ring yet is not counted as a failure.
                 let reply = self.ring_table().map_or_else(|| not_formed(&self.env.cluster).into(), Reply::Ring);
-                return send_uncounted(&mut self.env.cx(now, outbox), to, reply, Position(0));
+                return send_uncounted(&mut self.env.cx(now, outbox), to, reply, Lsn(0));
             }
             _ => unreachable!("data requests are admitted separately"),
         };
@@ -27,7 +27,7 @@ impl Peer {
 
     /// Applies the bootstrap membership change (change 0), idempotently. Returns the LSN that must be durable before it is
     /// acknowledged, or a human-readable error.
-    fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Output>) -> Result<Position, String> {
+    fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Output>) -> Result<Lsn, String> {
         let placement = Placement::from_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
         if let Some(mine) = self.env.cluster.placement() {
             if self.replica.store().membership() == std::slice::from_ref(&change) {

@@ -1,10 +1,10 @@
 //! Deprecated names, kept for source compatibility.
 
 use super::{HandshakeVerdict, Input, LookupHints, NodeIdentity, Now, Output, Peer};
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{Founder, MemberId, PartitionId};
 use crate::storage::Whereabouts;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `NodeIdentity`"]
@@ -45,7 +45,7 @@ impl Peer {
 
     #[doc(hidden)]
     #[deprecated = "renamed to `newest_generation`"]
-    pub fn newest_start(&self, member: MemberId) -> Option<Start> {
+    pub fn newest_start(&self, member: MemberId) -> Option<Generation> {
         self.newest_generation(member)
     }
 
@@ -81,7 +81,7 @@ impl Peer {
 
     #[doc(hidden)]
     #[deprecated = "renamed to `durable_lsn`"]
-    pub fn released(&self) -> Position {
+    pub fn released(&self) -> Lsn {
         self.durable_lsn()
     }
 
@@ -99,7 +99,7 @@ impl Peer {
 
     #[doc(hidden)]
     #[deprecated = "renamed to `drop_partition`"]
-    pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
+    pub fn begin_anew(&mut self, partition: PartitionId) -> Lsn {
         self.drop_partition(partition)
     }
 

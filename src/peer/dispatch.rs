@@ -7,8 +7,8 @@ use super::request::operation::ReplyTo;
 use super::{Now, Output, Peer};
 use crate::message::{FailureKind, Message, Request};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{Unread, Whereabouts};
-use crate::vclock::Start;
+use crate::storage::{LookupHint, ReadFailure};
+use crate::vclock::Generation;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ impl Peer {
         &mut self,
         now: Now,
         from: MemberId,
-        generation: Start,
+        generation: Generation,
         message: Message,
         outbox: &mut Vec<Output>,
     ) {
@@ -44,7 +44,7 @@ impl Peer {
             Message::ScanAsk(request) => self.replica.on_scan_ask(cx, from, &request),
             Message::Forward(mut forward) => {
                 self.requests.on_forward(cx, from, forward.operation);
-                self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, Whereabouts::default(), outbox);
+                self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, LookupHint::default(), outbox);
             }
             Message::Applied(applied) => {
                 cx.latency.on_applied(from);
@@ -84,7 +84,7 @@ impl Peer {
         now: Now,
         to: ReplyTo,
         request: &mut Request,
-        lookup: Whereabouts,
+        lookup: LookupHint,
         outbox: &mut Vec<Output>,
     ) {
         match request {
@@ -100,7 +100,7 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         match task {
             Task::Apply(from, apply, dedup_entry) => {
-                let lookup = (partition, Whereabouts::default());
+                let lookup = (partition, LookupHint::default());
                 if let Some(ack) = self.replica.apply_in_order(cx, from, lookup, &apply, dedup_entry.as_deref()) {
                     self.replica.acknowledge(cx, from, &apply, ack);
                 }
@@ -117,7 +117,7 @@ impl Peer {
     }
 
     /// Resumes a key's tasks after a disk read.
-    pub(super) fn on_record(&mut self, now: Now, ticket: u64, record: Result<(), Unread>, outbox: &mut Vec<Output>) {
+    pub(super) fn on_record(&mut self, now: Now, ticket: u64, record: Result<(), ReadFailure>, outbox: &mut Vec<Output>) {
         let Some(((partition, key), tasks)) = self.replica.release_read(ticket) else { return };
         match record {
             Ok(()) => tasks.into_iter().for_each(|task| self.resume_task(now, partition, task, outbox)),
@@ -193,7 +193,7 @@ impl Peer {
         while let Some(key_id) = self.repair.records.next_queued(&self.replica) {
             self.repair_record(now, key_id, VecDeque::new(), "found next to another corrupt record", outbox);
         }
-        self.replica.store_mut().close_gaps();
+        self.replica.store_mut().log_repaired_ranges();
     }
 
     /// Queries all members again, rejects timed-out tasks, and gives up on versions that no member has.

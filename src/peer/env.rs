@@ -42,7 +42,7 @@ impl Env {
         Env {
             now,
             clock: HybridClock::default(),
-            sequences: Sequences::new(store.start(), seed),
+            sequences: Sequences::new(store.generation(), seed),
             latency: LatencyTracker::new(config.hedges),
             cluster: Cluster::new(store, config, seed),
             outgoing: Outgoing::default(),

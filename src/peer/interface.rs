@@ -1,9 +1,9 @@
 //! The inputs and outputs exchanged between a peer and its driver.
 
-use crate::message::{Message, Position, Recipients, Reply, Request};
+use crate::message::{Lsn, Message, Recipients, Reply, Request};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 
 /// The current time, supplied by the driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -33,7 +33,7 @@ pub enum Input {
         /// The actor under which its store writes.
         actor: Actor,
         /// Its generation.
-        start: Start,
+        start: Generation,
     },
     /// The link to a member has closed.
     LinkDown {
@@ -45,7 +45,7 @@ pub enum Input {
         /// The sender.
         from: MemberId,
         /// The sender's generation, from the link's handshake.
-        start: Start,
+        start: Generation,
         /// The message.
         message: Message,
     },
@@ -82,8 +82,8 @@ pub enum Output {
         to: Recipients,
         /// The message.
         message: Message,
-        /// The LSN that must be durable first. `Position(0)` means immediately.
-        after: Position,
+        /// The LSN that must be durable first. `Lsn(0)` means immediately.
+        after: Lsn,
     },
     /// Respond to a client once [`Peer::durable_lsn`](super::Peer::durable_lsn) has reached `after`.
     Reply {
@@ -92,7 +92,7 @@ pub enum Output {
         /// The response.
         reply: Reply,
         /// The LSN that must be durable first.
-        after: Position,
+        after: Lsn,
     },
     /// Run a disk job, in any order relative to other jobs, and report completion with [`Input::Disk`]. WAL writes come from
     /// [`Peer::take_log_write`](super::Peer::take_log_write) instead.

@@ -4,10 +4,10 @@ use super::cluster::{Cluster, Link};
 use super::repair::clock_gaps::is_fenced;
 use super::repair::completeness::incomplete;
 use super::{HandshakeVerdict, NodeIdentity, Now, Output, Peer};
-use crate::gossip::{Event, Moment, Outcome, Swim};
+use crate::gossip::{ClockReading, Event, GossipOutput, Swim};
 use crate::message::Gossip;
 use crate::ring::{Founder, MemberId};
-use crate::vclock::Start;
+use crate::vclock::Generation;
 
 impl Peer {
     /// This peer's handshake identity.
@@ -38,7 +38,7 @@ impl Peer {
     }
 
     /// The newest known generation of a member.
-    pub fn newest_generation(&self, member: MemberId) -> Option<Start> {
+    pub fn newest_generation(&self, member: MemberId) -> Option<Generation> {
         self.env.cluster.newest_generation(member)
     }
 
@@ -75,7 +75,7 @@ impl Peer {
     }
 
     /// Whether messages from this generation of a member are accepted.
-    pub(super) fn accepts_from(&self, from: MemberId, generation: Start) -> bool {
+    pub(super) fn accepts_from(&self, from: MemberId, generation: Generation) -> bool {
         self.env.cluster.is_current(from, generation) && !is_fenced(&self.env.cluster, &self.replica, from, generation)
     }
 
@@ -127,7 +127,7 @@ impl Peer {
         self.refresh_reachability(now, member, outbox);
     }
 
-    fn with_gossip(&mut self, now: Now, outbox: &mut Vec<Output>, input: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
+    fn with_gossip(&mut self, now: Now, outbox: &mut Vec<Output>, input: impl FnOnce(&mut Swim, ClockReading, &mut GossipOutput)) {
         for event in self.env.cluster.step_gossip(now, self.replica.store_mut(), outbox, input) {
             match event {
                 Event::Died(member) => {

@@ -4,7 +4,7 @@
 //! It never sleeps, spawns, locks, reads a clock, uses unseeded randomness or touches a socket. Two drivers run it: tokio in
 //! `server/` and the simulator in `sim/`.
 //!
-//! Acks and read responses carry an LSN (`Position`), and the driver holds them until the write-ahead log (WAL) is durable up to
+//! Acks and read responses carry an LSN, and the driver holds them until the write-ahead log (WAL) is durable up to
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
@@ -42,9 +42,9 @@ pub use prefetch::LookupHints;
 pub use status::Load;
 
 use crate::gossip::View;
-use crate::message::{MemberRecord, Message, OperationId, Position};
+use crate::message::{Lsn, MemberRecord, Message, OperationId};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{DiskDone, DiskEvent, DiskJob, Store, Whereabouts};
+use crate::storage::{DiskDone, DiskEvent, DiskJob, LookupHint, Store};
 use cluster::Link;
 use env::Env;
 use repair::Repair;
@@ -94,7 +94,7 @@ impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
         let mut env = Env::new(&store, config, seed, now);
-        let requests = Requests::new(store.take_retries(), seed, now);
+        let requests = Requests::new(store.take_dedup_entries(), seed, now);
         let (mut replica, mut repair) = (Replica::new(store, now), Repair::new(now));
         repair.anti_entropy.set_pairs(&env.cluster, now.monotonic_ms);
         env.cluster.init_gossip(now, replica.store());
@@ -114,7 +114,7 @@ impl Peer {
     /// A driver may pass a batch of inputs with the same `now` and then call [`Peer::flush`] once. This amortizes shared work and
     /// runs the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `lookup` holds the input's
     /// index lookups from [`Peer::prefetch`], and may be empty.
-    pub fn handle(&mut self, now: Now, input: &mut Input, lookup: &[Whereabouts], outbox: &mut Vec<Output>) {
+    pub fn handle(&mut self, now: Now, input: &mut Input, lookup: &[LookupHint], outbox: &mut Vec<Output>) {
         if self.state == State::Stopping {
             return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
         }
@@ -162,7 +162,7 @@ impl Peer {
         self.flush_messages(now, outbox);
         let cx = &mut self.env.cx(now, outbox);
         self.replica.reclaim_expired(cx);
-        if self.replica.store().is_to_be_weighed() {
+        if self.replica.store().is_memory_accounting_due() {
             self.replica.account_memory(self.requests.dedup_table().bytes());
         }
         self.repair.hints.deliver_hints(cx, &mut self.replica);
@@ -183,7 +183,7 @@ impl Peer {
     }
 
     /// The durable LSN. Outputs whose `after` is at or below it may be sent.
-    pub fn durable_lsn(&self) -> Position {
+    pub fn durable_lsn(&self) -> Lsn {
         self.replica.store().durable()
     }
 
@@ -316,7 +316,7 @@ impl Peer {
     /// must be durable for the drop to take effect.
     ///
     /// Requires: the partition is loaded, and no other peer is pulling it from this one.
-    pub fn drop_partition(&mut self, partition: PartitionId) -> Position {
+    pub fn drop_partition(&mut self, partition: PartitionId) -> Lsn {
         self.repair.anti_entropy.drop_partition(self.env.now, &mut self.replica, partition)
     }
 

@@ -3,21 +3,21 @@
 use super::{Input, Peer};
 use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Request};
 use crate::ring::{PartitionId, Placement};
-use crate::storage::{DiskDone, RecordRead, Whereabouts};
+use crate::storage::{DiskDone, LookupHint, RecordRead};
 use std::slice;
 
 /// Index lookup results for the keys of a batch.
 #[derive(Default, Debug)]
 pub struct LookupHints {
     /// [`Input::parts`] entries per input.
-    all: Vec<Whereabouts>,
+    all: Vec<LookupHint>,
     consumed: usize,
 }
 
 impl LookupHints {
     /// Returns the lookup results for `input`, which must be the next input of the batch.
     #[inline]
-    pub fn next_for(&mut self, input: &Input) -> &[Whereabouts] {
+    pub fn next_for(&mut self, input: &Input) -> &[LookupHint] {
         let rest = &self.all[self.consumed..];
         let lookup = &rest[..input.parts().min(rest.len())];
         self.consumed += lookup.len();
@@ -44,7 +44,7 @@ impl Peer {
             let one = applies.is_empty().then(|| self.key_of(input, placement));
             applies.iter().map(|apply| Some((placement.partition(&apply.key), &apply.key[..], false))).chain(one)
         });
-        LookupHints { all: self.replica.store().look_ahead(keys), consumed: 0 }
+        LookupHints { all: self.replica.store().prefetch(keys), consumed: 0 }
     }
 
     /// The key of an input other than a replicated write, if it has one, and whether its value is read.

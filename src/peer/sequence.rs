@@ -8,7 +8,7 @@ use super::cluster::Cluster;
 use crate::limits::{DOTS_LEFT_FORCED_RESTART, DOTS_LEFT_RESTART};
 use crate::message::OperationId;
 use crate::storage::Store;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 
 #[derive(Debug)]
 pub(super) struct Sequences {
@@ -19,7 +19,7 @@ pub(super) struct Sequences {
 }
 
 impl Sequences {
-    pub(super) fn new(generation: Start, seed: u64) -> Sequences {
+    pub(super) fn new(generation: Generation, seed: u64) -> Sequences {
         // A late response to the previous process must not match an operation of this one. Reversing the bits puts the ranges of
         // nearby generations far apart, and the clear top bit leaves every range room for 2^63 ids.
         let last_operation = u64::from(generation.0.reverse_bits() >> 1) << 32;

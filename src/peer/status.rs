@@ -2,7 +2,7 @@
 
 use super::repair::completeness::incomplete;
 use super::{Now, Peer};
-use crate::anti_entropy::Pairing;
+use crate::anti_entropy::PartnerStatus;
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
 use crate::ring::{Founder, Placement};
 
@@ -43,15 +43,15 @@ impl Peer {
     /// Builds the status report.
     pub fn status(&self, now: Now) -> Status {
         let store = self.replica.store();
-        let (incomplete, memory, scrubbed) = (incomplete(&self.env.cluster, &self.replica), store.memory(), store.scrubbed());
+        let (incomplete, memory, scrubbed) = (incomplete(&self.env.cluster, &self.replica), store.memory(), store.scrub_metrics());
         let owned = self.env.cluster.owned_count();
-        let (shared, in_sync) = self.repair.anti_entropy.rounds().in_step();
+        let (shared, in_sync) = self.repair.anti_entropy.rounds().in_sync();
         let member = MemberStatus {
             member: self.env.cluster.me(),
             name: self.env.cluster.config().name.clone(),
             address: self.env.cluster.config().address.clone(),
             cluster: self.env.cluster.placement().map(Placement::cluster),
-            start: store.start(),
+            start: store.generation(),
             version: env!("CARGO_PKG_VERSION").to_string(),
             sync: self.replica.store().sync_mode(),
             uptime_ms: self.env.stats.uptime_ms(now),
@@ -105,7 +105,7 @@ impl Peer {
     }
 
     fn exchange_status(&self, now: Now) -> Vec<ComparisonStatus> {
-        let status = |pairing: Pairing| ComparisonStatus {
+        let status = |pairing: PartnerStatus| ComparisonStatus {
             member: pairing.member,
             partitions: pairing.partitions,
             in_step: pairing.in_step,
@@ -115,7 +115,7 @@ impl Peer {
             sent_bytes: pairing.figures.sent_bytes,
             received_bytes: pairing.figures.received_bytes,
         };
-        self.repair.anti_entropy.rounds().pairings().into_iter().map(status).collect()
+        self.repair.anti_entropy.rounds().partner_statuses().into_iter().map(status).collect()
     }
 
     pub(super) fn description(&self) -> Description {

@@ -8,7 +8,7 @@ pub(super) use crate::message::{List, Retry, SyncMode, Value};
 pub(super) use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 pub(super) use crate::storage::memory_disk::MemoryDisk;
 pub(super) use crate::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
-pub(super) use crate::vclock::Start;
+pub(super) use crate::vclock::Generation;
 pub(super) use bytes::Bytes;
 pub(super) use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +25,7 @@ pub(super) type Filter = Box<dyn Fn(usize, &Message) -> bool>;
 pub(super) struct TestCluster {
     pub now: Now,
     pub machines: Vec<Machine>,
-    pub network: VecDeque<(usize, (MemberId, Start), Message)>,
+    pub network: VecDeque<(usize, (MemberId, Generation), Message)>,
     pub replies: BTreeMap<u64, Reply>,
     /// Called with the recipient of each message sent. Returning false drops the message.
     pub filter: Filter,

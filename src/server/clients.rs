@@ -42,7 +42,7 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
             NextAction::Yield => tokio::task::yield_now().await,
             NextAction::Wait => connection.paused().await,
             NextAction::Backoff => {
-                let _ = timeout(Duration::from_millis(limits::RETRY_HINT_MS.into()), connection.closed()).await;
+                let _ = timeout(Duration::from_millis(limits::RETRY_AFTER_MS.into()), connection.closed()).await;
                 has_waited = true;
             }
             NextAction::Close(error) => return Some(Refused { code: RefusalCode::NoHello, message: error.to_string() }),
@@ -69,7 +69,7 @@ enum NextAction {
 /// even if the peer is still overloaded.
 fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: u64, has_waited: bool) -> NextAction {
     let mut driver = driver.borrow_mut();
-    for index in 0..limits::FRAMES_PER_TURN_MAX {
+    for index in 0..limits::FRAMES_PER_BATCH_MAX {
         if !driver.may_read(client) {
             return NextAction::Wait;
         }

@@ -1,9 +1,7 @@
 //! Deprecated aliases of renamed public items.
 
-use super::names::DisplayNames;
 use super::{ConnectionGuard, LocalClient};
 use crate::message::{Reply, Request};
-use crate::ring::MemberId;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `LocalClient`"]
@@ -36,13 +34,5 @@ impl LocalClient {
     #[deprecated = "renamed to `disconnected`"]
     pub fn hung_up(&self) -> impl Future<Output = ()> + use<> {
         self.disconnected()
-    }
-}
-
-impl DisplayNames {
-    #[doc(hidden)]
-    #[deprecated = "renamed to `name_of`"]
-    pub(crate) fn of(&self, member: MemberId) -> String {
-        self.name_of(member)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::message::SyncMode;
 use crate::ring::{Change, MemberId};
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use crate::wire::Secret;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -60,7 +60,7 @@ pub struct Replacement {
     /// The member.
     pub member: MemberId,
     /// Its latest generation, according to a running peer.
-    pub last: Start,
+    pub last: Generation,
     /// The membership log from a running peer, including the cluster's secret.
     pub changes: Vec<Change>,
 }

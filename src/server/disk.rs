@@ -2,8 +2,8 @@
 
 use super::file_disk::FileDisk;
 use super::metrics::histogram;
-use crate::limits::{DISK_THREADS, READS_BEGUN_MAX, UPKEEP_THREADS};
-use crate::storage::{DiskDone, DiskJob, OpenFiles, begin_read, execute, read_at_once};
+use crate::limits::{DISK_QUEUE_DEPTH, DISK_THREADS, MAINTENANCE_THREADS};
+use crate::storage::{DiskDone, DiskJob, OpenFiles, begin_read, execute, try_read_inline};
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::VecDeque;
 use std::io;
@@ -74,8 +74,8 @@ impl DiskThreads {
         let (done, results) = unbounded_channel();
         let metrics = DiskMetrics { log: histogram(), other: histogram() };
         let log = spawn_pool("henge-log", (1, 1), &disk, &done, &metrics.log)?;
-        let reads = spawn_pool("henge-disk", (DISK_THREADS, READS_BEGUN_MAX), &disk, &done, &metrics.other)?;
-        let maintenance = spawn_pool("henge-upkeep", (UPKEEP_THREADS, 1), &disk, &done, &metrics.other)?;
+        let reads = spawn_pool("henge-disk", (DISK_THREADS, DISK_QUEUE_DEPTH), &disk, &done, &metrics.other)?;
+        let maintenance = spawn_pool("henge-upkeep", (MAINTENANCE_THREADS, 1), &disk, &done, &metrics.other)?;
         Ok((
             DiskThreads {
                 log,
@@ -106,7 +106,7 @@ impl DiskThreads {
         if let DiskJob::Read(read) = &job
             && self.backoff.should_try()
         {
-            let cached = read_at_once(&*self.disk, &mut self.files, read);
+            let cached = try_read_inline(&*self.disk, &mut self.files, read);
             self.backoff.record(cached.is_some());
             if let Some(done) = cached {
                 return self.done.send(done).is_ok();

@@ -7,11 +7,11 @@ use super::local_client::{Frontends, Usage};
 use super::metrics::{self, Queues, RequestId, RequestMetrics, slot_key};
 use super::pending_outputs::PendingOutputs;
 use crate::limits;
-use crate::message::{Failure, FailureKind, Message, Position, Recipients, Reply, Request, Serves};
-use crate::peer::{Found, Input, Introduction, Origin, Output, Peer, Verdict};
+use crate::message::{Failure, FailureKind, Lsn, Message, OperationOwner, Recipients, Reply, Request};
+use crate::peer::{HandshakeVerdict, Input, LookupHints, NodeIdentity, Origin, Output, Peer};
 use crate::ring::MemberId;
 use crate::storage::DiskDone;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use crate::wire;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::{Cell, RefCell};
@@ -42,7 +42,7 @@ pub(super) struct Driver {
     held_replies: PendingOutputs<(Origin, Reply)>,
     held_messages: PendingOutputs<(Recipients, Message)>,
     /// The LSN up to which held outputs have been released.
-    released: Position,
+    released: Lsn,
     /// Connections with queued data for the flusher.
     unflushed: Vec<Rc<Connection>>,
     phase: Phase,
@@ -95,7 +95,7 @@ struct ClientState {
 struct LinkState {
     connection: Rc<Connection>,
     link_id: u64,
-    generation: Start,
+    generation: Generation,
 }
 
 impl Signals {
@@ -152,7 +152,7 @@ impl Driver {
     ) -> Driver {
         let limit = buffer_limit(peer.store().memory().bytes_max);
         Driver {
-            me: peer.introduction().member,
+            me: peer.identity().member,
             peer,
             clock,
             signals,
@@ -166,7 +166,7 @@ impl Driver {
             next_link: 0,
             held_replies: PendingOutputs::new(),
             held_messages: PendingOutputs::new(),
-            released: Position::default(),
+            released: Lsn::default(),
             unflushed: Vec::new(),
             phase: Phase::Serving,
             disk: Some(disk),
@@ -174,7 +174,7 @@ impl Driver {
             link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit.max(2 * limits::FRAME_BYTES_MAX)),
             measured_ms: 0,
             unsent: BufferBudget::with_limit(limits::UNSENT_BYTES_MAX.min(limit)),
-            partial_frames: BufferBudget::with_limit(limits::UNFINISHED_BYTES_MAX.min(limit)),
+            partial_frames: BufferBudget::with_limit(limits::PARTIAL_FRAMES_BYTES_MAX.min(limit)),
         }
     }
 
@@ -182,7 +182,7 @@ impl Driver {
     fn enqueue(&mut self, input: Input, frontend: &'static str) {
         self.batch_size += input.parts();
         self.inbox.push((input, frontend));
-        match self.batch_size < limits::INPUTS_PER_TURN_MAX {
+        match self.batch_size < limits::INPUTS_PER_BATCH_MAX {
             true => self.signals.request_flush(),
             false => self.run_batch(),
         }
@@ -190,11 +190,11 @@ impl Driver {
 
     /// Whether the pending batch is non-empty but small enough to be worth a brief wait for more.
     pub(super) fn has_small_batch(&self) -> bool {
-        (1..limits::INPUTS_WORTH_A_TURN).contains(&self.batch_size)
+        (1..limits::SMALL_BATCH_INPUTS).contains(&self.batch_size)
     }
 
     /// Queues a message received on a link.
-    pub(super) fn on_message(&mut self, from: MemberId, generation: Start, message: Message) {
+    pub(super) fn on_message(&mut self, from: MemberId, generation: Generation, message: Message) {
         self.enqueue(Input::Message { from, start: generation, message }, NATIVE);
     }
 
@@ -221,8 +221,8 @@ impl Driver {
             let now = self.clock.now();
             self.request_metrics.refresh_clock();
             let mut lookup_hints = match batch_size {
-                0..=1 => Found::default(),
-                _ => self.peer.look_ahead(inbox.iter().map(|(input, _)| input)),
+                0..=1 => LookupHints::default(),
+                _ => self.peer.prefetch(inbox.iter().map(|(input, _)| input)),
             };
             for (input, frontend) in &mut inbox {
                 match input {
@@ -233,14 +233,14 @@ impl Driver {
                     Input::Message { from, message, .. } => self.trace(*from, message),
                     _ => {}
                 }
-                let lookup_hints = lookup_hints.next_of(input);
-                self.peer.take(now, input, lookup_hints, &mut self.outbox);
+                let lookup_hints = lookup_hints.next_for(input);
+                self.peer.handle(now, input, lookup_hints, &mut self.outbox);
                 if matches!(self.outbox.last(), Some(Output::Halt { .. })) {
                     // Inputs after a halt must get no response.
                     break;
                 }
             }
-            self.peer.settle(now, &mut self.outbox);
+            self.peer.flush(now, &mut self.outbox);
             self.execute_outputs();
         }
         inbox.clear();
@@ -252,8 +252,8 @@ impl Driver {
         if !tracing::enabled!(tracing::Level::DEBUG) {
             return;
         }
-        let Some((kind, coordinator, operations)) = message.serves() else { return };
-        let member = if coordinator == Serves::Sender { from } else { self.me };
+        let Some((kind, coordinator, operations)) = message.client_operations() else { return };
+        let member = if coordinator == OperationOwner::Sender { from } else { self.me };
         for operation in operations {
             let request = RequestId { member, operation };
             match message {
@@ -269,7 +269,7 @@ impl Driver {
     /// Executes the peer's outputs and releases held ones whose LSN is now durable.
     pub(super) fn execute_outputs(&mut self) {
         self.request_metrics.refresh_clock();
-        let released = self.peer.released();
+        let released = self.peer.durable_lsn();
         let mut outbox = std::mem::take(&mut self.outbox);
         for output in &mut outbox {
             // Most outputs are encoded in place, which avoids moving them.
@@ -332,13 +332,13 @@ impl Driver {
         }
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.partial_frames.bytes() + links;
-        self.peer.takes_beside(limits::MEMORY_BYTES_OF_PROCESS + connections);
+        self.peer.set_memory_overhead(limits::MEMORY_BYTES_BASELINE + connections);
         let now_ms = self.clock.now().monotonic_ms;
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS
             && let Some(resident) = metrics::resident_bytes()
         {
             self.measured_ms = now_ms;
-            self.peer.takes_in_all(resident as usize);
+            self.peer.set_resident_memory(resident as usize);
         }
         self.peer.next_wake()
     }
@@ -417,15 +417,15 @@ impl Driver {
 
     /// Registers a link, replacing any existing one to that member, and returns its number for `remove_link`. Returns `None` if
     /// another generation of the member has connected since the handshake was validated.
-    pub(super) fn add_link(&mut self, remote: &Introduction, connection: Rc<Connection>) -> Option<u64> {
-        if self.peer.judge(remote) != Verdict::Welcome {
+    pub(super) fn add_link(&mut self, remote: &NodeIdentity, connection: Rc<Connection>) -> Option<u64> {
+        if self.peer.validate_handshake(remote) != HandshakeVerdict::Welcome {
             return None;
         }
         if let Some(old) = self.links.remove(&remote.member) {
             old.connection.close();
             self.step(Input::LinkDown { member: remote.member });
         }
-        self.peer.welcome(remote);
+        self.peer.accept_handshake(remote);
         self.next_link += 1;
         self.links.insert(remote.member, LinkState { connection, link_id: self.next_link, generation: remote.start });
         tracing::info!(member = %remote.member, name = %remote.name, "link up");
@@ -478,7 +478,7 @@ impl Driver {
     }
 
     /// The generation of a linked member.
-    pub(super) fn link_generation(&self, member: MemberId) -> Option<Start> {
+    pub(super) fn link_generation(&self, member: MemberId) -> Option<Generation> {
         self.links.get(&member).map(|link| link.generation)
     }
 

@@ -22,7 +22,7 @@ pub(super) struct ConnectionLimits {
 /// Raises the soft descriptor limit as far as needed and allowed, and divides it among the listeners. Keeps a reserve so that a
 /// flood of connections cannot prevent the WAL from opening its next segment.
 pub(super) fn connection_limits(gateways: usize) -> ConnectionLimits {
-    let wanted = wanted(gateways as u64) + limits::HANDLES_RESERVED;
+    let wanted = wanted(gateways as u64) + limits::FILE_DESCRIPTORS_RESERVED;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted));
     let mut descriptors = current.unwrap_or(wanted);
@@ -50,7 +50,7 @@ fn wanted(gateways: u64) -> u64 {
 /// Divides the unreserved descriptors in proportion to the listeners' full limits.
 fn divide(descriptors: u64, gateways: u64) -> ConnectionLimits {
     let wanted = wanted(gateways);
-    let available = descriptors.saturating_sub(limits::HANDLES_RESERVED).min(wanted);
+    let available = descriptors.saturating_sub(limits::FILE_DESCRIPTORS_RESERVED).min(wanted);
     let scale = |limit: u64| (limit * available / wanted).max(CONNECTIONS_MIN) as usize;
     ConnectionLimits { native: scale(NATIVE_CONNECTIONS_MAX), per_frontend: scale(limits::GATEWAY_CONNECTIONS_MAX as u64) }
 }
@@ -66,7 +66,7 @@ mod tests {
             plenty,
             ConnectionLimits { native: NATIVE_CONNECTIONS_MAX as usize, per_frontend: limits::GATEWAY_CONNECTIONS_MAX }
         );
-        let half = divide(limits::HANDLES_RESERVED + wanted(2) / 2, 2);
+        let half = divide(limits::FILE_DESCRIPTORS_RESERVED + wanted(2) / 2, 2);
         assert_eq!(half.native, (NATIVE_CONNECTIONS_MAX / 2) as usize);
         assert_eq!(half.per_frontend, limits::GATEWAY_CONNECTIONS_MAX / 2);
         assert!((half.native + 2 * half.per_frontend) as u64 <= wanted(2) / 2);

@@ -7,7 +7,7 @@ use super::driver::SharedDriver;
 use super::linger::linger;
 use super::reader::FrameReader;
 use crate::limits;
-use crate::peer::{Introduction, Verdict};
+use crate::peer::{HandshakeVerdict, NodeIdentity};
 use crate::tcp;
 use crate::wire::{
     Frame, Hello, Hellos, Identity, Kind, RefusalCode, Refused, Role, Secret, Side, Versions, WireError, check, decode_hello,
@@ -28,7 +28,7 @@ pub(super) struct Credentials {
 /// The sender of a hello.
 pub(super) enum Caller {
     Client,
-    Peer(Introduction),
+    Peer(NodeIdentity),
 }
 
 /// A connection after its handshake.
@@ -109,7 +109,7 @@ pub(super) async fn dial(
     driver: &SharedDriver,
     address: &str,
     credentials: &Credentials,
-) -> Result<(Introduction, Established), DialError> {
+) -> Result<(NodeIdentity, Established), DialError> {
     let (handshake, remote) = connect(address, &hello(driver, credentials), credentials).await.map_err(DialError::Failed)?;
     match remote.and_then(|remote| validate_peer(driver, &remote).map(|()| remote).map_err(HandshakeError::Refuse)) {
         Ok(remote) => Ok((remote, handshake.into_link(address.to_string()))),
@@ -122,7 +122,7 @@ pub(super) async fn dial(
 
 /// Learns which peer listens at `address`, by a client's handshake. Dialling it as a peer would replace an existing link to that
 /// member and fail the requests in flight on it.
-pub(super) async fn identify(address: &str, credentials: &Credentials) -> Result<Introduction, String> {
+pub(super) async fn identify(address: &str, credentials: &Credentials) -> Result<NodeIdentity, String> {
     let ours =
         Hello { versions: Versions::OURS, has_secret: credentials.secret.is_some(), nonce: rand::random(), role: Role::Client };
     match connect(address, &ours, credentials).await? {
@@ -136,7 +136,7 @@ async fn connect(
     address: &str,
     ours: &Hello,
     credentials: &Credentials,
-) -> Result<(Handshake, Result<Introduction, HandshakeError>), String> {
+) -> Result<(Handshake, Result<NodeIdentity, HandshakeError>), String> {
     let dialling = async {
         let mut handshake = Handshake::new(TcpStream::connect(address).await.map_err(|error| error.to_string())?, credentials);
         let remote = handshake.dial(ours, credentials).await;
@@ -207,7 +207,7 @@ impl Handshake {
     }
 
     /// The dialler's side.
-    async fn dial(&mut self, ours: &Hello, credentials: &Credentials) -> Result<Introduction, HandshakeError> {
+    async fn dial(&mut self, ours: &Hello, credentials: &Credentials) -> Result<NodeIdentity, HandshakeError> {
         self.send(|out| encode_hello(ours, out)).await?;
         let response = self.frame().await?;
         let theirs = decode_hello(&response).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
@@ -312,8 +312,8 @@ fn write_refused(refused: &Refused, out: &mut BytesMut) {
 /// Builds our hello. The first 8 nonce bytes are drawn at startup and distinguish cloned peers. The last 8 are drawn per hello and
 /// prevent replay of proofs.
 fn hello(driver: &SharedDriver, credentials: &Credentials) -> Hello {
-    let Introduction { member, actor, start, previous, earlier, nonce: start_nonce, cluster, address, name } =
-        driver.borrow().peer.introduction();
+    let NodeIdentity { member, actor, start, previous, earlier, nonce: start_nonce, cluster, address, name } =
+        driver.borrow().peer.identity();
     let mut nonce: [u8; 16] = rand::random();
     nonce[..8].copy_from_slice(&start_nonce.to_be_bytes());
     let role = Role::Peer(Identity { cluster, member, actor, start, previous, earlier, address, name });
@@ -327,7 +327,7 @@ fn caller(hello: &Hello) -> Caller {
             let Identity { cluster, member, actor, start, previous, earlier, address, name } = identity.clone();
             let [start_nonce @ .., _, _, _, _, _, _, _, _] = hello.nonce;
             let nonce = u64::from_be_bytes(start_nonce);
-            Caller::Peer(Introduction { member, actor, start, previous, earlier, nonce, cluster, address, name })
+            Caller::Peer(NodeIdentity { member, actor, start, previous, earlier, nonce, cluster, address, name })
         }
     }
 }
@@ -338,13 +338,15 @@ fn check_secrets(credentials: &Credentials, theirs: &Hello) -> Result<(), Handsh
 }
 
 /// Validates a remote peer's identity.
-fn validate_peer(driver: &SharedDriver, remote: &Introduction) -> Result<(), Refused> {
+fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity) -> Result<(), Refused> {
     let driver = driver.borrow();
-    let (code, message) = match driver.peer.judge(remote) {
-        Verdict::Welcome => return Ok(()),
-        Verdict::Copy(message) => (RefusalCode::OldStart, message),
-        Verdict::Refused(message) if driver.peer.introduction().cluster != remote.cluster => (RefusalCode::WrongCluster, message),
-        Verdict::Refused(message) | Verdict::Myself(message) => (RefusalCode::WrongMember, message),
+    let (code, message) = match driver.peer.validate_handshake(remote) {
+        HandshakeVerdict::Welcome => return Ok(()),
+        HandshakeVerdict::Copy(message) => (RefusalCode::OldStart, message),
+        HandshakeVerdict::Refused(message) if driver.peer.identity().cluster != remote.cluster => {
+            (RefusalCode::WrongCluster, message)
+        }
+        HandshakeVerdict::Refused(message) | HandshakeVerdict::Myself(message) => (RefusalCode::WrongMember, message),
     };
     Err(Refused { code, message })
 }

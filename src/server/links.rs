@@ -6,16 +6,16 @@ use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError, Established};
 use super::reader::FrameReader;
 use crate::limits;
-use crate::peer::Introduction;
+use crate::peer::NodeIdentity;
 use crate::ring::MemberId;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use crate::wire::{RefusalCode, decode_message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// Serves a link until it closes or is replaced.
-pub(super) async fn serve_link(driver: SharedDriver, other: Introduction, established: Established) {
+pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, established: Established) {
     let Established { mut reader, connection } = established;
     let (member, generation) = (other.member, other.start);
     let Some(link_id) = driver.borrow_mut().add_link(&other, connection.clone()) else { return connection.close() };
@@ -42,11 +42,11 @@ fn submit_frames(
     driver: &SharedDriver,
     reader: &mut FrameReader,
     connection: &Connection,
-    (member, generation): (MemberId, Start),
+    (member, generation): (MemberId, Generation),
     link_id: u64,
 ) -> Result<bool, String> {
     let mut driver = driver.borrow_mut();
-    for _ in 0..limits::FRAMES_PER_TURN_MAX {
+    for _ in 0..limits::FRAMES_PER_BATCH_MAX {
         if !driver.is_current_link(member, link_id) {
             return Err("replaced by another link to the same member".to_string());
         }
@@ -68,8 +68,8 @@ pub(super) async fn maintain_links(driver: SharedDriver, credentials: Credential
     let mut spawned = BTreeSet::new();
     let signals = driver.borrow().signals.clone();
     loop {
-        let members: Vec<MemberId> = driver.borrow().peer.founders().iter().map(|founder| founder.member).collect();
-        let me = driver.borrow().peer.introduction().member;
+        let members: Vec<MemberId> = driver.borrow().peer.members().iter().map(|founder| founder.member).collect();
+        let me = driver.borrow().peer.identity().member;
         for member in members.into_iter().filter(|member| *member != me) {
             if spawned.insert(member) {
                 tokio::task::spawn_local(maintain_link(driver.clone(), me, member, credentials.clone()));
@@ -88,7 +88,7 @@ async fn maintain_link(driver: SharedDriver, me: MemberId, member: MemberId, cre
         wait_for_no_link(&driver, member).await;
         if me > member {
             // Let the other member dial first: simultaneous dials would replace each other's link.
-            tokio::time::sleep(Duration::from_millis(limits::REDIAL_OUT_OF_TURN_MS)).await;
+            tokio::time::sleep(Duration::from_millis(limits::REVERSE_DIAL_DELAY_MS)).await;
         }
         if !driver.borrow().has_link(member) {
             dialer.dial_round(&driver, &credentials).await;
@@ -109,7 +109,7 @@ struct Dialer {
     /// The last failure logged for each address, to suppress repeats.
     last_errors: BTreeMap<String, String>,
     /// Other members found at the dialled addresses, with their generations.
-    occupants: BTreeMap<String, (MemberId, Start)>,
+    occupants: BTreeMap<String, (MemberId, Generation)>,
     /// Dial rounds so far.
     rounds: usize,
 }
@@ -129,7 +129,7 @@ impl Dialer {
                 );
                 continue;
             }
-            let address = with_default_port(&candidate, &driver.borrow().peer.introduction().address);
+            let address = with_default_port(&candidate, &driver.borrow().peer.identity().address);
             // Any address but the member's current one may be an alias of a member that is already linked.
             if index > 0 {
                 match handshake::identify(&address, credentials).await {
@@ -170,8 +170,8 @@ impl Dialer {
     /// address.
     fn candidates(&mut self, driver: &SharedDriver) -> Vec<String> {
         let driver = driver.borrow();
-        let mut candidates: Vec<String> = driver.peer.places_of(self.member).into_iter().map(str::to_owned).collect();
-        let all = driver.peer.places();
+        let mut candidates: Vec<String> = driver.peer.addresses_of(self.member).into_iter().map(str::to_owned).collect();
+        let all = driver.peer.known_addresses();
         self.last_errors.retain(|candidate, _| all.contains(&candidate.as_str()));
         self.occupants.retain(|candidate, _| all.contains(&candidate.as_str()));
         let is_unclaimed = |candidate: &&str| {
@@ -193,7 +193,7 @@ impl Dialer {
         let is_occupant = |other: MemberId| {
             driver.has_link(other) && (occupants == Some(other) || driver.peer.address_of(other) == Some(candidate))
         };
-        driver.peer.founders().iter().find(|founder| is_occupant(founder.member)).map(|founder| founder.name.clone())
+        driver.peer.members().iter().find(|founder| is_occupant(founder.member)).map(|founder| founder.name.clone())
     }
 
     /// Logs a dial failure unless it repeats the last one for that address. Only the first candidate, the expected address, gets a

@@ -148,7 +148,7 @@ pub(super) type Calls = mpsc::Receiver<Call>;
 
 /// Creates the call channel and the driver's frontend state. `bytes_max` is the connection memory limit per frontend, in bytes.
 pub(super) fn frontend_channel(bytes_max: usize) -> (Calls, Frontends) {
-    let (sender, calls) = mpsc::channel(limits::FRAMES_PER_TURN_MAX);
+    let (sender, calls) = mpsc::channel(limits::FRAMES_PER_BATCH_MAX);
     let (lifecycle, _) = watch::channel(Lifecycle::default());
     (calls, Frontends { replies: HashMap::new(), last_id: 0, lifecycle, sender, open: Vec::new(), bytes_max })
 }
@@ -211,7 +211,7 @@ impl Frontends {
 /// Forwards frontend calls to the driver in bounded batches.
 pub(super) async fn serve_frontends(driver: SharedDriver, mut calls: Calls) {
     let mut batch = Vec::new();
-    while calls.recv_many(&mut batch, limits::FRAMES_PER_TURN_MAX).await > 0 {
+    while calls.recv_many(&mut batch, limits::FRAMES_PER_BATCH_MAX).await > 0 {
         let mut driver = driver.borrow_mut();
         batch.drain(..).for_each(|call| dispatch(&mut driver, call));
     }

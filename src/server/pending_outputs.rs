@@ -1,11 +1,11 @@
 //! Outputs held until the WAL is durable up to their LSN.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use std::collections::VecDeque;
 
 /// A queue ordered by LSN, and FIFO among equal LSNs. Almost all pushes go to the back.
 pub(super) struct PendingOutputs<T> {
-    queue: VecDeque<(Position, T)>,
+    queue: VecDeque<(Lsn, T)>,
 }
 
 impl<T> PendingOutputs<T> {
@@ -13,7 +13,7 @@ impl<T> PendingOutputs<T> {
         PendingOutputs { queue: VecDeque::new() }
     }
 
-    pub(super) fn push(&mut self, after: Position, item: T) {
+    pub(super) fn push(&mut self, after: Lsn, item: T) {
         match self.queue.back() {
             Some((last, _)) if *last > after => {
                 let index = self.queue.partition_point(|(lsn, _)| *lsn <= after);
@@ -28,7 +28,7 @@ impl<T> PendingOutputs<T> {
     }
 
     /// Pops the first item if its LSN is at most `released`.
-    pub(super) fn pop_released(&mut self, released: Position) -> Option<T> {
+    pub(super) fn pop_released(&mut self, released: Lsn) -> Option<T> {
         self.queue.front().filter(|(after, _)| *after <= released)?;
         self.queue.pop_front().map(|(_, item)| item)
     }
@@ -42,9 +42,9 @@ mod tests {
     fn items_are_released_in_lsn_order_and_never_early() {
         let mut held = PendingOutputs::new();
         for (lsn, name) in [(3, 'a'), (5, 'b'), (3, 'c'), (4, 'd'), (9, 'e'), (5, 'f')] {
-            held.push(Position(lsn), name);
+            held.push(Lsn(lsn), name);
         }
-        let mut drain = |released| std::iter::from_fn(|| held.pop_released(Position(released))).collect::<String>();
+        let mut drain = |released| std::iter::from_fn(|| held.pop_released(Lsn(released))).collect::<String>();
         assert_eq!(drain(2), "");
         assert_eq!(drain(4), "acd");
         assert_eq!(drain(8), "bf");

@@ -93,7 +93,7 @@ impl FrameReader {
     }
 
     async fn read_some(&mut self, connection: &Connection) -> bool {
-        while self.inbox.len() > limits::UNFINISHED_BYTES_SMALL && self.partial_frames.is_exceeded() {
+        while self.inbox.len() > limits::PARTIAL_FRAME_BYTES_EXEMPT && self.partial_frames.is_exceeded() {
             sleep(MEMORY_POLL_INTERVAL).await;
         }
         let read = tokio::select! {
@@ -154,7 +154,7 @@ impl Drop for FrameReader {
 /// limits.
 pub fn next_read_bytes(current: usize, read: usize, capacity: usize) -> usize {
     if read == capacity {
-        (current * 2).min(limits::READ_BYTES_PER_TURN)
+        (current * 2).min(limits::SOCKET_READ_BYTES_MAX)
     } else if read < current / 4 {
         (current / 2).max(READ_BYTES_MIN)
     } else {

@@ -72,7 +72,7 @@ async fn serve_local(
     let marker_disk = disk.clone();
     let (threads, results) = DiskThreads::start(disk).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let signals = Rc::new(Signals::default());
-    let identity = peer.introduction();
+    let identity = peer.identity();
     let (calls, frontends) = frontend_channel(buffer_limit(config.memory_bytes) / 2);
     let request_metrics = RequestMetrics::new(config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics)));
@@ -190,7 +190,7 @@ fn disk_full(error: &dyn std::fmt::Display) -> ServeError {
 /// Feeds disk completions to the peer.
 async fn forward_disk_results(driver: SharedDriver, mut results: UnboundedReceiver<DiskDone>) {
     let mut done = Vec::new();
-    while results.recv_many(&mut done, limits::FRAMES_PER_TURN_MAX).await > 0 {
+    while results.recv_many(&mut done, limits::FRAMES_PER_BATCH_MAX).await > 0 {
         let mut driver = driver.borrow_mut();
         done.drain(..).for_each(|result| driver.on_disk_done(result));
     }
@@ -237,10 +237,10 @@ async fn run_flusher(driver: SharedDriver) {
 /// Bootstraps a single-member cluster, unless the peer is already in a cluster.
 fn bootstrap_single_member(driver: &SharedDriver, config: &Config) {
     let mut driver = driver.borrow_mut();
-    if !driver.peer.founders().is_empty() {
+    if !driver.peer.members().is_empty() {
         return;
     }
-    let identity = driver.peer.introduction();
+    let identity = driver.peer.identity();
     let founder = Founder {
         member: identity.member,
         name: identity.name,

@@ -24,7 +24,7 @@ async fn watch_seed(driver: SharedDriver, credentials: Credentials, seed: String
     loop {
         // The regular dialler goes first, and the jitter keeps two peers from replacing each other's link in lockstep.
         sleep(Duration::from_millis(rand::random_range(REDIAL_MS_MAX / 2..=REDIAL_MS_MAX))).await;
-        if !driver.borrow().peer.founders().iter().any(|founder| needs_link(&driver.borrow(), founder.member)) {
+        if !driver.borrow().peer.members().iter().any(|founder| needs_link(&driver.borrow(), founder.member)) {
             continue;
         }
         let errors = dial_seed(&driver, &credentials, &seed).await;

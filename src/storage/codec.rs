@@ -1,7 +1,7 @@
 //! Codecs for the individual on-disk structures, for tools that test corrupt or generated input. The store itself reads and writes
 //! whole logs. See docs/storage-format.md.
 
-use crate::message::{MemberRecord, Position};
+use crate::message::{Lsn, MemberRecord};
 use crate::ring::Change;
 use crate::storage::log::frame::{encode_unstamped, size, stamp, verify};
 use crate::storage::log::record::{LoggedMember, Malformed, Record};
@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 pub use super::compat::codec_aliases::*;
 
 /// Encodes a record with its frame, checksum and padding, for the given byte offset in a segment.
-pub fn encode_record(record: &Record<'_>, segment: SegmentInfo, offset: u64, position: Position) -> Bytes {
+pub fn encode_record(record: &Record<'_>, segment: SegmentInfo, offset: u64, position: Lsn) -> Bytes {
     let mut out = BytesMut::new();
     encode_unstamped(&mut out, record, segment.salt);
     stamp(&mut out, segment.salt, offset, position);
@@ -24,7 +24,7 @@ pub fn encode_record(record: &Record<'_>, segment: SegmentInfo, offset: u64, pos
 ///
 /// # Errors
 /// [`Malformed`] if the checksum is valid but the record cannot be decoded.
-pub fn decode_record(bytes: &[u8], segment: SegmentInfo, offset: u64) -> Option<Result<(Position, Record<'_>), Malformed>> {
+pub fn decode_record(bytes: &[u8], segment: SegmentInfo, offset: u64) -> Option<Result<(Lsn, Record<'_>), Malformed>> {
     let record = &bytes[..size(bytes.first_chunk::<8>()?, bytes.len() as u64).ok()?];
     verify(record, segment.salt, offset).ok()?;
     Some(Record::read(record))
@@ -33,7 +33,7 @@ pub fn decode_record(bytes: &[u8], segment: SegmentInfo, offset: u64) -> Option<
 /// Recomputes the checksum of the first record in `bytes`, if its length is valid.
 pub fn recompute_record_checksum(bytes: &mut [u8], segment: SegmentInfo, offset: u64) {
     let Some(head) = bytes.first_chunk::<16>() else { return };
-    let position = Position(u64::from_le_bytes(head[8..].try_into().expect("eight bytes")));
+    let position = Lsn(u64::from_le_bytes(head[8..].try_into().expect("eight bytes")));
     if let Ok(size) = size(&head[..8], bytes.len() as u64) {
         stamp(&mut bytes[..size], segment.salt, offset, position);
     }

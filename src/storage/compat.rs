@@ -3,9 +3,9 @@
 use super::store::PlainKeyState;
 use super::trie::{Descent, Nibbles, Summary, Trie};
 use super::*;
-use crate::message::{MemberRecord, Position};
+use crate::message::{Lsn, MemberRecord};
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{Actor, Dot, Entry, Seen, Start, Version};
+use crate::vclock::{Actor, Dot, Entry, Generation, Seen, Version};
 use bytes::Bytes;
 
 #[doc(hidden)]
@@ -127,14 +127,14 @@ impl Store {
     #[doc(hidden)]
     #[deprecated = "renamed to `past_generations`"]
     #[inline]
-    pub fn past_starts(&self) -> impl Iterator<Item = Start> {
+    pub fn past_starts(&self) -> impl Iterator<Item = Generation> {
         self.past_generations()
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `newest_generation_of`"]
     #[inline]
-    pub fn newest_start_of(&self, actor: Actor) -> Option<Start> {
+    pub fn newest_start_of(&self, actor: Actor) -> Option<Generation> {
         self.newest_generation_of(actor)
     }
 
@@ -196,7 +196,7 @@ impl Store {
     #[doc(hidden)]
     #[deprecated = "renamed to `merge_clock`"]
     #[inline]
-    pub fn take_clock(&mut self, partition: PartitionId, clock: &Seen) -> Position {
+    pub fn take_clock(&mut self, partition: PartitionId, clock: &Seen) -> Lsn {
         self.merge_clock(partition, clock)
     }
 
@@ -252,21 +252,21 @@ impl Store {
     #[doc(hidden)]
     #[deprecated = "renamed to `hint_to_deliver`"]
     #[inline]
-    pub fn hint_to_pay(&mut self, partition: PartitionId, key: &Bytes) -> Result<Option<(Bytes, Position)>, StoreError> {
+    pub fn hint_to_pay(&mut self, partition: PartitionId, key: &Bytes) -> Result<Option<(Bytes, Lsn)>, StoreError> {
         self.hint_to_deliver(partition, key)
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `mark_hint_delivered`"]
     #[inline]
-    pub fn pay_hint(&mut self, partition: PartitionId, key: &Bytes, member: MemberId, position: Position) -> bool {
+    pub fn pay_hint(&mut self, partition: PartitionId, key: &Bytes, member: MemberId, position: Lsn) -> bool {
         self.mark_hint_delivered(partition, key, member, position)
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `repair_hint`"]
     #[inline]
-    pub fn mend_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Position> {
+    pub fn mend_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Lsn> {
         self.repair_hint(partition, key, lost, entry)
     }
 
@@ -287,14 +287,14 @@ impl Store {
     #[doc(hidden)]
     #[deprecated = "renamed to `partitions_with_hinted_dots`"]
     #[inline]
-    pub fn hints_hold(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
+    pub fn hints_hold(&self, actor: Actor, below: Generation) -> Vec<PartitionId> {
         self.partitions_with_hinted_dots(actor, below)
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `ack_barrier`"]
     #[inline]
-    pub fn promise(&self, position: Position) -> Position {
+    pub fn promise(&self, position: Lsn) -> Lsn {
         self.ack_barrier(position)
     }
 
@@ -341,14 +341,14 @@ impl Store {
         partition: PartitionId,
         partner: Option<(MemberId, bool)>,
         others: &[MemberId],
-    ) -> (Position, CompletenessProgress) {
+    ) -> (Lsn, CompletenessProgress) {
         self.record_exchange(partition, partner, others)
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `reset_partition`"]
     #[inline]
-    pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
+    pub fn begin_anew(&mut self, partition: PartitionId) -> Lsn {
         self.reset_partition(partition)
     }
 
@@ -369,14 +369,14 @@ impl Store {
     #[doc(hidden)]
     #[deprecated = "renamed to `match_digest`"]
     #[inline]
-    pub fn agrees(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Position> {
+    pub fn agrees(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Lsn> {
         self.match_digest(partition, key, hash)
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `repair_record`"]
     #[inline]
-    pub fn mend(&mut self, partition: PartitionId, key: &Bytes, lost: &LostRecord, versions: Vec<Version>) -> Option<Position> {
+    pub fn mend(&mut self, partition: PartitionId, key: &Bytes, lost: &LostRecord, versions: Vec<Version>) -> Option<Lsn> {
         self.repair_record(partition, key, lost, versions)
     }
 
@@ -438,7 +438,7 @@ impl Store {
     #[doc(hidden)]
     #[deprecated = "renamed to `generation`"]
     #[inline]
-    pub fn start(&self) -> Start {
+    pub fn start(&self) -> Generation {
         self.generation()
     }
 

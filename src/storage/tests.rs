@@ -3,7 +3,7 @@
 //! An example is a block that opens with ```` ```hex NAME ````. Each line has hex bytes, two spaces, and an explanation. The page
 //! and this file must have the same set of examples.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::storage::checkpoint::{
     DedupLog, FileKind, GlobalState, HEADER_BYTES as CHECKPOINT_HEADER_BYTES, Header, Manifest, ManifestEntry, Part, encode_global,
@@ -21,21 +21,21 @@ use crate::storage::meta::fences::Fences;
 use crate::storage::meta::identity::{Identity, decode, encode};
 use crate::storage::meta::members::Members;
 use crate::vclock::{
-    Actor, Dot, Entry, Interval, Kind, Path, SealKey, SealKeys, Sealed, Seen, Start, Timestamp, Typed, Version, decode_seen,
-    encode_seen, pack, unpack,
+    Actor, Dot, DotSet, Entry, Generation, Interval, Kind, Path, SignedContext, SigningKey, SigningKeys, Timestamp, Typed, Version,
+    decode_dot_set, encode_dot_set, pack, unpack,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 
 const ADA: Actor = Actor(0xa1a2_a3a4_a5a6_a7a8);
 const BOB: Actor = Actor(0xb1b2_b3b4_b5b6_b7b8);
-const GENERATION: Start = Start(0x6553_f100);
+const GENERATION: Generation = Generation(0x6553_f100);
 const WALL_MS: u64 = 1_700_000_000_123;
 const MEMBER: MemberId = MemberId(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
 const CLUSTER: ClusterId = ClusterId(0xc0c1_c2c3_c4c5_c6c7_c8c9_cacb_cccd_cecf);
 const SEGMENT: SegmentInfo = SegmentInfo { id: 7, salt: 0x5a5b_5c5d_5e5f_6061, size: 1 << 20 };
 const PARTITION: u16 = 152;
-const KEYS: SealKeys = SealKeys { newest: SealKey { number: 0, secret: *b"sixteen byte key" }, previous: None };
+const KEYS: SigningKeys = SigningKeys { newest: SigningKey { number: 0, secret: *b"sixteen byte key" }, previous: None };
 
 fn dot(actor: Actor, n: u64) -> Dot {
     Dot { actor, counter: GENERATION.base() | n }
@@ -51,17 +51,17 @@ fn at(milliseconds: u64) -> u64 {
 }
 
 fn plain_entry() -> Entry {
-    Entry::new(vec![version(dot(ADA, 1), "", Kind::Bytes, "hello", at(0))], Seen::new())
+    Entry::new(vec![version(dot(ADA, 1), "", Kind::Bytes, "hello", at(0))], DotSet::new())
 }
 
 fn typed_entry() -> Entry {
     let mut version = version(dot(ADA, 6), "", Kind::Typed, "", at(0));
     version.value = Typed::new("image/png", b"\x89PNG").expect("a content type").as_packed().clone();
-    Entry::new(vec![version], Seen::new())
+    Entry::new(vec![version], DotSet::new())
 }
 
-fn some_dots() -> Seen {
-    let mut seen: Seen = [dot(BOB, 2)].into_iter().collect();
+fn some_dots() -> DotSet {
+    let mut seen: DotSet = [dot(BOB, 2)].into_iter().collect();
     seen.insert_interval(Interval { actor: ADA, first: GENERATION.base() | 1, last: GENERATION.base() | 4 });
     seen.insert_interval(Interval { actor: ADA, first: GENERATION.base() | 9, last: GENERATION.base() | 9 });
     seen
@@ -83,9 +83,9 @@ fn document() -> Entry {
     Entry::new(versions, [dot(BOB, 2)].into_iter().collect())
 }
 
-fn encoded(seen: &Seen) -> Vec<u8> {
+fn encoded(seen: &DotSet) -> Vec<u8> {
     let mut out = Vec::new();
-    encode_seen(seen, &mut out);
+    encode_dot_set(seen, &mut out);
     out
 }
 
@@ -97,7 +97,7 @@ fn change() -> Change {
 }
 
 /// Segment offset and LSN of the example records.
-const RECORD_AT: (u64, Position) = (HEADER_BYTES, Position(42));
+const RECORD_AT: (u64, Lsn) = (HEADER_BYTES, Lsn(42));
 
 fn framed(record: &Record<'_>) -> Vec<u8> {
     let mut out = BytesMut::new();
@@ -136,7 +136,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         address: b"127.0.0.1:7401",
         ended: &ended,
     };
-    let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Position(30), next: Position(32) };
+    let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Lsn(30), next: Lsn(32) };
     let (old, new) = (Location { segment: 6, offset: 512, class: 1 }, Location { segment: 9, offset: 2_048, class: 1 });
     let mut moves = BytesMut::new();
     Moves::push(&mut moves, (PartitionId(PARTITION), b"user7"), old, new);
@@ -156,12 +156,12 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         ),
         (
             "record-hint-paid",
-            Record::HintPaid { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Position(41), key: b"user7" },
+            Record::HintPaid { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Lsn(41), key: b"user7" },
         ),
         ("record-membership", Record::Membership { index: 0, change: &change }),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
-        ("record-mark", Record::Mark { durable: Position(41), start: GENERATION, clean: true }),
-        ("record-seal", Record::Seal { durable: Position(41), next: 8 }),
+        ("record-mark", Record::Mark { durable: Lsn(41), start: GENERATION, clean: true }),
+        ("record-seal", Record::Seal { durable: Lsn(41), next: 8 }),
         ("record-fence", Record::Fence { actor: BOB, member: MEMBER, below: GENERATION }),
         ("record-member", Record::Member(logged)),
         ("record-healed", Record::Healed { gap: range, hints: 2, digest: 0xd1d2_d3d4_d5d6_d7d8 }),
@@ -180,7 +180,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
 const CHECKPOINT_SALT: u64 = 0x6a6b_6c6d_6e6f_7071;
 
 fn file_header(kind: FileKind, number: u64) -> Header {
-    Header { kind, number, salt: CHECKPOINT_SALT, actor: ADA, generation: GENERATION, position: Position(42) }
+    Header { kind, number, salt: CHECKPOINT_SALT, actor: ADA, generation: GENERATION, position: Lsn(42) }
 }
 
 /// Adds the blocks of a checkpoint file as examples, named in order.
@@ -203,7 +203,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     index.update(partition, &key, &entry_with_context(), location);
     *index.partition_mut(partition).clock_mut() = some_dots();
     let packed = pack(&plain_entry());
-    let hint = Hint { location, position: Position(41), ..Hint::new(&key, &plain_entry(), &packed, vec![MEMBER], WALL_MS) };
+    let hint = Hint { location, position: Lsn(41), ..Hint::new(&key, &plain_entry(), &packed, vec![MEMBER], WALL_MS) };
     index.hints_mut().set(&(partition, key), hint, std::iter::empty());
     let file = encode_partition(&file_header(FileKind::Partition(PARTITION), 9), &index, partition);
     examples.insert("image-header", file[..CHECKPOINT_HEADER_BYTES].to_vec());
@@ -222,14 +222,14 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         covered: &superseded,
     };
     dedup.push(partition, &dedup_entry);
-    let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Position(30), next: Position(32) };
+    let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Lsn(30), next: Lsn(32) };
     let (mut fences, members) = (Fences::default(), Members::default());
-    fences.insert(BOB, MEMBER, GENERATION, Position(0));
+    fences.insert(BOB, MEMBER, GENERATION, Lsn(0));
     let view = GlobalState { membership: &[], fences: &fences, members: &members, repaired: &[range].into(), dedup: &dedup };
     let file = encode_global(&file_header(FileKind::Global, 10), &view);
     blocks(examples, &file, &["image-fences", "image-retries", "image-gaps"]);
 
-    let entry = |number, reflects| ManifestEntry { number, bytes: 1_000, position: Position(42), reflects: Position(reflects) };
+    let entry = |number, reflects| ManifestEntry { number, bytes: 1_000, position: Lsn(42), reflects: Lsn(reflects) };
     let entries = [(Part::Global, entry(10, 42)), (Part::Partition(PARTITION), entry(9, 50))].into();
     let manifest = Manifest { header: file_header(FileKind::Manifest, 11), entries }.encode();
     blocks(examples, &manifest, &["manifest-images"]);
@@ -242,7 +242,7 @@ fn examples() -> BTreeMap<&'static str, Vec<u8>> {
         cluster: Some(CLUSTER),
         segment: 7,
         sequence: 12,
-        ..Identity::new(MEMBER, ADA).begin(Start(GENERATION.0 - 1)).begin(GENERATION)
+        ..Identity::new(MEMBER, ADA).begin(Generation(GENERATION.0 - 1)).begin(GENERATION)
     };
     let node = encode(&identity)[..128].to_vec();
     assert_eq!(decode(&node), Some(Ok(identity)));
@@ -265,12 +265,12 @@ fn examples() -> BTreeMap<&'static str, Vec<u8>> {
         examples.insert(name, packed.to_vec());
     }
     let seen = encoded(&some_dots());
-    assert_eq!(decode_seen(&mut seen.as_slice()), Ok(some_dots()));
+    assert_eq!(decode_dot_set(&mut seen.as_slice()), Ok(some_dots()));
     examples.insert("seen", seen);
 
-    let sealed = Sealed { live: [dot(ADA, 9)].into_iter().collect(), context: some_dots() };
-    let bytes = sealed.seal(&KEYS, b"user7");
-    assert_eq!(Sealed::open(&bytes, &KEYS, b"user7"), Ok(sealed));
+    let sealed = SignedContext { live: [dot(ADA, 9)].into_iter().collect(), context: some_dots() };
+    let bytes = sealed.sign(&KEYS, b"user7");
+    assert_eq!(SignedContext::verify(&bytes, &KEYS, b"user7"), Ok(sealed));
     examples.insert("sealed", bytes.to_vec());
     records(&mut examples);
     checkpoint(&mut examples);

@@ -3,7 +3,7 @@
 use super::{Kind, WireError};
 use crate::message::{Attempt, Quorum, Retry, SyncMode};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Dot, Dots, Start};
+use crate::vclock::{Actor, Dot, Dots, Generation};
 use bytes::Bytes;
 use rmp::{Marker, decode};
 use smallvec::{Array, SmallVec};
@@ -255,7 +255,7 @@ impl<'a> BodyReader<'a> {
     #[inline]
     pub(super) fn attempt(&mut self, field: &str) -> Result<Attempt, WireError> {
         let extra = self.fields(field, 2)?;
-        let attempt = Attempt { member: self.member(field)?, start: Start(self.number(field)?) };
+        let attempt = Attempt { member: self.member(field)?, start: Generation(self.number(field)?) };
         self.skip(extra)?;
         Ok(attempt)
     }

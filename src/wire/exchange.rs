@@ -10,7 +10,7 @@ use crate::message::{
     Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, OperationId, Step, Walk, Walked,
     dot_set_approx_bytes,
 };
-use crate::vclock::{Seen, decode_seen, encode_seen};
+use crate::vclock::{DotSet, decode_dot_set, encode_dot_set};
 use bytes::{Bytes, BytesMut};
 
 /// Step flag: the step lists keys instead of Merkle hashes.
@@ -151,16 +151,16 @@ pub(super) fn read(pull: OperationId, contents: &Contents<'_>) -> Result<Option<
     }))
 }
 
-fn write_dot_set(out: &mut BodyWriter<'_>, dot_set: &Seen) {
+fn write_dot_set(out: &mut BodyWriter<'_>, dot_set: &DotSet) {
     let mut encoded = Vec::with_capacity(dot_set_approx_bytes(dot_set));
-    encode_seen(dot_set, &mut encoded);
+    encode_dot_set(dot_set, &mut encoded);
     out.bytes(&encoded);
 }
 
-fn read_dot_set(kind: Kind, body: &mut BodyReader<'_>, field: &'static str) -> Result<Seen, WireError> {
+fn read_dot_set(kind: Kind, body: &mut BodyReader<'_>, field: &'static str) -> Result<DotSet, WireError> {
     let encoded = body.bytes(field)?;
     let mut rest = &encoded[..];
-    match decode_seen(&mut rest) {
+    match decode_dot_set(&mut rest) {
         Ok(dot_set) if rest.is_empty() => Ok(dot_set),
         Ok(_) => Err(WireError::Malformed { kind, what: format!("{field}: trailing bytes after the dot set") }),
         Err(error) => Err(WireError::Malformed { kind, what: format!("{field}: {error}") }),

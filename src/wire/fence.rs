@@ -3,7 +3,7 @@
 use super::positional;
 use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, OperationId};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 pub(super) struct FenceAskBody {
     actor: Actor,
     member: MemberId,
-    below: Start,
+    below: Generation,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct FencePromiseBody {
     actor: Actor,
-    below: Start,
+    below: Generation,
     hinted: Vec<u16>,
 }
 

@@ -8,7 +8,7 @@ use super::{Kind, WireError};
 use crate::broken::mutant;
 use crate::limits::{ENDED_ACTORS_MAX, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
 use crate::message::{Gossip, MemberRecord, MemberSummary, MemberUpdate, OperationId, Probe, Rank, RetiredActor};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 
 /// Wire tags of the broadcast kinds.
 const RECORD: u8 = 0;
@@ -119,7 +119,7 @@ fn write_rank(out: &mut BodyWriter<'_>, rank: Rank) {
 
 fn read_rank(body: &mut BodyReader<'_>) -> Result<Rank, WireError> {
     let extra = body.fields("rank", 3)?;
-    let rank = Rank { actors: body.number("rank")?, start: Start(body.number("rank")?), incarnation: body.number("rank")? };
+    let rank = Rank { actors: body.number("rank")?, start: Generation(body.number("rank")?), incarnation: body.number("rank")? };
     body.skip(extra)?;
     Ok(rank)
 }
@@ -200,11 +200,11 @@ fn read_record(member: crate::ring::MemberId, body: &mut BodyReader<'_>) -> Resu
         actor: Actor(body.number("actor")?),
         ended: body.list("ended actors", 3, |body| {
             let extra = body.fields("ended actor", 2)?;
-            let ended = RetiredActor { actor: Actor(body.number("ended actor")?), last: Start(body.number("ended actor")?) };
+            let ended = RetiredActor { actor: Actor(body.number("ended actor")?), last: Generation(body.number("ended actor")?) };
             body.skip(extra)?;
             Ok(ended)
         })?,
-        start: Start(body.number("start")?),
+        start: Generation(body.number("start")?),
         nonce: body.number("nonce")?,
         incarnation: body.number("incarnation")?,
         name: body.text("name")?,

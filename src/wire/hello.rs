@@ -6,7 +6,7 @@ use super::positional::{self, Bytes16};
 use super::{Frame, Kind, WireError};
 use crate::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
 use crate::ring::{ClusterId, MemberId};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -74,11 +74,11 @@ pub struct Identity {
     /// The actor its store currently writes as.
     pub actor: Actor,
     /// Its current generation.
-    pub start: Start,
+    pub start: Generation,
     /// The previous generation recorded in its data directory; 0 for a new directory.
-    pub previous: Start,
+    pub previous: Generation,
     /// The recorded generations before `previous`, newest first.
-    pub earlier: Vec<Start>,
+    pub earlier: Vec<Generation>,
     /// Advertised address, as `host:port`.
     pub address: String,
     /// Human-readable name.
@@ -100,11 +100,11 @@ struct HelloBody {
     cluster: Option<ClusterId>,
     member: Option<MemberId>,
     actor: Option<Actor>,
-    start: Option<Start>,
+    start: Option<Generation>,
     address: String,
     name: String,
-    previous: Option<Start>,
-    earlier: Vec<Start>,
+    previous: Option<Generation>,
+    earlier: Vec<Generation>,
 }
 
 impl Hello {
@@ -196,7 +196,7 @@ impl TryFrom<HelloBody> for Hello {
         let role = match (body.role, body.member, body.actor, body.start) {
             (CLIENT, ..) => Role::Client,
             (PEER, Some(member), Some(actor), Some(start)) => {
-                let (cluster, previous) = (body.cluster, body.previous.unwrap_or(Start(0)));
+                let (cluster, previous) = (body.cluster, body.previous.unwrap_or(Generation(0)));
                 let HelloBody { earlier, address, name, .. } = body;
                 Role::Peer(Identity { cluster, member, actor, start, previous, earlier, address, name })
             }

@@ -3,7 +3,7 @@
 use super::frame::write_frame;
 use super::{Frame, Kind, WireError, positional};
 use crate::ring::{ClusterId, MemberId};
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
@@ -100,7 +100,7 @@ impl Refused {
     }
 
     /// Refuses a member for which a newer generation, or another process with the same generation, is known.
-    pub fn old_start(member: MemberId, known: Start, theirs: Start) -> Refused {
+    pub fn old_start(member: MemberId, known: Generation, theirs: Generation) -> Refused {
         let message = format!(
             "member {member} has generation {}, but generation {} has already been seen: this is an old or second copy of its \
              data directory; stop it and start the peer from its newest data directory",

@@ -10,7 +10,7 @@ use super::status::StatusBody;
 use super::{Frame, Kind, WireError, positional};
 use crate::message::{Ack, Conflict, Description, Found, Members, Missing, Receipt, Reply, StoodIn, Value};
 use crate::ring::{Founder, MemberId};
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
@@ -256,7 +256,7 @@ fn read_missing(body: &mut BodyReader<'_>) -> Result<Missing, WireError> {
 struct DescriptionBody {
     founder: Founder,
     changes: Vec<ChangeBody>,
-    starts: Vec<(MemberId, Start)>,
+    starts: Vec<(MemberId, Generation)>,
 }
 
 impl From<Description> for DescriptionBody {

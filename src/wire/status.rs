@@ -4,7 +4,7 @@ use super::body_reader::sync_from_wire;
 use super::body_writer::sync_to_wire;
 use crate::message::{ComparisonStatus, DebtStatus, GossipStatus, LinkStatus, MemberStatus, RequestCounts, Status, SyncMode};
 use crate::ring::{ClusterId, MemberId};
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
@@ -14,7 +14,7 @@ pub(super) struct StatusBody {
     name: String,
     address: String,
     cluster: Option<ClusterId>,
-    start: Start,
+    start: Generation,
     version: String,
     sync: SyncBody,
     uptime_ms: u64,

@@ -6,7 +6,7 @@ use henge::peer::{Input, Now, Origin, Output, Peer, PeerConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
-use henge::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, pack};
+use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
 use henge::wire;
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -58,7 +58,7 @@ impl TwoOwners {
                 hedges: true,
             };
             let mut peer = Peer::new(store, config, index, now);
-            peer.set_comparing(None);
+            peer.set_anti_entropy_interval(None);
             Node { peer, disk, files: OpenFiles::default() }
         };
         let nodes = vec![node(0), node(1)];
@@ -87,7 +87,7 @@ impl TwoOwners {
     }
 
     fn id(&self, index: usize) -> MemberId {
-        self.nodes[index].peer.introduction().member
+        self.nodes[index].peer.identity().member
     }
 
     fn step(&mut self, index: usize, input: Input) {
@@ -123,14 +123,14 @@ impl TwoOwners {
     }
 
     fn message(&mut self, to: usize, message: Message) {
-        let from = &self.nodes[1 - to].peer.introduction();
+        let from = &self.nodes[1 - to].peer.identity();
         self.step(to, Input::Message { from: from.member, start: from.start, message });
     }
 
     /// Overwrites a key on the given owners.
     pub fn put(&mut self, owners: &[usize], key: &str, value: &str) {
         self.dots += 1;
-        let dot = Dot { actor: Actor(0x1122_3344_5566_7788), counter: Start(1_700_000_000).base() + self.dots };
+        let dot = Dot { actor: Actor(0x1122_3344_5566_7788), counter: Generation(1_700_000_000).base() + self.dots };
         let value = Bytes::copy_from_slice(value.as_bytes());
         let version = Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(1 << 40), expiry_ms: 0 };
         self.write(owners, key, vec![version]);
@@ -143,7 +143,7 @@ impl TwoOwners {
 
     fn write(&mut self, owners: &[usize], key: &str, versions: Vec<Version>) {
         for index in owners {
-            let clock: &Seen = self.nodes[*index].peer.store().clock(PARTITION);
+            let clock: &DotSet = self.nodes[*index].peer.store().clock(PARTITION);
             let entry = pack(&Entry::new(versions.clone(), clock.clone()));
             let key = Bytes::copy_from_slice(key.as_bytes());
             let apply =
@@ -155,7 +155,7 @@ impl TwoOwners {
     /// Has owner `index` pull from the other and returns the cost.
     pub fn pull(&mut self, index: usize) -> Cost {
         self.cost = Cost { bytes: 0, frames: 0 };
-        let other = self.nodes[1 - index].peer.introduction();
+        let other = self.nodes[1 - index].peer.identity();
         self.step(index, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
         while let Some((to, message)) = self.in_flight.pop_front() {
             self.message(to, message);

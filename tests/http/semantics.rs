@@ -2,7 +2,7 @@
 
 use super::{JSON, Response, http_cluster};
 use crate::harness::assert_contains;
-use henge::limits::BATCH_ANSWER_BYTES_MAX;
+use henge::limits::BATCH_RESPONSE_BYTES_MAX;
 use serde_json::json;
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn the_batch_response_limit_counts_escapes() {
     endpoints[0].put("/kv/zeros", &"\0".repeat(1 << 20)).await.assert_status(201, "");
     let response =
         endpoints[0].send_json("POST", "/batch/get?deadline=60000", &json!({"keys": vec!["zeros"; 4]}).to_string()).await;
-    assert!(response.body.len() <= BATCH_ANSWER_BYTES_MAX, "{} bytes", response.body.len());
+    assert!(response.body.len() <= BATCH_RESPONSE_BYTES_MAX, "{} bytes", response.body.len());
     let results = response.json()["results"].take();
     let count = |status: u16| results.as_array().unwrap().iter().filter(|result| result["status"] == status).count();
     assert_eq!((count(200), count(413)), (2, 2));

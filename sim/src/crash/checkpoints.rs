@@ -9,13 +9,13 @@ use super::wal_run::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
 use super::{Counts, CrashConfig, OTHER, bootstrap_change, run_parallel};
 use crate::disk::{Faults, SimDisk, WriteFate};
 use bytes::Bytes;
-use henge::message::{Position, SyncMode};
+use henge::message::{Lsn, SyncMode};
 use henge::ring::PartitionId;
 use henge::storage::{
-    Call, Disk, DiskEvent, DiskJob, Found, Mode, OpenFiles, OpenOptions, Store, StoreBounds, StoreError, StoreOptions, check,
-    execute,
+    Call, Disk, DiskEvent, DiskJob, Mode, OpenFiles, OpenOptions, RecoverySummary, Store, StoreBounds, StoreError, StoreOptions,
+    check, execute,
 };
-use henge::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, pack};
+use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
 
 /// Number of partitions written to. The others have no checkpoint file.
 const PARTITIONS_USED: u64 = 3;
@@ -28,7 +28,7 @@ struct StoreRun {
     files: OpenFiles<SimDisk>,
     store: Store,
     /// Writes not yet known to be durable.
-    pending: Vec<(Position, PartitionId, Dot)>,
+    pending: Vec<(Lsn, PartitionId, Dot)>,
     /// Durable writes.
     acknowledged: Vec<(PartitionId, Dot)>,
     now_ms: u64,
@@ -117,7 +117,7 @@ fn options(seed: u64) -> StoreOptions {
     StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 16, log }
 }
 
-fn open(disk: &SimDisk, seed: u64, compaction_threshold: u64) -> Result<(Store, Found), String> {
+fn open(disk: &SimDisk, seed: u64, compaction_threshold: u64) -> Result<(Store, RecoverySummary), String> {
     let (mut store, recovery) = Store::open(disk, &options(seed)).map_err(|error| error.to_string())?;
     let defaults = StoreBounds::default();
     store.set_bounds(StoreBounds {
@@ -166,20 +166,20 @@ impl StoreRun {
         let value = Bytes::from(vec![number as u8; 100 + (number % 5) as usize * 40]);
         let version = |dot| Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(number), expiry_ms: 0 };
         match number % 9 {
-            7 => drop(self.store.raise_fence(Actor(number % 3), OTHER, Start(number as u32))),
+            7 => drop(self.store.raise_fence(Actor(number % 3), OTHER, Generation(number as u32))),
             8 => {
-                let dot = Dot { actor: Actor(8), counter: Start(2).base() | number };
-                let entry = pack(&Entry::new(vec![version(dot)], Seen::new()));
-                self.with_records(|store| store.take_hint(partition, &key, &entry, &[OTHER], 5));
+                let dot = Dot { actor: Actor(8), counter: Generation(2).base() | number };
+                let entry = pack(&Entry::new(vec![version(dot)], DotSet::new()));
+                self.with_records(|store| store.store_hint(partition, &key, &entry, &[OTHER], 5));
             }
             6 => {
                 let removal = pack(&Entry::new(Vec::new(), self.store.clock(partition).clone()));
-                self.with_records(|store| store.take(partition, &key, &removal, None));
+                self.with_records(|store| store.apply(partition, &key, &removal, None));
             }
             _ => {
-                let dot = self.store.mint(partition, 1);
+                let dot = self.store.issue_dots(partition, 1);
                 let entry = pack(&Entry::new(vec![version(dot)], self.store.clock(partition).clone()));
-                if let Some(applied) = self.with_records(|store| store.take(partition, &key, &entry, None)) {
+                if let Some(applied) = self.with_records(|store| store.apply(partition, &key, &entry, None)) {
                     self.pending.push((applied.position, partition, dot));
                 }
             }
@@ -213,7 +213,7 @@ impl StoreRun {
             }
             let durable = self.store.durable();
             let (done, pending) = std::mem::take(&mut self.pending).into_iter().partition(|write| write.0 <= durable);
-            let done: Vec<(Position, PartitionId, Dot)> = done;
+            let done: Vec<(Lsn, PartitionId, Dot)> = done;
             self.pending = pending;
             self.acknowledged.extend(done.into_iter().map(|(_, partition, dot)| (partition, dot)));
         }

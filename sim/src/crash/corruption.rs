@@ -4,7 +4,7 @@ use super::power_cuts::BATCHES;
 use super::wal_run::{Halt, History, RecoveryFailure, Step, Violation, WalRun, check_recovery, script};
 use super::{Counts, CrashConfig, run_parallel};
 use crate::disk::{SECTOR_BYTES, SimDisk, WriteFate};
-use henge::message::Position;
+use henge::message::Lsn;
 use henge::storage::{OpenError, RecoveryError};
 use std::ops::Range;
 
@@ -28,9 +28,9 @@ struct Fixture {
 struct Span {
     file: usize,
     bytes: Range<usize>,
-    lsn: Position,
+    lsn: Lsn,
     /// For a mark or seal: the durable LSN that it records.
-    durable: Option<Position>,
+    durable: Option<Lsn>,
 }
 
 /// The required outcome of recovery.
@@ -93,21 +93,21 @@ fn spans(files: &[(String, Vec<u8>)]) -> Vec<Span> {
 fn span(file: usize, bytes: &[u8], at: usize) -> Option<Span> {
     let number = |at: usize| bytes.get(at..at + 8).map(|bytes| u64::from_le_bytes(bytes.try_into().expect("eight bytes")));
     let length = (number(at)? >> 32) as usize;
-    let lsn = Position(number(at + 8)?);
-    let durable = if matches!(bytes.get(at + 16)?, 9 | 10) { number(at + 24).map(Position) } else { None };
+    let lsn = Lsn(number(at + 8)?);
+    let durable = if matches!(bytes.get(at + 16)?, 9 | 10) { number(at + 24).map(Lsn) } else { None };
     (length > 0).then(|| Span { file, bytes: at..at + length.next_multiple_of(8), lsn, durable })
 }
 
 impl Fixture {
     /// The highest durable LSN recorded by a mark outside the corrupt ranges.
-    fn proven_durable(&self, corrupted: &[(usize, Range<usize>)]) -> Position {
+    fn proven_durable(&self, corrupted: &[(usize, Range<usize>)]) -> Lsn {
         let is_corrupt =
             |span: &Span| corrupted.iter().any(|(file, corrupted)| *file == span.file && overlap(corrupted, &span.bytes));
         self.spans.iter().filter(|span| !is_corrupt(span)).filter_map(|span| span.durable).max().unwrap_or_default()
     }
 
     /// Number of records appended up to this LSN.
-    fn count(&self, lsn: Position) -> usize {
+    fn count(&self, lsn: Lsn) -> usize {
         self.history.records.partition_point(|record| record.lsn <= lsn)
     }
 
@@ -117,7 +117,7 @@ impl Fixture {
         match corrupted {
             None => Expected::All,
             Some(span) if span.lsn <= self.proven_durable(&[(file, byte..byte + 1)]) => Expected::Refused,
-            Some(span) => Expected::Kept(self.count(Position(span.lsn.0 - 1))),
+            Some(span) => Expected::Kept(self.count(Lsn(span.lsn.0 - 1))),
         }
     }
 

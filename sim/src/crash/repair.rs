@@ -11,7 +11,7 @@ use bytes::Bytes;
 use henge::message::SyncMode;
 use henge::ring::PartitionId;
 use henge::storage::{DiskEvent, OpenFiles, OpenOptions, Store, StoreOptions, execute};
-use henge::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, pack};
+use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
 use std::collections::BTreeMap;
 
 const PARTITION: PartitionId = PartitionId(1);
@@ -19,9 +19,9 @@ const PARTITION: PartitionId = PartitionId(1);
 const HINTED: &str = "for another";
 
 fn hinted() -> Entry {
-    let dot = Dot { actor: Actor(8), counter: Start(2).base() | 1 };
+    let dot = Dot { actor: Actor(8), counter: Generation(2).base() | 1 };
     let value = Bytes::from("hinted");
-    Entry::new(vec![Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(3), expiry_ms: 0 }], Seen::new())
+    Entry::new(vec![Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(3), expiry_ms: 0 }], DotSet::new())
 }
 
 /// Contents of the corrupt range.
@@ -50,7 +50,7 @@ struct CorruptStore {
     store: Store,
     /// Expected contents.
     entries: BTreeMap<Bytes, Entry>,
-    clock: Seen,
+    clock: DotSet,
     now_ms: u64,
 }
 
@@ -116,7 +116,7 @@ impl CorruptStore {
         let disk = SimDisk::new();
         let (store, _) = Store::open(&disk, &options(seed)).expect("an empty data directory");
         let mut fixture =
-            CorruptStore { disk, files: OpenFiles::default(), store, entries: BTreeMap::new(), clock: Seen::new(), now_ms: 0 };
+            CorruptStore { disk, files: OpenFiles::default(), store, entries: BTreeMap::new(), clock: DotSet::new(), now_ms: 0 };
         fixture.store.append_membership(&bootstrap_change(fixture.store.member()));
         (0..seed * 7).for_each(|number| fixture.put(&format!("early-{number}")));
         fixture.put("removed");
@@ -126,15 +126,15 @@ impl CorruptStore {
             Corruption::Record => {}
             Corruption::Range => {
                 fixture.put("between");
-                fixture.store.raise_fence(Actor(9), OTHER, Start(4));
+                fixture.store.raise_fence(Actor(9), OTHER, Generation(4));
                 fixture.hint(true);
-                let deleted: Seen = [Dot { actor: Actor(9), counter: Start(3).base() | 1 }].into_iter().collect();
-                fixture.store.take_clock(PARTITION, &deleted);
+                let deleted: DotSet = [Dot { actor: Actor(9), counter: Generation(3).base() | 1 }].into_iter().collect();
+                fixture.store.merge_clock(PARTITION, &deleted);
             }
             Corruption::Delete => {
                 let context = fixture.store.clock(PARTITION).clone();
                 let removal = pack(&Entry::new(Vec::new(), context));
-                fixture.store.take(PARTITION, &Bytes::from("removed"), &removal, None).expect("the record is cached");
+                fixture.store.apply(PARTITION, &Bytes::from("removed"), &removal, None).expect("the record is cached");
                 fixture.entries.remove("removed".as_bytes());
             }
             Corruption::Hint => fixture.hint(false),
@@ -157,18 +157,19 @@ impl CorruptStore {
     }
 
     fn put(&mut self, key: &str) {
-        let dot = self.store.mint(PARTITION, 1);
+        let dot = self.store.issue_dots(PARTITION, 1);
         let (value, time) = (Bytes::from(format!("value of {key}")), Timestamp(self.entries.len() as u64));
-        let entry = Entry::new(vec![Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time, expiry_ms: 0 }], Seen::new());
-        self.store.take(PARTITION, &Bytes::from(key.to_string()), &pack(&entry), None).expect("no disk read is needed");
+        let entry =
+            Entry::new(vec![Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time, expiry_ms: 0 }], DotSet::new());
+        self.store.apply(PARTITION, &Bytes::from(key.to_string()), &pack(&entry), None).expect("no disk read is needed");
         self.entries.insert(Bytes::from(key.to_string()), entry);
     }
 
     fn hint(&mut self, is_delivered: bool) {
         let key = Bytes::from(HINTED);
-        let stored = self.store.take_hint(PARTITION, &key, &pack(&hinted()), &[OTHER], 5).expect("hint storage is not full");
+        let stored = self.store.store_hint(PARTITION, &key, &pack(&hinted()), &[OTHER], 5).expect("hint storage is not full");
         if is_delivered {
-            assert!(self.store.pay_hint(PARTITION, &key, OTHER, stored.position), "the hint is pending");
+            assert!(self.store.mark_hint_delivered(PARTITION, &key, OTHER, stored.position), "the hint is pending");
         }
     }
 
@@ -183,7 +184,7 @@ impl CorruptStore {
                 DiskEvent::Lost { .. } | DiskEvent::Failed { .. } => return false,
                 DiskEvent::Damage { keys } => {
                     keys.into_iter().for_each(|(_, key)| self.repair_key(&key));
-                    self.store.close_gaps();
+                    self.store.log_repaired_ranges();
                 }
                 DiskEvent::Progress | DiskEvent::Loaded { .. } | DiskEvent::Record { .. } => {}
             }
@@ -193,13 +194,13 @@ impl CorruptStore {
     fn repair_key(&mut self, key: &Bytes) {
         if key == HINTED {
             let lost = self.store.lost_hint(PARTITION, key).expect("the hint is pending");
-            self.store.mend_hint(PARTITION, key, &lost, &hinted()).expect("the record has not been superseded");
+            self.store.repair_hint(PARTITION, key, &lost, &hinted()).expect("the record has not been superseded");
             return;
         }
-        let lost = self.store.lost(PARTITION, key).expect("the key is live");
+        let lost = self.store.lost_record(PARTITION, key).expect("the key is live");
         let versions = self.entries[key].versions().to_vec();
         assert!(self.store.is_lost_state(key, &lost, &versions));
-        self.store.mend(PARTITION, key, &lost, versions).expect("the record has not been superseded");
+        self.store.repair_record(PARTITION, key, &lost, versions).expect("the record has not been superseded");
     }
 
     /// Repairs as if a read had hit the corruption, cutting power at call `crash`. Returns false if the disk failed.

@@ -1,12 +1,12 @@
 //! A scripted run of the WAL from open to crash, and the recovery oracle.
 
 use crate::disk::SimDisk;
-use henge::message::Position;
+use henge::message::Lsn;
 use henge::storage::{
-    DiskDone, DiskError, DiskJob, Location, Log, LogWrite, OpenError, OpenFiles, OpenOptions, Opened, Record, RetryRecord, execute,
+    DedupRecord, DiskDone, DiskError, DiskJob, Location, Log, LogWrite, OpenError, OpenFiles, OpenOptions, Opened, Record, execute,
     open,
 };
-use henge::vclock::Start;
+use henge::vclock::Generation;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use std::collections::VecDeque;
@@ -34,7 +34,7 @@ pub struct History {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Written {
     /// LSN.
-    pub lsn: Position,
+    pub lsn: Lsn,
     /// Location on disk.
     pub location: Location,
     /// Index in the history.
@@ -307,7 +307,7 @@ pub fn check_recovery(disk: &SimDisk, history: &History, scenario: &str) -> Resu
     if found < history.acknowledged {
         violation = violation.or(Some(format!("{} records were acknowledged but {found} were recovered", history.acknowledged)));
     }
-    if opened.identity.start <= Start(history.generation) {
+    if opened.identity.start <= Generation(history.generation) {
         violation = violation.or(Some(format!("generation {} was reused", opened.identity.start.0)));
     }
     if opened.stopped_cleanly && !history.stopping {
@@ -337,7 +337,7 @@ fn byte(number: u64, at: usize) -> u8 {
 }
 
 fn record<'a>(number: u64, key: &'a [u8], value: &'a [u8]) -> Record<'a> {
-    let retry = number.is_multiple_of(5).then_some(RetryRecord {
+    let retry = number.is_multiple_of(5).then_some(DedupRecord {
         session: number,
         number,
         digest: !number,

@@ -1,7 +1,7 @@
 //! Measures gossip bandwidth, failure detection time and false positives.
 
 use super::world::World;
-use henge::gossip::Pace;
+use henge::gossip::GossipConfig;
 
 /// The size of the experiment.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub struct FalsePositives {
 }
 
 /// A cluster in which all member records have propagated.
-fn settled(count: usize, config: Pace, seed: u64) -> World {
+fn settled(count: usize, config: GossipConfig, seed: u64) -> World {
     let mut world = World::new(count, config, seed);
     world.run(60_000);
     assert!(world.has_converged(), "membership did not converge within a minute");
@@ -60,7 +60,7 @@ fn settled(count: usize, config: Pace, seed: u64) -> World {
 
 /// Frame bytes sent per peer per second in an idle cluster.
 pub fn idle_bandwidth(count: usize, seed: u64) -> f64 {
-    let mut world = settled(count, Pace::default(), seed);
+    let mut world = settled(count, GossipConfig::default(), seed);
     world.counts_bytes = true;
     let seconds = 60;
     world.run(seconds * 1_000);
@@ -69,7 +69,7 @@ pub fn idle_bandwidth(count: usize, seed: u64) -> f64 {
 
 /// Measures detection time by silently killing peers in turn. About one in twenty is down at a time, or one in a smaller cluster.
 pub fn detection_times(count: usize, deaths: usize, seed: u64) -> DetectionTimes {
-    let mut world = settled(count, Pace::default(), seed);
+    let mut world = settled(count, GossipConfig::default(), seed);
     let downtime = 60_000;
     let every = downtime * 20 / count.clamp(20, 400) as u64;
     let mut last = usize::MAX;
@@ -94,7 +94,7 @@ pub fn detection_times(count: usize, deaths: usize, seed: u64) -> DetectionTimes
 
 /// Counts false positives while all peers keep running.
 pub fn false_positives(count: usize, disturbance: Disturbance, local_health: bool, peer_hours: f64, seed: u64) -> FalsePositives {
-    let mut world = settled(count, Pace { local_health, ..Pace::default() }, seed);
+    let mut world = settled(count, GossipConfig { local_health, ..GossipConfig::default() }, seed);
     match disturbance {
         Disturbance::Loss(loss) => world.set_loss(loss),
         Disturbance::Starved => world.starve(count.div_ceil(10)),

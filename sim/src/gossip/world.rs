@@ -2,10 +2,10 @@
 
 use crate::rng::SimRng;
 use bytes::BytesMut;
-use henge::gossip::{Event as SwimEvent, Moment, Outcome, Pace, Swim};
+use henge::gossip::{ClockReading, Event as SwimEvent, GossipConfig, GossipOutput, Swim};
 use henge::message::{Gossip, MemberRecord, Message};
 use henge::ring::MemberId;
-use henge::vclock::{Actor, Start};
+use henge::vclock::{Actor, Generation};
 use henge::wire::encode_message;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ const RUNNING_MS: (u64, u64) = (100, 1_000);
 const EPOCH_MS: u64 = 1_700_000_000_000;
 
 enum Event {
-    Deliver { from: usize, start: Start, to: usize, message: Gossip },
+    Deliver { from: usize, start: Generation, to: usize, message: Gossip },
     Wake { node: usize, at: u64 },
     Starve { node: usize },
     Kill { node: usize },
@@ -29,7 +29,7 @@ enum Event {
 struct Node {
     /// `None` while the peer is down.
     swim: Option<Swim>,
-    start: Start,
+    start: Generation,
     is_starved: bool,
     paused_until: u64,
     wake_at: Option<u64>,
@@ -45,7 +45,7 @@ struct Death {
 pub(super) struct World {
     pub(super) time: u64,
     loss: f64,
-    config: Pace,
+    config: GossipConfig,
     heap: BTreeMap<(u64, u64), Event>,
     sequence: u64,
     nodes: Vec<Node>,
@@ -72,8 +72,8 @@ fn node_of(member: MemberId) -> usize {
 
 impl World {
     /// Starts and links `count` peers.
-    pub(super) fn new(count: usize, config: Pace, seed: u64) -> World {
-        let node = |_| Node { swim: None, start: Start(0), is_starved: false, paused_until: 0, wake_at: None };
+    pub(super) fn new(count: usize, config: GossipConfig, seed: u64) -> World {
+        let node = |_| Node { swim: None, start: Generation(0), is_starved: false, paused_until: 0, wake_at: None };
         let mut world = World {
             time: 0,
             loss: 0.0,
@@ -183,7 +183,7 @@ impl World {
             return;
         }
         self.deaths.remove(&node);
-        let start = Start(self.nodes[node].start.0 + 1);
+        let start = Generation(self.nodes[node].start.0 + 1);
         let record = MemberRecord {
             member: member(node),
             actor: Actor(node as u64),
@@ -218,14 +218,14 @@ impl World {
         }
     }
 
-    fn moment(&self) -> Moment {
-        Moment { monotonic_ms: self.time, wall_ms: EPOCH_MS + self.time }
+    fn moment(&self) -> ClockReading {
+        ClockReading { monotonic_ms: self.time, wall_ms: EPOCH_MS + self.time }
     }
 
-    fn step(&mut self, node: usize, step: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
+    fn step(&mut self, node: usize, step: impl FnOnce(&mut Swim, ClockReading, &mut GossipOutput)) {
         let now = self.moment();
         let Some(swim) = self.nodes[node].swim.as_mut() else { return };
-        let mut out = Outcome::default();
+        let mut out = GossipOutput::default();
         step(swim, now, &mut out);
         let wake = swim.next_wake();
         for event in out.events {

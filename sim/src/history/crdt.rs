@@ -130,7 +130,7 @@ pub fn read(key: KeyId, value: Option<&Value>) -> Result<CrdtValue, String> {
 /// Whether a response may count an increment twice, by including both an amount and the compacted amount that absorbed it. Only
 /// amounts of the same actor and generation are compacted together.
 pub fn may_count_twice(dots: &[Dot]) -> bool {
-    let starts: BTreeSet<_> = dots.iter().map(|dot| (dot.actor, dot.start())).collect();
+    let starts: BTreeSet<_> = dots.iter().map(|dot| (dot.actor, dot.generation())).collect();
     starts.len() < dots.len()
 }
 

@@ -5,12 +5,12 @@ use crate::disk::{Faults, SimDisk, WriteFate};
 use crate::oracle::durability::Shadow;
 use crate::rng::SimRng;
 use bytes::Bytes;
-use henge::message::{Position, SyncMode};
+use henge::message::{Lsn, SyncMode};
 use henge::ring::{Change, PartitionId};
 use henge::storage::{
     DiskDone, DiskJob, Location, OpenFiles, OpenOptions, Store, StoreOptions, execute, replace, segment_path, store_refusal,
 };
-use henge::vclock::{Actor, Start};
+use henge::vclock::{Actor, Generation};
 use std::ops::Range;
 
 /// Size of a segment header.
@@ -30,7 +30,7 @@ impl Node {
     pub fn replace(
         &mut self,
         time: u64,
-        (change, last): (&Change, Start),
+        (change, last): (&Change, Generation),
         crash_at: Option<u64>,
         rng: &mut SimRng,
     ) -> Result<(), String> {
@@ -103,7 +103,7 @@ impl Node {
         let partitions = (0..=u16::MAX).map(PartitionId).take_while(|partition| store.has_partition(*partition));
         let live = partitions.filter(|partition| store.is_loaded(*partition)).flat_map(|partition| {
             let (keys, _) = store.list(&[partition.0], &[], &[], 1_000);
-            keys.into_iter().filter_map(move |listed| Some(store.lost(partition, &listed.key)?.location))
+            keys.into_iter().filter_map(move |listed| Some(store.lost_record(partition, &listed.key)?.location))
         });
         live.collect()
     }
@@ -127,7 +127,7 @@ impl Node {
 
     /// Like `damage_record`, for a given key.
     pub fn damage_record_of(&mut self, partition: PartitionId, key: &Bytes, rng: &mut SimRng) -> bool {
-        let lost = self.peer.as_ref().and_then(|peer| peer.store().lost(partition, key));
+        let lost = self.peer.as_ref().and_then(|peer| peer.store().lost_record(partition, key));
         lost.is_some_and(|lost| self.damage_record_at(lost.location, rng))
     }
 
@@ -234,13 +234,13 @@ impl Node {
     /// Resets the durability oracle, which no longer expects data acknowledged under the old actor.
     pub(crate) fn reset_shadow(&mut self) {
         self.shadow = Shadow::default();
-        self.start = Start(0);
+        self.start = Generation(0);
     }
 }
 
 /// Runs recovery and returns the last LSN, actor, generation and content digest, or `None` if startup fails.
-fn recovered_state(disk: &SimDisk) -> Option<(Position, Actor, Start, u64)> {
+fn recovered_state(disk: &SimDisk) -> Option<(Lsn, Actor, Generation, u64)> {
     let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 0, log: OpenOptions::new(0, 1) };
     let (store, _) = Store::open(disk, &options).ok()?;
-    Some((store.appended(), store.actor(), store.start(), store.digest()))
+    Some((store.appended(), store.actor(), store.generation(), store.digest()))
 }

@@ -11,13 +11,13 @@ use crate::plan::tuning::Tuning;
 use crate::rng::SimRng;
 use clock::MachineClock;
 use henge::broken::{Rule, is_broken};
-use henge::message::{Position, SyncMode};
+use henge::message::{Lsn, SyncMode};
 use henge::peer::{Input, Now, Output, Peer, PeerConfig};
 use henge::ring::MemberId;
 use henge::storage::{
     CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
 };
-use henge::vclock::{Actor, Start};
+use henge::vclock::{Actor, Generation};
 use requests::{PeerRequest, PendingRequests};
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ pub enum DiskDamage {
 /// An output held until the WAL reaches an LSN.
 pub struct Held {
     /// The LSN to wait for.
-    pub after: Position,
+    pub after: Lsn,
     /// The held output.
     pub output: Output,
     /// The peer requests that it responds to, if any.
@@ -77,7 +77,7 @@ pub struct Node {
     /// The actor under which it writes.
     pub actor: Actor,
     /// Its current or most recent generation.
-    pub start: Start,
+    pub start: Generation,
     /// Number of startups in this run, used to discard events addressed to an earlier process.
     pub incarnation: u64,
     /// Inputs queued for the next batch.
@@ -115,7 +115,7 @@ pub struct Node {
     /// The snapshot for a disk rollback.
     pub(crate) disk_snapshot: Option<SimDisk>,
     /// The generation in which `disk_snapshot` was taken.
-    pub(crate) snapshot_generation: Start,
+    pub(crate) snapshot_generation: Generation,
     /// The membership oracle's state for this generation.
     pub(crate) view_tracker: ViewTracker,
     /// Time of the last wake-up on its own clock (milliseconds), and the number of wake-ups in that millisecond.
@@ -154,7 +154,7 @@ impl Node {
             peer: None,
             member: MemberId(0),
             actor: Actor(0),
-            start: Start(0),
+            start: Generation(0),
             incarnation: 0,
             inbox: Vec::new(),
             jobs: BTreeMap::new(),
@@ -173,7 +173,7 @@ impl Node {
             stays_down: false,
             quarantine: false,
             disk_snapshot: None,
-            snapshot_generation: Start(0),
+            snapshot_generation: Generation(0),
             view_tracker: ViewTracker::default(),
             woken: (0, 0),
             capacity: None,
@@ -271,10 +271,10 @@ impl Node {
             }
             (self.disk_damage, self.quarantine) = (None, false);
         }
-        if store.start() <= self.start && !is_broken(Rule::NoStart) {
-            return Err(format!("generation {} is not above the previous generation {}", store.start().0, self.start.0));
+        if store.generation() <= self.start && !is_broken(Rule::NoStart) {
+            return Err(format!("generation {} is not above the previous generation {}", store.generation().0, self.start.0));
         }
-        (self.member, self.actor, self.start) = (store.member(), store.actor(), store.start());
+        (self.member, self.actor, self.start) = (store.member(), store.actor(), store.generation());
         self.incarnation += 1;
         (self.wake_at, self.stopping) = (None, false);
         (self.is_draining, self.restart_delay) = (false, None);
@@ -283,7 +283,7 @@ impl Node {
         let config = PeerConfig { name, address, zone, weight: 1, hedges: self.tuning.hedges };
         let mut peer = Peer::new(store, config, peer_seed, now);
         if self.tuning.anti_entropy_round_ms.is_some() {
-            peer.set_comparing(self.tuning.anti_entropy_round_ms);
+            peer.set_anti_entropy_interval(self.tuning.anti_entropy_round_ms);
         }
         self.peer = Some(peer);
         Ok(Started::Up)
@@ -305,7 +305,7 @@ impl Node {
         for (path, bytes) in self.first_identity.clone() {
             self.disk.damage(&path, |now| *now = bytes);
         }
-        self.start = Start(0);
+        self.start = Generation(0);
     }
 
     /// Ends the process, discarding its memory and, in a power cut, some unsynced writes.

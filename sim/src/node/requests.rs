@@ -100,7 +100,7 @@ fn read_request(message: &Message) -> Option<(OperationId, PeerRequest)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use henge::message::{Applied, Naming, SyncMode};
+    use henge::message::{Applied, DotReport, SyncMode};
     use henge::vclock::{Dots, pack};
 
     const KEY: Bytes = Bytes::from_static(b"k");
@@ -111,7 +111,7 @@ mod tests {
 
     fn hint(operation: u64, targets: &[u128]) -> Message {
         let (operation, entry) = (OperationId(operation), pack(&Entry::default()));
-        Message::Apply(Apply { operation, key: KEY, entry, naming: Naming::Nothing, owed: members(targets), relief: false })
+        Message::Apply(Apply { operation, key: KEY, entry, naming: DotReport::Nothing, owed: members(targets), relief: false })
     }
 
     fn ack(operation: u64) -> Message {

@@ -144,7 +144,7 @@ mod tests {
     use crate::history::crdt::{PLAIN, may_count_twice, read};
     use crate::history::{Expiry, Scope, Values, Write};
     use henge::message::{Members, Value};
-    use henge::vclock::{Actor, Dot, Start};
+    use henge::vclock::{Actor, Dot, Generation};
     use std::collections::BTreeSet;
 
     const GUARANTEES: Guarantees = Guarantees { replicas: 3, min_acks: 1, no_disk_lost: true, reads_are_regular: true };
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn double_counting_requires_two_amounts_of_one_generation() {
-        let dot = |(actor, start, n)| Dot { actor: Actor(actor), counter: Start(start).base() + n };
+        let dot = |(actor, start, n)| Dot { actor: Actor(actor), counter: Generation(start).base() + n };
         for (dots, may) in
             [(&[][..], false), (&[(1, 1, 1), (2, 1, 1), (1, 2, 1)], false), (&[(1, 1, 1), (2, 1, 1), (1, 1, 9)], true)]
         {
@@ -299,6 +299,6 @@ mod tests {
         assert_eq!(read(PLAIN, None), Ok(digits(0)));
         assert!(read(PLAIN, Some(&counter(-1))).is_err() && read(PLAIN, Some(&counter(1 << 60))).is_err());
         assert!(read(PLAIN, Some(&Value::Set(Members::default()))).is_err());
-        assert!(read(SET, Some(&Value::Set(Members::of([b"x"])))).is_err());
+        assert!(read(SET, Some(&Value::Set(Members::new([b"x"])))).is_err());
     }
 }

@@ -6,7 +6,7 @@
 use super::Violation;
 use bytes::Bytes;
 use henge::ring::MemberId;
-use henge::vclock::{Dot, Entry, Seen};
+use henge::vclock::{Dot, DotSet, Entry};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The data that one peer must recover.
@@ -30,7 +30,7 @@ struct AckedEntry {
     /// Dots that the peer has seen, whether live or superseded.
     seen: BTreeSet<Dot>,
     /// Dots that it has superseded.
-    superseded: Seen,
+    superseded: DotSet,
     /// The subset of `seen` that was live in memory at the crash. Superseding is permanent and recovery yields an earlier state, so
     /// these must be live after recovery.
     live_at_crash: Vec<Dot>,

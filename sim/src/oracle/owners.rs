@@ -2,7 +2,7 @@
 
 use super::Violation;
 use crate::history::{History, KeyId, ValueId, Values};
-use henge::limits::EXPIRED_KEPT_MS;
+use henge::limits::EXPIRY_GRACE_MS;
 use henge::storage::has_expired;
 use henge::vclock::{Entry, Version};
 
@@ -44,5 +44,5 @@ pub fn check(history: &History, (key, live): (KeyId, &Values), owners: &[OwnerSt
 
 /// The versions not yet due for purging.
 fn unpurged(entry: &Entry, wall_ms: u64) -> Vec<&Version> {
-    entry.versions().iter().filter(|version| !has_expired(entry, version, wall_ms.saturating_sub(EXPIRED_KEPT_MS))).collect()
+    entry.versions().iter().filter(|version| !has_expired(entry, version, wall_ms.saturating_sub(EXPIRY_GRACE_MS))).collect()
 }

@@ -10,17 +10,17 @@ pub fn check(placement: &Placement) -> Vec<Violation> {
 }
 
 fn check_partition(placement: &Placement, partition: PartitionId) -> Vec<Violation> {
-    let (owners, fallbacks) = (placement.owners(partition), placement.stand_ins(partition));
+    let (owners, fallbacks) = (placement.owners(partition), placement.fallbacks(partition));
     let names = |members: &[MemberIndex]| members.iter().map(|member| placement.member(*member).name.clone()).collect::<Vec<_>>();
     let summary = format!("partition {}: owners {:?}, fallback nodes {:?}", partition.0, names(owners), names(fallbacks));
     let violation = |what: &str| Violation::new("g", format!("{summary}: {what}"));
     let mut violations = Vec::new();
-    let wanted = usize::from(placement.replicas_wanted()).min(placement.members().len());
-    let distinct: BTreeSet<usize> = owners.iter().map(|owner| owner.place()).collect();
+    let wanted = usize::from(placement.configured_replicas()).min(placement.members().len());
+    let distinct: BTreeSet<usize> = owners.iter().map(|owner| owner.as_usize()).collect();
     if owners.len() != wanted || distinct.len() != wanted {
         violations.push(violation(&format!("expected {wanted} owners")));
     }
-    let all: BTreeSet<usize> = owners.iter().chain(fallbacks).map(|member| member.place()).collect();
+    let all: BTreeSet<usize> = owners.iter().chain(fallbacks).map(|member| member.as_usize()).collect();
     if all.len() != owners.len() + fallbacks.len() || all.len() != placement.members().len() {
         violations.push(violation("every member must be listed exactly once"));
     }

@@ -12,7 +12,7 @@ use crate::workload::crdt::{increment, read_crdt};
 use crate::workload::{Operation, Workload, remove};
 use crate::world::{Action, World};
 use henge::broken::Rule;
-use henge::message::{Comparing, Message, Quorum};
+use henge::message::{ExchangeMessage, Message, Quorum};
 use henge::ring::PartitionId;
 use henge::vclock::{Dot, Entry, unpack};
 
@@ -115,9 +115,9 @@ fn wipe_and_restore(world: &mut World, n: usize) {
 fn exchange_partition(message: &Message) -> Option<PartitionId> {
     let Message::Comparing(exchange) = message else { return None };
     match &**exchange {
-        Comparing::Compare(compare) => Some(PartitionId(compare.partition)),
-        Comparing::Walk(walk) => Some(PartitionId(walk.partition)),
-        Comparing::FetchEntries(fetch) => Some(PartitionId(fetch.partition)),
+        ExchangeMessage::Compare(compare) => Some(PartitionId(compare.partition)),
+        ExchangeMessage::Walk(walk) => Some(PartitionId(walk.partition)),
+        ExchangeMessage::FetchEntries(fetch) => Some(PartitionId(fetch.partition)),
         _ => None,
     }
 }
@@ -166,7 +166,7 @@ fn late_arrival(seed: u64, print_trace: bool) -> Vec<Violation> {
     wait(&mut world, SECOND);
 
     world.intercept(move |from, to, message| match message {
-        Message::Comparing(exchange) if (from, to) == (a, b) && matches!(**exchange, Comparing::Entries(_)) => Action::Hold,
+        Message::Comparing(exchange) if (from, to) == (a, b) && matches!(**exchange, ExchangeMessage::Entries(_)) => Action::Hold,
         message if is_blocked(from, to, message) => Action::Drop,
         _ => Action::Send,
     });
@@ -286,7 +286,8 @@ fn source_wiped_during_exchange(seed: u64, print_trace: bool) -> Vec<Violation> 
     let (a, b, c, key) = (0, 1, 2, KeyId(0));
     let partition = world.partition(key);
     let client = world.add_scripted_client();
-    let is_walk = |message: &Message| matches!(message, Message::Comparing(exchange) if matches!(**exchange, Comparing::Walk(_)));
+    let is_walk =
+        |message: &Message| matches!(message, Message::Comparing(exchange) if matches!(**exchange, ExchangeMessage::Walk(_)));
     let is_blocked = move |from: usize, to: usize, message: &Message| {
         (to == a && is_apply_of(message, key)) || ((from == c || to == c) && exchange_partition(message) == Some(partition))
     };

@@ -2,7 +2,7 @@
 
 use crate::history::{History, KeyId, Outcome, Write, key_name};
 use bytes::Bytes;
-use henge::message::{Comparing, Message, Request};
+use henge::message::{ExchangeMessage, Message, Request};
 use henge::peer::Origin;
 use std::collections::BTreeSet;
 
@@ -94,8 +94,8 @@ impl KeyFilter {
             Message::Fetch(fetch) => (fetch.key == self.name, fetch.operation.0),
             Message::Forward(forward) => (self.targets_key(&forward.request), forward.operation.0),
             Message::Comparing(exchange) => match &**exchange {
-                Comparing::FetchEntries(fetch) => (fetch.keys.contains(&self.name), fetch.pull.0),
-                Comparing::Entries(entries) => return self.operations.contains(&entries.pull.0),
+                ExchangeMessage::FetchEntries(fetch) => (fetch.keys.contains(&self.name), fetch.pull.0),
+                ExchangeMessage::Entries(entries) => return self.operations.contains(&entries.pull.0),
                 _ => return false,
             },
             Message::Applied(applied) => {

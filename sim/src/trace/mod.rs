@@ -4,7 +4,7 @@ pub mod filter;
 
 use bytes::Bytes;
 use filter::{Category, TraceFilter};
-use henge::message::{Apply, Comparing, Message, Naming, Reply, Request};
+use henge::message::{Apply, DotReport, ExchangeMessage, Message, Reply, Request};
 use henge::vclock::{Entry, unpack};
 use std::fmt::{self, Write};
 use std::hash::Hasher;
@@ -135,24 +135,24 @@ pub fn message(message: &Message) -> String {
 }
 
 fn summarize_apply(apply: &Apply) -> String {
-    let naming = if apply.naming == Naming::Nothing { "" } else { ", report siblings" };
+    let naming = if apply.naming == DotReport::Nothing { "" } else { ", report siblings" };
     format!("apply {} {}{naming} #{}", text(&apply.key), packed(&apply.entry), short(apply.operation.0))
 }
 
 /// Summarizes an anti-entropy message.
-fn summarize_anti_entropy(exchange: &Comparing) -> String {
+fn summarize_anti_entropy(exchange: &ExchangeMessage) -> String {
     let keys = |keys: &[Bytes]| keys.iter().map(|key| text(key)).collect::<Vec<_>>().join(" ");
     match exchange {
-        Comparing::Compare(compare) => format!("compare partition {} #{}", compare.partition, short(compare.pull.0)),
-        Comparing::Compared(compared) => {
+        ExchangeMessage::Compare(compare) => format!("compare partition {} #{}", compare.partition, short(compare.pull.0)),
+        ExchangeMessage::Compared(compared) => {
             format!("{} keys, Merkle hash {:x} #{}", compared.count, compared.sum, short(compared.pull.0))
         }
-        Comparing::Walk(walk) => {
+        ExchangeMessage::Walk(walk) => {
             format!("walk {} prefixes of partition {} #{}", walk.prefixes.len(), walk.partition, short(walk.pull.0))
         }
-        Comparing::Walked(walked) => format!("walked {} prefixes #{}", walked.steps.len(), short(walked.pull.0)),
-        Comparing::FetchEntries(fetch) => format!("fetch entries {} #{}", keys(&fetch.keys), short(fetch.pull.0)),
-        Comparing::Entries(entries) => {
+        ExchangeMessage::Walked(walked) => format!("walked {} prefixes #{}", walked.steps.len(), short(walked.pull.0)),
+        ExchangeMessage::FetchEntries(fetch) => format!("fetch entries {} #{}", keys(&fetch.keys), short(fetch.pull.0)),
+        ExchangeMessage::Entries(entries) => {
             let held = entries.entries.iter().map(|(place, bytes)| format!("{place}: {}", packed(bytes)));
             format!("entries {} #{}", held.collect::<Vec<_>>().join(", "), short(entries.pull.0))
         }

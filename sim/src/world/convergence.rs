@@ -7,11 +7,11 @@ use crate::history::key_name;
 use crate::oracle::Violation;
 use crate::oracle::views::{self, MemberView};
 use henge::gossip::MemberState;
-use henge::limits::{HINT_BYTES_MAX, HINTS_MAX, PULLS_MAX, PULLS_SETTLING_MAX, REQUESTS_IN_FLIGHT_MAX, RETRY_MEMORY_MAX};
+use henge::limits::{DEDUP_ENTRIES_MAX, HINT_BYTES_MAX, HINTS_MAX, PULLS_AWAITING_SYNC_MAX, PULLS_MAX, REQUESTS_IN_FLIGHT_MAX};
 use henge::message::{FetchMode, MemberRecord, Rank};
 use henge::peer::Load;
 use henge::ring::PartitionId;
-use henge::vclock::{Actor, Seen};
+use henge::vclock::{Actor, DotSet};
 use std::collections::BTreeMap;
 
 /// Maximum held outputs per peer, far above what a run of this size needs.
@@ -38,7 +38,7 @@ impl World {
 
     /// Key count and Merkle root of a peer's copy of a partition.
     pub(super) fn summary(&self, n: usize, partition: PartitionId) -> Option<(u64, u64)> {
-        let peer = self.nodes[n].peer.as_ref().filter(|peer| !peer.founders().is_empty())?;
+        let peer = self.nodes[n].peer.as_ref().filter(|peer| !peer.members().is_empty())?;
         Some(peer.store().summary(partition))
     }
 
@@ -62,14 +62,14 @@ impl World {
         self.partitions().into_iter().flat_map(move |partition| {
             self.owners_of(partition).into_iter().filter_map(move |owner| {
                 let node = &self.nodes[owner];
-                let Some(peer) = node.peer.as_ref().filter(|peer| !peer.founders().is_empty()) else {
+                let Some(peer) = node.peer.as_ref().filter(|peer| !peer.members().is_empty()) else {
                     return Some(format!("{} is down", node.name));
                 };
                 let clock = peer.store().clock(partition);
                 let has_gaps = clock.runs().any(|(actor, intervals)| {
                     intervals.iter().filter(|interval| interval.first <= self.base_of(actor)).count() > 1
                 });
-                let is_over = |context: &Seen| {
+                let is_over = |context: &DotSet| {
                     context.runs().any(|(actor, intervals)| intervals.iter().any(|interval| interval.first <= self.base_of(actor)))
                 };
                 let contexts = peer.store().contexts_of(partition).filter(|context| is_over(context)).count();
@@ -180,8 +180,8 @@ impl World {
             ("contexts", store.contexts(), keys),
             ("operations in flight", load.operations as u64, self.operations_max()),
             ("pulls in flight", load.pulls as u64, PULLS_MAX as u64),
-            ("pulls that wait for the disk", load.settling as u64, PULLS_SETTLING_MAX as u64),
-            ("dedup table entries", load.retries as u64, writes.min(RETRY_MEMORY_MAX) as u64),
+            ("pulls that wait for the disk", load.settling as u64, PULLS_AWAITING_SYNC_MAX as u64),
+            ("dedup table entries", load.retries as u64, writes.min(DEDUP_ENTRIES_MAX) as u64),
             ("hints", load.hints as u64, keys.min(HINTS_MAX as u64)),
             ("bytes of hints", load.hint_bytes, HINT_BYTES_MAX.min(keys * HINT_BYTES_OF_KEY_MAX)),
         ];

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
 use henge::peer::{Input, Origin};
 use henge::ring::MemberId;
-use henge::vclock::{Dots, Entry, Seen, Start, pack, unpack};
+use henge::vclock::{DotSet, Dots, Entry, Generation, pack, unpack};
 
 impl World {
     pub(super) fn send(&mut self, from: usize, to: MemberId, message: Message) {
@@ -100,7 +100,7 @@ impl World {
         self.violations.push(Violation::new("codec", format!("{error}: {what}")));
     }
 
-    pub(super) fn on_deliver(&mut self, (from, start): (usize, Start), to: usize, session: Option<u64>, frame: Bytes) {
+    pub(super) fn on_deliver(&mut self, (from, start): (usize, Generation), to: usize, session: Option<u64>, frame: Bytes) {
         let is_current = session.is_none_or(|session| {
             let link = self.network.link(from, to);
             link.session == session && link.is_up && self.network.considers_up(to, from)
@@ -192,6 +192,6 @@ fn strip_context(apply: &mut Apply, predicate: impl Fn(&Entry) -> bool) {
     if let Ok(entry) = unpack(&apply.entry)
         && predicate(&entry)
     {
-        apply.entry = pack(&Entry::new(entry.into_parts().0, Seen::new()));
+        apply.entry = pack(&Entry::new(entry.into_parts().0, DotSet::new()));
     }
 }

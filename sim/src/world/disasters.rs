@@ -10,7 +10,7 @@ use crate::node::{DiskDamage, Down, Node};
 use crate::oracle::Violation;
 use crate::plan::Disaster;
 use crate::plan::schedule::{Injection, Kind, OccurrenceId};
-use henge::message::{Comparing, Message};
+use henge::message::{ExchangeMessage, Message};
 use henge::ring::{MemberId, PartitionId};
 use henge::storage::Store;
 use henge::vclock::Dot;
@@ -84,7 +84,7 @@ impl World {
     pub(super) fn fire_armed_disaster(&mut self, puller: usize, source: MemberId, message: &Message) {
         if self.armed_disaster.is_some()
             && let Message::Comparing(comparing) = message
-            && matches!(**comparing, Comparing::Walk(_))
+            && matches!(**comparing, ExchangeMessage::Walk(_))
             && let Some(node) = self.index_of(source)
             && let Some((kind, mut injection)) = self.armed_disaster.take()
         {
@@ -187,7 +187,7 @@ impl World {
         let Some(change) = self.change.clone() else { return };
         // The peer that supplies the member list also supplies the newest generation that it knows for this member.
         let member = self.nodes[n].member;
-        let known = self.nodes.iter().filter_map(|node| node.peer.as_ref()?.newest_start(member)).max();
+        let known = self.nodes.iter().filter_map(|node| node.peer.as_ref()?.newest_generation(member)).max();
         // If all are down, an operator first starts another peer, which has stored the last generation that it saw.
         let last = known.unwrap_or(self.nodes[n].start);
         self.nodes[n].wipe();

@@ -10,7 +10,7 @@ use crate::plan::EnvBug;
 use crate::plan::schedule::{Injection, Kind};
 use crate::trace;
 use crate::trace::filter::Category;
-use henge::message::{FetchMode, Message, Position, SyncMode};
+use henge::message::{FetchMode, Lsn, Message, SyncMode};
 use henge::peer::{Input, Output};
 use henge::storage::DiskJob;
 
@@ -36,13 +36,13 @@ impl World {
         }
         let mut outbox = std::mem::take(&mut self.outbox);
         let mut acked_by = Vec::new();
-        let mut lookup = node.peer.as_ref().map(|peer| peer.look_ahead(inputs.iter())).unwrap_or_default();
+        let mut lookup = node.peer.as_ref().map(|peer| peer.prefetch(inputs.iter())).unwrap_or_default();
         for mut input in inputs {
             let ack_sender =
                 if let Input::Message { from, message: Message::Applied(_), .. } = &input { Some(*from) } else { None };
             let Some(peer) = &mut self.nodes[n].peer else { break };
-            let lookup = lookup.next_of(&input);
-            peer.take(now, &mut input, lookup, &mut outbox);
+            let lookup = lookup.next_for(&input);
+            peer.handle(now, &mut input, lookup, &mut outbox);
             if let Some(from) = ack_sender {
                 // Record the delivery now: a later input in this batch may store the same hint again.
                 self.record_hint_delivery(n, from);
@@ -50,7 +50,7 @@ impl World {
             }
         }
         if let Some(peer) = &mut self.nodes[n].peer {
-            peer.settle(now, &mut outbox);
+            peer.flush(now, &mut outbox);
         }
         outbox.drain(..).for_each(|output| self.route(n, output));
         self.outbox = outbox;
@@ -112,7 +112,7 @@ impl World {
         }
         let node = &mut self.nodes[n];
         let Some(peer) = node.peer.as_ref() else { return };
-        let released = if self.plan.env_bug == EnvBug::EarlyRelease { Position(u64::MAX) } else { peer.released() };
+        let released = if self.plan.env_bug == EnvBug::EarlyRelease { Lsn(u64::MAX) } else { peer.durable_lsn() };
         let (ready, waiting) = std::mem::take(&mut node.held).into_iter().partition(|held| held.after <= released);
         node.held = waiting;
         let is_finished = node.stopping && peer.is_drained() && node.jobs.is_empty();

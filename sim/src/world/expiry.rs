@@ -4,7 +4,7 @@ use super::World;
 use crate::history::{KeyId, Outcome, Values, Write, key_name};
 use crate::node::clock::EPOCH_MS;
 use crate::oracle::{Violation, expiry, explained};
-use henge::limits::{EXPIRED_KEPT_MS, EXPIRY_GRACE_MS};
+use henge::limits::EXPIRY_GRACE_MS;
 use henge::message::FetchMode;
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ const EXPIRY_WAIT_MAX_MS: u64 = 200_000;
 impl World {
     /// Whether all peers are up and none distrusts its own clock.
     pub(crate) fn clocks_are_trusted(&self) -> bool {
-        self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| peer.clock_trouble().is_none()))
+        self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| peer.clock_skew_warning().is_none()))
     }
 
     /// The time (microseconds) by which all values that expire soon must be purged, or now if the plan does not wait for that. All
@@ -28,7 +28,7 @@ impl World {
         let now_ms = EPOCH_MS + self.time / 1_000;
         let expiries = self.history.writes().iter().map(|write| write.expiry).filter(|expiry| expiry.is_known);
         let last_ms = expiries.map(|expiry| expiry.at_ms).filter(|at_ms| *at_ms <= now_ms + EXPIRY_WAIT_MAX_MS).max();
-        let dropped_ms = last_ms.map_or(now_ms, |last_ms| last_ms + EXPIRED_KEPT_MS + SWEEP_ALLOWANCE_MS);
+        let dropped_ms = last_ms.map_or(now_ms, |last_ms| last_ms + EXPIRY_GRACE_MS + SWEEP_ALLOWANCE_MS);
         self.time.max(dropped_ms.saturating_sub(EPOCH_MS) * 1_000)
     }
 
@@ -37,7 +37,7 @@ impl World {
         if self.plan.expiry.is_none() {
             return;
         }
-        let due_ms = (EPOCH_MS + self.time / 1_000).saturating_sub(EXPIRED_KEPT_MS + SWEEP_ALLOWANCE_MS);
+        let due_ms = (EPOCH_MS + self.time / 1_000).saturating_sub(EXPIRY_GRACE_MS + SWEEP_ALLOWANCE_MS);
         let mut kept = BTreeSet::new();
         for key in self.keys().collect::<Vec<_>>() {
             let partition = self.partition(key).0;
@@ -73,7 +73,7 @@ impl World {
     /// Oracle x: until some clock passes its purge time, an acknowledged value is either superseded or held by an owner, even if
     /// hidden.
     fn check_no_early_purge(&mut self, key: KeyId, held: &Values) {
-        let wall_ms = self.latest_wall().saturating_sub(EXPIRED_KEPT_MS.min(EXPIRY_GRACE_MS));
+        let wall_ms = self.latest_wall().saturating_sub(EXPIRY_GRACE_MS.min(EXPIRY_GRACE_MS));
         // An expired value that was superseded while hidden still explains the absence of the values that it superseded.
         let written = self.history.of_key(key).flat_map(|write| write.values.iter().map(move |value| (write, value)));
         let unseen =

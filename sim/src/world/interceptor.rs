@@ -3,7 +3,7 @@
 use super::{Event, World};
 use bytes::Bytes;
 use henge::message::Message;
-use henge::vclock::Start;
+use henge::vclock::Generation;
 
 /// The interceptor's action for a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,7 +26,7 @@ pub(crate) type Interceptor = Box<dyn Fn(usize, usize, &Message) -> Action>;
 pub(crate) struct HeldMessage {
     pub from: usize,
     pub to: usize,
-    pub start: Start,
+    pub start: Generation,
     pub frame: Bytes,
 }
 

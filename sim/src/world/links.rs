@@ -3,7 +3,7 @@
 use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::Violation;
-use henge::peer::{Input, Verdict};
+use henge::peer::{HandshakeVerdict, Input};
 
 impl World {
     pub(super) fn dial_all(&mut self, n: usize) {
@@ -27,24 +27,24 @@ impl World {
         let is_stopping = self.nodes[a].stopping || self.nodes[b].stopping;
         let is_paused = self.nodes[a].paused_until > self.time || self.nodes[b].paused_until > self.time;
         let is_cut = self.network.is_cut(a, b) || self.network.is_cut(b, a);
-        let are_members = !left.founders().is_empty() && !right.founders().is_empty();
+        let are_members = !left.members().is_empty() && !right.members().is_empty();
         if is_stopping || is_paused || is_cut || !are_members {
             let delay = 50_000 + self.link_rngs.link(a, b).below(100_000);
             return self.dial_after(delay, a, b);
         }
-        let (mine, theirs) = (left.introduction(), right.introduction());
-        for (subject, verdict) in [(b, left.judge(&theirs)), (a, right.judge(&mine))] {
+        let (mine, theirs) = (left.identity(), right.identity());
+        for (subject, verdict) in [(b, left.validate_handshake(&theirs)), (a, right.validate_handshake(&mine))] {
             match verdict {
-                Verdict::Welcome => {}
-                Verdict::Copy(reason) => return self.on_stale_copy_rejected(subject, &reason),
-                Verdict::Refused(reason) | Verdict::Myself(reason) => {
+                HandshakeVerdict::Welcome => {}
+                HandshakeVerdict::Copy(reason) => return self.on_stale_copy_rejected(subject, &reason),
+                HandshakeVerdict::Refused(reason) | HandshakeVerdict::Myself(reason) => {
                     return self.violations.push(Violation::new("i", format!("a link is refused: {reason}")));
                 }
             }
         }
         for (side, other) in [(a, &theirs), (b, &mine)] {
             if let Some(peer) = self.nodes[side].peer.as_mut() {
-                peer.welcome(other);
+                peer.accept_handshake(other);
             }
         }
         self.trace

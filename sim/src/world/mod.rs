@@ -43,7 +43,7 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::peer::{Input, Origin, Output};
 use henge::ring::{Change, MemberId, PartitionId, Placement};
-use henge::vclock::{Seen, Start};
+use henge::vclock::{DotSet, Generation};
 use std::collections::BTreeMap;
 
 /// A run with more events is considered livelocked. Scaled up for large clusters.
@@ -59,7 +59,7 @@ const HANG_UP: u64 = 60_000_000;
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A message frame arrives. `session` identifies the connection; `None` marks a late duplicate.
-    Deliver { from: usize, start: Start, to: usize, session: Option<u64>, frame: Bytes },
+    Deliver { from: usize, start: Generation, to: usize, session: Option<u64>, frame: Bytes },
     /// Two peers try to connect.
     Dial { a: usize, b: usize },
     /// A peer notices that a link is gone.
@@ -133,7 +133,7 @@ pub struct World {
     pub(crate) history: History,
     pub(crate) crdts: CrdtHistory,
     pub(crate) dots: Dots,
-    dots_of_key: BTreeMap<KeyId, Seen>,
+    dots_of_key: BTreeMap<KeyId, DotSet>,
     pub(crate) violations: Vec<Violation>,
     pub(crate) placement: Option<Placement>,
     pub(crate) clients: Vec<Client>,

@@ -10,7 +10,7 @@ use henge::message::{Fetch, FetchMode, Message, OperationId, Reply};
 use henge::peer::{Input, Origin, Output};
 use henge::ring::MemberId;
 use henge::storage::DiskJob;
-use henge::vclock::{Dot, Entry, Seen, unpack};
+use henge::vclock::{Dot, DotSet, Entry, unpack};
 
 /// Operation id of oracle queries.
 const AUDIT: OperationId = OperationId(u64::MAX);
@@ -111,7 +111,7 @@ impl World {
     pub(super) fn fetch_hint(&mut self, n: usize, key: &Bytes) -> Option<(Entry, Vec<MemberId>)> {
         let held = self.fetch_entry(n, key, FetchMode::Dots)?;
         let partition = key_of(key).map(|key| self.partition(key))?;
-        let targets = self.nodes[n].peer.as_ref()?.store().hint_owed(partition, key);
+        let targets = self.nodes[n].peer.as_ref()?.store().targets_of_hint(partition, key);
         Some((held, targets))
     }
 
@@ -121,7 +121,7 @@ impl World {
         if let Some(peer) = &self.nodes[n].peer {
             let partition = |key: &Bytes| key_of(key).map(|key| self.partition(key));
             let is_pending =
-                |key: &Bytes| partition(key).is_some_and(|partition| peer.store().hint_owed(partition, key).contains(&to));
+                |key: &Bytes| partition(key).is_some_and(|partition| peer.store().targets_of_hint(partition, key).contains(&to));
             shadow.on_hint_delivered(to, is_pending);
             held.iter_mut().flat_map(|held| &mut held.requests).for_each(|request| request.mark_delivered(to, is_pending));
         }
@@ -154,7 +154,7 @@ impl World {
     }
 }
 
-fn dots_in(seen: &Seen) -> impl Iterator<Item = Dot> {
+fn dots_in(seen: &DotSet) -> impl Iterator<Item = Dot> {
     seen.runs().flat_map(|(actor, intervals)| {
         intervals.iter().flat_map(move |run| (run.first..=run.last).map(move |counter| Dot { actor, counter }))
     })

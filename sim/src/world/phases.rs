@@ -145,7 +145,7 @@ impl World {
     fn stop_anti_entropy_if_large(&mut self) {
         if self.nodes.len() > SMALL_CLUSTER_MAX {
             let peers = self.nodes.iter_mut().filter_map(|node| node.peer.as_mut());
-            peers.for_each(|peer| peer.set_comparing(None));
+            peers.for_each(|peer| peer.set_anti_entropy_interval(None));
         }
     }
 

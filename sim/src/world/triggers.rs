@@ -18,7 +18,7 @@ impl World {
     /// May cut a coordinator's power if it acknowledges a write while its own WAL is unsynced.
     pub(super) fn maybe_cut_power_after_ack(&mut self, n: usize, reply: &Reply) {
         let is_unsynced =
-            |world: &World| world.nodes[n].peer.as_ref().is_some_and(|peer| peer.released() < peer.store().appended());
+            |world: &World| world.nodes[n].peer.as_ref().is_some_and(|peer| peer.durable_lsn() < peer.store().appended());
         if self.faults_active
             && self.plan.triggers.power_cut_after_ack > 0.0
             && matches!(reply, Reply::Written(_))
@@ -95,7 +95,7 @@ impl World {
     pub(super) fn drop_copy(&mut self, n: usize, rng: &mut SimRng) -> bool {
         let member = self.nodes[n].member;
         let is_asked = |world: &World, partition: PartitionId| {
-            world.nodes.iter().filter_map(|node| node.peer.as_ref()).any(|peer| peer.is_learning(partition, member))
+            world.nodes.iter().filter_map(|node| node.peer.as_ref()).any(|peer| peer.is_pulling(partition, member))
         };
         // Held acknowledgements, and local ones counted for writes in progress, would refer to the dropped copy.
         let is_at_rest = |node: &Node| node.held.is_empty() && node.peer.as_ref().is_some_and(|peer| peer.load().operations == 0);
@@ -117,7 +117,7 @@ impl World {
     /// Makes a peer drop a partition and immediately own it again. No peer may be pulling that partition from it.
     pub(crate) fn reset_partition(&mut self, n: usize, partition: PartitionId) {
         if let Some(peer) = self.nodes[n].peer.as_mut() {
-            peer.begin_anew(partition);
+            peer.drop_partition(partition);
             let keys = self.keys().chain(crdt::KEYS);
             let dropped: Vec<_> = keys.filter(|key| self.partition(*key) == partition).map(key_name).collect();
             self.nodes[n].shadow.forget(|key| dropped.contains(key));

@@ -3,18 +3,18 @@
 use super::Trial;
 use henge::message::{MemberRecord, Rank};
 use henge::ring::MemberId;
-use henge::vclock::{Actor, Start};
+use henge::vclock::{Actor, Generation};
 use sim::oracle::views::{MemberView, ViewTracker, differs};
 
 const MEMBER: MemberId = MemberId(1);
 
 fn rank(start: u32, incarnation: u32) -> Rank {
-    Rank { actors: 0, start: Start(start), incarnation }
+    Rank { actors: 0, start: Generation(start), incarnation }
 }
 
 fn record(incarnation: u32) -> MemberRecord {
     let (name, address) = ("A".to_string(), "A:7400".to_string());
-    let (actor, start) = (Actor(1), Start(5));
+    let (actor, start) = (Actor(1), Generation(5));
     MemberRecord { member: MEMBER, actor, ended: Vec::new(), start, nonce: 1, incarnation, name, address, incomplete: 0 }
 }
 

@@ -4,7 +4,7 @@ use crate::cli::layout::WIDTH;
 use crate::limits::{HINT_AGE_WARNING_MS, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
 use crate::message::{ComparisonStatus, DebtStatus, Failure, FailureKind, LinkStatus, MemberStatus, MemberView, Status, ViewState};
 use crate::ring::{ClusterId, MemberId};
-use crate::vclock::Start;
+use crate::vclock::Generation;
 
 /// Five healthy peers, named `{prefix}-1` to `{prefix}-5`.
 fn cluster(prefix: &str, host: &str) -> Vec<Report> {
@@ -17,7 +17,7 @@ fn cluster(prefix: &str, host: &str) -> Vec<Report> {
             name: name.clone(),
             address: address.clone(),
             cluster: Some(ClusterId(1)),
-            start: Start(1),
+            start: Generation(1),
             version: String::new(),
             sync: Default::default(),
             uptime_ms: 3_599_000,
@@ -130,7 +130,7 @@ fn problems_fit_the_width_with_any_names_and_the_peer_count_comes_last() {
             member,
             state: ViewState::Dead,
             since_ms: 9_000,
-            start: Start(1),
+            start: Generation(1),
             incarnation: 0,
             incomplete: 0,
             wall_offset_ms: None,

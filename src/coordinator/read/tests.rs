@@ -1,6 +1,6 @@
 use super::*;
 use crate::message::Recipients;
-use crate::vclock::{Actor, Timestamp, Version, pack_bare};
+use crate::vclock::{Actor, Timestamp, Version, pack_without_values};
 
 const ID: OperationId = OperationId(1);
 /// Members 4 and 5 are the fallback nodes.
@@ -27,10 +27,10 @@ fn targets(down: &[u128], slow: &[u128]) -> ReadTargets {
 }
 
 fn scenario(r: usize, targets: ReadTargets) -> Scenario {
-    scenario_of(r, targets, Path::ROOT, Seen::new())
+    scenario_of(r, targets, Path::ROOT, DotSet::new())
 }
 
-fn scenario_of(r: usize, targets: ReadTargets, path: Path, must_see: Seen) -> Scenario {
+fn scenario_of(r: usize, targets: ReadTargets, path: Path, must_see: DotSet) -> Scenario {
     let filter = ReadFilter { path, wall_ms: 1_000 };
     let read = Read::new((Bytes::from_static(b"k"), filter), targets, (r, must_see), MemberId(1));
     let mut scenario = Scenario { read, effects: Effects::default(), now_ms: 10 };
@@ -39,7 +39,7 @@ fn scenario_of(r: usize, targets: ReadTargets, path: Path, must_see: Seen) -> Sc
 }
 
 /// Starts a read with `own` as the result of the local read.
-fn scenario_with(r: usize, own: &Entry, must_see: Seen) -> (Scenario, Option<Merged>) {
+fn scenario_with(r: usize, own: &Entry, must_see: DotSet) -> (Scenario, Option<Merged>) {
     let filter = ReadFilter { path: Path::ROOT, wall_ms: 1_000 };
     let read = Read::new((Bytes::from_static(b"k"), filter), targets(&[], &[]), (r, must_see), MemberId(1));
     let mut scenario = Scenario { read, effects: Effects::default(), now_ms: 10 };
@@ -80,7 +80,7 @@ impl Scenario {
     }
 
     fn answer(&mut self, from: u128, entry: &Entry, mode: FetchMode, complete: bool) -> Option<Merged> {
-        let entry = if mode == FetchMode::Full { pack(entry) } else { pack_bare(entry) };
+        let entry = if mode == FetchMode::Full { pack(entry) } else { pack_without_values(entry) };
         let fetched = Fetched { operation: ID, entry, mode, complete, holding: None };
         self.outcome(|scenario| scenario.read.on_fetched(ID, scenario.now_ms, (MemberId(from), &fetched), &mut scenario.effects))
     }
@@ -122,7 +122,7 @@ fn version(n: u64, path: &str) -> Version {
 }
 
 fn holds(versions: &[(u64, &str)]) -> Entry {
-    Entry::new(versions.iter().map(|(n, path)| version(*n, path)).collect::<Vec<_>>(), Seen::new())
+    Entry::new(versions.iter().map(|(n, path)| version(*n, path)).collect::<Vec<_>>(), DotSet::new())
 }
 
 fn empty_entry() -> Entry {
@@ -140,9 +140,9 @@ fn one_owner_sends_values_and_the_others_dots() {
 
 #[test]
 fn digest_match_completes_the_read() {
-    let (mut scenario, merged) = scenario_with(1, &holds(&[(1, "")]), Seen::new());
+    let (mut scenario, merged) = scenario_with(1, &holds(&[(1, "")]), DotSet::new());
     assert!(merged.is_some() && scenario.hashes().is_empty(), "no other replica is needed");
-    let (mut scenario, merged) = scenario_with(2, &holds(&[(1, "")]), Seen::new());
+    let (mut scenario, merged) = scenario_with(2, &holds(&[(1, "")]), DotSet::new());
     assert!(merged.is_none());
     assert_eq!(scenario.hashes(), [(2, HASH)]);
     let merged = scenario.agree(2).expect("two of two");
@@ -153,7 +153,7 @@ fn digest_match_completes_the_read() {
 #[test]
 fn digest_mismatch_fetches_contexts_from_matching_replicas() {
     // Member 2 has deleted dot 5; member 3 still holds it.
-    let (mut scenario, _) = scenario_with(3, &holds(&[(1, "")]), Seen::new());
+    let (mut scenario, _) = scenario_with(3, &holds(&[(1, "")]), DotSet::new());
     assert_eq!(scenario.hashes(), [(2, HASH), (3, HASH)]);
     assert!(scenario.agree(2).is_none());
     assert!(scenario.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
@@ -165,7 +165,7 @@ fn digest_mismatch_fetches_contexts_from_matching_replicas() {
     assert_eq!(merged.behind, [MemberId(3)]);
 
     // Reverse order: the mismatch arrives before the match.
-    let (mut scenario, _) = scenario_with(3, &holds(&[(1, "")]), Seen::new());
+    let (mut scenario, _) = scenario_with(3, &holds(&[(1, "")]), DotSet::new());
     scenario.effects.sends.clear();
     assert!(scenario.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
     assert_eq!(scenario.hashes(), [(2, 0)]);
@@ -173,7 +173,7 @@ fn digest_mismatch_fetches_contexts_from_matching_replicas() {
 
 #[test]
 fn session_ahead_of_the_coordinator_disables_digest_reads() {
-    let must_see: Seen = [dot(2)].into_iter().collect();
+    let must_see: DotSet = [dot(2)].into_iter().collect();
     let (mut scenario, _) = scenario_with(2, &holds(&[(1, "")]), must_see.clone());
     assert_eq!(scenario.hashes(), [(2, 0)]);
     let (mut scenario, _) = scenario_with(2, &Entry::new(vec![version(1, "")], must_see.clone()), must_see);
@@ -192,7 +192,7 @@ fn slow_owners_are_queried_last_and_down_owners_skipped() {
 fn hedge_requests_values_if_none_have_arrived() {
     let mut scenario = scenario(2, targets(&[1], &[]));
     assert_eq!(scenario.queried(), [(2, FetchMode::Full), (3, FetchMode::Dots)]);
-    let mut late = scenario_of(1, targets(&[], &[]), Path::ROOT, Seen::new());
+    let mut late = scenario_of(1, targets(&[], &[]), Path::ROOT, DotSet::new());
     assert_eq!(late.queried(), [(1, FetchMode::Full)]);
     late.now_ms += 5;
     late.read.query_next_owner(ID, late.now_ms, &mut late.effects);
@@ -238,10 +238,10 @@ fn documents_siblings_and_paths_need_a_complete_owner() {
         (holds(&[(1, ""), (2, "")]), Path::ROOT),
         (holds(&[(1, "")]), path.clone()),
         (holds(&[(1, "a")]), path),
-        (Entry::new(vec![Version { kind: Kind::EmptyMap, ..version(1, "") }], Seen::new()), Path::ROOT),
-        (Entry::new(vec![Version { expiry_ms: 1_000, ..version(1, "") }], Seen::new()), Path::ROOT),
+        (Entry::new(vec![Version { kind: Kind::EmptyMap, ..version(1, "") }], DotSet::new()), Path::ROOT),
+        (Entry::new(vec![Version { expiry_ms: 1_000, ..version(1, "") }], DotSet::new()), Path::ROOT),
     ] {
-        let mut scenario = scenario_of(2, targets(&[1, 2, 3], &[]), path, Seen::new());
+        let mut scenario = scenario_of(2, targets(&[1, 2, 3], &[]), path, DotSet::new());
         assert!(scenario.full(4, &held).is_none() && scenario.full(5, &held).is_none(), "{held:?}");
         assert!(scenario.read.is_exhausted() && scenario.read.partial_result().is_none());
         assert_eq!(scenario.read.failure(), ReadFailure::Unsure { complete: 0, needed: 2 });
@@ -251,10 +251,10 @@ fn documents_siblings_and_paths_need_a_complete_owner() {
 #[test]
 fn absent_leaf_needs_r_complete_owners() {
     let path = Path::parse("b").expect("a path");
-    let mut scenario = scenario_of(2, targets(&[2, 3], &[]), path.clone(), Seen::new());
+    let mut scenario = scenario_of(2, targets(&[2, 3], &[]), path.clone(), DotSet::new());
     assert!(scenario.full(1, &holds(&[(1, "a")])).is_none() && scenario.full(4, &empty_entry()).is_none());
     assert!(scenario.full(5, &empty_entry()).is_none() && scenario.read.is_exhausted());
-    let mut enough = scenario_of(2, targets(&[3], &[]), path, Seen::new());
+    let mut enough = scenario_of(2, targets(&[3], &[]), path, DotSet::new());
     assert!(enough.full(1, &holds(&[(1, "a")])).is_none());
     assert!(enough.dots(2, &holds(&[(1, "a")])).is_some(), "two complete owners can confirm that the leaf is absent");
 }
@@ -269,10 +269,10 @@ fn incomplete_owner_counts_as_a_last_resort_and_is_repaired() {
     assert!(scenario.update_targets(&targets(&[3], &[])).is_some_and(|merged| {
         (merged.answered, merged.stood_in, merged.agreed) == (2, 1, 1) && merged.behind == [MemberId(2)]
     }));
-    let mut absent = scenario_of(2, targets(&[], &[]), Path::ROOT, Seen::new());
+    let mut absent = scenario_of(2, targets(&[], &[]), Path::ROOT, DotSet::new());
     assert!(absent.full(1, &empty_entry()).is_none() && absent.answer(2, &empty_entry(), FetchMode::Dots, false).is_none());
     assert!(absent.answer(3, &empty_entry(), FetchMode::Dots, false).is_none() && absent.read.is_exhausted());
-    let merged = scenario_of(2, targets(&[], &[]), Path::ROOT, Seen::new()).full(3, &empty_entry());
+    let merged = scenario_of(2, targets(&[], &[]), Path::ROOT, DotSet::new()).full(3, &empty_entry());
     assert!(merged.is_none(), "an unsolicited response does not count");
 }
 
@@ -301,7 +301,7 @@ fn incomplete_owner_counts_for_a_found_value_at_the_deadline() {
 fn value_expiring_during_a_read_needs_the_quorum_for_absence() {
     let expiring = || {
         let lives = Version { expiry_ms: 1_500, ..version(1, "") };
-        Entry::new(vec![lives], Seen::new())
+        Entry::new(vec![lives], DotSet::new())
     };
     for (wall_ms, is_found) in [(1_499, true), (1_500, false)] {
         let mut scenario = scenario(2, targets(&[2, 3], &[]));
@@ -332,7 +332,7 @@ fn session_read_queries_fallbacks() {
 #[test]
 fn session_read_with_all_owners_up_queries_fallbacks_only_for_unseen_dots() {
     let all = || ReadTargets { stand_ins: vec![MemberId(4), MemberId(5)], ..targets(&[], &[]) };
-    let must_see = || [dot(9)].into_iter().collect::<Seen>();
+    let must_see = || [dot(9)].into_iter().collect::<DotSet>();
     let mut scenario = scenario_of(2, all(), Path::ROOT, must_see());
     assert_eq!(scenario.queried_members(), [1, 2]);
     assert!(scenario.full(1, &empty_entry()).is_none() && scenario.dots(2, &empty_entry()).is_none());

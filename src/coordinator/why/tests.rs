@@ -1,5 +1,5 @@
 use super::*;
-use crate::vclock::{Seen, Timestamp, pack};
+use crate::vclock::{DotSet, Timestamp, pack};
 
 const ID: OperationId = OperationId(1);
 
@@ -14,7 +14,7 @@ fn version(n: u64, path: &str) -> Version {
 }
 
 fn holds(versions: &[Version], gone: &[u64]) -> Entry {
-    Entry::new(versions.to_vec(), gone.iter().map(|n| dot(*n)).collect::<Seen>())
+    Entry::new(versions.to_vec(), gone.iter().map(|n| dot(*n)).collect::<DotSet>())
 }
 
 /// Members 1 to 3 own the key; 4 and 5 are fallback nodes. Members without an entry are down.
@@ -27,7 +27,7 @@ fn report(path: &str, entries: [Option<Entry>; 5]) -> WhyReport {
         let Some(entry) = entry else { continue };
         assert!(!query.is_done());
         let hint_targets = if member.0 > 3 && !entry.is_empty() { vec![MemberId(1)] } else { Vec::new() };
-        let holding = Some(Box::new(Holding { context_intervals: 1, owed: hint_targets }));
+        let holding = Some(Box::new(ReplicaDiagnostics { context_intervals: 1, owed: hint_targets }));
         let fetched = Fetched { operation: ID, entry: pack(entry), mode: FetchMode::Explain, complete: true, holding };
         query.on_fetched(member, &fetched);
     }

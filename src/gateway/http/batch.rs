@@ -11,10 +11,10 @@ use super::representation::{require_plain_body, require_type};
 use super::routes::HandlerResult;
 use super::state::{AppState, unexpected_reply};
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
-use crate::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
 use crate::message::Request as PeerRequest;
 use crate::message::{Found, Get, Put, Reply, Value};
-use crate::vclock::Sealed;
+use crate::vclock::SignedContext;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
@@ -64,7 +64,7 @@ impl Outcome {
     }
 
     fn written(key: &[u8], context: &[u8]) -> Outcome {
-        Outcome { context: Some(Sealed::to_text(context)), ..Outcome::new(key, StatusCode::CREATED) }
+        Outcome { context: Some(SignedContext::to_text(context)), ..Outcome::new(key, StatusCode::CREATED) }
     }
 
     fn found(key: &[u8], found: &Found, lww: bool) -> Outcome {
@@ -79,7 +79,7 @@ impl Outcome {
             value: found.value.as_ref().map(ValueJson::new),
             conflicts: ConflictJson::all(&found.conflicts),
             hidden: lww.then_some(found.hidden),
-            context: Some(Sealed::to_text(&found.context)),
+            context: Some(SignedContext::to_text(&found.context)),
             ..Outcome::new(key, status)
         }
     }
@@ -104,21 +104,21 @@ pub(super) async fn get(State(state): State<AppState>, request: Request) -> Hand
             wants_context: true,
         })
     });
-    let mut budget = BATCH_ANSWER_BYTES_MAX;
+    let mut budget = BATCH_RESPONSE_BYTES_MAX;
     let to_outcome = |index: usize, result: Result<Reply, Problem>| match result {
         // The first value always fits, so that any key can be read in a batch of its own.
-        Ok(Reply::Found(found)) => match budget.checked_sub(response_bytes(&found).min(BATCH_ANSWER_BYTES_MAX)) {
+        Ok(Reply::Found(found)) => match budget.checked_sub(response_bytes(&found).min(BATCH_RESPONSE_BYTES_MAX)) {
             Some(remaining) => {
                 budget = remaining;
                 Outcome::found(&keys[index], &found, lww)
             }
             None => {
-                let detail = format!("the other values fill the response size limit of {BATCH_ANSWER_BYTES_MAX} bytes");
+                let detail = format!("the other values fill the response size limit of {BATCH_RESPONSE_BYTES_MAX} bytes");
                 Outcome::failed(&keys[index], &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
             }
         },
         Ok(Reply::Missing(missing)) => {
-            Outcome { context: Some(Sealed::to_text(&missing.context)), ..Outcome::new(&keys[index], StatusCode::NOT_FOUND) }
+            Outcome { context: Some(SignedContext::to_text(&missing.context)), ..Outcome::new(&keys[index], StatusCode::NOT_FOUND) }
         }
         Ok(_) => Outcome::failed(&keys[index], &unexpected_reply()),
         Err(problem) => Outcome::failed(&keys[index], &problem),

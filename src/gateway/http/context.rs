@@ -2,7 +2,7 @@
 
 use super::problem::{Kind, Problem};
 use crate::limits::HTTP_CONTEXT_CHARS_MAX;
-use crate::vclock::Sealed;
+use crate::vclock::SignedContext;
 use axum::http::header::HeaderName;
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ pub(super) fn request_context(headers: &HeaderMap) -> Result<Bytes, Problem> {
 
 /// Decodes a non-empty context from its text form.
 pub(super) fn parse_context(text: &str) -> Result<Bytes, Problem> {
-    match Sealed::from_text(text) {
+    match SignedContext::from_text(text) {
         Ok(context) if !context.is_empty() => Ok(context),
         Ok(_) => Err(Problem::new(Kind::BadContext, "the context is empty")),
         Err(error) => Err(Problem::new(Kind::BadContext, error.to_string())),
@@ -35,7 +35,7 @@ pub(super) fn parse_context(text: &str) -> Result<Bytes, Problem> {
 
 /// Adds a context to the response headers.
 pub(super) fn set_context_header(headers: &mut HeaderMap, context: &[u8]) {
-    let text = Sealed::to_text(context);
+    let text = SignedContext::to_text(context);
     if text.len() > HTTP_CONTEXT_CHARS_MAX {
         headers.insert(CONTEXT_LENGTH, text.len().into());
     } else if let Ok(value) = HeaderValue::try_from(text) {

@@ -3,7 +3,7 @@
 use super::{KeyJson, sync_text};
 use crate::message::{Ack, Receipt, RingTable, StoodIn};
 use crate::ring::MemberId;
-use crate::vclock::Sealed;
+use crate::vclock::SignedContext;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -37,6 +37,6 @@ pub fn receipt_json(key: &[u8], receipt: &Receipt, names: &Names) -> serde_json:
         "coordinator": names.get(receipt.coordinator.member),
         "written": receipt.dots.len(),
         "replaced": receipt.covered.len(),
-        "context": Sealed::to_text(&receipt.context),
+        "context": SignedContext::to_text(&receipt.context),
     })
 }

@@ -23,7 +23,7 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
         json!({
             "version": dot_text(explained, version.dot),
             "actor": format!("{:016x}", version.dot.actor.0), "counter": version.dot.counter,
-            "author": version.author.map(|author| name_text(explained, author)), "start": version.dot.start().0,
+            "author": version.author.map(|author| name_text(explained, author)), "start": version.dot.generation().0,
             "path": version.path, "kind": kind_text(version.kind), "bytes": version.bytes, "wall_ms": version.wall_ms,
             "expiry_ms": version.expiry_ms, "held_by": names(&version.held_by),
             "fate": match version.fate {
@@ -63,7 +63,7 @@ pub fn name_text(explained: &Explained, member: MemberId) -> String {
 pub fn dot_text(explained: &Explained, dot: Dot) -> String {
     let author = explained.versions.iter().find(|version| version.dot == dot).and_then(|version| version.author);
     let author = author.map_or_else(|| format!("{:08x}", dot.actor.0 >> 32), |author| name_text(explained, author));
-    format!("{author}:{}.{}", dot.start().0, dot.counter - dot.start().base())
+    format!("{author}:{}.{}", dot.generation().0, dot.counter - dot.generation().base())
 }
 
 /// A human-readable name for a version's kind.

@@ -240,7 +240,7 @@ impl Connection {
         let id = self.session.info.id;
         // Rejected commands add nothing to the pending replies.
         let buffered_bytes = if self.rejected.is_some() { self.input.len() } else { self.buffered_bytes };
-        if self.frontend.buffered_bytes() <= self.frontend.budget() || buffered_bytes <= limits::UNFINISHED_BYTES_SMALL {
+        if self.frontend.buffered_bytes() <= self.frontend.budget() || buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
             self.frontend.release_overdraft(id);
             return true;
         }

@@ -28,15 +28,15 @@ pub struct Bounds {
 impl Bounds {
     /// Limits for a client that has authenticated or needs no token.
     pub const CLIENT: Bounds = Bounds {
-        args: limits::RESP_WORDS_MAX,
+        args: limits::RESP_ARGS_MAX,
         arg_bytes: limits::VALUE_BYTES_MAX,
         command_bytes: limits::RESP_COMMAND_BYTES_MAX,
         discards: true,
     };
     /// Limits before authentication.
     pub const UNAUTHENTICATED: Bounds = Bounds {
-        args: limits::RESP_WORDS_BEFORE_AUTH_MAX,
-        arg_bytes: limits::RESP_WORD_BYTES_BEFORE_AUTH_MAX,
+        args: limits::RESP_ARGS_BEFORE_AUTH_MAX,
+        arg_bytes: limits::RESP_ARG_BYTES_BEFORE_AUTH_MAX,
         command_bytes: limits::RESP_LINE_BYTES_MAX,
         discards: false,
     };
@@ -136,7 +136,7 @@ impl Framing {
         match error {
             FramingError::Words { .. } => {
                 let count = length(inbox, &error)?.and_then(|(count, _)| usize::try_from(count).ok());
-                self.args_left = count.filter(|count| *count <= limits::RESP_DISCARD_WORDS_MAX).ok_or_else(|| error.clone())?;
+                self.args_left = count.filter(|count| *count <= limits::RESP_DISCARD_ARGS_MAX).ok_or_else(|| error.clone())?;
             }
             // `discard_arg` parses the offending length again, and fails if it is malformed.
             FramingError::WordBytes { .. } | FramingError::CommandBytes { .. } => {}
@@ -151,7 +151,7 @@ impl Framing {
     /// Discards one argument as it arrives. Returns false until it is complete.
     fn discard_arg(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<bool, FramingError> {
         let Some(remaining) = self.arg else {
-            let Some((bytes, next)) = arg_header(inbox, limits::RESP_DISCARD_WORD_BYTES_MAX, bounds)? else { return Ok(false) };
+            let Some((bytes, next)) = arg_header(inbox, limits::RESP_DISCARD_ARG_BYTES_MAX, bounds)? else { return Ok(false) };
             inbox.advance(next);
             self.arg = Some(bytes);
             return self.discard_arg(inbox, bounds);
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn declared_lengths_are_validated_without_allocating() {
-        let most = limits::RESP_WORDS_MAX;
+        let most = limits::RESP_ARGS_MAX;
         for header in ["*2147483647\r\n", "*131073\r\n", "*x\r\n", "*9999999999999999999999999999999\r\n", "*\r\n"] {
             assert_eq!(parse(header.as_bytes()), Err(FramingError::Words { most }), "{header}");
         }

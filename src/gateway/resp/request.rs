@@ -109,7 +109,7 @@ pub(super) async fn for_each_concurrent<F: Future>(
     let mut futures = futures.enumerate();
     let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
     loop {
-        let capacity = limits::RESP_KEYS_AT_ONCE - running.len();
+        let capacity = limits::RESP_CONCURRENT_KEYS - running.len();
         running.extend(futures.by_ref().take(capacity).map(|(index, future)| (index, Box::pin(future))));
         if running.is_empty() {
             return;
@@ -161,7 +161,7 @@ mod tests {
         })
         .await;
         assert!(completed.iter().all(|completed| *completed));
-        assert!(peak.get() <= limits::RESP_KEYS_AT_ONCE && peak.get() > 1, "{}", peak.get());
+        assert!(peak.get() <= limits::RESP_CONCURRENT_KEYS && peak.get() > 1, "{}", peak.get());
     }
 
     #[tokio::test]

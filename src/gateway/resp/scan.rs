@@ -9,7 +9,7 @@ use super::request::{boxed, error, for_each_concurrent};
 use super::response::Response;
 use super::session::syntax_error;
 use super::strings::{parse_integer, response_too_large};
-use crate::limits::{RESP_ANSWER_BYTES_MAX, RESP_COUNTED_KEYS_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{List, Listed, Quorum, Reply, Request};
 use bytes::Bytes;
 use std::rc::Rc;
@@ -117,7 +117,7 @@ pub(super) fn keys(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
                 bytes += key.len() + size_of::<Response>();
                 keys.push(Response::Bulk(key));
             }
-            if bytes > RESP_ANSWER_BYTES_MAX {
+            if bytes > RESP_RESPONSE_BYTES_MAX {
                 return Err(response_too_large("use SCAN"));
             }
             if !page.more {

@@ -43,12 +43,12 @@ pub(super) fn mget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
                 }
                 Err(error) => failure = Some(error),
             }
-            failure.is_none() && bytes <= limits::RESP_ANSWER_BYTES_MAX
+            failure.is_none() && bytes <= limits::RESP_RESPONSE_BYTES_MAX
         })
         .await;
         match failure {
             Some(error) => Err(error),
-            None if bytes > limits::RESP_ANSWER_BYTES_MAX => Err(response_too_large("ask for fewer keys at a time")),
+            None if bytes > limits::RESP_RESPONSE_BYTES_MAX => Err(response_too_large("ask for fewer keys at a time")),
             None => Ok(Response::Array(values)),
         }
     })
@@ -56,7 +56,7 @@ pub(super) fn mget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// The error for a response that is too large to buffer.
 pub(super) fn response_too_large(advice: &str) -> Response {
-    Response::error(format!("ERR the response exceeds {} bytes: {advice}", limits::RESP_ANSWER_BYTES_MAX))
+    Response::error(format!("ERR the response exceeds {} bytes: {advice}", limits::RESP_RESPONSE_BYTES_MAX))
 }
 
 /// `SET key value [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.

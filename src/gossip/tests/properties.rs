@@ -2,7 +2,7 @@
 
 use crate::gossip::testing::record;
 use crate::gossip::{MemberState, View};
-use crate::message::{EndedActor, MemberRecord, Rank};
+use crate::message::{MemberRecord, Rank, RetiredActor};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Generation};
 use proptest::collection::vec;
@@ -28,7 +28,8 @@ fn any_update() -> impl Strategy<Value = Update> {
     (1..=MEMBERS, rank, state, 0..3_u8).prop_map(|(member, rank, state, kind)| match kind {
         0 => Update::Claim(member, state, rank),
         _ => {
-            let ended = (0..rank.actors).map(|actor| EndedActor { actor: Actor(u64::from(actor)), last: Generation(1) }).collect();
+            let ended =
+                (0..rank.actors).map(|actor| RetiredActor { actor: Actor(u64::from(actor)), last: Generation(1) }).collect();
             // Two processes with the same identity may publish different records at one rank.
             let address = format!("twin {kind}");
             Update::Record(MemberRecord { ended, address, ..record(member, rank.start.0, rank.incarnation) })

@@ -2,7 +2,7 @@
 
 use crate::gossip::testing::{Net, record};
 use crate::gossip::{Event, MemberState};
-use crate::message::{EndedActor, Gossip, MemberRecord, News};
+use crate::message::{Gossip, MemberRecord, MemberUpdate, RetiredActor};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Generation};
 
@@ -65,7 +65,7 @@ fn a_suspicion_is_refuted_by_a_higher_incarnation_in_time() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
     let rank = net.swim(3).own_record().rank();
-    let suspect = News::Suspect { member: MemberId(3), rank, from: MemberId(9) };
+    let suspect = MemberUpdate::Suspect { member: MemberId(3), rank, from: MemberId(9) };
     net.drive(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
     assert_eq!(net.swim(1).view().state(MemberId(3)).map(|state| state.0), Some(MemberState::Suspect));
     assert!(!net.is_dead_to(3, 1), "suspected is not dead");
@@ -83,7 +83,7 @@ fn paused_peer_drops_its_suspicions() {
         net.run(2 * SECOND);
         // Pause peer 1 while it has a suspicion and is waiting for a response.
         let rank = net.swim(3).own_record().rank();
-        let suspect = News::Suspect { member: MemberId(3), rank, from: MemberId(1) };
+        let suspect = MemberUpdate::Suspect { member: MemberId(3), rank, from: MemberId(1) };
         net.blocked.insert((1, 3));
         net.drive(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
         net.paused.insert(1, net.now_ms + pause);
@@ -109,7 +109,7 @@ fn pause_causes_false_positives_without_local_health() {
     net.run(2 * SECOND);
     // Nothing arrives during the pause, and timers fire before messages on resume.
     let rank = net.swim(2).own_record().rank();
-    let suspect = News::Suspect { member: MemberId(2), rank, from: MemberId(1) };
+    let suspect = MemberUpdate::Suspect { member: MemberId(2), rank, from: MemberId(1) };
     net.drive(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
     net.in_flight.clear();
     net.now_ms += 60 * SECOND;
@@ -189,7 +189,7 @@ fn new_actor_supersedes_the_old_one_regardless_of_generation() {
         net.start_peer(fresh, 5);
         net.link_all(4);
         net.run(5 * SECOND);
-        let ended = vec![EndedActor { actor: Actor(1_004), last: Generation(9) }];
+        let ended = vec![RetiredActor { actor: Actor(1_004), last: Generation(9) }];
         for at in [1, 2, 3, 5] {
             let record = net.swim(at).view().record(MemberId(4)).expect("the record has propagated");
             assert_eq!((record.actor, record.start, &record.ended), (Actor(7), Generation(generation), &ended));

@@ -6,7 +6,7 @@ use super::membership::QUARANTINE;
 use crate::peer::NodeIdentity;
 use crate::ring::MemberId;
 use crate::storage::Store;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 
 /// The result of validating a peer's handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,7 +26,7 @@ pub enum HandshakeVerdict {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::peer) struct KnownGeneration {
     pub actor: Actor,
-    pub start: Start,
+    pub start: Generation,
     /// `None` if the link came up without a call to `Peer::accept_handshake`.
     pub(super) nonce: Option<u64>,
 }
@@ -77,7 +77,7 @@ impl Cluster {
         let record = self.gossip.record(other.member);
         let recorded = record.map(|record| KnownGeneration { actor: record.actor, start: record.start, nonce: Some(record.nonce) });
         let known = [self.generations.get(&other.member).copied(), recorded].into_iter().flatten();
-        let ended = record.and_then(|record| record.ended_at(other.actor)).map(|last| {
+        let ended = record.and_then(|record| record.retired_at(other.actor)).map(|last| {
             format!(
                 "member {} uses actor {}, which was retired at generation {}: this is an old copy of its data directory; stop it \
                  and start the peer from its newest data directory",
@@ -95,7 +95,7 @@ impl Cluster {
     }
 
     /// See [`Peer::newest_generation`](crate::peer::Peer::newest_generation).
-    pub fn newest_generation(&self, member: MemberId) -> Option<Start> {
+    pub fn newest_generation(&self, member: MemberId) -> Option<Generation> {
         let generations = self.generations.get(&member).map(|generations| generations.start);
         generations.max(self.gossip.record(member).map(|record| record.start))
     }

@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::coordinator::{RankedOwners, Responsiveness};
 use crate::hedging::{Budget, Latency};
-use crate::limits::{SLOW_MS_MAX, SLOW_MS_MIN, SLOW_TRY_MS};
+use crate::limits::{SLOW_MS_MAX, SLOW_MS_MIN, SLOW_PROBE_INTERVAL_MS};
 use crate::message::OperationId;
 use crate::peer::CHECK_MS;
 use crate::ring::{MemberId, PartitionId};
@@ -92,7 +92,7 @@ impl LatencyTracker {
     pub fn record_forward(&mut self, member: MemberId, took_ms: u64, is_answered: bool) {
         let forwards = &mut self.members.entry(member).or_default().forwards;
         if is_answered || took_ms >= forwards.hedge_ms() {
-            forwards.note(took_ms);
+            forwards.record(took_ms);
         }
     }
 
@@ -101,7 +101,7 @@ impl LatencyTracker {
         let member = self.members.entry(from).or_default();
         member.read_pending_since = None;
         match took_ms {
-            Some(ms) => member.latency.note(ms),
+            Some(ms) => member.latency.record(ms),
             // A fast response to a probe clears the member's latency history.
             None if id == OperationId(0) && now_ms < member.probed_ms + SLOW_MS_MIN => member.latency = Latency::default(),
             None => {}
@@ -119,7 +119,7 @@ impl LatencyTracker {
         if !self.is_on {
             return late_ms;
         }
-        self.budget.earn();
+        self.budget.deposit();
         let due = |member: &MemberId| self.hedge_at(now_ms, self.members.get(member).map(|known| &known.latency));
         members.iter().map(due).min().unwrap_or(late_ms)
     }
@@ -136,7 +136,7 @@ impl LatencyTracker {
         if let Some(known) = self.members.get_mut(&member)
             && waited_ms >= known.latency.hedge_ms()
         {
-            known.latency.note(waited_ms);
+            known.latency.record(waited_ms);
         }
     }
 
@@ -148,7 +148,7 @@ impl LatencyTracker {
     /// Rate-limits probes of a slow member: true at most once per `SLOW_TRY_MS`.
     pub fn take_probe(&mut self, member: MemberId, now_ms: u64) -> bool {
         let Some(known) = self.members.get_mut(&member) else { return false };
-        let is_due = now_ms >= known.probed_ms + SLOW_TRY_MS;
+        let is_due = now_ms >= known.probed_ms + SLOW_PROBE_INTERVAL_MS;
         if is_due {
             known.probed_ms = now_ms;
         }
@@ -194,7 +194,7 @@ impl LatencyTracker {
     /// Credits the hedging budget for one read. Returns false if hedging is disabled.
     pub fn credit_read(&mut self) -> bool {
         if self.is_on {
-            self.budget.earn();
+            self.budget.deposit();
         }
         self.is_on
     }

@@ -1,13 +1,13 @@
 //! Runs SWIM gossip over the peer's links, and derives from both which members are reachable.
 
 use super::Cluster;
-use crate::gossip::{Event, MemberState, Moment, Outcome, Pace, Swim, View};
+use crate::gossip::{ClockReading, Event, GossipConfig, GossipOutput, MemberState, Swim, View};
 use crate::limits::ENDED_ACTORS_MAX;
-use crate::message::{EndedActor, GossipStatus, MemberRecord, MemberView, Message, Position, Rank, ViewState};
+use crate::message::{GossipStatus, Lsn, MemberRecord, MemberView, Message, Rank, RetiredActor, ViewState};
 use crate::peer::{Now, Output, PeerConfig};
 use crate::ring::MemberId;
 use crate::storage::Store;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use smallvec::smallvec;
@@ -33,14 +33,14 @@ impl Liveness {
             member: store.member(),
             actor: store.actor(),
             ended: retired_actors(store),
-            start: store.start(),
+            start: store.generation(),
             nonce: rng.next_u64(),
             incarnation: 0,
             name: config.name.clone(),
             address: config.address.clone(),
             incomplete: 0,
         };
-        let swim = Swim::new(record, Pace::default(), rng.next_u64());
+        let swim = Swim::new(record, GossipConfig::default(), rng.next_u64());
         let local = store.members().find(|record| record.member == store.member());
         let former = local.map(|record| record.address.clone()).filter(|address| *address != config.address);
         Liveness { swim, reachable: BTreeSet::new(), former }
@@ -78,13 +78,13 @@ impl Liveness {
 }
 
 /// This member's former actors, as recorded in the store: those learned through gossip and those it retired itself.
-fn retired_actors(store: &Store) -> Vec<EndedActor> {
+fn retired_actors(store: &Store) -> Vec<RetiredActor> {
     let mut ended =
         store.members().find(|record| record.member == store.member()).map_or(Vec::new(), |record| record.ended.clone());
     for (actor, fence) in store.fences() {
-        let is_own = fence.member == store.member() && fence.below == Start(u32::MAX) && actor != store.actor();
+        let is_own = fence.member == store.member() && fence.below == Generation(u32::MAX) && actor != store.actor();
         if is_own && ended.len() < ENDED_ACTORS_MAX && ended.iter().all(|known| known.actor != actor) {
-            ended.push(EndedActor { actor, last: store.newest_start_of(actor).unwrap_or(Start(0)) });
+            ended.push(RetiredActor { actor, last: store.newest_generation_of(actor).unwrap_or(Generation(0)) });
         }
     }
     ended.retain(|known| known.actor != store.actor());
@@ -92,8 +92,8 @@ fn retired_actors(store: &Store) -> Vec<EndedActor> {
     ended
 }
 
-fn moment(now: Now) -> Moment {
-    Moment { monotonic_ms: now.monotonic_ms, wall_ms: now.wall_ms }
+fn moment(now: Now) -> ClockReading {
+    ClockReading { monotonic_ms: now.monotonic_ms, wall_ms: now.wall_ms }
 }
 
 impl Cluster {
@@ -126,14 +126,14 @@ impl Cluster {
 
     /// See [`Peer::clock_skew_warning`](crate::peer::Peer::clock_skew_warning).
     pub fn clock_skew_warning(&self, now: Now) -> Option<String> {
-        self.gossip.swim.clock_trouble(moment(now))
+        self.gossip.swim.clock_skew_warning(moment(now))
     }
 
     /// True if the wall clock is safe for dropping expired data: it is close to the measured clocks of other members, or there are
     /// no others.
     pub fn is_clock_trusted(&self, now: Now) -> bool {
         let is_alone = self.members().len() <= 1;
-        self.clock_skew_warning(now).is_none() && (is_alone || self.gossip.swim.is_clock_right(moment(now)))
+        self.clock_skew_warning(now).is_none() && (is_alone || self.gossip.swim.is_clock_in_sync(moment(now)))
     }
 
     /// Initializes gossip with the member list and the persisted member records.
@@ -141,7 +141,7 @@ impl Cluster {
         let members: Vec<MemberId> = self.members().iter().map(|founder| founder.member).collect();
         self.gossip.swim.set_members(moment(now), members);
         for record in store.members().filter(|record| record.member != self.me) {
-            self.gossip.swim.remember(moment(now), record);
+            self.gossip.swim.restore_record(moment(now), record);
         }
     }
 
@@ -157,7 +157,7 @@ impl Cluster {
                     MemberState::Dead => ViewState::Dead,
                 },
                 since_ms: now.monotonic_ms.saturating_sub(swim.since_ms(member)),
-                start: rank.start.max(swim.view().record(member).map_or(Start(0), |record| record.start)),
+                start: rank.start.max(swim.view().record(member).map_or(Generation(0), |record| record.start)),
                 incarnation: rank.incarnation,
                 incomplete: swim.view().record(member).map_or(0, |record| record.incomplete),
                 wall_offset_ms: swim.wall_offset_ms(member, now),
@@ -166,7 +166,7 @@ impl Cluster {
         GossipStatus {
             incarnation: swim.own_record().incarnation,
             local_health: swim.local_health(),
-            clock_trouble: swim.clock_trouble(now),
+            clock_trouble: swim.clock_skew_warning(now),
             others: self.members().iter().map(|founder| founder.member).filter(|member| *member != self.me).map(view).collect(),
         }
     }
@@ -177,20 +177,20 @@ impl Cluster {
         now: Now,
         store: &mut Store,
         outbox: &mut Vec<Output>,
-        input: impl FnOnce(&mut Swim, Moment, &mut Outcome),
+        input: impl FnOnce(&mut Swim, ClockReading, &mut GossipOutput),
     ) -> Vec<Event> {
-        let mut out = Outcome::default();
+        let mut out = GossipOutput::default();
         input(&mut self.gossip.swim, moment(now), &mut out);
         for (to, message) in out.sends {
-            outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(message)), after: Position(0) });
+            outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(message)), after: Lsn(0) });
         }
         // This peer's own address is persisted along with the first record learned from others.
         if !out.learnt.is_empty() {
-            store.remember_member(self.gossip.swim.own_record());
+            store.store_member(self.gossip.swim.own_record());
         }
         for member in out.learnt {
             if let Some(record) = self.gossip.swim.view().record(member) {
-                store.remember_member(record);
+                store.store_member(record);
             }
         }
         out.events

@@ -4,7 +4,7 @@ use super::handshake::KnownGeneration;
 use super::{Cluster, Link};
 use crate::ring::{ClusterId, Founder, MemberId, Placement};
 use crate::storage::Store;
-use crate::vclock::{Actor, SealKey, SealKeys, Start};
+use crate::vclock::{Actor, Generation, SigningKey, SigningKeys};
 
 /// Operator advice for when the newest data directory is lost.
 pub(super) const QUARANTINE: &str = "if that is lost, run `henge serve --quarantine` once with its usual flags";
@@ -17,11 +17,11 @@ pub struct NodeIdentity {
     /// The actor under which its store writes.
     pub actor: Actor,
     /// Its generation.
-    pub start: Start,
+    pub start: Generation,
     /// The previous generation recorded in its data directory, or 0 for a new directory.
-    pub previous: Start,
+    pub previous: Generation,
     /// The recorded generations before `previous`, newest first.
-    pub earlier: Vec<Start>,
+    pub earlier: Vec<Generation>,
     /// Random value drawn at startup, which distinguishes two processes with the same generation.
     pub nonce: u64,
     /// Its cluster, if it has been formed.
@@ -35,7 +35,7 @@ pub struct NodeIdentity {
 impl NodeIdentity {
     /// True if `generation`, an earlier generation of this member, is missing from the data directory's history, which makes the
     /// directory a stale copy. The history is bounded, so the result is false for generations before its oldest entry.
-    pub fn lacks(&self, generation: Start) -> bool {
+    pub fn lacks(&self, generation: Generation) -> bool {
         let mut past = [self.previous].into_iter().chain(self.earlier.iter().copied());
         let oldest = self.earlier.last().map_or(self.previous, |last| *last);
         oldest < generation && generation < self.start && past.all(|known| known != generation)
@@ -45,12 +45,12 @@ impl NodeIdentity {
 impl Cluster {
     /// See [`Peer::identity`](crate::peer::Peer::identity).
     pub fn identity(&self, store: &Store) -> NodeIdentity {
-        let mut past = store.past_starts();
+        let mut past = store.past_generations();
         NodeIdentity {
             member: self.me,
             actor: store.actor(),
-            start: store.start(),
-            previous: past.next().unwrap_or(Start(0)),
+            start: store.generation(),
+            previous: past.next().unwrap_or(Generation(0)),
             earlier: past.collect(),
             nonce: self.gossip.nonce(),
             cluster: self.placement.as_ref().map(Placement::cluster),
@@ -109,14 +109,14 @@ impl Cluster {
         let fenced = store.fence(other.actor).filter(|below| *below > other.start || other.lacks(*below));
         if let Some(below) = fenced {
             let has_ended =
-                if below == Start(u32::MAX) { "its actor has been retired" } else { "newer generations have been seen" };
+                if below == Generation(u32::MAX) { "its actor has been retired" } else { "newer generations have been seen" };
             return Some(format!(
                 "{} at {} was last started as generation {}, and {has_ended}: this is an old copy of its data directory; stop it \
                  and start the peer from its newest data directory; {QUARANTINE}",
                 other.name, other.address, other.previous.0
             ));
         }
-        let seen = store.newest_start_of(other.actor)?;
+        let seen = store.newest_generation_of(other.actor)?;
         (seen > other.start || other.lacks(seen)).then(|| {
             format!(
                 "{} at {} has no record of its generation {}, whose writes have been seen (its previous generation was {}): this \
@@ -132,7 +132,7 @@ impl Cluster {
     }
 
     /// False if the member is linked with a newer generation.
-    pub fn is_current(&self, from: MemberId, generation: Start) -> bool {
+    pub fn is_current(&self, from: MemberId, generation: Generation) -> bool {
         self.links.get(&from).is_none_or(|known| generation >= known.start)
     }
 
@@ -142,9 +142,9 @@ impl Cluster {
         founder.map_or_else(|| format!("member {member:?}"), |founder| format!("{} at {address}", founder.name))
     }
 
-    pub fn seal_keys(&self) -> SealKeys {
+    pub fn seal_keys(&self) -> SigningKeys {
         let secret = self.placement.as_ref().map(|placement| *placement.secret()).unwrap_or_default();
-        SealKeys { newest: SealKey { number: 0, secret }, previous: None }
+        SigningKeys { newest: SigningKey { number: 0, secret }, previous: None }
     }
 
     /// True if a link or a gossip record shows that a member currently writes as this actor.

@@ -11,7 +11,7 @@ mod tests;
 use super::PeerConfig;
 use crate::ring::{MemberId, Placement};
 use crate::storage::Store;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use handshake::KnownGeneration;
 use liveness::Liveness;
 use ownership::Owners;
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Link {
     pub actor: Actor,
-    pub start: Start,
+    pub start: Generation,
 }
 
 /// Membership, ownership and reachability, as known to this peer.

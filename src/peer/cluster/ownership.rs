@@ -77,7 +77,7 @@ impl Cluster {
         let placement = self.placement.as_ref();
         let all = placement
             .into_iter()
-            .flat_map(move |placement| placement.stand_ins(partition).iter().map(move |member| placement.member(*member).member));
+            .flat_map(move |placement| placement.fallbacks(partition).iter().map(move |member| placement.member(*member).member));
         all.filter(|member| self.is_live(*member))
     }
 

@@ -1,7 +1,7 @@
 //! Write acks. Within a batch, compatible acks for the same coordinator are coalesced into one message.
 
 use super::Outgoing;
-use crate::message::{Applied, Message, Position};
+use crate::message::{Applied, Lsn, Message};
 use crate::peer::Output;
 use crate::ring::MemberId;
 use smallvec::smallvec;
@@ -12,7 +12,7 @@ pub(in crate::peer) struct PendingAck {
     to: MemberId,
     applied: Applied,
     /// The LSN that must be durable before it is sent.
-    after: Position,
+    after: Lsn,
     /// Whether it can be coalesced: it has no per-write payload and waits for no forced sync.
     can_coalesce: bool,
 }
@@ -20,7 +20,7 @@ pub(in crate::peer) struct PendingAck {
 impl Outgoing {
     /// Queues the response to one write, for sending once the WAL is durable up to `after`.
     #[inline]
-    pub fn queue_ack(&mut self, to: MemberId, applied: Applied, after: Position, can_coalesce: bool) {
+    pub fn queue_ack(&mut self, to: MemberId, applied: Applied, after: Lsn, can_coalesce: bool) {
         // Coalesce only with the latest ack, so that two responses to one operation stay in order.
         match self.acks.iter_mut().rfind(|last| last.to == to) {
             Some(last) if can_coalesce && last.can_coalesce && last.applied.complete == applied.complete => {

@@ -1,6 +1,6 @@
 //! The loopback queue, which carries messages between a coordinator and its local replica.
 
-use crate::message::{Message, Position};
+use crate::message::{Lsn, Message};
 use std::collections::VecDeque;
 
 /// Pending loopback messages.
@@ -9,7 +9,7 @@ pub(in crate::peer) struct Loopback {
     /// Messages to handle, in order, before the step ends.
     ready: VecDeque<Message>,
     /// Acks and read responses waiting for their LSN to become durable.
-    held: VecDeque<(Position, Message)>,
+    held: VecDeque<(Lsn, Message)>,
 }
 
 impl Loopback {
@@ -22,12 +22,12 @@ impl Loopback {
         self.ready.is_empty()
     }
 
-    pub fn hold(&mut self, message: Message, after: Position) {
+    pub fn hold(&mut self, message: Message, after: Lsn) {
         let index = self.held.partition_point(|held| held.0 <= after);
         self.held.insert(index, (after, message));
     }
 
-    pub fn release(&mut self, durable: Position) {
+    pub fn release(&mut self, durable: Lsn) {
         while self.held.front().is_some_and(|held| held.0 <= durable) {
             self.ready.extend(self.held.pop_front().map(|held| held.1));
         }

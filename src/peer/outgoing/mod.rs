@@ -7,7 +7,7 @@ use super::Output;
 use super::cluster::Cluster;
 use super::cluster::latency::LatencyTracker;
 use crate::coordinator::Effects;
-use crate::message::{Message, OperationId, Position, Request};
+use crate::message::{Lsn, Message, OperationId, Request};
 use acks::PendingAck;
 use loopback::Loopback;
 
@@ -72,7 +72,7 @@ impl Outgoing {
                     None => {}
                 }
             }
-            outbox.push(Output::Send { to, message, after: Position(0) });
+            outbox.push(Output::Send { to, message, after: Lsn(0) });
         }
     }
 }

@@ -9,20 +9,20 @@
 //! link may not have been detected yet.
 
 use super::AntiEntropy;
-use crate::anti_entropy::{Gap, find_open_gaps};
+use crate::anti_entropy::{ClockGap, find_open_gaps};
 use crate::broken::mutant;
-use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Message, Position};
+use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Lsn, Message};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::{Now, Output};
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The fence bound of an ended actor, which includes all of its generations.
-const ENDED: Start = Start(u32::MAX);
+const ENDED: Generation = Generation(u32::MAX);
 /// Placeholder member id for an orphaned actor.
 const NO_MEMBER: MemberId = MemberId(0);
 
@@ -32,7 +32,7 @@ impl AntiEntropy {
         if self.gap_sealing.is_due(cx.now.monotonic_ms) {
             self.find_gaps(cx, replica);
         }
-        self.gap_sealing.ask(cx.now.monotonic_ms, cx.outgoing.effects());
+        self.gap_sealing.send_fence_requests(cx.now.monotonic_ms, cx.outgoing.effects());
         cx.flush_effects();
         self.seal_pulled_gaps(cx, replica);
     }
@@ -46,7 +46,7 @@ impl AntiEntropy {
         let reported = reported_ended_actors(cx.cluster, replica);
         let ended = self.ended_actors(cx.cluster, replica);
         let mut candidates = BTreeSet::new();
-        let mut open: BTreeMap<Gap, BTreeSet<PartitionId>> = BTreeMap::new();
+        let mut open: BTreeMap<ClockGap, BTreeSet<PartitionId>> = BTreeMap::new();
         let mut later = None;
         for partition in cx.cluster.partitions() {
             let Some(rank) = cx
@@ -66,7 +66,7 @@ impl AntiEntropy {
             if gaps.is_empty() && orphans.is_empty() {
                 continue;
             }
-            if !self.gap_sealing.may_care(cx.now.monotonic_ms, rank) {
+            if !self.gap_sealing.may_seal(cx.now.monotonic_ms, rank) {
                 later = later.max(Some(rank));
                 continue;
             }
@@ -76,14 +76,14 @@ impl AntiEntropy {
             }
         }
         if let Some(rank) = later {
-            self.gap_sealing.look_for_rank(rank);
+            self.gap_sealing.schedule_check_for_rank(rank);
         }
         if !open.is_empty() {
             let operation = cx.next_operation_id();
             self.gap_sealing.begin(cx.now.monotonic_ms, operation, open, &members);
         }
         let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != cx.cluster.me()).collect();
-        for (to, actor) in self.orphans.look_into(&candidates, &others) {
+        for (to, actor) in self.orphans.track(&candidates, &others) {
             cx.outgoing.effects().send(to, Message::ActorAsk(ActorAsk { actor }));
         }
     }
@@ -99,17 +99,17 @@ impl AntiEntropy {
     /// Records that a member does not use an actor. Once all members have denied it, the actor has ended.
     pub fn on_actor_denial(&mut self, now: Now, from: MemberId, denial: ActorDenial) {
         if self.orphans.on_denial(from, denial.actor) {
-            self.gap_sealing.look_again(now.monotonic_ms);
+            self.gap_sealing.schedule_check(now.monotonic_ms);
         }
     }
 
     /// Records a member's fence. Once all members have fenced, schedules a pull from every other owner.
     pub fn on_fence_promise(&mut self, cx: &Cx<'_>, replica: &mut Replica, from: MemberId, promise: &FencePromise) {
-        let partitions = self.gap_sealing.on_promise(cx.now.monotonic_ms, from, promise);
+        let partitions = self.gap_sealing.on_fence_ack(cx.now.monotonic_ms, from, promise);
         for partition in partitions {
             let others: Vec<MemberId> =
                 cx.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != cx.cluster.me()).collect();
-            let tickets = others.into_iter().map(|other| (other, self.rounds.want(partition, other))).collect();
+            let tickets = others.into_iter().map(|other| (other, self.rounds.request(partition, other))).collect();
             self.gap_sealing.wait_for(partition, tickets);
         }
         self.seal_pulled_gaps(cx, replica);
@@ -118,10 +118,10 @@ impl AntiEntropy {
     /// Seals the gaps whose pulls have finished. No replica can hold their missing dots, so they are added to the partition clock.
     pub(super) fn seal_pulled_gaps(&mut self, cx: &Cx<'_>, replica: &mut Replica) {
         let rounds = &self.rounds;
-        let closed = self.gap_sealing.take_closed(cx.now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
+        let closed = self.gap_sealing.take_sealed(cx.now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
         for (partition, seen) in closed {
             if cx.cluster.owners_of(partition).contains(&cx.cluster.me()) && replica.store().is_complete(partition) {
-                replica.store_mut().take_clock(partition, &seen);
+                replica.store_mut().merge_clock(partition, &seen);
             }
         }
     }
@@ -138,7 +138,7 @@ impl AntiEntropy {
 }
 
 /// Whether a message comes from a fenced generation.
-pub(in crate::peer) fn is_fenced(cluster: &Cluster, replica: &Replica, from: MemberId, generation: Start) -> bool {
+pub(in crate::peer) fn is_fenced(cluster: &Cluster, replica: &Replica, from: MemberId, generation: Generation) -> bool {
     mutant!(NoFence, return false);
     let store = replica.store();
     match cluster.links().get(&from) {
@@ -161,7 +161,7 @@ fn reported_ended_actors(cluster: &Cluster, replica: &Replica) -> BTreeMap<Actor
 }
 
 /// The open gaps of a partition. Requires: all members are live, and so linked.
-fn open_gaps(cluster: &Cluster, replica: &Replica, partition: PartitionId, ended: &BTreeMap<Actor, MemberId>) -> Vec<Gap> {
+fn open_gaps(cluster: &Cluster, replica: &Replica, partition: PartitionId, ended: &BTreeMap<Actor, MemberId>) -> Vec<ClockGap> {
     find_open_gaps(replica.store(), partition, |actor| gap_of(cluster, replica, actor, ended))
 }
 
@@ -175,21 +175,21 @@ fn orphan_candidates(
 ) -> Vec<Actor> {
     let gap = |actor| {
         let is_known = gap_of(cluster, replica, actor, reported).is_some() || cluster.is_active_actor(actor);
-        (!is_known).then_some(Gap { actor, member: NO_MEMBER, below: ENDED })
+        (!is_known).then_some(ClockGap { actor, member: NO_MEMBER, below: ENDED })
     };
     find_open_gaps(replica.store(), partition, gap).into_iter().map(|gap| gap.actor).collect()
 }
 
 /// The range of an actor's generations known to be over. `None` for an actor that has no link and is not known to have ended:
 /// it may be the new actor of a member whose old link still appears to be up.
-fn gap_of(cluster: &Cluster, replica: &Replica, actor: Actor, ended: &BTreeMap<Actor, MemberId>) -> Option<Gap> {
+fn gap_of(cluster: &Cluster, replica: &Replica, actor: Actor, ended: &BTreeMap<Actor, MemberId>) -> Option<ClockGap> {
     let store = replica.store();
     if actor == store.actor() {
-        return Some(Gap { actor, member: cluster.me(), below: store.start() });
+        return Some(ClockGap { actor, member: cluster.me(), below: store.generation() });
     }
     match cluster.links().iter().find(|(_, link)| link.actor == actor) {
-        Some((member, link)) => Some(Gap { actor, member: *member, below: link.start }),
-        None => ended.get(&actor).map(|member| Gap { actor, member: *member, below: ENDED }),
+        Some((member, link)) => Some(ClockGap { actor, member: *member, below: link.start }),
+        None => ended.get(&actor).map(|member| ClockGap { actor, member: *member, below: ENDED }),
     }
 }
 
@@ -198,12 +198,12 @@ fn gap_of(cluster: &Cluster, replica: &Replica, actor: Actor, ended: &BTreeMap<A
 pub(in crate::peer) fn on_fence_ask(cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, request: &FenceAsk) {
     let FenceAsk { operation, actor, member, below } = *request;
     let store = replica.store();
-    let is_mine = actor == store.actor() && below > store.start();
+    let is_mine = actor == store.actor() && below > store.generation();
     let is_active = below == ENDED && cx.cluster.is_active_actor(actor);
     // A write from that generation still queued on disk I/O would be applied after the fence. The requester will retry.
     let is_waiting = replica.has_queued_write_from(member);
     // A fence that cannot be written would hold up every scan behind it.
-    let is_log_full = !store.takes_removals();
+    let is_log_full = !store.accepts_deletes();
     if cx.cluster.placement().is_none() || is_mine || is_active || is_waiting || is_log_full {
         return;
     }
@@ -218,15 +218,11 @@ pub(in crate::peer) fn on_fence_ask(cx: &mut Cx<'_>, replica: &mut Replica, from
 pub(in crate::peer) fn on_actor_ask(cx: &mut Cx<'_>, replica: &Replica, from: MemberId, request: ActorAsk) {
     let ActorAsk { actor } = request;
     if cx.cluster.placement().is_some() && actor != replica.store().actor() && !cx.cluster.is_active_actor(actor) {
-        cx.outbox.push(Output::Send {
-            to: smallvec![from],
-            message: Message::ActorDenial(ActorDenial { actor }),
-            after: Position(0),
-        });
+        cx.outbox.push(Output::Send { to: smallvec![from], message: Message::ActorDenial(ActorDenial { actor }), after: Lsn(0) });
     }
 }
 
 /// The partitions in which a local hint holds a dot of `actor` from a generation before `below`.
-fn hinted(replica: &Replica, actor: Actor, below: Start) -> Vec<u16> {
-    replica.store().hints_hold(actor, below).into_iter().map(|partition| partition.0).collect()
+fn hinted(replica: &Replica, actor: Actor, below: Generation) -> Vec<u16> {
+    replica.store().partitions_with_hinted_dots(actor, below).into_iter().map(|partition| partition.0).collect()
 }

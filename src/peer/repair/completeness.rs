@@ -1,13 +1,13 @@
 //! Partition completeness after data loss.
 
 use super::AntiEntropy;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::Completeness;
+use crate::storage::CompletenessProgress;
 
 /// Recovery progress of the incomplete partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -55,11 +55,11 @@ impl AntiEntropy {
         }
         let others: Vec<MemberId> =
             cx.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != cx.cluster.me()).collect();
-        let (_, progress) = replica.store_mut().note_compared(partition, partner, &others);
+        let (_, progress) = replica.store_mut().record_exchange(partition, partner, &others);
         match progress {
-            Completeness::Restored => self.gap_sealing.look_soon(cx.now.monotonic_ms),
-            Completeness::Doubtful => {
-                self.gap_sealing.look_soon(cx.now.monotonic_ms);
+            CompletenessProgress::Restored => self.gap_sealing.on_cluster_change(cx.now.monotonic_ms),
+            CompletenessProgress::Doubtful => {
+                self.gap_sealing.on_cluster_change(cx.now.monotonic_ms);
                 self.doubtful.insert(partition);
                 let count = self.doubtful.len();
                 cx.stats.replace_alarm(
@@ -70,13 +70,13 @@ impl AntiEntropy {
                     ),
                 );
             }
-            Completeness::Whole | Completeness::Pending => {}
+            CompletenessProgress::Whole | CompletenessProgress::Pending => {}
         }
     }
 
     /// See [`Peer::drop_partition`](crate::peer::Peer::drop_partition).
-    pub fn drop_partition(&mut self, now: Now, replica: &mut Replica, partition: PartitionId) -> Position {
-        self.gap_sealing.give_up(partition);
+    pub fn drop_partition(&mut self, now: Now, replica: &mut Replica, partition: PartitionId) -> Lsn {
+        self.gap_sealing.cancel_partition(partition);
         self.stop_exchanges_of(now, replica, partition);
         replica.drop_partition(partition)
     }
@@ -86,7 +86,7 @@ pub(in crate::peer) fn incomplete(cluster: &Cluster, replica: &Replica) -> Incom
     let store = replica.store();
     let missing = cluster.partitions().filter(|partition| !store.is_complete(*partition) && cluster.is_owner(*partition));
     missing.fold(Incomplete::default(), |total, partition| {
-        let (compared, needed) = store.standing(partition).compared_of(cluster.owners_of(partition).len());
+        let (compared, needed) = store.completeness(partition).exchange_progress(cluster.owners_of(partition).len());
         Incomplete {
             partitions: total.partitions + 1,
             compared: total.compared + compared.min(needed) as u32,

@@ -7,8 +7,8 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{Location, Lost, LostHint};
-use crate::vclock::{Entry, Seen, Version, pack, unpack};
+use crate::storage::{Location, LostHint, LostRecord};
+use crate::vclock::{DotSet, Entry, Version, pack, unpack};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -48,7 +48,8 @@ impl RecordRepairs {
             return None;
         }
         // A task already waiting for the record will detect the corruption itself.
-        std::iter::from_fn(|| self.queue.pop_front()).find(|key_id| replica.store().is_in_gap(key_id) && !replica.is_held(key_id))
+        std::iter::from_fn(|| self.queue.pop_front())
+            .find(|key_id| replica.store().is_in_corrupt_range(key_id) && !replica.is_held(key_id))
     }
 
     /// The key being repaired under this operation id.
@@ -87,14 +88,14 @@ struct Rebuild {
     /// The merged responses, applied after the record is rebuilt.
     merged: Entry,
     /// Dots in the local partition clock that no response accounts for. Any that were live in the record are lost.
-    unaccounted: Seen,
+    unaccounted: DotSet,
 }
 
 /// The metadata of a corrupt record.
 #[derive(Clone, Debug)]
 enum Corrupt {
     /// The record of an owned key.
-    Record(Lost),
+    Record(LostRecord),
     /// The record of a hint.
     Hint(LostHint),
 }
@@ -192,14 +193,14 @@ impl RecordRepairs {
         let given_up = !unaccounted.is_empty();
         self.remove_repair(key_id);
         let store = replica.store_mut();
-        if store.mend(key_id.0, &key_id.1, &lost, versions).is_some() {
+        if store.repair_record(key_id.0, &key_id.1, &lost, versions).is_some() {
             tracing::info!(partition = key_id.0.0, given_up, "repaired a corrupt record");
             // Any additional versions from the other replicas go through the normal merge.
-            if let Err(error) = replica.store_mut().take(key_id.0, &key_id.1, &pack(&merged), None) {
+            if let Err(error) = replica.store_mut().apply(key_id.0, &key_id.1, &pack(&merged), None) {
                 tracing::warn!(?error, "cannot apply repair data for a corrupt record; anti-entropy will repair the key");
             }
             if given_up {
-                replica.store_mut().give_up(lost.location);
+                replica.store_mut().mark_unrepairable(lost.location);
                 replica.record_loss(key_id, &unaccounted);
                 let key = String::from_utf8_lossy(&key_id.1).into_owned();
                 cx.stats.alarm(format!(
@@ -226,10 +227,10 @@ impl RecordRepairs {
         if present.is_some_and(|present| present.location == lost.location) {
             let Some((entry, given_up)) = plan_hint_rebuild(cx, key_id.0, repair, lost) else { return false };
             let store = replica.store_mut();
-            if store.mend_hint(key_id.0, &key_id.1, lost, &entry).is_some() {
+            if store.repair_hint(key_id.0, &key_id.1, lost, &entry).is_some() {
                 tracing::info!(partition = key_id.0.0, given_up, "repaired a corrupt hint");
                 if given_up {
-                    store.give_up(lost.location);
+                    store.mark_unrepairable(lost.location);
                     let key = String::from_utf8_lossy(&key_id.1).into_owned();
                     cx.stats.alarm(format!(
                         "the hint for the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
@@ -254,7 +255,7 @@ impl RecordRepairs {
 fn corrupt_record(cluster: &Cluster, replica: &Replica, (partition, key): &(PartitionId, Bytes)) -> Option<Corrupt> {
     let store = replica.store();
     match cluster.is_owner(*partition) {
-        true => store.lost(*partition, key).map(Corrupt::Record),
+        true => store.lost_record(*partition, key).map(Corrupt::Record),
         false => store.lost_hint(*partition, key).map(Corrupt::Hint),
     }
 }
@@ -265,9 +266,9 @@ fn plan_rebuild(
     replica: &Replica,
     (partition, key): &(PartitionId, Bytes),
     repair: &RecordRepair,
-    lost: &Lost,
+    lost: &LostRecord,
 ) -> Option<Rebuild> {
-    let restored = |versions, merged| Some(Rebuild { versions, merged, unaccounted: Seen::new() });
+    let restored = |versions, merged| Some(Rebuild { versions, merged, unaccounted: DotSet::new() });
     let merged = repair.merged();
     for (member, response) in &repair.responses {
         if replica.store().is_lost_state(key, lost, response.versions()) {
@@ -349,8 +350,8 @@ impl RecordRepair {
 }
 
 /// All dots that an entry has seen, live or superseded.
-fn dots_seen_by(entry: &Entry) -> Seen {
-    let mut seen: Seen = entry.context().clone();
+fn dots_seen_by(entry: &Entry) -> DotSet {
+    let mut seen: DotSet = entry.context().clone();
     entry.dots().for_each(|dot| seen.insert(dot));
     seen
 }

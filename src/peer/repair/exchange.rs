@@ -1,16 +1,16 @@
 //! Anti-entropy: connects outgoing and incoming pulls to messages, the store and timers.
 
 use super::AntiEntropy;
-use crate::anti_entropy::{Next, Pull, Serving, Taking};
+use crate::anti_entropy::{Pull, PullAction, PullResponder, PulledItem};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
-use crate::message::{Comparing, Declined, Message, OperationId, Position};
+use crate::message::{Declined, ExchangeMessage, Lsn, Message, OperationId};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
 use crate::peer::{Now, Output};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::StoreError;
-use crate::vclock::{Entry, Start, pack};
+use crate::vclock::{Entry, Generation, pack};
 use bytes::Bytes;
 use smallvec::smallvec;
 use std::collections::BTreeSet;
@@ -32,37 +32,44 @@ impl AntiEntropy {
     }
 
     /// Handles an anti-entropy message sent in generation `generation`.
-    pub fn on_exchange(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, generation: Start, message: Comparing) {
+    pub fn on_exchange(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        from: MemberId,
+        generation: Generation,
+        message: ExchangeMessage,
+    ) {
         let Some(message) = self.defer_unless_loaded(replica, from, generation, message) else { return };
         match message {
-            Comparing::Compare(_) | Comparing::Walk(_) | Comparing::FetchEntries(_) => {
+            ExchangeMessage::Compare(_) | ExchangeMessage::Walk(_) | ExchangeMessage::FetchEntries(_) => {
                 self.on_exchange_request(cx, replica, from, message);
             }
             response => self.on_exchange_response(cx, replica, from, generation, response),
         }
     }
 
-    fn on_exchange_request(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, request: Comparing) {
+    fn on_exchange_request(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, request: ExchangeMessage) {
         let pull = request.pull();
         let partition = PartitionId(match &request {
-            Comparing::Compare(compare) => compare.partition,
-            Comparing::Walk(preference_list) => preference_list.partition,
-            Comparing::FetchEntries(fetch) => fetch.partition,
+            ExchangeMessage::Compare(compare) => compare.partition,
+            ExchangeMessage::Walk(preference_list) => preference_list.partition,
+            ExchangeMessage::FetchEntries(fetch) => fetch.partition,
             _ => return,
         });
         let owners = cx.cluster.owners_of(partition);
         if !owners.contains(&cx.cluster.me()) || !owners.contains(&from) {
             let reason = format!("{} and the requesting peer do not both own partition {}", cx.cluster.config().name, partition.0);
-            return respond_to_exchange(cx, replica, from, Comparing::Declined(Declined { pull, reason }));
+            return respond_to_exchange(cx, replica, from, ExchangeMessage::Declined(Declined { pull, reason }));
         }
         let complete = replica.store().is_complete(partition);
         let response = match request {
-            Comparing::Compare(compare) => {
+            ExchangeMessage::Compare(compare) => {
                 let store = replica.store_mut();
                 self.serving.compare(cx.now.monotonic_ms, from, &compare, complete, store)
             }
-            Comparing::Walk(preference_list) => Serving::walk(&preference_list, replica.store()),
-            Comparing::FetchEntries(fetch) => match self.serving.begin_entries(from, fetch, replica.store()) {
+            ExchangeMessage::Walk(preference_list) => PullResponder::walk(&preference_list, replica.store()),
+            ExchangeMessage::FetchEntries(fetch) => match self.serving.begin_entries(from, fetch, replica.store()) {
                 Ok((response, keys)) => {
                     for (key, slot) in keys.into_iter().zip(0u16..) {
                         self.serve(cx, replica, partition, key, response, slot);
@@ -70,7 +77,7 @@ impl AntiEntropy {
                     // Completes a request that has no keys.
                     return self.finish_entries(cx, replica, response);
                 }
-                Err(reason) => Comparing::Declined(Declined { pull, reason }),
+                Err(reason) => ExchangeMessage::Declined(Declined { pull, reason }),
             },
             _ => return,
         };
@@ -98,7 +105,7 @@ impl AntiEntropy {
         slot: u16,
     ) -> Result<(), StoreError> {
         let Some(clock) = self.serving.clock_of(response) else { return Ok(()) };
-        let entry = replica.store_mut().read_beside(partition, key, clock)?;
+        let entry = replica.store_mut().read_relative_to(partition, key, clock)?;
         self.serving.add_entry(response, slot, Some(&entry));
         self.finish_entries(cx, replica, response);
         Ok(())
@@ -121,13 +128,13 @@ impl AntiEntropy {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         from: MemberId,
-        generation: Start,
-        response: Comparing,
+        generation: Generation,
+        response: ExchangeMessage,
     ) {
         let id = response.pull();
         let Some(pull) = self.pulls.accept_response(cx.now.monotonic_ms, from, generation, &response) else { return };
         let partition = pull.partition();
-        match pull.on_answer(response, replica.store_mut()) {
+        match pull.on_response(response, replica.store_mut()) {
             Ok(items) => {
                 for item in items {
                     self.apply_pulled(cx, replica, partition, id, item);
@@ -145,7 +152,7 @@ impl AntiEntropy {
         replica: &mut Replica,
         partition: PartitionId,
         pull: OperationId,
-        item: Taking,
+        item: PulledItem,
     ) {
         let ready = replica.check_ready(partition, item.key());
         if let Err(blocked) = ready.and_then(|()| Ok(self.try_apply_pulled(cx, replica, partition, pull, &item)?))
@@ -162,7 +169,7 @@ impl AntiEntropy {
         replica: &mut Replica,
         partition: PartitionId,
         pull: OperationId,
-        item: &Taking,
+        item: &PulledItem,
     ) -> Result<(), StoreError> {
         let key = item.key();
         if let Err(reason) = cx.cluster.serves(key).and_then(|local| match local == partition {
@@ -176,24 +183,24 @@ impl AntiEntropy {
         }
         let store = replica.store_mut();
         let packed = match item {
-            Taking::Context { hash, .. } if store.state_hash(partition, key) != *hash => {
+            PulledItem::Context { hash, .. } if store.state_hash(partition, key) != *hash => {
                 if let Some(pull) = self.pulls.get_mut(pull) {
                     pull.on_changed(key.clone());
                 }
                 self.pulls.mark_ready(pull);
                 return Ok(());
             }
-            Taking::Context { context, .. } => pack(&Entry::new(Vec::new(), context.clone())),
-            Taking::Entry { packed, .. } => packed.clone(),
+            PulledItem::Context { context, .. } => pack(&Entry::new(Vec::new(), context.clone())),
+            PulledItem::Entry { packed, .. } => packed.clone(),
         };
         if let Err(reason) = replica.check_space(cx.cluster, partition, key, &packed) {
             self.reject_pulled(pull, reason);
             return Ok(());
         }
-        let taken = replica.store_mut().take(partition, key, &packed, None)?;
-        cx.clock.follow(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
+        let taken = replica.store_mut().apply(partition, key, &packed, None)?;
+        cx.clock.observe(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
         if let Some(in_flight) = self.pulls.get_mut(pull) {
-            in_flight.on_taken(item, replica.store_mut());
+            in_flight.on_applied(item, replica.store_mut());
             self.pulls.mark_ready(pull);
         }
         Ok(())
@@ -202,7 +209,7 @@ impl AntiEntropy {
     /// Reports to a pull that one of its entries cannot be applied.
     pub fn reject_pulled(&mut self, pull: OperationId, reason: String) {
         if let Some(in_flight) = self.pulls.get_mut(pull) {
-            in_flight.on_refused(reason);
+            in_flight.on_apply_failed(reason);
             self.pulls.mark_ready(pull);
         }
     }
@@ -213,13 +220,13 @@ impl AntiEntropy {
         let mut outstanding = self.pulls.requests_in_flight();
         while let Some((id, next)) = self.pulls.poll(cx.now.monotonic_ms, replica.store_mut(), &mut outstanding) {
             match next {
-                Next::Ask(request, _) => self.send_pull_request(cx, id, request),
-                Next::Wait => {}
-                Next::Finish => {
+                PullAction::Ask(request, _) => self.send_pull_request(cx, id, request),
+                PullAction::Wait => {}
+                PullAction::Finish => {
                     self.pulls.finish(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id);
                     self.begin_pulls(cx);
                 }
-                Next::Fail(reason) => {
+                PullAction::Fail(reason) => {
                     self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason);
                     self.begin_pulls(cx);
                 }
@@ -227,10 +234,10 @@ impl AntiEntropy {
         }
     }
 
-    fn send_pull_request(&mut self, cx: &mut Cx<'_>, id: OperationId, request: Comparing) {
+    fn send_pull_request(&mut self, cx: &mut Cx<'_>, id: OperationId, request: ExchangeMessage) {
         let Some(to) = self.pulls.get_mut(id).map(|pull| pull.partner()) else { return };
         if cx.cluster.links().contains_key(&to) {
-            cx.outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(request)), after: Position(0) });
+            cx.outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(request)), after: Lsn(0) });
         }
     }
 
@@ -250,10 +257,12 @@ impl AntiEntropy {
     pub fn wake_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         for id in self.pulls.overdue(cx.now.monotonic_ms) {
             let Some(pull) = self.pulls.get_mut(id) else { continue };
-            match pull.ask_again(cx.now.monotonic_ms) {
-                Next::Ask(request, _) => self.send_pull_request(cx, id, request),
-                Next::Fail(reason) => self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason),
-                Next::Wait | Next::Finish => {}
+            match pull.resend_if_due(cx.now.monotonic_ms) {
+                PullAction::Ask(request, _) => self.send_pull_request(cx, id, request),
+                PullAction::Fail(reason) => {
+                    self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason)
+                }
+                PullAction::Wait | PullAction::Finish => {}
             }
         }
         if self.rounds.next_wake().is_some_and(|index| index <= cx.now.monotonic_ms) {
@@ -265,7 +274,7 @@ impl AntiEntropy {
     pub fn settle_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         let durable = replica.store().durable();
         while let Some(pull) = self.pulls.pop_durable(durable) {
-            self.rounds.settle(cx.now.monotonic_ms, pull.partition, pull.partner, pull.began);
+            self.rounds.on_durable(cx.now.monotonic_ms, pull.partition, pull.partner, pull.began);
             self.on_pull_finished(cx, replica, pull.partition, pull.partner, pull.partner_is_complete);
         }
     }
@@ -273,9 +282,9 @@ impl AntiEntropy {
     /// Starts anti-entropy immediately with a member that has become reachable, since either side may have missed writes.
     pub fn start_exchanges_with(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
         let generation = cx.cluster.links().get(&member).map(|link| link.start);
-        let stale = |pull: &&Pull| pull.partner() == member && Some(pull.start()) != generation;
+        let stale = |pull: &&Pull| pull.partner() == member && Some(pull.generation()) != generation;
         self.pulls.abandon_all(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, stale, "the remote peer restarted");
-        self.rounds.want_all_with(member);
+        self.rounds.request_all_from(member);
         self.begin_pulls(cx);
     }
 
@@ -310,13 +319,13 @@ impl AntiEntropy {
         &mut self,
         replica: &mut Replica,
         from: MemberId,
-        generation: Start,
-        message: Comparing,
-    ) -> Option<Comparing> {
+        generation: Generation,
+        message: ExchangeMessage,
+    ) -> Option<ExchangeMessage> {
         let partition = match &message {
-            Comparing::Walk(preference_list) => Some(PartitionId(preference_list.partition)),
-            Comparing::Walked(_) => self.pulls.partition_of(message.pull()),
-            Comparing::Compared(compared) if !compared.contexts.is_empty() => self.pulls.partition_of(message.pull()),
+            ExchangeMessage::Walk(preference_list) => Some(PartitionId(preference_list.partition)),
+            ExchangeMessage::Walked(_) => self.pulls.partition_of(message.pull()),
+            ExchangeMessage::Compared(compared) if !compared.contexts.is_empty() => self.pulls.partition_of(message.pull()),
             _ => None,
         };
         if replica.store_mut().ensure_some_loaded(partition.into_iter()) {
@@ -328,8 +337,8 @@ impl AntiEntropy {
 }
 
 /// Sends a response behind the same durability barrier as an ack, since the requester relies on its contents.
-fn respond_to_exchange(cx: &mut Cx<'_>, replica: &Replica, to: MemberId, response: Comparing) {
+fn respond_to_exchange(cx: &mut Cx<'_>, replica: &Replica, to: MemberId, response: ExchangeMessage) {
     let store = replica.store();
-    let after = store.promise(store.appended());
+    let after = store.ack_barrier(store.appended());
     replica.respond(cx, to, Message::Comparing(Box::new(response)), after);
 }

@@ -2,7 +2,7 @@
 
 use crate::broken::mutant;
 use crate::hinted_handoff::{Handoff, delivery_message};
-use crate::message::{Applied, DebtStatus, Message, OperationId, Position};
+use crate::message::{Applied, DebtStatus, Lsn, Message, OperationId};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
@@ -25,17 +25,17 @@ impl HintSender {
 
     pub fn next_wake(&self, store: &Store) -> Option<u64> {
         // Hints wait while the disk has no space to record a delivery.
-        if store.takes_removals() { self.handoff.next_wake() } else { None }
+        if store.accepts_deletes() { self.handoff.next_wake() } else { None }
     }
 
     /// Delivers hints to reachable targets, as fast as their send windows allow.
     pub fn deliver_hints(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         let store = replica.store();
         // A delivery needs a WAL record. Like a delete, it frees more space than it uses.
-        if store.hints() == 0 || !store.takes_removals() {
+        if store.hints() == 0 || !store.accepts_deletes() {
             return;
         }
-        let targets: Vec<MemberId> = store.debtors().collect();
+        let targets: Vec<MemberId> = store.hint_targets().collect();
         for member in targets {
             if cx.cluster.is_live(member) {
                 self.deliver_hints_to(cx, replica, member);
@@ -46,9 +46,9 @@ impl HintSender {
     }
 
     fn deliver_hints_to(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
-        while let Some(after) = self.handoff.turn(cx.now.monotonic_ms, member) {
+        while let Some(after) = self.handoff.next_cursor(cx.now.monotonic_ms, member) {
             let Some(hint) = replica.store().next_hint_for(member, after) else {
-                if replica.store().next_hint_for(member, Position(0)).is_some() {
+                if replica.store().next_hint_for(member, Lsn(0)).is_some() {
                     self.handoff.end_round(cx.now.monotonic_ms, member);
                 }
                 return;
@@ -72,12 +72,12 @@ impl HintSender {
 
     /// Sends a hint, provided that its record is in memory.
     fn try_deliver_hint(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) -> Result<(), StoreError> {
-        let Some(delivery) = self.handoff.payment(id).cloned() else { return Ok(()) };
+        let Some(delivery) = self.handoff.delivery(id).cloned() else { return Ok(()) };
         // Drop expired versions only if the wall clock is trusted.
         let wall_ms = cx.cluster.is_clock_trusted(cx.now).then_some(cx.now.wall_ms);
         match delivery_message(replica.store_mut(), id, &delivery, wall_ms)? {
             Some(apply) => {
-                cx.outbox.push(Output::Send { to: smallvec![delivery.member], message: Message::Apply(apply), after: Position(0) });
+                cx.outbox.push(Output::Send { to: smallvec![delivery.member], message: Message::Apply(apply), after: Lsn(0) });
                 mutant!(HintDropped, self.on_hint_delivered(replica, delivery.member, id));
             }
             // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
@@ -88,7 +88,7 @@ impl HintSender {
 
     /// Handles the response to a hint delivery. Returns false if `id` is not a delivery.
     pub fn on_hint_applied(&mut self, now: Now, replica: &mut Replica, from: MemberId, id: OperationId, applied: &Applied) -> bool {
-        if self.handoff.payment(id).is_none() {
+        if self.handoff.delivery(id).is_none() {
             return false;
         }
         match &applied.refused {
@@ -104,21 +104,21 @@ impl HintSender {
 
     /// Backs off after a hint's record could not be read. The hint is retried later.
     pub fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
-        if let Some(member) = self.handoff.payment(id).map(|delivery| delivery.member) {
+        if let Some(member) = self.handoff.delivery(id).map(|delivery| delivery.member) {
             tracing::warn!(owed_to = ?member, reason, "cannot read a hint");
             self.handoff.on_refused(now.monotonic_ms, id, member);
         }
     }
 
     fn on_hint_delivered(&mut self, replica: &mut Replica, from: MemberId, id: OperationId) {
-        if let Some(delivery) = self.handoff.on_paid(id, from) {
-            replica.store_mut().pay_hint(delivery.partition, &delivery.key, delivery.member, delivery.position);
+        if let Some(delivery) = self.handoff.on_delivered(id, from) {
+            replica.store_mut().mark_hint_delivered(delivery.partition, &delivery.key, delivery.member, delivery.position);
         }
     }
 
     /// The pending hints per target, for the status report.
     pub fn pending_hints(&self, now: Now, cluster: &Cluster, replica: &Replica) -> Vec<DebtStatus> {
-        let status = |backlog: crate::storage::Debt| {
+        let status = |backlog: crate::storage::HintBacklog| {
             let founder = cluster.members().iter().find(|founder| founder.member == backlog.member);
             let (delivered, in_flight) = self.handoff.progress(backlog.member);
             DebtStatus {
@@ -131,6 +131,6 @@ impl HintSender {
                 in_flight,
             }
         };
-        replica.store().debts().map(status).collect()
+        replica.store().hint_backlogs().map(status).collect()
     }
 }

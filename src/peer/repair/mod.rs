@@ -11,11 +11,11 @@ mod tests;
 
 use super::Now;
 use super::cluster::Cluster;
-use crate::anti_entropy::{Closing, Pulls, Rounds, Serving, Strangers};
-use crate::message::Comparing;
+use crate::anti_entropy::{GapSealer, OrphanDetector, PullResponder, PullScheduler, Pulls};
+use crate::message::ExchangeMessage;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use corruption::RecordRepairs;
 use handoff::HintSender;
 use std::collections::BTreeSet;
@@ -43,13 +43,13 @@ impl Repair {
 #[derive(Debug)]
 pub(super) struct AntiEntropy {
     /// Anti-entropy schedule.
-    rounds: Rounds,
+    rounds: PullScheduler,
     pulls: Pulls,
-    gap_sealing: Closing,
-    orphans: Strangers,
-    serving: Serving,
+    gap_sealing: GapSealer,
+    orphans: OrphanDetector,
+    serving: PullResponder,
     /// Messages waiting for a partition's index to load.
-    deferred: Vec<(MemberId, Start, Comparing)>,
+    deferred: Vec<(MemberId, Generation, ExchangeMessage)>,
     /// Partitions that count as complete though acknowledged writes may be missing.
     doubtful: BTreeSet<PartitionId>,
 }
@@ -57,17 +57,17 @@ pub(super) struct AntiEntropy {
 impl AntiEntropy {
     fn new(now: Now) -> AntiEntropy {
         AntiEntropy {
-            rounds: Rounds::default(),
+            rounds: PullScheduler::default(),
             pulls: Pulls::default(),
-            gap_sealing: Closing::new(now.monotonic_ms),
-            orphans: Strangers::default(),
-            serving: Serving::default(),
+            gap_sealing: GapSealer::new(now.monotonic_ms),
+            orphans: OrphanDetector::default(),
+            serving: PullResponder::default(),
             deferred: Vec::new(),
             doubtful: BTreeSet::new(),
         }
     }
 
-    pub fn rounds(&self) -> &Rounds {
+    pub fn rounds(&self) -> &PullScheduler {
         &self.rounds
     }
 
@@ -75,7 +75,7 @@ impl AntiEntropy {
         &self.pulls
     }
 
-    pub fn take_deferred(&mut self) -> Vec<(MemberId, Start, Comparing)> {
+    pub fn take_deferred(&mut self) -> Vec<(MemberId, Generation, ExchangeMessage)> {
         std::mem::take(&mut self.deferred)
     }
 
@@ -86,7 +86,7 @@ impl AntiEntropy {
 
     /// Schedules a search for clock gaps, which can be sealed only while all members are up.
     pub fn on_member_up(&mut self, now: Now) {
-        self.gap_sealing.look_soon(now.monotonic_ms);
+        self.gap_sealing.on_cluster_change(now.monotonic_ms);
     }
 
     pub fn on_member_down(&mut self, now: Now, member: MemberId) {

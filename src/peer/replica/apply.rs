@@ -2,12 +2,12 @@
 
 use super::{Replica, Task};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
-use crate::message::{Applied, Apply, Message, Naming, OperationId, Position, Scope, Uncovered};
+use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{Held, RetryNote, StoreError, Taken, Whereabouts};
-use crate::vclock::{Dots, Entry, Kind, Path, Seen, Version, unpack};
+use crate::storage::{ApplyOutcome, DedupEntry, KeyState, LookupHint, StoreError};
+use crate::vclock::{DotSet, Dots, Entry, Kind, Path, Version, unpack};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -18,12 +18,12 @@ const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
 pub(in crate::peer) struct WriteAck {
     pub applied: Applied,
     /// The LSN that must be durable before it is delivered.
-    pub after: Position,
+    pub after: Lsn,
 }
 
 impl Replica {
     /// Validates and applies replicated writes in order. `lookup` holds the prefetched lookups, if any.
-    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, (all, lookup): (&[Apply], &[Whereabouts])) {
+    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, (all, lookup): (&[Apply], &[LookupHint])) {
         let mut lookup = lookup.iter().copied();
         for apply in all {
             let lookup = lookup.next().unwrap_or_default();
@@ -49,9 +49,9 @@ impl Replica {
         &mut self,
         cx: &mut Cx<'_>,
         from: MemberId,
-        (partition, lookup): (PartitionId, Whereabouts),
+        (partition, lookup): (PartitionId, LookupHint),
         apply: &Apply,
-        dedup_entry: Option<&RetryNote>,
+        dedup_entry: Option<&DedupEntry>,
     ) -> Option<WriteAck> {
         let ready = self.check_ready(partition, &apply.key);
         match ready.and_then(|()| Ok(self.try_apply(cx, from, (partition, lookup), apply, dedup_entry)?)) {
@@ -72,10 +72,10 @@ impl Replica {
     pub fn check_space(&self, cluster: &Cluster, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
         let store = self.store();
         let has_versions = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
-        if store.has_no_room() || (store.is_full() && has_versions()) {
+        if store.rejects_replica_writes() || (store.is_full() && has_versions()) {
             return Err(format!("the disk of {} is full", cluster.config().name));
         }
-        if store.is_out_of_memory() && !store.knows(partition, key) && has_versions() {
+        if store.is_out_of_memory() && !store.may_contain(partition, key) && has_versions() {
             return Err(format!("{} has no memory left for new keys", cluster.config().name));
         }
         Ok(())
@@ -87,16 +87,16 @@ impl Replica {
         &mut self,
         cx: &mut Cx<'_>,
         from: MemberId,
-        (partition, lookup): (PartitionId, Whereabouts),
+        (partition, lookup): (PartitionId, LookupHint),
         apply: &Apply,
-        dedup_entry: Option<&RetryNote>,
+        dedup_entry: Option<&DedupEntry>,
     ) -> Result<WriteAck, StoreError> {
         let (store, is_owner) = (&mut self.store, cx.cluster.is_owner(partition));
         let taken = match is_owner {
             true => store.apply_at(partition, (&apply.key, lookup), &apply.entry, dedup_entry)?,
-            false => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
+            false => store.store_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
         };
-        if !cx.clock.follow(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
+        if !cx.clock.observe(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
             self.next_warning_ms = cx.now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
             let ahead_ms = taken.newest.wall_ms() - cx.now.wall_ms;
             tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
@@ -129,31 +129,30 @@ impl Replica {
         let (operations, sync) = (smallvec![operation], self.store().sync_mode());
         let applied = Applied { operations, sync, uncovered: Dots::new(), refused: Some(reason), complete: false };
         match to == cx.cluster.me() {
-            true => self.send_loopback(cx, Message::Applied(applied), Position(0)),
-            false => cx.outgoing.queue_ack(to, applied, Position(0), false),
+            true => self.send_loopback(cx, Message::Applied(applied), Lsn(0)),
+            false => cx.outgoing.queue_ack(to, applied, Lsn(0), false),
         }
     }
 }
 
 /// The live dots that a write without a context should have superseded here but did not. They are reported to the coordinator.
-fn uncovered(apply: &Apply, taken: &Taken) -> Dots {
+fn uncovered(apply: &Apply, taken: &ApplyOutcome) -> Dots {
     // The key is empty or holds only this write.
-    let Held::Entry(entry) = &taken.held else { return Dots::new() };
+    let KeyState::Entry(entry) = &taken.held else { return Dots::new() };
     match &apply.naming {
-        Naming::Nothing => Dots::new(),
-        Naming::Rest => {
-            unpack(&apply.entry).map_or_else(|_| Dots::new(), |written| superseded_dots(&Uncovered::by_whole(&written), entry))
-        }
-        Naming::Of(naming) => superseded_dots(naming, entry),
+        DotReport::Nothing => Dots::new(),
+        DotReport::Rest => unpack(&apply.entry)
+            .map_or_else(|_| Dots::new(), |written| superseded_dots(&DotFilter::for_whole_value(&written), entry)),
+        DotReport::Of(naming) => superseded_dots(naming, entry),
     }
 }
 
-fn superseded_dots(naming: &Uncovered, entry: &Entry) -> Dots {
-    let live: Seen = entry.dots().collect();
+fn superseded_dots(naming: &DotFilter, entry: &Entry) -> Dots {
+    let live: DotSet = entry.dots().collect();
     if !naming.dots.iter().all(|dot| live.contains(*dot)) {
         return Dots::new();
     }
-    let written: Seen = naming.dots.iter().copied().collect();
+    let written: DotSet = naming.dots.iter().copied().collect();
     let is_before = |version: &Version| match naming.dots.first() {
         Some(first) => (version.time, version.dot) < (naming.before, *first),
         None => version.time < naming.before,

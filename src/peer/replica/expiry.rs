@@ -9,7 +9,7 @@
 
 use super::{Replica, Task};
 use crate::broken::mutant;
-use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_PER_TURN};
+use crate::limits::{EXPIRED_PER_BATCH, EXPIRY_GRACE_MS};
 use crate::peer::Now;
 use crate::peer::env::Cx;
 use crate::ring::PartitionId;
@@ -50,13 +50,13 @@ impl Replica {
         if !cx.cluster.is_clock_trusted(cx.now) {
             return;
         }
-        let mut cutoff_ms = cx.now.wall_ms.saturating_sub(EXPIRED_KEPT_MS);
+        let mut cutoff_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS);
         mutant!(ExpiredEarly, cutoff_ms = cx.now.wall_ms);
         self.expiry.reading.retain(|key_id| self.waiting.contains_key(key_id));
-        for _ in self.expiry.reading.len()..EXPIRED_PER_TURN {
+        for _ in self.expiry.reading.len()..EXPIRED_PER_BATCH {
             let store = self.store();
             // Each reclaimed key costs a log record, which would pile up in memory while the disk has no room for it.
-            let Some(next) = store.expiry_after(&cursor).filter(|next| next.0 <= cutoff_ms && store.takes_removals()) else {
+            let Some(next) = store.expiry_after(&cursor).filter(|next| next.0 <= cutoff_ms && store.accepts_deletes()) else {
                 return;
             };
             cursor = next.clone();
@@ -77,9 +77,9 @@ impl Replica {
         let ExpirySweep { last_sweep, cursor, reading } = &self.expiry;
         if cursor.is_some() {
             // A finished disk read is an input, so it continues the sweep.
-            return (reading.len() < EXPIRED_PER_TURN).then_some(now.monotonic_ms + 1);
+            return (reading.len() < EXPIRED_PER_BATCH).then_some(now.monotonic_ms + 1);
         }
-        let due_ms = self.store().next_expiry()?.saturating_add(EXPIRED_KEPT_MS);
+        let due_ms = self.store().next_expiry()?.saturating_add(EXPIRY_GRACE_MS);
         let wait_ms = due_ms.saturating_sub(last_sweep.wall_ms).clamp(SWEEP_INTERVAL_MS_MIN, SWEEP_INTERVAL_MS_MAX);
         Some(last_sweep.monotonic_ms.saturating_add(wait_ms))
     }

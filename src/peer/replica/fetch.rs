@@ -2,12 +2,14 @@
 
 use super::{Replica, Task};
 use crate::coordinator::LocalRead;
-use crate::message::{Agreed, Fetch, FetchMode, Fetched, Holding, Message, OperationId, Position, ScanAsk, ScanItem, ScanPage};
+use crate::message::{
+    Agreed, Fetch, FetchMode, Fetched, Lsn, Message, OperationId, ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage,
+};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{Listed, StoreError, Whereabouts};
-use crate::vclock::{Plain, pack, pack_bare};
+use crate::storage::{ListedKey, LookupHint, StoreError};
+use crate::vclock::{PlainHeader, pack, pack_without_values};
 use bytes::Bytes;
 
 impl Replica {
@@ -29,8 +31,8 @@ impl Replica {
         cluster: &Cluster,
         partition: PartitionId,
         key: &Bytes,
-        lookup: Whereabouts,
-    ) -> Option<(Plain, Bytes)> {
+        lookup: LookupHint,
+    ) -> Option<(PlainHeader, Bytes)> {
         if !self.can_read_locally(cluster, partition, key) {
             return None;
         }
@@ -58,12 +60,12 @@ impl Replica {
         }
         let store = self.store();
         let (items, more) = store.scan_page(request, cx.now.wall_ms);
-        let item = |Listed { key, hash, hidden_ms }: Listed| ScanItem { key: key.into(), hash, hidden_ms };
+        let item = |ListedKey { key, hash, hidden_ms }: ListedKey| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
         let incomplete: Vec<u16> =
             request.partitions.iter().copied().filter(|partition| !self.counts_as_complete(PartitionId(*partition))).collect();
         let page = ScanPage { operation: request.operation, items, more, complete: incomplete.is_empty(), incomplete };
-        let after = store.promise(store.appended());
+        let after = store.ack_barrier(store.appended());
         self.respond(cx, from, Message::ScanPage(page), after);
     }
 
@@ -81,7 +83,7 @@ impl Replica {
     fn try_fetch(&mut self, cx: &mut Cx<'_>, partition: PartitionId, from: MemberId, fetch: &Fetch) -> Result<(), StoreError> {
         let is_owner = cx.cluster.is_owner(partition);
         let complete = is_owner && self.counts_as_complete(partition);
-        if is_owner && let Some(lsn) = self.store.agrees(partition, &fetch.key, fetch.hash) {
+        if is_owner && let Some(lsn) = self.store.match_digest(partition, &fetch.key, fetch.hash) {
             let agreed = Agreed { operation: fetch.operation, complete };
             self.respond(cx, from, Message::Agreed(agreed), self.read_barrier(lsn));
             return Ok(());
@@ -93,8 +95,8 @@ impl Replica {
             FetchMode::Dots => self.store.read_dots(partition, &fetch.key)?,
         };
         let holding = (fetch.mode == FetchMode::Explain).then(|| {
-            let hint_targets = if is_owner { Vec::new() } else { self.store.hint_owed(partition, &fetch.key) };
-            Box::new(Holding { context_intervals: entry.context().interval_count() as u32, owed: hint_targets })
+            let hint_targets = if is_owner { Vec::new() } else { self.store.targets_of_hint(partition, &fetch.key) };
+            Box::new(ReplicaDiagnostics { context_intervals: entry.context().interval_count() as u32, owed: hint_targets })
         });
         if is_owner {
             entry.fill(self.store.clock(partition));
@@ -102,7 +104,7 @@ impl Replica {
         let after = self.read_barrier(lsn);
         let entry = match fetch.mode {
             FetchMode::Full | FetchMode::Explain => pack(&entry),
-            FetchMode::Dots => pack_bare(&entry),
+            FetchMode::Dots => pack_without_values(&entry),
         };
         let fetched = Fetched { operation: fetch.operation, entry, mode: fetch.mode, complete, holding };
         self.respond(cx, from, Message::Fetched(fetched), after);
@@ -122,6 +124,6 @@ impl Replica {
     /// Responds with empty bytes, which mean that the key exists but is unreadable.
     pub fn reject_fetch(&self, cx: &mut Cx<'_>, to: MemberId, operation: OperationId, mode: FetchMode) {
         let fetched = Fetched { operation, entry: Bytes::new(), mode, complete: false, holding: None };
-        self.respond(cx, to, Message::Fetched(fetched), Position(0));
+        self.respond(cx, to, Message::Fetched(fetched), Lsn(0));
     }
 }

@@ -7,25 +7,25 @@
 //! an unrepairable record cannot be restarted as it is.
 
 use crate::ring::PartitionId;
-use crate::vclock::{Actor, Dot, Seen};
+use crate::vclock::{Actor, Dot, DotSet};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// Dots of this store's own actor that may have been lost.
 #[derive(Debug, Default)]
 pub(in crate::peer) struct Losses {
-    by_key: BTreeMap<(PartitionId, Bytes), Seen>,
-    by_partition: BTreeMap<PartitionId, Seen>,
+    by_key: BTreeMap<(PartitionId, Bytes), DotSet>,
+    by_partition: BTreeMap<PartitionId, DotSet>,
 }
 
 impl Losses {
     /// Records the dots that an unrepairable record may have held.
-    pub fn add_record(&mut self, key_id: &(PartitionId, Bytes), lost: &Seen, local: Actor) {
+    pub fn add_record(&mut self, key_id: &(PartitionId, Bytes), lost: &DotSet, local: Actor) {
         self.by_key.entry(key_id.clone()).or_default().union_with(&dots_by(local, lost));
     }
 
     /// Records the dots that a dropped partition copy may have held.
-    pub fn add_partition(&mut self, partition: PartitionId, lost: &Seen, local: Actor) {
+    pub fn add_partition(&mut self, partition: PartitionId, lost: &DotSet, local: Actor) {
         self.by_partition.entry(partition).or_default().union_with(&dots_by(local, lost));
     }
 
@@ -36,8 +36,8 @@ impl Losses {
     }
 }
 
-fn dots_by(actor: Actor, seen: &Seen) -> Seen {
-    let mut local = Seen::new();
+fn dots_by(actor: Actor, seen: &DotSet) -> DotSet {
+    let mut local = DotSet::new();
     seen.intervals(actor).iter().for_each(|interval| local.insert_interval(*interval));
     local
 }
@@ -51,7 +51,7 @@ mod tests {
         let (local, other) = (Actor(1), Actor(2));
         let dot = |actor, counter| Dot { actor, counter };
         let key_id = |partition, key: &'static str| (PartitionId(partition), Bytes::from_static(key.as_bytes()));
-        let seen: Seen = [dot(local, 3), dot(local, 4), dot(other, 3)].into_iter().collect();
+        let seen: DotSet = [dot(local, 3), dot(local, 4), dot(other, 3)].into_iter().collect();
         let mut losses = Losses::default();
         losses.add_record(&key_id(0, "a"), &seen, local);
         assert!(losses.may_have_lost(&key_id(0, "a"), dot(local, 4)) && !losses.may_have_lost(&key_id(0, "a"), dot(local, 5)));

@@ -32,7 +32,7 @@ impl Replica {
             self.maintenance.stripped_ms = now.monotonic_ms;
             self.store.strip_contexts();
             // A hint in a corrupt range may have been delivered in the meantime.
-            self.store.close_gaps();
+            self.store.log_repaired_ranges();
             self.account_memory(dedup_bytes);
         }
         let is_idle = !self.has_waiting() && !is_repairing;
@@ -51,6 +51,6 @@ impl Replica {
     /// Recounts memory use, including the dedup table's, and assigns the rest of the budget to the cache.
     pub fn account_memory(&mut self, dedup_bytes: usize) {
         self.maintenance.overhead_accounted = self.maintenance.overhead;
-        self.store.weigh(self.maintenance.overhead + dedup_bytes);
+        self.store.account_memory(self.maintenance.overhead + dedup_bytes);
     }
 }

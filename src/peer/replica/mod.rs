@@ -10,12 +10,12 @@ mod tests;
 
 use super::env::Cx;
 use super::{Now, Output};
-use crate::anti_entropy::Taking;
+use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
-use crate::message::{Apply, Fetch, Message, OperationId, Position, ScanAsk};
+use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{DiskJob, Location, RetryNote, Store, StoreError, Taken};
-use crate::vclock::Seen;
+use crate::storage::{ApplyOutcome, DedupEntry, DiskJob, Location, Store, StoreError};
+use crate::vclock::DotSet;
 use bytes::Bytes;
 use expiry::ExpirySweep;
 use losses::Losses;
@@ -47,7 +47,7 @@ const LOADING: u64 = u64::MAX;
 #[derive(Debug)]
 pub(super) enum Task {
     /// Apply a write from this member. A local write brings the dedup entry to log with it.
-    Apply(MemberId, Apply, Option<Box<RetryNote>>),
+    Apply(MemberId, Apply, Option<Box<DedupEntry>>),
     Fetch(MemberId, Fetch),
     /// Resume a write that this peer coordinates.
     Prepare(Bytes, OperationId),
@@ -56,7 +56,7 @@ pub(super) enum Task {
     /// Drop the versions that expired by this time (Unix milliseconds).
     Expire(Bytes, u64),
     /// Apply a pulled entry or context.
-    ApplyPulled(OperationId, Taking),
+    ApplyPulled(OperationId, PulledItem),
     /// Read an entry for a pull: the key, the response id and the slot in the response.
     Serve(Bytes, u64, u16),
 }
@@ -151,9 +151,9 @@ impl Replica {
     }
 
     /// The LSN that must be durable before a read of the record at `lsn` is answered.
-    pub fn read_barrier(&self, lsn: Position) -> Position {
-        mutant!(ReadEarly, return Position(0));
-        self.store.promise(lsn)
+    pub fn read_barrier(&self, lsn: Lsn) -> Lsn {
+        mutant!(ReadEarly, return Lsn(0));
+        self.store.ack_barrier(lsn)
     }
 
     /// Whether this peer's responses for a partition count as those of a complete replica, one that has lost no data.
@@ -164,10 +164,10 @@ impl Replica {
 
     /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
     /// including clocks merged by anti-entropy. The whole WAL must then be synced.
-    fn ack_barrier(&mut self, apply: &Apply, taken: &Taken) -> Position {
+    fn ack_barrier(&mut self, apply: &Apply, taken: &ApplyOutcome) -> Lsn {
         let store = &mut self.store;
         if !apply.relief {
-            return store.promise(taken.position);
+            return store.ack_barrier(taken.position);
         }
         store.want_sync(store.appended());
         store.appended()
@@ -210,18 +210,18 @@ impl Replica {
     }
 
     /// Records the dots that an unrepairable record may have held.
-    pub fn record_loss(&mut self, key_id: &(PartitionId, Bytes), dots: &Seen) {
+    pub fn record_loss(&mut self, key_id: &(PartitionId, Bytes), dots: &DotSet) {
         self.losses.add_record(key_id, dots, self.store.actor());
     }
 
     /// Drops the local copy of a partition. Returns the LSN that must be durable for that to take effect.
-    pub fn drop_partition(&mut self, partition: PartitionId) -> Position {
+    pub fn drop_partition(&mut self, partition: PartitionId) -> Lsn {
         self.losses.add_partition(partition, self.store.clock(partition), self.store.actor());
-        self.store.begin_anew(partition)
+        self.store.reset_partition(partition)
     }
 
     /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
-    pub fn respond(&self, cx: &mut Cx<'_>, to: MemberId, message: Message, after: Position) {
+    pub fn respond(&self, cx: &mut Cx<'_>, to: MemberId, message: Message, after: Lsn) {
         match to == cx.cluster.me() {
             true => self.send_loopback(cx, message, after),
             false => cx.outbox.push(Output::Send { to: smallvec![to], message, after }),
@@ -229,7 +229,7 @@ impl Replica {
     }
 
     /// Queues a loopback message for delivery once the WAL is durable up to `after`.
-    pub fn send_loopback(&self, cx: &mut Cx<'_>, message: Message, after: Position) {
+    pub fn send_loopback(&self, cx: &mut Cx<'_>, message: Message, after: Lsn) {
         match after <= self.store().durable() {
             true => cx.outgoing.loopback_mut().push(message),
             false => cx.outgoing.loopback_mut().hold(message, after),

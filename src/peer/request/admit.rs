@@ -7,17 +7,17 @@ use super::retry::WriteId;
 use super::write_request::WriteRequest;
 use crate::coordinator::{Intent, Scan, WriteConcern, quorum_size};
 use crate::limits::{
-    CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_STAND_INS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
-    RETRY_HINT_MS, SCAN_PAGE_KEYS_MAX, TTL_MS_MAX,
+    CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
+    RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, TTL_MS_MAX,
 };
-use crate::message::{Failure, FailureKind, Get, List, Position, Quorum, Reply, Request};
+use crate::message::{Failure, FailureKind, Get, List, Lsn, Quorum, Reply, Request};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::ring::{PartitionId, group};
-use crate::storage::Whereabouts;
-use crate::vclock::{Path, Sealed};
+use crate::ring::{PartitionId, routing_key};
+use crate::storage::LookupHint;
+use crate::vclock::{Path, SignedContext};
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
 pub(in crate::peer) struct Rejection(pub FailureKind, pub String, pub u32);
@@ -31,7 +31,7 @@ impl From<Rejection> for Reply {
 impl Requests {
     /// Starts or rejects a data request, and may move out of it. `lookup` is the prefetched lookup of its key.
     #[inline]
-    pub fn admit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: ReplyTo, request: &mut Request, lookup: Whereabouts) {
+    pub fn admit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: ReplyTo, request: &mut Request, lookup: LookupHint) {
         let admitted = match request {
             Request::Get(get) => self.admit_get(cx, replica, to, get, lookup),
             Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) => {
@@ -44,7 +44,7 @@ impl Requests {
             }
         };
         if let Err(rejection) = admitted {
-            send_reply(cx, to, rejection.into(), Position(0));
+            send_reply(cx, to, rejection.into(), Lsn(0));
         }
     }
 
@@ -65,12 +65,12 @@ impl Requests {
             cluster.config().name,
             self.in_flight()
         );
-        Rejection(FailureKind::Overloaded, message, RETRY_HINT_MS)
+        Rejection(FailureKind::Overloaded, message, RETRY_AFTER_MS)
     }
 
     /// The checks common to reads and writes. Returns the key's partition.
     #[inline]
-    fn admit_key(&self, cluster: &Cluster, replica: &Replica, key: &[u8], lookup: Whereabouts) -> Result<PartitionId, Rejection> {
+    fn admit_key(&self, cluster: &Cluster, replica: &Replica, key: &[u8], lookup: LookupHint) -> Result<PartitionId, Rejection> {
         self.check_serving(cluster, replica)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(bad_key_length(key));
@@ -84,7 +84,7 @@ impl Requests {
         replica: &mut Replica,
         to: ReplyTo,
         request: &Request,
-        lookup: Whereabouts,
+        lookup: LookupHint,
     ) -> Result<(), Rejection> {
         let write = &WriteRequest::from_request(request).expect("the request is a write");
         let partition = self.admit_key(cx.cluster, replica, write.key, lookup)?;
@@ -109,7 +109,7 @@ impl Requests {
         if !cx.cluster.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
-            return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS));
+            return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_AFTER_MS));
         }
         let signed = open_context(cx.cluster, write.key, write.context)?;
         let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest(request) });
@@ -136,7 +136,7 @@ impl Requests {
         replica: &mut Replica,
         to: ReplyTo,
         get: &mut Get,
-        lookup: Whereabouts,
+        lookup: LookupHint,
     ) -> Result<(), Rejection> {
         let partition = self.admit_key(cx.cluster, replica, &get.key, lookup)?;
         if !cx.cluster.is_owner(partition)
@@ -178,7 +178,7 @@ impl Requests {
             return Err(Rejection(FailureKind::TooLarge, message, 0));
         }
         // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
-        let all = match group(&list.prefix) {
+        let all = match routing_key(&list.prefix) {
             whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
             _ => placement.partition(&list.prefix).0..placement.partition(&list.prefix).0 + 1,
         };
@@ -215,7 +215,7 @@ fn check_memory(
     if !store.is_short_of_memory() || intent.only_removes() {
         return Ok(());
     }
-    let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.knows(partition, write.key);
+    let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.may_contain(partition, write.key);
     let sets_expiry = write.ttl_ms > 0 || write.expiry_ms.is_some_and(|expiry_ms| expiry_ms > 0);
     if !is_new_key && (!sets_expiry || store.expires(partition, write.key)) {
         return Ok(());
@@ -255,7 +255,7 @@ fn check_ttl(cx: &Cx<'_>, ttl_ms: u64, is_absolute: bool) -> Result<(), Rejectio
         Some(skew) => {
             let message =
                 format!("{} cannot set an expiry: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
-            Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS))
+            Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS))
         }
         None => Ok(()),
     }
@@ -269,7 +269,7 @@ fn quorum(cluster: &Cluster, quorum: Quorum, partition: PartitionId, name: &str)
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
 fn check_read_quorum(cluster: &Cluster, partition: PartitionId, r: usize) -> Result<(), Rejection> {
     let owners = cluster.live_owners(partition);
-    if owners >= r || owners + cluster.live_fallbacks(partition).take(READ_STAND_INS_MAX).count() >= r {
+    if owners >= r || owners + cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).count() >= r {
         Ok(())
     } else {
         Err(too_few_replicas(cluster, owners, r, "R", partition))
@@ -295,7 +295,7 @@ fn check_write_quorum(cluster: &Cluster, partition: PartitionId, concern: WriteC
             "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
              done; read the key first and delete with the returned context, or wait until they are back"
         );
-        return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
+        return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
     }
     Err(too_few_replicas(cluster, live, w, "W", partition))
 }
@@ -309,20 +309,20 @@ pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, na
         owners.len(),
         down.join(", ")
     );
-    Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS)
+    Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS)
 }
 
 #[inline]
-fn open_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<Sealed>>, Rejection> {
+fn open_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<SignedContext>>, Rejection> {
     if context.is_empty() { Ok(None) } else { verify_context(cluster, key, context).map(Some) }
 }
 
-fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<Sealed>, Rejection> {
+fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<SignedContext>, Rejection> {
     if context.len() > CONTEXT_BYTES_MAX {
         let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
         return Err(Rejection(FailureKind::TooLarge, message, 0));
     }
-    match Sealed::open(context, &cluster.seal_keys(), key) {
+    match SignedContext::verify(context, &cluster.seal_keys(), key) {
         Ok(signed) => Ok(Box::new(signed)),
         Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
     }

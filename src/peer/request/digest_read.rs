@@ -13,13 +13,13 @@ use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
 use super::operation::{ReadParams, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Merged, Responsiveness, found_or_missing, plain_found};
-use crate::limits::REST_MS;
-use crate::message::{Confirm, Confirmed, Message, OperationId, Position, Quorum};
+use crate::limits::DIGEST_READ_IDLE_MS;
+use crate::message::{Confirm, Confirmed, Lsn, Message, OperationId, Quorum};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::{CHECK_MS, Now};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::Whereabouts;
+use crate::storage::LookupHint;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 
@@ -48,7 +48,7 @@ const READS_KEPT_MAX: usize = 256;
 #[derive(Clone, Copy, Debug)]
 struct CachedHash {
     /// The LSN of the partition's last record when the hash was cached.
-    changed_at: Position,
+    changed_at: Lsn,
     hash: u64,
     /// When this hash was first observed, or the fast path last failed (monotonic milliseconds).
     since_ms: u64,
@@ -106,14 +106,14 @@ impl Requests {
     /// Serves a read locally (R = 1), adds it to a digest round, or else starts a quorum read. `lookup` is the prefetched lookup,
     /// if any.
     #[inline]
-    pub fn read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams, lookup: Whereabouts) {
+    pub fn read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams, lookup: LookupHint) {
         if params.must_see.is_none() && cx.cluster.is_owner(params.partition) {
             if params.r == 1 {
                 if reply_from_local(cx, replica, &params, lookup) {
                     return;
                 }
             } else if let Some((index, hash)) = self.round_for(cx, replica, &params) {
-                self.resend_budget.earn();
+                self.resend_budget.deposit();
                 self.digest_reads.unsent[index].reads.push(Waiting { params, hash, is_confirmed: true });
                 self.digest_reads.reads += 1;
                 return;
@@ -128,7 +128,7 @@ impl Requests {
     fn round_for(&mut self, cx: &mut Cx<'_>, replica: &Replica, params: &ReadParams) -> Option<(usize, u64)> {
         let partition = params.partition;
         let CachedHash { hash, since_ms, .. } = self.cached_hash(cx, replica, partition);
-        if cx.now.monotonic_ms < since_ms + REST_MS {
+        if cx.now.monotonic_ms < since_ms + DIGEST_READ_IDLE_MS {
             return None;
         }
         let owners = &cx.cluster.owners()[usize::from(partition.0)];
@@ -149,7 +149,7 @@ impl Requests {
         let changed_at = store.changed_at(partition);
         let hashes = &mut self.digest_reads.hashes;
         if hashes.is_empty() {
-            hashes.resize(cx.cluster.owners().len(), CachedHash { changed_at: Position(u64::MAX), hash: 0, since_ms: now_ms });
+            hashes.resize(cx.cluster.owners().len(), CachedHash { changed_at: Lsn(u64::MAX), hash: 0, since_ms: now_ms });
         }
         let cached = &mut hashes[usize::from(partition.0)];
         if cached.changed_at != changed_at {
@@ -164,7 +164,7 @@ impl Requests {
     /// True if a read of this partition is likely to join a digest round.
     pub fn expects_digest_read(&self, now: Now, replica: &Replica, partition: PartitionId, r: Quorum) -> bool {
         let is_unchanged = |cached: &CachedHash| {
-            cached.changed_at == replica.store().changed_at(partition) && now.monotonic_ms >= cached.since_ms + REST_MS
+            cached.changed_at == replica.store().changed_at(partition) && now.monotonic_ms >= cached.since_ms + DIGEST_READ_IDLE_MS
         };
         r != Quorum::Exactly(1) && self.digest_reads.hashes.get(usize::from(partition.0)).is_some_and(is_unchanged)
     }
@@ -201,7 +201,7 @@ impl Requests {
             }
         }
         let confirmed = Confirmed { operation: confirm.operation, others };
-        replica.respond(cx, from, Message::Confirmed(confirmed), Position(0));
+        replica.respond(cx, from, Message::Confirmed(confirmed), Lsn(0));
     }
 
     /// True if this peer owns a complete copy of the partition whose hash is `hash` and whose last change is durable.
@@ -243,7 +243,7 @@ impl Requests {
         self.digest_reads.reads -= round.reads.len();
         let has_all = round.waits_for.is_empty();
         let store = replica.store();
-        let lookup = store.look_ahead(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
+        let lookup = store.prefetch(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
         for (Waiting { params, hash, is_confirmed }, lookup) in round.reads.drain(..).zip(lookup) {
             // Local changes made since the request are unconfirmed.
             let is_confirmed = is_confirmed && has_all && self.cached_hash(cx, replica, params.partition).hash == hash;
@@ -284,7 +284,7 @@ impl Requests {
 
 /// Serves a read from the local copy, which R owners are known to hold. Returns false if that is not possible immediately.
 /// `lookup` is the prefetched lookup.
-fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams, lookup: Whereabouts) -> bool {
+fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams, lookup: LookupHint) -> bool {
     if !replica.counts_as_complete(params.partition) {
         return false;
     }
@@ -294,13 +294,13 @@ fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams,
         && let Some((plain, value)) = replica.read_local_plain(cx.cluster, params.partition, &params.key, lookup)
         && let Some(reply) = plain_found(&plain, value, answered, cx.now.wall_ms)
     {
-        send_reply(cx, params.to, reply, Position(0));
+        send_reply(cx, params.to, reply, Lsn(0));
         return true;
     }
     let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key) else { return false };
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
     let signing_keys = params.wants_context.then(|| cx.cluster.seal_keys());
     let reply = found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys);
-    send_reply(cx, params.to, reply, Position(0));
+    send_reply(cx, params.to, reply, Lsn(0));
     true
 }

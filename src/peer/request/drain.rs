@@ -12,7 +12,7 @@ use crate::message::{Forward, Message, OperationId, Request};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::MemberId;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use std::collections::BTreeMap;
 
 /// The operation id of a drain notice and of its acknowledgement.
@@ -23,7 +23,7 @@ pub(super) struct Drain {
     /// The current round of notices, once this peer is draining.
     round: Option<Round>,
     /// Other members that are draining, with the generation that sent the notice.
-    others: BTreeMap<MemberId, Start>,
+    others: BTreeMap<MemberId, Generation>,
 }
 
 #[derive(Default, Debug)]

@@ -13,8 +13,8 @@ use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use super::write_request::WriteRequest;
 use crate::broken::mutant;
 use crate::coordinator::Responsiveness;
-use crate::limits::RETRY_HINT_MS;
-use crate::message::{Attempt, FailureKind, Forward, Forwarded, Message, OperationId, Position, Reply, Request, Retry};
+use crate::limits::RETRY_AFTER_MS;
+use crate::message::{Attempt, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -129,7 +129,7 @@ impl Requests {
                 cx.cluster.config().name,
                 partition.0
             );
-            return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
+            return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
         }
         match live {
             Some(owner) => Ok(Some(owner)),
@@ -144,10 +144,10 @@ impl Requests {
     fn first_coordinator(&self, cluster: &Cluster, replica: &Replica, retry: &Retry) -> Option<Attempt> {
         let first = retry.first?;
         if self.dedup.get(retry.session, retry.number).is_some() {
-            return Some(Attempt { member: cluster.me(), start: replica.store().start() });
+            return Some(Attempt { member: cluster.me(), start: replica.store().generation() });
         }
         match self.dedup.forwarded_to(retry.session, retry.number) {
-            Some(to) if first.member == cluster.me() && first.start == replica.store().start() => Some(to),
+            Some(to) if first.member == cluster.me() && first.start == replica.store().generation() => Some(to),
             _ => Some(first),
         }
     }
@@ -275,7 +275,7 @@ impl Requests {
                     self.dedup.cancel_forward(session, number);
                 }
             }
-            send_reply(cx, operation.to, forwarded.reply, Position(0));
+            send_reply(cx, operation.to, forwarded.reply, Lsn(0));
         }
     }
 
@@ -324,7 +324,7 @@ fn fallback_coordinator(
 /// Whether there is disk space for the request. A full disk still accepts deletes for a while, since they free space.
 fn has_space_for(replica: &Replica, write: Option<&WriteRequest<'_>>) -> bool {
     let store = replica.store();
-    write.is_none_or(|write| if write.is_removal { store.takes_removals() } else { !store.is_full() })
+    write.is_none_or(|write| if write.is_removal { store.accepts_deletes() } else { !store.is_full() })
 }
 
 fn disk_is_full(cluster: &Cluster) -> Rejection {
@@ -332,5 +332,5 @@ fn disk_is_full(cluster: &Cluster) -> Rejection {
         "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
         cluster.config().name
     );
-    Rejection(FailureKind::Storage, message, RETRY_HINT_MS)
+    Rejection(FailureKind::Storage, message, RETRY_AFTER_MS)
 }

@@ -7,7 +7,7 @@
 use super::Requests;
 use super::operation::Machine;
 use crate::coordinator::{RankedOwners, ReadTargets, Responsiveness};
-use crate::limits::READ_STAND_INS_MAX;
+use crate::limits::READ_FALLBACKS_MAX;
 use crate::message::{Fetch, FetchMode, Message, OperationId};
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
@@ -94,7 +94,7 @@ pub(super) fn read_targets(cx: &Cx<'_>, partition: PartitionId, has_session: boo
     let owners = cx.classify_owners(partition);
     let is_owner_down = owners.iter().any(|(_, responsiveness)| *responsiveness == Responsiveness::Down);
     let fallbacks = match is_owner_down || has_session {
-        true => cx.cluster.live_fallbacks(partition).take(READ_STAND_INS_MAX).collect(),
+        true => cx.cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).collect(),
         false => Vec::new(),
     };
     ReadTargets { owners, stand_ins: fallbacks }

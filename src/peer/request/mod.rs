@@ -24,15 +24,15 @@ use super::replica::Replica;
 use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::fetch::{fetch, fetch_bytes};
 use crate::hedging::Budget;
-use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT, REQUESTS_IN_FLIGHT_MAX};
+use crate::limits::{REQUESTS_IN_FLIGHT_MAX, RESEND_BURST, RESEND_PERCENT};
 use crate::message::OperationId;
-use crate::storage::RetryNote;
+use crate::storage::DedupEntry;
 use digest_read::DigestReads;
 use drain::Drain;
 use operation::Machine;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
-use retry::to_dedup_entry;
+use retry::recorded_write;
 use std::collections::VecDeque;
 use table::OperationTable;
 
@@ -55,15 +55,15 @@ pub(super) struct Requests {
 
 impl Requests {
     /// `persisted` holds the dedup entries recovered from the WAL.
-    pub fn new(persisted: impl IntoIterator<Item = RetryNote>, seed: u64, now: Now) -> Requests {
+    pub fn new(persisted: impl IntoIterator<Item = DedupEntry>, seed: u64, now: Now) -> Requests {
         let mut dedup = DedupTable::default();
         for note in persisted {
-            dedup.insert(now.monotonic_ms, note.session, note.number, to_dedup_entry(&note, 0));
+            dedup.insert(now.monotonic_ms, note.session, note.number, recorded_write(&note, 0));
         }
         Requests {
             operations: OperationTable::new(),
             checks: VecDeque::new(),
-            resend_budget: Budget::new(ASKED_AGAIN_PERCENT, ASKED_AGAIN_BURST),
+            resend_budget: Budget::new(RESEND_PERCENT, RESEND_BURST),
             dedup,
             counter_compaction: CounterCompaction::default(),
             digest_reads: DigestReads::default(),
@@ -103,7 +103,7 @@ impl Requests {
     /// True while new requests are rejected.
     #[inline]
     pub fn is_overloaded(&self, replica: &Replica) -> bool {
-        self.in_flight() >= REQUESTS_IN_FLIGHT_MAX || replica.store().has_much_to_write()
+        self.in_flight() >= REQUESTS_IN_FLIGHT_MAX || replica.store().is_write_backlog_full()
     }
 
     pub fn dedup_table(&self) -> &DedupTable {

@@ -5,14 +5,14 @@ use super::Requests;
 use super::forward::Forwarding;
 use super::read::read_failure;
 use super::retry::WriteId;
-use crate::coordinator::{DedupEntry, Intent, PreferenceList, Read, Scan, WhyQuery, Write, WriteConcern};
-use crate::limits::RETRY_HINT_MS;
-use crate::message::{Failure, FailureKind, Forwarded, Message, OperationId, Position, Reply};
+use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
+use crate::limits::RETRY_AFTER_MS;
+use crate::message::{Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Reply};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::{CHECK_MS, Now, Origin, Output};
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{Path, Sealed, Seen};
+use crate::vclock::{DotSet, Path, SignedContext};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -84,7 +84,7 @@ pub(in crate::peer) struct PendingWrite {
     pub partition: PartitionId,
     pub key: Bytes,
     pub intent: Intent,
-    pub signed: Option<Box<Sealed>>,
+    pub signed: Option<Box<SignedContext>>,
     pub concern: WriteConcern,
     /// The expiry time (Unix milliseconds), or 0 for none.
     pub expiry_ms: u64,
@@ -94,7 +94,7 @@ pub(in crate::peer) struct PendingWrite {
     pub has_caught_up: bool,
     /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
     /// `waits_for_first_attempt` or `repeated_delete` applies.
-    pub first_attempt: Option<Box<DedupEntry>>,
+    pub first_attempt: Option<Box<RecordedWrite>>,
 }
 
 impl PendingWrite {
@@ -107,7 +107,7 @@ impl PendingWrite {
     /// For a retried delete that has a context and created no dot, the dots that the first attempt superseded. Such a delete is
     /// prepared again: it is idempotent, as it removes only versions in its context, and local state does not show whether the
     /// first attempt was applied.
-    pub fn repeated_delete(&self) -> Option<&Seen> {
+    pub fn repeated_delete(&self) -> Option<&DotSet> {
         self.first_attempt.as_ref().filter(|first| self.signed.is_some() && first.count == 0).map(|first| &first.covered)
     }
 }
@@ -123,7 +123,7 @@ pub(in crate::peer) struct ReadParams {
     pub key: Bytes,
     pub r: usize,
     /// Dots that the result must have seen. Boxed because most reads have none.
-    pub must_see: Option<Box<Seen>>,
+    pub must_see: Option<Box<DotSet>>,
     pub path: Path,
     pub last_writer_wins: bool,
     pub wants_context: bool,
@@ -139,7 +139,7 @@ pub(in crate::peer) struct ReplyOptions {
 impl Requests {
     /// Registers an operation and schedules its periodic check.
     pub fn begin(&mut self, now: Now, id: OperationId, operation: Operation) {
-        self.resend_budget.earn();
+        self.resend_budget.deposit();
         self.checks.push_back((now.monotonic_ms + CHECK_MS, id));
         self.operations.insert(id, operation);
     }
@@ -250,7 +250,7 @@ impl Requests {
                 (FailureKind::Unavailable, format!("{name}, an owner of the key, did not answer in time: try again"))
             }
         };
-        self.fail(cx, replica, id, kind, message, if kind == FailureKind::Unknown { 0 } else { RETRY_HINT_MS });
+        self.fail(cx, replica, id, kind, message, if kind == FailureKind::Unknown { 0 } else { RETRY_AFTER_MS });
     }
 
     /// Ends an operation with a failure.
@@ -271,9 +271,9 @@ impl Requests {
             ReplyTo::Write(parent) => {
                 let message =
                     "too few owners of the key responded to the read that precedes this write: try again later".to_string();
-                self.fail(cx, replica, parent, FailureKind::Unavailable, message, RETRY_HINT_MS);
+                self.fail(cx, replica, parent, FailureKind::Unavailable, message, RETRY_AFTER_MS);
             }
-            to => send_reply(cx, to, failure, Position(0)),
+            to => send_reply(cx, to, failure, Lsn(0)),
         }
     }
 
@@ -296,7 +296,7 @@ impl Requests {
 }
 
 /// Sends an operation's result, and counts it if it is a failure.
-pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Position) {
+pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Lsn) {
     if matches!(reply, Reply::Failed(_)) {
         cx.stats.counts_mut().failed += 1;
     }
@@ -305,7 +305,7 @@ pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, af
 
 /// Sends a reply without counting it.
 #[inline]
-pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Position) {
+pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Lsn) {
     match to {
         ReplyTo::Client(origin) => cx.outbox.push(Output::Reply { to: origin, reply, after }),
         ReplyTo::Peer(member, operation) => {

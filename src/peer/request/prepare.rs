@@ -8,14 +8,14 @@ use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_
 use super::retry::plan_retry;
 use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write};
-use crate::limits::RETRY_HINT_MS;
-use crate::message::{FailureKind, Missing, OperationId, Position, Reply};
+use crate::limits::RETRY_AFTER_MS;
+use crate::message::{FailureKind, Lsn, Missing, OperationId, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
 use crate::ring::PartitionId;
-use crate::storage::{Store, StoreError, Whereabouts};
-use crate::vclock::{Dot, Entry, Kind, Path, Sealed, Seen};
+use crate::storage::{LookupHint, Store, StoreError};
+use crate::vclock::{Dot, DotSet, Entry, Kind, Path, SignedContext};
 use bytes::Bytes;
 
 /// As much of a key's local state as a write needs.
@@ -50,10 +50,10 @@ impl From<Rejection> for NotPrepared {
 
 impl PendingWrite {
     #[inline]
-    fn read_state(&self, store: &mut Store, is_owner: bool, lookup: Whereabouts) -> Result<LocalState, StoreError> {
+    fn read_state(&self, store: &mut Store, is_owner: bool, lookup: LookupHint) -> Result<LocalState, StoreError> {
         let (partition, key) = (self.partition, &self.key);
         let is_plain = is_owner && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
-        if is_plain && let Some(current) = store.plain_held(partition, key, lookup) {
+        if is_plain && let Some(current) = store.plain_state(partition, key, lookup) {
             return Ok(LocalState::Plain(current.dot));
         }
         let (entry, _) = match is_owner {
@@ -76,7 +76,7 @@ impl Requests {
         replica: &mut Replica,
         caller: Caller,
         pending: PendingWrite,
-        lookup: Whereabouts,
+        lookup: LookupHint,
     ) {
         let partition = pending.partition;
         if matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none() {
@@ -122,7 +122,7 @@ impl Requests {
             let first = self.dedup.get(write.session, write.number);
             pending.first_attempt = first.filter(|first| first.digest == write.digest).cloned().map(Box::new);
         }
-        let lookup = Whereabouts::default();
+        let lookup = LookupHint::default();
         let state = pending.read_state(replica.store_mut(), cx.cluster.is_owner(pending.partition), lookup)?;
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
             self.continue_write(cx, replica, caller, *pending, (state, lookup));
@@ -136,7 +136,7 @@ impl Requests {
         replica: &mut Replica,
         caller: Caller,
         pending: PendingWrite,
-        (state, lookup): (LocalState, Whereabouts),
+        (state, lookup): (LocalState, LookupHint),
     ) {
         let prepared = match state {
             LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
@@ -157,7 +157,7 @@ impl Requests {
                 let id = self.suspend(cx, caller, pending);
                 self.reply_to_retried_delete(cx, replica, id);
             }
-            Err(NotPrepared::Reply(reply)) => send_reply(cx, caller.to, *reply, Position(0)),
+            Err(NotPrepared::Reply(reply)) => send_reply(cx, caller.to, *reply, Lsn(0)),
         }
     }
 
@@ -246,7 +246,7 @@ impl Requests {
         }
         let clock = store.clock(partition);
         let may_compact = self.counter_compaction.may_compact(key, |dot| clock.contains(dot) || entry.has_seen(dot));
-        may_compact.then(|| store.began_behind(partition))
+        may_compact.then(|| store.last_dot_before_reset(partition))
     }
 
     /// Suspends a write until the local replica has been updated from `r` owners.
@@ -287,11 +287,11 @@ fn prepare_plain(
 /// Issues consecutive dots and returns the first.
 #[inline]
 fn issue_dots(cluster: &Cluster, replica: &mut Replica, partition: PartitionId, count: u32) -> Result<Dot, Rejection> {
-    if !replica.store().can_mint(partition, count) {
+    if !replica.store().can_issue_dots(partition, count) {
         let message = format!("{} is out of version ids and is restarting; nothing was written, try again", cluster.config().name);
-        return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
+        return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
     }
-    Ok(replica.store_mut().mint(partition, count))
+    Ok(replica.store_mut().issue_dots(partition, count))
 }
 
 /// A majority of the owners, or all live ones if they are fewer: reading first must not refuse a write that can reach its W.
@@ -301,8 +301,8 @@ fn live_majority(cluster: &Cluster, partition: PartitionId) -> usize {
 }
 
 /// The partition clock to prepare a write with. It is empty on a fallback node (mutant `standin_clock`).
-pub(super) fn clock_for<'a>(cluster: &Cluster, replica: &'a Replica, partition: PartitionId) -> &'a Seen {
-    if cluster.is_owner(partition) { replica.store().clock(partition) } else { const { &Seen::new() } }
+pub(super) fn clock_for<'a>(cluster: &Cluster, replica: &'a Replica, partition: PartitionId) -> &'a DotSet {
+    if cluster.is_owner(partition) { replica.store().clock(partition) } else { const { &DotSet::new() } }
 }
 
 /// The local state against which a write is prepared.
@@ -316,8 +316,8 @@ fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: 
     let mut entry = entry.clone();
     entry.fill(clock_for(cluster, replica, pending.partition));
     let answered = (cluster.owners_of(pending.partition).len() / 2 + 1) as u8;
-    let signed = Sealed { live: Seen::new(), context: entry.context().clone() };
-    Reply::Missing(Missing { context: signed.seal(&cluster.seal_keys(), &pending.key), answered })
+    let signed = SignedContext { live: DotSet::new(), context: entry.context().clone() };
+    Reply::Missing(Missing { context: signed.sign(&cluster.seal_keys(), &pending.key), answered })
 }
 
 /// The client's error for a write that cannot be prepared.
@@ -327,7 +327,7 @@ pub(super) fn rejection(error: &PrepareError) -> Rejection {
         PrepareError::Draft(Behind) => {
             let message = "too few owners of the key are reachable to fetch the versions in the context: try again later, or write \
                  without a context";
-            return Rejection(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS);
+            return Rejection(FailureKind::Unavailable, message.to_string(), RETRY_AFTER_MS);
         }
         PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
         | PrepareError::ArrayConflict(_)

@@ -4,7 +4,7 @@ use super::Requests;
 use super::hedge::{probe_slow_owners, read_targets, record_unanswered};
 use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo, send_reply};
 use crate::coordinator::{Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, found_or_missing, repair};
-use crate::message::{Agreed, Apply, Fetched, Listed, Naming, OperationId, Position, Reply, ScanPage};
+use crate::message::{Agreed, Apply, DotReport, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
@@ -98,7 +98,7 @@ impl Requests {
                     operation: OperationId(0),
                     key: read.key().clone(),
                     entry,
-                    naming: Naming::Nothing,
+                    naming: DotReport::Nothing,
                     owed: Vec::new(),
                     relief: false,
                 };
@@ -109,7 +109,7 @@ impl Requests {
                 let lww = options.last_writer_wins;
                 let signing_keys = operation.wants_context.then(|| cx.cluster.seal_keys());
                 let reply = found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys);
-                send_reply(cx, to, reply, Position(0));
+                send_reply(cx, to, reply, Lsn(0));
             }
         }
     }
@@ -183,7 +183,7 @@ impl Requests {
     fn finish_scan(&mut self, cx: &mut Cx<'_>, id: OperationId, keys: Vec<Bytes>, resume_after: Option<Bytes>) {
         let Some(operation) = self.operations.remove(&id) else { return };
         let listed = Listed { keys, more: resume_after.is_some(), resume_after: resume_after.unwrap_or_default() };
-        send_reply(cx, operation.to, Reply::Listed(listed), Position(0));
+        send_reply(cx, operation.to, Reply::Listed(listed), Lsn(0));
     }
 
     /// Updates a read with the currently reachable replicas.

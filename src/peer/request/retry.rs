@@ -5,13 +5,13 @@ use super::admit::Rejection;
 use super::operation::{Machine, PendingWrite, send_reply};
 use super::prepare::{as_view, clock_for};
 use crate::broken::mutant;
-use crate::coordinator::{DedupEntry, Draft, FirstAttempt, Plan, ReceiptContext};
-use crate::message::{FailureKind, Naming, OperationId, Position, Reply, Retry, Uncovered};
+use crate::coordinator::{Draft, FirstAttempt, Plan, ReceiptContext, RecordedWrite};
+use crate::message::{DotFilter, DotReport, FailureKind, Lsn, OperationId, Reply, Retry};
 use crate::peer::Now;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::storage::RetryNote;
-use crate::vclock::{Dot, Entry, Sealed, Seen, pack};
+use crate::storage::DedupEntry;
+use crate::vclock::{Dot, DotSet, Entry, SignedContext, pack};
 use std::sync::Arc;
 
 /// Identifies a write across its attempts.
@@ -31,7 +31,7 @@ impl Requests {
         replica: &Replica,
         retry: Retry,
         digest: u64,
-    ) -> Result<Option<Box<DedupEntry>>, Rejection> {
+    ) -> Result<Option<Box<RecordedWrite>>, Rejection> {
         let first_attempt = self.dedup.get(retry.session, retry.number);
         match first_attempt {
             Some(first) if first.digest != digest => {
@@ -43,7 +43,7 @@ impl Requests {
             }
             _ => {}
         }
-        let generation = replica.store().start();
+        let generation = replica.store().generation();
         if first_attempt.is_none() && retry.first.is_some_and(|first| first.member == cx.cluster.me() && first.start != generation)
         {
             let message = format!(
@@ -66,12 +66,12 @@ impl Requests {
     }
 
     /// Adds a first attempt, whose dots start at `first`, to the dedup table. Returns the entry to log with the write.
-    pub(super) fn record_attempt(&mut self, now: Now, id: WriteId, plan: &Plan, first: Dot, deadline_ms: u64) -> RetryNote {
+    pub(super) fn record_attempt(&mut self, now: Now, id: WriteId, plan: &Plan, first: Dot, deadline_ms: u64) -> DedupEntry {
         let WriteId { session, number, digest } = id;
         let (count, superseded) = (plan.dots.len() as u32, plan.covered.iter().copied().collect());
-        let entry = RetryNote { session, number, digest, wall_ms: now.wall_ms, first, count, covered: superseded };
+        let entry = DedupEntry { session, number, digest, wall_ms: now.wall_ms, first, count, covered: superseded };
         // Use the monotonic clock, so that a wall clock jump cannot evict a write that may still be retried.
-        self.dedup.insert(now.monotonic_ms, session, number, to_dedup_entry(&entry, deadline_ms));
+        self.dedup.insert(now.monotonic_ms, session, number, recorded_write(&entry, deadline_ms));
         entry
     }
 
@@ -87,7 +87,7 @@ impl Requests {
             FirstAttempt::UnderWay => {}
             FirstAttempt::Acknowledged(acknowledged) => {
                 let Some(operation) = self.operations.remove(&id) else { return };
-                send_reply(cx, operation.to, Reply::Written(acknowledged.receipt.clone()), Position(0));
+                send_reply(cx, operation.to, Reply::Written(acknowledged.receipt.clone()), Lsn(0));
             }
             FirstAttempt::Unknown => {
                 let message = format!(
@@ -107,7 +107,7 @@ pub(super) fn plan_retry(
     replica: &Replica,
     pending: &PendingWrite,
     entry: &Entry,
-    first_attempt: &DedupEntry,
+    first_attempt: &RecordedWrite,
 ) -> Result<Plan, Rejection> {
     let (partition, key) = (pending.partition, pending.key.clone());
     if !cx.cluster.is_owner(partition) && !still_holds(entry, first_attempt, pending.signed.as_deref()) {
@@ -149,15 +149,15 @@ pub(super) fn plan_retry(
         true => pending.intent.draft(as_view(cx, replica, entry, partition), None).ok().and_then(Draft::scope),
         false => None,
     };
-    let naming = scope
-        .zip(before)
-        .map_or(Naming::Nothing, |(scope, before)| Naming::Of(Arc::new(Uncovered { scope, dots: first_attempt.dots(), before })));
+    let naming = scope.zip(before).map_or(DotReport::Nothing, |(scope, before)| {
+        DotReport::Of(Arc::new(DotFilter { scope, dots: first_attempt.dots(), before }))
+    });
     let mut entry = entry.clone();
     entry.fill(clock);
     // Return the context that the first attempt would have, including the client's own (a retry carries the same one). An
     // increment does not require this replica to have the versions the client has seen, so the session must keep requiring
     // them.
-    let (mut context, mut remaining) = (first_attempt.covered.clone(), Seen::new());
+    let (mut context, mut remaining) = (first_attempt.covered.clone(), DotSet::new());
     if let Some(signed) = &pending.signed {
         context.union_with(&signed.context);
         context.union_with(&signed.live);
@@ -176,8 +176,8 @@ pub(super) fn plan_retry(
 
 /// True if a fallback node's hint still has every dot that the first attempt created or superseded. An owner keeps them
 /// permanently, a fallback node only until delivery. Replicating less would acknowledge a write that the replicas do not hold.
-fn still_holds(entry: &Entry, first_attempt: &DedupEntry, signed: Option<&Sealed>) -> bool {
-    let mut needed: Seen = first_attempt.dots().into_iter().collect();
+fn still_holds(entry: &Entry, first_attempt: &RecordedWrite, signed: Option<&SignedContext>) -> bool {
+    let mut needed: DotSet = first_attempt.dots().into_iter().collect();
     needed.union_with(&first_attempt.covered);
     if let Some(signed) = signed {
         needed.union_with(&signed.context);
@@ -190,7 +190,7 @@ fn still_holds(entry: &Entry, first_attempt: &DedupEntry, signed: Option<&Sealed
 
 /// Converts a persisted dedup entry to its in-memory form. `until_ms` is the first attempt's deadline, or 0 if it ran in an earlier
 /// generation.
-pub(in crate::peer) fn to_dedup_entry(note: &RetryNote, until_ms: u64) -> DedupEntry {
-    let RetryNote { digest, first, count, .. } = *note;
-    DedupEntry { digest, first, count, covered: note.covered.clone(), until_ms, acknowledged: None }
+pub(in crate::peer) fn recorded_write(note: &DedupEntry, until_ms: u64) -> RecordedWrite {
+    let DedupEntry { digest, first, count, .. } = *note;
+    RecordedWrite { digest, first, count, covered: note.covered.clone(), until_ms, acknowledged: None }
 }

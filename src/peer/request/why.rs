@@ -5,11 +5,11 @@ use super::admit::{Rejection, deadline, not_formed};
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use crate::coordinator::{Outcome, ReadFilter, WhyQuery};
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{Explained, FailureKind, OperationId, Position, Reply, Why};
+use crate::message::{Explained, FailureKind, Lsn, OperationId, Reply, Why};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::ring::{Founder, MemberId, group, group_hash};
+use crate::ring::{Founder, MemberId, routing_hash, routing_key};
 use crate::vclock::{Actor, Path};
 use bytes::Bytes;
 
@@ -24,7 +24,7 @@ impl Requests {
         let partition = placement.partition(&why.key);
         let member = |index: &crate::ring::MemberIndex| placement.member(*index).member;
         let owners: Vec<MemberId> = placement.owners(partition).iter().map(member).collect();
-        let others = placement.stand_ins(partition).iter().map(member).filter(|member| cx.cluster.is_live(*member));
+        let others = placement.fallbacks(partition).iter().map(member).filter(|member| cx.cluster.is_live(*member));
         let count = owners.len();
         let members: Vec<MemberId> = owners.iter().copied().chain(others).collect();
         let filter = ReadFilter { path, wall_ms: cx.now.wall_ms };
@@ -74,8 +74,8 @@ impl Requests {
         let explained = Explained {
             key: key.clone(),
             path,
-            group: Bytes::copy_from_slice(group(key)),
-            hash: group_hash(key),
+            group: Bytes::copy_from_slice(routing_key(key)),
+            hash: routing_hash(key),
             partition: cx.cluster.partition_of(key).0,
             partitions: cx.cluster.owners().len() as u16,
             replicas: members.zip(report.held).map(describe).collect(),
@@ -83,7 +83,7 @@ impl Requests {
             more: report.more,
             quorums: report.quorums,
         };
-        send_reply(cx, operation.to, Reply::Explained(Box::new(explained)), Position(0));
+        send_reply(cx, operation.to, Reply::Explained(Box::new(explained)), Lsn(0));
     }
 }
 

@@ -4,11 +4,11 @@ use super::Requests;
 use super::operation::{Machine, Operation, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Written, receipt};
-use crate::message::{Applied, Attempt, Message, OperationId, Position, Reply};
+use crate::message::{Applied, Attempt, Lsn, Message, OperationId, Reply};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{RetryNote, Whereabouts};
+use crate::storage::{DedupEntry, LookupHint};
 
 impl Requests {
     /// Starts a round of a write under a new operation id: queues it for the other replicas and applies it locally, together with
@@ -19,15 +19,15 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         mut operation: Operation,
-        (partition, lookup): (PartitionId, Whereabouts),
-        dedup_entry: Option<&RetryNote>,
+        (partition, lookup): (PartitionId, LookupHint),
+        dedup_entry: Option<&DedupEntry>,
     ) {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         let (me, id) = (cx.cluster.me(), cx.next_operation_id());
         let local = write.start(me, id, &cx.cluster.preference_list(partition), cx.outgoing.effects());
         self.begin(cx.now, id, operation);
         let Some(apply) = local else { return };
-        mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Position(0)));
+        mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Lsn(0)));
         match replica.apply_in_order(cx, me, (partition, lookup), &apply, dedup_entry) {
             Some(ack) if ack.after <= replica.store().durable() => self.on_write_applied(cx, replica, me, id, &ack.applied),
             Some(ack) => replica.acknowledge(cx, me, &apply, ack),
@@ -46,7 +46,7 @@ impl Requests {
             Outcome::Again => {
                 let partition = cx.cluster.partition_of(write.key());
                 let Some(operation) = self.operations.remove(&id) else { return };
-                self.replicate(cx, replica, operation, (partition, Whereabouts::default()), None);
+                self.replicate(cx, replica, operation, (partition, LookupHint::default()), None);
             }
             Outcome::Done(written) => self.finish_write(cx, replica, id, written),
         }
@@ -67,7 +67,7 @@ impl Requests {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::Write { write, removal } = &operation.machine else { return };
         self.counter_compaction.acknowledge(write.key(), &written.dots);
-        let coordinator = Attempt { member: cx.cluster.me(), start: replica.store().start() };
+        let coordinator = Attempt { member: cx.cluster.me(), start: replica.store().generation() };
         let signing_keys = operation.wants_context.then(|| cx.cluster.seal_keys());
         let receipt = receipt(written, coordinator, write.key(), signing_keys);
         if let Some((session, number)) = *removal {
@@ -75,6 +75,6 @@ impl Requests {
         }
         let to = operation.to;
         self.operations.end(&id);
-        send_reply(cx, to, Reply::Written(receipt), Position(0));
+        send_reply(cx, to, Reply::Written(receipt), Lsn(0));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::STALE_MS;
-use crate::message::Naming;
+use crate::message::DotReport;
 use crate::peer::NodeIdentity;
 
 #[test]
@@ -16,7 +16,7 @@ fn write_sees_earlier_writes_of_the_same_batch() {
     assert_eq!(written(second).covered, written(first).dots);
     assert!(matches!(found, Reply::Found(Found { value, conflicts, .. }) if value == json("2") && conflicts.is_empty()));
     let covers_later =
-        |(_, message): &(usize, Message)| matches!(message, Message::Apply(apply) if apply.naming == Naming::Nothing);
+        |(_, message): &(usize, Message)| matches!(message, Message::Apply(apply) if apply.naming == DotReport::Nothing);
     assert!(!cluster.take_sent().iter().any(covers_later), "no second round was needed");
 }
 

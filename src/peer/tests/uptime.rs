@@ -53,7 +53,7 @@ fn a_peer_out_of_dots_refuses_writes_until_it_has_restarted() {
     cluster.peer_mut(0).fast_forward(1);
     assert_eq!(failed(cluster.request(0, put("k", r#"{"a":1,"b":2}"#, &NONE))).kind, FailureKind::Unavailable);
     let last = cluster.put(0, "k", "1", &NONE).dots[0];
-    assert_eq!(last.start(), cluster.peer(0).store().start());
+    assert_eq!(last.generation(), cluster.peer(0).store().generation());
     let Request::Put(plain) = put("k", "", &NONE) else { unreachable!() };
     let plain = Put { body: Body::Bytes(bytes("v")), wants_context: false, ..plain };
     assert_eq!(failed(cluster.request(0, Request::Put(plain))).kind, FailureKind::Unavailable);
@@ -74,7 +74,7 @@ fn a_retry_that_was_evicted_under_load_is_not_applied_twice() {
         Request::Update(Update { retry: Some(Retry { session: 7, number, first }), ..Update::increment(bytes(key), "", 1) })
     };
     let first = written(cluster.request(0, increment("k", 0, None))).coordinator;
-    for number in 1..=crate::limits::RETRY_NUMBERS_MAX as u64 {
+    for number in 1..=crate::limits::DEDUP_SESSION_ENTRIES_MAX as u64 {
         written(cluster.request(0, increment("other", number, None)));
     }
     assert_eq!(failed(cluster.request(0, increment("k", 0, Some(first)))).kind, FailureKind::Unknown);

@@ -103,7 +103,7 @@ pub(in crate::server) fn render(
     let mut scrape = Scrape { registry: Registry::with_prefix("henge") };
     let mut status = peer.status(now);
     // Members with one name would overwrite each other's series.
-    DisplayNames::new(peer.founders()).apply(&mut status);
+    DisplayNames::new(peer.members()).apply(&mut status);
     requests(&mut scrape, request_metrics);
     queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
     contents(&mut scrape, &status);
@@ -213,7 +213,7 @@ fn on_disk(scrape: &mut Scrape, store: &Store) {
     scrape.gauge("disk_full", "1 while the disk has no space for the WAL", u64::from(store.is_full()));
     scrape.bytes("garbage", "Disk space used by obsolete records", store.garbage());
     scrape.counter("compacted_bytes", "Bytes copied by compaction", store.compacted_bytes());
-    let scrubbed = store.scrubbed();
+    let scrubbed = store.scrub_metrics();
     scrape.counter("scrub_rounds", "Completed scrub passes", scrubbed.rounds);
     scrape.counter("scrubbed_bytes", "Bytes scrubbed", scrubbed.bytes);
     scrape.counter("scrub_damage", "Corrupt regions found by scrubbing", scrubbed.damaged);

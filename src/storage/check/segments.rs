@@ -1,6 +1,6 @@
 //! Scans whole segments, continuing past corruption.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES, UNIT};
@@ -34,7 +34,7 @@ pub struct CheckedSegment {
 struct Readable {
     at: usize,
     info: SegmentInfo,
-    first: Option<Position>,
+    first: Option<Lsn>,
 }
 
 /// Scans all cold segments. Corruption is not reported here: either the per-key check finds it, or it is crash debris.
@@ -84,7 +84,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
             ..CheckedSegment::default()
         });
     }
-    let mut expected = Position(1);
+    let mut expected = Lsn(1);
     let mut was_contiguous = true;
     for (index, segment) in readable.iter().enumerate() {
         // If compaction dropped the segments in between, this segment's last LSN is unknown, so bytes after its last record may be
@@ -98,7 +98,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         let begin = match (segment.first, next) {
             (Some(first), _) => Some((HEADER_BYTES, first)),
             // The segment is unwritten or entirely torn, unless an intact record turns up further in.
-            (None, Some(next)) if was_contiguous => find_record(disk, info, (Position(expected.0 - 1), next))?,
+            (None, Some(next)) if was_contiguous => find_record(disk, info, (Lsn(expected.0 - 1), next))?,
             (None, _) => None,
         };
         let Some((at, first)) = begin else { continue };
@@ -114,7 +114,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
 }
 
 /// Returns the offset and LSN of the first intact record with an LSN strictly inside `between`.
-fn find_record<D: Disk>(disk: &D, info: SegmentInfo, between: (Position, Position)) -> Result<Option<(u64, Position)>, DiskError> {
+fn find_record<D: Disk>(disk: &D, info: SegmentInfo, between: (Lsn, Lsn)) -> Result<Option<(u64, Lsn)>, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
     next_intact_record(&mut Window::new(disk, &file, info.size), info, HEADER_BYTES, between)
 }
@@ -123,10 +123,10 @@ fn find_record<D: Disk>(disk: &D, info: SegmentInfo, between: (Position, Positio
 fn scan_records<D: Disk>(
     disk: &D,
     info: SegmentInfo,
-    (mut at, first): (u64, Position),
-    (next, is_followed): (Option<Position>, bool),
+    (mut at, first): (u64, Lsn),
+    (next, is_followed): (Option<Lsn>, bool),
     checked: &mut CheckedSegment,
-) -> Result<Position, DiskError> {
+) -> Result<Lsn, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
     let mut window = Window::new(disk, &file, info.size);
     let mut expected = first;
@@ -138,7 +138,7 @@ fn scan_records<D: Disk>(
                     checked.positions = Some((checked.positions.map_or(expected.0, |(first, _)| first), expected.0));
                     at += bytes.len() as u64;
                     checked.end = at;
-                    expected = Position(expected.0 + 1);
+                    expected = Lsn(expected.0 + 1);
                     continue;
                 }
                 Err(bad) => bad.to_string(),
@@ -148,7 +148,7 @@ fn scan_records<D: Disk>(
         let limit = match next {
             Some(next) if expected < next => next,
             // A bad record at the WAL's tail may be a torn write, unless a later mark proves that it was durable.
-            None if search(&mut window, info, at, expected)?.proof.is_some() => Position(u64::MAX),
+            None if search(&mut window, info, at, expected)?.proof.is_some() => Lsn(u64::MAX),
             _ => break,
         };
         let found = next_intact_record(&mut window, info, at + UNIT as u64, (expected, limit))?;
@@ -172,14 +172,14 @@ fn next_intact_record<D: Disk>(
     window: &mut Window<'_, D>,
     info: SegmentInfo,
     from: u64,
-    (expected, limit): (Position, Position),
-) -> Result<Option<(u64, Position)>, DiskError> {
+    (expected, limit): (Lsn, Lsn),
+) -> Result<Option<(u64, Lsn)>, DiskError> {
     for at in (from..info.size).step_by(UNIT) {
         let head = window.get(at, FRAME_BYTES)?;
         if head.len() < FRAME_BYTES {
             break;
         }
-        let position = Position(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
+        let position = Lsn(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
         let is_likely = position > expected && position < limit;
         if is_likely && read_record(window, info, at, position)?.is_ok() {
             return Ok(Some((at, position)));

@@ -1,6 +1,6 @@
 //! The store's copy of the dedup table, kept for checkpoints. The coordinator has its own representation.
 
-use crate::limits::{RETRY_MEMORY_MAX, RETRY_MEMORY_MS};
+use crate::limits::{DEDUP_ENTRIES_MAX, DEDUP_TTL_MS};
 use crate::ring::PartitionId;
 use crate::storage::log::record::{DedupRecord, Record};
 use bytes::{Buf, BufMut, BytesMut};
@@ -74,7 +74,7 @@ impl DedupLog {
         }
         self.count += 1;
         let is_evictable = |page: &Page, count: usize| {
-            count - page.count >= RETRY_MEMORY_MAX || page.wall_ms.saturating_add(RETRY_MEMORY_MS) < dedup_entry.wall_ms
+            count - page.count >= DEDUP_ENTRIES_MAX || page.wall_ms.saturating_add(DEDUP_TTL_MS) < dedup_entry.wall_ms
         };
         while let Some(oldest) = self.pages.pop_front_if(|page| is_evictable(page, self.count)) {
             self.count -= oldest.count;
@@ -126,10 +126,10 @@ mod tests {
     #[test]
     fn retains_at_most_one_page_beyond_the_dedup_limit() {
         let mut log = DedupLog::default();
-        let all = 2 * RETRY_MEMORY_MAX as u64;
+        let all = 2 * DEDUP_ENTRIES_MAX as u64;
         (0..all).for_each(|number| push(&mut log, number, 1));
         let kept = numbers(&log);
-        assert!(kept.len() >= RETRY_MEMORY_MAX && kept.len() < RETRY_MEMORY_MAX + PAGE_BYTES, "{}", kept.len());
+        assert!(kept.len() >= DEDUP_ENTRIES_MAX && kept.len() < DEDUP_ENTRIES_MAX + PAGE_BYTES, "{}", kept.len());
         assert_eq!(kept, (all - kept.len() as u64..all).collect::<Vec<_>>());
     }
 
@@ -140,7 +140,7 @@ mod tests {
         log.remove_partition(PartitionId(1));
         assert_eq!(numbers(&log), (0..3_000).filter(|number| number % 3 != 1).collect::<Vec<_>>());
         assert_eq!(log.count, 2_000);
-        let late = RETRY_MEMORY_MS + 2;
+        let late = DEDUP_TTL_MS + 2;
         (3_000..6_000).for_each(|number| push(&mut log, number, late));
         let kept = numbers(&log);
         assert!(kept.len() < 5_000 && kept.ends_with(&(3_000..6_000).collect::<Vec<_>>()));

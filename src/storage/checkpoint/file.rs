@@ -13,12 +13,12 @@
 //! Blocks use the WAL's record framing. The CRC is seeded with the file's salt and the block's offset, and the LSN field holds the
 //! block number, starting at 1. The file ends immediately after an `END` block.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError};
 use crate::storage::io::varint::Reader;
 use crate::storage::io::window::Window;
 use crate::storage::log::frame::{self, FRAME_BYTES};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// Offset of the first block.
@@ -50,9 +50,9 @@ pub(in crate::storage) struct Header {
     /// The store's actor. A rebuilt WAL has a new actor and restarts LSNs at 1.
     pub actor: Actor,
     /// The generation that wrote the file.
-    pub generation: Start,
+    pub generation: Generation,
     /// The LSN at which the snapshot was taken.
-    pub position: Position,
+    pub position: Lsn,
 }
 
 /// Block types. Numbers are never reused.
@@ -121,7 +121,7 @@ impl Writer {
         self.bytes.put_bytes(0, frame::padded(length) - length);
         self.bytes[begin + 4..begin + 8].copy_from_slice(&(length as u32).to_le_bytes());
         self.blocks += 1;
-        frame::stamp(&mut self.bytes[begin..], self.salt, begin as u64, Position(self.blocks));
+        frame::stamp(&mut self.bytes[begin..], self.salt, begin as u64, Lsn(self.blocks));
     }
 
     /// Appends rows, split into blocks as needed. Writes nothing if there are no rows.
@@ -180,7 +180,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
     }
     let mut read = || {
         let (kind, number, salt) = (reader.u32()?, reader.u64()?, reader.u64()?);
-        let (actor, generation) = (Actor(reader.u64()?), Start(reader.u32()?));
+        let (actor, generation) = (Actor(reader.u64()?), Generation(reader.u32()?));
         let partition = reader.u32()?;
         let kind = match kind {
             1 => FileKind::Partition(u16::try_from(partition).ok()?),
@@ -188,7 +188,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
             3 => FileKind::Manifest,
             _ => return None,
         };
-        Some(Header { kind, number, salt, actor, generation, position: Position(reader.u64()?) })
+        Some(Header { kind, number, salt, actor, generation, position: Lsn(reader.u64()?) })
     };
     read().ok_or_else(|| corrupt("its header is invalid"))
 }

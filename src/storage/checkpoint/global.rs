@@ -7,7 +7,7 @@
 
 use super::dedup::DedupLog;
 use super::file::{BadFile, Header, Writer, block, corrupt};
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::Change;
 use crate::storage::io::varint::{Reader, put_slice};
 use crate::storage::log::corrupt_range::CorruptRange;
@@ -74,5 +74,5 @@ pub(in crate::storage) fn decode_global_block(
 fn decode_range(reader: &mut Reader<'_>) -> Option<CorruptRange> {
     let segment = reader.u32()?;
     let [from, to, first, next] = [reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?];
-    Some(CorruptRange { segment, from, to, first: Position(first), next: Position(next) }).filter(CorruptRange::is_plausible)
+    Some(CorruptRange { segment, from, to, first: Lsn(first), next: Lsn(next) }).filter(CorruptRange::is_plausible)
 }

@@ -12,7 +12,7 @@
 
 use super::file::{BadFile, FileKind, Header, Writer, block, corrupt, read_file};
 use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, Mode, Reason};
 use crate::storage::io::varint::{Reader, put_varint};
 use bytes::{BufMut, Bytes};
@@ -35,9 +35,9 @@ pub(in crate::storage) struct ManifestEntry {
     /// The size of its file in bytes.
     pub bytes: u64,
     /// The LSN in the file's header.
-    pub position: Position,
+    pub position: Lsn,
     /// The file equals the part's state as of this LSN.
-    pub reflects: Position,
+    pub reflects: Lsn,
 }
 
 /// A decoded manifest.
@@ -51,12 +51,12 @@ pub(in crate::storage) struct Manifest {
 
 impl Manifest {
     /// The highest LSN that the manifest proves was durable.
-    pub fn proven(&self) -> Position {
+    pub fn proven(&self) -> Lsn {
         self.entries.values().map(|entry| entry.reflects).max().unwrap_or_default()
     }
 
     /// The highest LSN that every file reflects. Replay starts after it.
-    pub fn min_reflected(&self) -> Position {
+    pub fn min_reflected(&self) -> Lsn {
         self.entries.values().map(|entry| entry.reflects).min().unwrap_or_default()
     }
 
@@ -132,7 +132,7 @@ fn decode_row(reader: &mut Reader<'_>) -> Option<(Part, ManifestEntry)> {
         Some(partition) => Part::Partition(u16::try_from(partition).ok()?),
     };
     let (number, bytes) = (reader.u64()?, reader.varint()?);
-    let (position, reflects) = (Position(reader.varint()?), Position(reader.varint()?));
+    let (position, reflects) = (Lsn(reader.varint()?), Lsn(reader.varint()?));
     (position <= reflects).then_some((part, ManifestEntry { number, bytes, position, reflects }))
 }
 

@@ -14,7 +14,7 @@
 //! list; loading remaps it to the store's own aliases.
 
 use super::file::{BadFile, Header, Writer, block, corrupt};
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::index::expiry::Expiry;
 use crate::storage::index::hints::{Hint, HintKey};
@@ -27,10 +27,10 @@ use crate::storage::log::location::Location;
 use crate::storage::log::record::PARTNER_BYTES;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Slot, Trie, TrieDecoder};
-use crate::vclock::{Actor, Seen, Start, decode_seen};
+use crate::vclock::{Actor, DotSet, Generation, decode_dot_set};
 use bytes::{BufMut, Bytes, BytesMut};
 
-type Author = (Actor, Start);
+type Author = (Actor, Generation);
 
 /// Encodes a snapshot of a partition.
 pub(in crate::storage) fn encode_partition(header: &Header, index: &Index, partition: PartitionId) -> Bytes {
@@ -161,12 +161,12 @@ impl PartitionDecoder {
     fn decode_hint(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let key = Bytes::copy_from_slice(reader.slice()?);
         let location = Location { segment: reader.u32()?, offset: reader.u32()?, class: reader.u8()? };
-        let (position, since_ms, bytes) = (Position(reader.varint()?), reader.varint()?, reader.varint()?);
+        let (position, since_ms, bytes) = (Lsn(reader.varint()?), reader.varint()?, reader.varint()?);
         let targets: Vec<MemberId> = decode_targets(reader.slice()?)?;
         let authors = decode_authors(reader)?;
         let dots: Box<[u8]> = reader.slice()?.into();
         let mut encoded = &*dots;
-        let is_valid = decode_seen(&mut encoded).is_ok() && decode_seen(&mut encoded).is_ok() && encoded.is_empty();
+        let is_valid = decode_dot_set(&mut encoded).is_ok() && decode_dot_set(&mut encoded).is_ok() && encoded.is_empty();
         if !is_valid || !authors.is_sorted_by(|a, b| a < b) {
             return None;
         }
@@ -235,17 +235,17 @@ fn decode_authors(reader: &mut Reader<'_>) -> Option<Vec<Author>> {
     let decode_author = |bytes: &[u8]| {
         let (actor, generation) = bytes.split_at(8);
         let actor = Actor(u64::from_le_bytes(actor.try_into().expect("eight bytes")));
-        (actor, Start(u32::from_le_bytes(generation.try_into().expect("four bytes"))))
+        (actor, Generation(u32::from_le_bytes(generation.try_into().expect("four bytes"))))
     };
     Some(encoded.chunks_exact(12).map(decode_author).collect())
 }
 
 /// Decodes a dot set, rejecting trailing bytes.
-fn decode_dots_exact(bytes: &[u8]) -> Option<Seen> {
+fn decode_dots_exact(bytes: &[u8]) -> Option<DotSet> {
     if bytes.is_empty() {
-        return Some(Seen::new());
+        return Some(DotSet::new());
     }
     let mut rest = bytes;
-    let seen = decode_seen(&mut rest).ok()?;
+    let seen = decode_dot_set(&mut rest).ok()?;
     rest.is_empty().then_some(seen)
 }

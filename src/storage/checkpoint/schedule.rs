@@ -9,9 +9,9 @@ use super::manifest::{Manifest, ManifestEntry, Part, checkpoint_path, spare_path
 use super::partition::encode_partition;
 use crate::broken::mutant;
 use crate::limits::{
-    CHECKPOINT_BATCH_BYTES, CHECKPOINT_BATCH_IMAGES, CHECKPOINT_BYTES_MIN, CHECKPOINT_LOG_PER_IMAGE, CHECKPOINT_RECORDS_MAX,
+    CHECKPOINT_BATCH_BYTES, CHECKPOINT_BATCH_FILES, CHECKPOINT_BYTES_MIN, CHECKPOINT_LOG_RATIO, CHECKPOINT_RECORDS_MAX,
 };
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::index::Index;
 use crate::storage::io::disk::{DiskError, Reason};
@@ -21,7 +21,7 @@ use crate::storage::log::record::{DedupRecord, Record};
 use crate::storage::log::writer::Log;
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::Members;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,23 +53,23 @@ pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(us
 
 /// Per part, the first LSN missing from its checkpoint file; `None` if the part is clean.
 #[derive(Clone, Debug, Default)]
-pub(in crate::storage) struct DirtyParts(Vec<Option<Position>>);
+pub(in crate::storage) struct DirtyParts(Vec<Option<Lsn>>);
 
 impl DirtyParts {
     /// Marks a part dirty as of `position`, unless it already is.
     #[inline]
-    pub fn note(&mut self, part: usize, position: Position) {
+    pub fn note(&mut self, part: usize, position: Lsn) {
         if part >= self.0.len() {
             self.0.resize(part + 1, None);
         }
         self.0[part].get_or_insert(position);
     }
 
-    fn get(&self, part: usize) -> Option<Position> {
+    fn get(&self, part: usize) -> Option<Lsn> {
         self.0.get(part).copied().flatten()
     }
 
-    fn set(&mut self, part: usize, lag: Option<Position>) {
+    fn set(&mut self, part: usize, lag: Option<Lsn>) {
         match (self.0.get_mut(part), lag) {
             (Some(slot), lag) => *slot = lag,
             (None, Some(lag)) => self.note(part, lag),
@@ -83,7 +83,7 @@ impl DirtyParts {
 struct PendingFile {
     entry: ManifestEntry,
     /// The first LSN missing from the file.
-    dirty_from: Option<Position>,
+    dirty_from: Option<Lsn>,
 }
 
 /// The state of the checkpoint writer.
@@ -96,15 +96,15 @@ enum Stage {
     /// A file write is in flight.
     Storing { part: usize, bytes: u64, files: usize },
     /// Waiting for the WAL to be durable up to the LSN that the new files reflect.
-    Waiting { until: Position },
+    Waiting { until: Lsn },
     /// The manifest write is in flight.
     WritingManifest,
 }
 
 /// The store's state as of one LSN.
 pub(in crate::storage) struct Snapshot<'a> {
-    pub writer: (Actor, Start),
-    pub position: Position,
+    pub writer: (Actor, Generation),
+    pub position: Lsn,
     pub index: &'a Index,
     pub fences: &'a Fences,
     pub members: &'a Members,
@@ -119,7 +119,7 @@ pub(in crate::storage) struct Checkpoints {
     /// The first LSN missing from each of those files.
     dirty: DirtyParts,
     /// Each part's last LSN in this generation.
-    last: Vec<Position>,
+    last: Vec<Lsn>,
     pending: BTreeMap<usize, PendingFile>,
     stage: Stage,
     /// Round-robin cursor over the parts.
@@ -144,7 +144,7 @@ pub(in crate::storage) struct Checkpoints {
     /// Checkpoint bytes written since startup.
     written_bytes: u64,
     /// The minimum reflected LSN of the durable manifest, and of the manifest in flight.
-    reflected: (Position, Position),
+    reflected: (Lsn, Lsn),
     dedup: DedupLog,
     rng: ChaCha8Rng,
 }
@@ -154,7 +154,7 @@ impl Checkpoints {
     pub fn new(files: Vec<ManifestEntry>, dirty: DirtyParts, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
         Checkpoints {
             file_bytes: files.iter().map(|entry| entry.bytes).sum(),
-            reflected: (files.iter().map(|entry| entry.reflects).min().unwrap_or_default(), Position(0)),
+            reflected: (files.iter().map(|entry| entry.reflects).min().unwrap_or_default(), Lsn(0)),
             written_bytes: 0,
             entries: files,
             dirty,
@@ -176,7 +176,7 @@ impl Checkpoints {
     }
 
     /// Tracks a record appended to the WAL.
-    pub fn note(&mut self, record: &Record<'_>, position: Position) {
+    pub fn note(&mut self, record: &Record<'_>, position: Lsn) {
         parts_of(record, &mut |part| self.mark_dirty(part, position));
         match record {
             // The writes that these dedup entries refer to may have been dropped with the partition.
@@ -205,10 +205,10 @@ impl Checkpoints {
 
     /// Tracks an appended record that modifies `part`.
     #[inline(always)]
-    pub fn mark_dirty(&mut self, part: usize, position: Position) {
+    pub fn mark_dirty(&mut self, part: usize, position: Lsn) {
         self.dirty.note(part, position);
         if part >= self.last.len() {
-            self.last.resize(part + 1, Position(0));
+            self.last.resize(part + 1, Lsn(0));
         }
         self.last[part] = position;
         if let Some(pending) = self.pending.get_mut(&part) {
@@ -217,12 +217,12 @@ impl Checkpoints {
     }
 
     /// The part's last LSN in this generation, or 0 if there is none.
-    pub fn last(&self, part: usize) -> Position {
+    pub fn last(&self, part: usize) -> Lsn {
         self.last.get(part).copied().unwrap_or_default()
     }
 
     /// Schedules an immediate rewrite of a part whose file is corrupt or missing. `next` is the WAL's next LSN.
-    pub fn rewrite(&mut self, part: usize, next: Position) {
+    pub fn rewrite(&mut self, part: usize, next: Lsn) {
         self.dirty.note(part, next);
         self.expedite();
     }
@@ -252,7 +252,7 @@ impl Checkpoints {
     }
 
     /// The LSN up to which startup no longer needs the WAL.
-    pub fn reflected(&self) -> Position {
+    pub fn reflected(&self) -> Lsn {
         self.reflected.0
     }
 
@@ -273,7 +273,7 @@ impl Checkpoints {
 
     /// WAL bytes until the next batch is due.
     fn step_bytes(&self, parts: usize) -> u64 {
-        let batches = (self.file_bytes / CHECKPOINT_BATCH_BYTES).max((parts / CHECKPOINT_BATCH_IMAGES) as u64) + 1;
+        let batches = (self.file_bytes / CHECKPOINT_BATCH_BYTES).max((parts / CHECKPOINT_BATCH_FILES) as u64) + 1;
         let step = (self.round_bytes / batches).max(1);
         (step + step.saturating_mul(self.overshoot) / CHECKPOINT_BATCH_BYTES).min(self.round_bytes)
     }
@@ -293,7 +293,7 @@ impl Checkpoints {
         replaced.chain(self.superseded.iter().copied()).collect()
     }
 
-    fn header(&mut self, kind: FileKind, store: (Actor, Start), position: Position) -> Header {
+    fn header(&mut self, kind: FileKind, store: (Actor, Generation), position: Lsn) -> Header {
         let number = self.next;
         self.next += 1;
         Header { kind, number, salt: self.rng.next_u64(), actor: store.0, generation: store.1, position }
@@ -309,7 +309,7 @@ impl Checkpoints {
     pub fn update_round(&mut self, index: &Index) {
         let keys = index.partitions().iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
         let replay_limit = (index.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
-        let amplification_target = self.file_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
+        let amplification_target = self.file_bytes.saturating_mul(CHECKPOINT_LOG_RATIO);
         self.round_bytes = amplification_target.min(replay_limit).max(self.round_bytes_min);
     }
 
@@ -324,7 +324,7 @@ impl Checkpoints {
                 return None;
             }
             self.backlog -= step;
-            self.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, files: CHECKPOINT_BATCH_IMAGES };
+            self.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, files: CHECKPOINT_BATCH_FILES };
         }
         if let Stage::Encoding { bytes, files } = self.stage {
             match self.next_part(parts).filter(|_| bytes > 0 && files > 0) {
@@ -341,9 +341,9 @@ impl Checkpoints {
     }
 
     /// The manifest job, once the WAL is durable up to the LSN that the new files reflect.
-    pub fn take_manifest(&mut self, log: &Log, writer: (Actor, Start), parts: usize) -> Option<StoreManifest> {
+    pub fn take_manifest(&mut self, log: &Log, writer: (Actor, Generation), parts: usize) -> Option<StoreManifest> {
         let Stage::Waiting { mut until } = self.stage else { return None };
-        mutant!(ManifestAhead, until = Position(0));
+        mutant!(ManifestAhead, until = Lsn(0));
         (until <= log.progress().durable).then(|| self.make_manifest(log, writer, parts))
     }
 
@@ -375,7 +375,7 @@ impl Checkpoints {
         StoreCheckpointFile { number: header.number, over: self.reusable.pop(), bytes: contents, spare }
     }
 
-    fn make_manifest(&mut self, log: &Log, writer: (Actor, Start), parts: usize) -> StoreManifest {
+    fn make_manifest(&mut self, log: &Log, writer: (Actor, Generation), parts: usize) -> StoreManifest {
         let mut durable = log.progress().durable;
         mutant!(ManifestAhead, durable = log.last());
         let header = self.header(FileKind::Manifest, writer, durable);
@@ -384,7 +384,7 @@ impl Checkpoints {
                 Some(pending) => (pending.entry, pending.dirty_from),
                 None => (self.entry(part), self.dirty.get(part)),
             };
-            let mut reflects = dirty_from.map_or(durable, |dirty_from| Position(dirty_from.0 - 1).min(durable));
+            let mut reflects = dirty_from.map_or(durable, |dirty_from| Lsn(dirty_from.0 - 1).min(durable));
             mutant!(ReflectsMore, reflects = dirty_from.unwrap_or(durable).min(durable));
             let name = part.checked_sub(1).map_or(Part::Global, |partition| Part::Partition(partition as u16));
             (name, ManifestEntry { reflects, ..entry })

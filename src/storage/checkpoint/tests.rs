@@ -275,7 +275,7 @@ fn recompute_block_checksums(bytes: &mut [u8]) {
     let (mut at, mut number) = (HEADER_BYTES, 0);
     while let Some(Ok(size)) = bytes[at..].first_chunk::<8>().map(|head| frame::size(head, (bytes.len() - at) as u64)) {
         number += 1;
-        frame::stamp(&mut bytes[at..at + size], salt, at as u64, crate::message::Position(number));
+        frame::stamp(&mut bytes[at..at + size], salt, at as u64, crate::message::Lsn(number));
         at += size;
     }
 }

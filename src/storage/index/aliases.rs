@@ -1,26 +1,26 @@
 //! Short aliases for authors, that is (actor, generation) pairs, so that a trie slot can hold a dot in six bytes.
 
-use crate::vclock::{Actor, Dot, Start};
+use crate::vclock::{Actor, Dot, Generation};
 use std::collections::BTreeMap;
 
 /// Interns authors as 16-bit aliases, assigned sequentially and never reclaimed while the process runs.
 #[derive(Debug, Default)]
 pub(super) struct AuthorAliases {
-    aliases: BTreeMap<(Actor, Start), u16>,
-    authors: Vec<(Actor, Start)>,
+    aliases: BTreeMap<(Actor, Generation), u16>,
+    authors: Vec<(Actor, Generation)>,
     /// Caches the last lookup, because writes come in runs from one author.
-    last: Option<((Actor, Start), u16)>,
+    last: Option<((Actor, Generation), u16)>,
 }
 
 impl AuthorAliases {
     /// The alias of a dot's author, assigned on first use. `None` if aliases are exhausted; the dot must then be read from its
     /// record.
     pub fn alias(&mut self, dot: Dot) -> Option<u16> {
-        self.alias_of((dot.actor, dot.start()))
+        self.alias_of((dot.actor, dot.generation()))
     }
 
     /// Like `alias`, given the author directly.
-    pub fn alias_of(&mut self, author: (Actor, Start)) -> Option<u16> {
+    pub fn alias_of(&mut self, author: (Actor, Generation)) -> Option<u16> {
         if let Some((last, alias)) = self.last
             && last == author
         {
@@ -40,7 +40,7 @@ impl AuthorAliases {
     }
 
     /// All authors, indexed by alias.
-    pub fn all(&self) -> &[(Actor, Start)] {
+    pub fn all(&self) -> &[(Actor, Generation)] {
         &self.authors
     }
 

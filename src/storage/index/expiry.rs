@@ -39,7 +39,7 @@ pub fn has_expired(entry: &Entry, version: &Version, wall_ms: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::{Actor, Dot, Kind, Path, Seen, Timestamp};
+    use crate::vclock::{Actor, Dot, DotSet, Kind, Path, Timestamp};
     use bytes::Bytes;
 
     fn expiry(times: &[u64]) -> Option<Expiry> {
@@ -51,7 +51,7 @@ mod tests {
             time: Timestamp::default(),
             expiry_ms: *expiry_ms,
         };
-        Expiry::from_entry(&Entry::new(times.iter().enumerate().map(version).collect::<Vec<_>>(), Seen::new()))
+        Expiry::from_entry(&Entry::new(times.iter().enumerate().map(version).collect::<Vec<_>>(), DotSet::new()))
     }
 
     #[test]

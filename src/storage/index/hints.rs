@@ -3,10 +3,10 @@
 use super::usage::Usage;
 use crate::broken::mutant;
 use crate::limits::{HINT_BYTES_MAX, HINTS_MAX};
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::log::location::Location;
-use crate::vclock::{Actor, Dot, Entry, Seen, Start, decode_seen, encode_seen};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, decode_dot_set, encode_dot_set};
 use bytes::Bytes;
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub(in crate::storage) struct Hints {
     hints: BTreeMap<HintKey, Hint>,
     queues: BTreeMap<MemberId, TargetQueue>,
     /// Per (actor, generation) and partition, the number of hints with live dots from that author.
-    authors: BTreeMap<(Actor, Start), BTreeMap<PartitionId, u32>>,
+    authors: BTreeMap<(Actor, Generation), BTreeMap<PartitionId, u32>>,
     /// Live hint bytes per segment.
     usage: Usage,
     bytes: u64,
@@ -29,7 +29,7 @@ pub(in crate::storage) struct Hints {
     bytes_max: u64,
     count_max: usize,
     /// Every dot ever stored in a hint. Populated only under the mutant `standin_clock`.
-    mutant_clocks: BTreeMap<PartitionId, Seen>,
+    mutant_clocks: BTreeMap<PartitionId, DotSet>,
 }
 
 /// One hint.
@@ -37,7 +37,7 @@ pub(in crate::storage) struct Hints {
 pub(in crate::storage) struct Hint {
     pub location: Location,
     /// The LSN of its record, which changes with every update.
-    pub position: Position,
+    pub position: Lsn,
     /// Creation time in Unix milliseconds.
     pub since_ms: u64,
     /// Approximate record size.
@@ -45,7 +45,7 @@ pub(in crate::storage) struct Hint {
     /// The remaining targets, sorted.
     pub targets: Vec<MemberId>,
     /// The (actor, generation) pairs of its live versions, sorted and deduplicated.
-    pub authors: Vec<(Actor, Start)>,
+    pub authors: Vec<(Actor, Generation)>,
     /// Its encoded live dots and context, needed for repair if the record becomes unreadable.
     pub dots: Box<[u8]>,
 }
@@ -54,7 +54,7 @@ pub(in crate::storage) struct Hint {
 #[derive(Debug, Default)]
 pub(in crate::storage) struct TargetQueue {
     /// In log order.
-    by_position: BTreeSet<(Position, HintKey)>,
+    by_position: BTreeSet<(Lsn, HintKey)>,
     bytes: u64,
 }
 
@@ -76,20 +76,20 @@ impl Default for Hints {
 
 impl Hint {
     pub fn new(key: &[u8], entry: &Entry, packed: &[u8], targets: Vec<MemberId>, since_ms: u64) -> Hint {
-        let mut authors: Vec<(Actor, Start)> = entry.dots().map(|dot| (dot.actor, dot.start())).collect();
+        let mut authors: Vec<(Actor, Generation)> = entry.dots().map(|dot| (dot.actor, dot.generation())).collect();
         authors.sort_unstable();
         authors.dedup();
         let (bytes, mut dots) = (bytes_of(key, packed, targets.len()), Vec::new());
-        encode_seen(&entry.dots().collect(), &mut dots);
-        encode_seen(entry.context(), &mut dots);
+        encode_dot_set(&entry.dots().collect(), &mut dots);
+        encode_dot_set(entry.context(), &mut dots);
         let location = Location { segment: 0, offset: 0, class: 0 };
-        Hint { location, position: Position(0), since_ms, bytes, targets, authors, dots: dots.into() }
+        Hint { location, position: Lsn(0), since_ms, bytes, targets, authors, dots: dots.into() }
     }
 
     /// Its live dots, and its context.
-    pub fn dots(&self) -> (Seen, Seen) {
+    pub fn dots(&self) -> (DotSet, DotSet) {
         let mut encoded = &*self.dots;
-        let mut next = || decode_seen(&mut encoded).expect("a locally encoded hint is valid");
+        let mut next = || decode_dot_set(&mut encoded).expect("a locally encoded hint is valid");
         (next(), next())
     }
 }
@@ -152,7 +152,7 @@ impl Hints {
 
     /// Marks a hint as delivered to `member`, and removes it if no target remains. Returns false if `member` is not a target or the
     /// hint has since been updated. The location is that of the removed hint's record.
-    pub fn mark_delivered(&mut self, hint_key: &HintKey, member: MemberId, position: Position) -> (bool, Option<Location>) {
+    pub fn mark_delivered(&mut self, hint_key: &HintKey, member: MemberId, position: Lsn) -> (bool, Option<Location>) {
         let Some(hint) = self.hints.get_mut(hint_key).filter(|hint| hint.position == position) else { return (false, None) };
         let Some(at) = hint.targets.iter().position(|targets| *targets == member) else { return (false, None) };
         if hint.targets.len() == 1 {
@@ -189,7 +189,7 @@ impl Hints {
         Some(hint)
     }
 
-    fn dequeue(&mut self, member: MemberId, row: (Position, HintKey), bytes: u64) {
+    fn dequeue(&mut self, member: MemberId, row: (Lsn, HintKey), bytes: u64) {
         if let MapEntry::Occupied(mut queue) = self.queues.entry(member) {
             if queue.get_mut().by_position.remove(&row) {
                 queue.get_mut().bytes -= bytes;
@@ -206,15 +206,15 @@ impl Hints {
     }
 
     /// The pending hints for `member` with an LSN above `after`, in log order.
-    pub fn pending_for(&self, member: MemberId, after: Position) -> impl Iterator<Item = (Position, &HintKey, &Hint)> {
-        let from = (Position(after.0.saturating_add(1)), (PartitionId(0), Bytes::new()));
+    pub fn pending_for(&self, member: MemberId, after: Lsn) -> impl Iterator<Item = (Lsn, &HintKey, &Hint)> {
+        let from = (Lsn(after.0.saturating_add(1)), (PartitionId(0), Bytes::new()));
         let queue = self.queues.get(&member).into_iter().flat_map(move |queue| queue.by_position.range(from.clone()..));
         queue.filter_map(|(position, hint_key)| Some((*position, hint_key, self.hints.get(hint_key)?)))
     }
 
     /// The partitions, in order, with a hint that holds a live dot of `actor` from a generation before `below`.
-    pub fn partitions_with_dots(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
-        let generations = self.authors.range((actor, Start(0))..(actor, below));
+    pub fn partitions_with_dots(&self, actor: Actor, below: Generation) -> Vec<PartitionId> {
+        let generations = self.authors.range((actor, Generation(0))..(actor, below));
         let mut partitions: Vec<PartitionId> = generations.flat_map(|(_, partitions)| partitions.keys().copied()).collect();
         partitions.sort_unstable();
         partitions.dedup();
@@ -261,7 +261,7 @@ impl Hints {
     }
 
     /// The clock from which the mutant `standin_clock` fills hint contexts.
-    pub fn mutant_clock(&self, partition: PartitionId) -> Option<&Seen> {
+    pub fn mutant_clock(&self, partition: PartitionId) -> Option<&DotSet> {
         self.mutant_clocks.get(&partition)
     }
 }

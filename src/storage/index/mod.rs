@@ -8,12 +8,12 @@ pub(super) mod usage;
 pub(super) mod watches;
 
 use crate::broken::mutant;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::log::fields::decode_targets;
 use crate::storage::log::location::Location;
 use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interleaved};
-use crate::vclock::{Actor, Dot, Entry, Plain, Seen, Start, leaf_hash, plain_leaf_hash, unpack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, PlainHeader, leaf_hash, plain_leaf_hash, unpack};
 use aliases::AuthorAliases;
 use bytes::Bytes;
 use expiry::Expiry;
@@ -74,13 +74,13 @@ impl Index {
 
     /// All authors, indexed by alias.
     #[inline]
-    pub fn authors(&self) -> &[(Actor, Start)] {
+    pub fn authors(&self) -> &[(Actor, Generation)] {
         self.authors.all()
     }
 
     /// An author's alias, assigned on first use; `None` if aliases are exhausted.
     #[inline]
-    pub fn alias_of(&mut self, author: (Actor, Start)) -> Option<u16> {
+    pub fn alias_of(&mut self, author: (Actor, Generation)) -> Option<u16> {
         self.authors.alias_of(author)
     }
 
@@ -167,7 +167,7 @@ impl Index {
         *before = state;
     }
 
-    pub fn issue_dots(&mut self, partition: PartitionId, actor: Actor, generation: Start, count: u32) -> Dot {
+    pub fn issue_dots(&mut self, partition: PartitionId, actor: Actor, generation: Generation, count: u32) -> Dot {
         self.partition_mut(partition).issue_dots(actor, generation, count)
     }
 
@@ -197,9 +197,9 @@ impl Index {
     }
 
     /// The explicit context of a key.
-    pub fn context(&self, partition: PartitionId, key: &[u8]) -> Seen {
+    pub fn context(&self, partition: PartitionId, key: &[u8]) -> DotSet {
         let contexts = self.partition(partition).contexts();
-        if contexts.is_empty() { Seen::new() } else { contexts.get(key).cloned().unwrap_or_default() }
+        if contexts.is_empty() { DotSet::new() } else { contexts.get(key).cloned().unwrap_or_default() }
     }
 
     /// Updates the trie, contexts and expiries for the record at `location`. Returns the previous record's location.
@@ -231,7 +231,7 @@ impl Index {
         &mut self,
         partition: PartitionId,
         (key, leaf): (&[u8], Option<&LeafRef>),
-        plain: &Plain,
+        plain: &PlainHeader,
         value: &[u8],
         location: Location,
     ) -> Result<Option<Location>, AliasesExhausted> {
@@ -319,7 +319,7 @@ impl Index {
         &mut self,
         hint_key: hints::HintKey,
         (since_ms, targets, packed): (u64, &[u8], &[u8]),
-        (location, position): (Location, Position),
+        (location, position): (Location, Lsn),
     ) -> Result<(), String> {
         mutant!(HintUnreplayed, return Ok(()));
         let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
@@ -330,7 +330,7 @@ impl Index {
     }
 
     /// Replays a hint delivery record.
-    pub fn replay_hint_delivered(&mut self, hint_key: &hints::HintKey, member: u128, position: Position) {
+    pub fn replay_hint_delivered(&mut self, hint_key: &hints::HintKey, member: u128, position: Lsn) {
         self.hints.mark_delivered(hint_key, MemberId(member), position);
     }
 

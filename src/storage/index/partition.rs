@@ -2,10 +2,10 @@
 
 use super::expiry::Expiry;
 use crate::broken::mutant;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Summary, Trie};
-use crate::vclock::{Actor, Dot, Interval, Seen, Start};
+use crate::vclock::{Actor, Dot, DotSet, Generation, Interval};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -19,12 +19,12 @@ pub(in crate::storage) struct Partition {
     /// True if its keys were accessed since the last unload check.
     is_used: bool,
     /// Every dot that has been seen here.
-    clock: Seen,
+    clock: DotSet,
     /// LSN of the last clock merged from another owner. Reads depend on it, since it may be what marks a dot as deleted.
-    clock_lsn: Position,
+    clock_lsn: Lsn,
     /// Explicit contexts of live and deleted keys: the dots in a key's causal context that are not in the clock.
     /// Few keys have one, so a side table keeps trie slots at 24 bytes.
-    contexts: BTreeMap<Bytes, Seen>,
+    contexts: BTreeMap<Bytes, DotSet>,
     /// Approximate memory of `contexts`: its size at the last strip plus all insertions since.
     context_bytes: usize,
     /// Every key with an expiring version. Empty in most stores.
@@ -39,24 +39,24 @@ pub(in crate::storage) struct Partition {
 
 impl Partition {
     #[inline]
-    pub fn clock(&self) -> &Seen {
+    pub fn clock(&self) -> &DotSet {
         &self.clock
     }
 
     /// The clock, for adding dots.
     #[inline]
-    pub fn clock_mut(&mut self) -> &mut Seen {
+    pub fn clock_mut(&mut self) -> &mut DotSet {
         &mut self.clock
     }
 
     /// LSN of the last clock merged from another owner.
     #[inline]
-    pub fn clock_lsn(&self) -> Position {
+    pub fn clock_lsn(&self) -> Lsn {
         self.clock_lsn
     }
 
     #[inline]
-    pub fn set_clock_lsn(&mut self, lsn: Position) {
+    pub fn set_clock_lsn(&mut self, lsn: Lsn) {
         self.clock_lsn = lsn;
     }
 
@@ -151,7 +151,7 @@ impl Partition {
     }
 
     /// Issues a run of `count` dots and returns the first; they enter the clock with their versions. Requires that many to be left.
-    pub fn issue_dots(&mut self, actor: Actor, generation: Start, count: u32) -> Dot {
+    pub fn issue_dots(&mut self, actor: Actor, generation: Generation, count: u32) -> Dot {
         mutant!(
             DotsWrap,
             if count > self.dots_left() {
@@ -175,12 +175,12 @@ impl Partition {
     }
 
     /// The last dot issued in this generation before the partition was last reset. This replica has seen all later ones.
-    pub fn last_dot_before_reset(&self, actor: Actor, generation: Start) -> Dot {
+    pub fn last_dot_before_reset(&self, actor: Actor, generation: Generation) -> Dot {
         Dot { actor, counter: generation.base() | u64::from(self.issued_before) }
     }
 
     /// Resumes the dot counter from the clock, for the mutant `no_start`. This would be correct only if a store never lost writes.
-    pub fn resume_counter(&mut self, actor: Actor, generation: Start) {
+    pub fn resume_counter(&mut self, actor: Actor, generation: Generation) {
         let own = self.clock.intervals(actor).iter().filter(|interval| interval.last > generation.base());
         self.issued = own.map(|interval| (interval.last - generation.base()) as u32).max().unwrap_or(0);
     }
@@ -209,13 +209,13 @@ impl Partition {
     }
 
     #[inline]
-    pub fn contexts(&self) -> &BTreeMap<Bytes, Seen> {
+    pub fn contexts(&self) -> &BTreeMap<Bytes, DotSet> {
         &self.contexts
     }
 
     /// Adds a context from a checkpoint file. Its memory is counted by the next `strip_contexts`.
     #[inline]
-    pub fn restore_context(&mut self, key: &[u8], context: Seen) {
+    pub fn restore_context(&mut self, key: &[u8], context: DotSet) {
         self.contexts.insert(Bytes::copy_from_slice(key), context);
     }
 
@@ -227,7 +227,7 @@ impl Partition {
     }
 
     /// Replaces the explicit context of a key.
-    pub fn set_context(&mut self, key: &Bytes, context: Seen) {
+    pub fn set_context(&mut self, key: &Bytes, context: DotSet) {
         if !context.is_empty() {
             // Copy the key to avoid pinning a large buffer.
             self.context_bytes += context_bytes(key, &context);
@@ -266,7 +266,7 @@ const ISSUED_MAX: u32 = u32::MAX - 1;
 const LOADED: &str = "a partition's index must be loaded before a lookup";
 
 /// Memory of one explicit context, including map and allocation overhead.
-fn context_bytes(key: &[u8], context: &Seen) -> usize {
+fn context_bytes(key: &[u8], context: &DotSet) -> usize {
     const OVERHEAD_BYTES: usize = 256;
     OVERHEAD_BYTES + key.len() + context.interval_count() * size_of::<Interval>()
 }
@@ -278,18 +278,18 @@ mod tests {
     #[test]
     fn dots_are_consecutive_within_a_generation() {
         let (mut partition, actor) = (Partition::default(), Actor(7));
-        let first = partition.issue_dots(actor, Start(5), 3);
-        assert_eq!(first.counter, Start(5).base() + 1);
-        assert_eq!(partition.issue_dots(actor, Start(5), 1).counter, Start(5).base() + 4);
+        let first = partition.issue_dots(actor, Generation(5), 3);
+        assert_eq!(first.counter, Generation(5).base() + 1);
+        assert_eq!(partition.issue_dots(actor, Generation(5), 1).counter, Generation(5).base() + 4);
     }
 
     #[test]
     fn clearing_resets_the_clock_but_does_not_reuse_dots() {
         let (mut partition, actor) = (Partition::default(), Actor(7));
-        let first = partition.issue_dots(actor, Start(5), 3);
+        let first = partition.issue_dots(actor, Generation(5), 3);
         partition.clock.insert(first);
         partition.clear();
         assert!(partition.clock.is_empty());
-        assert_eq!(partition.issue_dots(actor, Start(5), 1).counter, Start(5).base() + 4);
+        assert_eq!(partition.issue_dots(actor, Generation(5), 1).counter, Generation(5).base() + 4);
     }
 }

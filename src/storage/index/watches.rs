@@ -1,8 +1,8 @@
 //! Tracks writes that race with an anti-entropy pull.
 
-use crate::limits::LATE_KEYS_MAX;
+use crate::limits::REFETCH_KEYS_MAX;
 use crate::ring::PartitionId;
-use crate::vclock::{Dot, Seen};
+use crate::vclock::{Dot, DotSet};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 struct Watch {
     partition: PartitionId,
     /// The remote clock minus the local one. Dots already seen locally are never applied again.
-    clock: Seen,
+    clock: DotSet,
     late: LateArrivals,
 }
 
@@ -38,7 +38,7 @@ impl Watches {
     }
 
     /// Starts tracking, for a pull, incoming live dots of the partition that `clock` contains.
-    pub fn insert(&mut self, pull: u64, partition: PartitionId, clock: &Seen, local_clock: &Seen) {
+    pub fn insert(&mut self, pull: u64, partition: PartitionId, clock: &DotSet, local_clock: &DotSet) {
         let mut clock = clock.clone();
         clock.subtract(local_clock);
         if !clock.is_empty() {
@@ -78,7 +78,7 @@ impl Watches {
                 && dots.iter().any(|dot| watch.clock.contains(*dot))
             {
                 keys.insert(Bytes::copy_from_slice(key));
-                if keys.len() > LATE_KEYS_MAX {
+                if keys.len() > REFETCH_KEYS_MAX {
                     watch.late = LateArrivals::TooMany;
                 }
             }

@@ -1,14 +1,14 @@
 //! The quarantine directory, where discarded files are kept for inspection.
 
 use super::disk::{Disk, DiskError, Mode, Reason};
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use std::collections::BTreeSet;
 
 /// Directory where discarded files are kept for inspection.
 pub(in crate::storage) const QUARANTINE_DIR: &str = "quarantine";
 
 /// Moves files to the quarantine directory, skipping missing ones.
-pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, generation: Start, paths: &[String]) -> Result<(), DiskError> {
+pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, generation: Generation, paths: &[String]) -> Result<(), DiskError> {
     if paths.is_empty() {
         return Ok(());
     }

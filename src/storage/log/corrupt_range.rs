@@ -8,7 +8,7 @@ use super::location::Location;
 use super::reader::read_record;
 use super::record::kind;
 use super::segment::{HEADER_BYTES, SegmentInfo, header_copies, segment_path};
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::io::window::Window;
 
@@ -22,9 +22,9 @@ pub struct CorruptRange {
     /// Byte offset of the next intact record, or the segment size if that record starts a later segment.
     pub to: u64,
     /// LSN of the first lost record.
-    pub first: Position,
+    pub first: Lsn,
     /// LSN of the next intact record.
-    pub next: Position,
+    pub next: Lsn,
 }
 
 impl CorruptRange {
@@ -53,7 +53,7 @@ pub struct ScanSegment {
     /// record may never have been durable.
     pub is_followed: bool,
     /// The durable LSN. Later records are ignored, since they may be partly written.
-    pub until: Position,
+    pub until: Lsn,
     /// Where the previous slice ended; `None` for the first slice.
     pub from: Option<SegmentScanCursor>,
     /// Approximate slice size.
@@ -64,11 +64,11 @@ pub struct ScanSegment {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct SegmentScanCursor {
     /// LSN of the segment's first record.
-    first: Position,
+    first: Lsn,
     /// The next byte offset.
     at: u64,
     /// The next expected LSN.
-    expected: Position,
+    expected: Lsn,
     /// Start of a corrupt range whose end has not been found yet.
     bad_from: Option<u64>,
 }
@@ -119,12 +119,12 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
                 None => {
                     // Unless the second record is valid and in range, the segment is unused, or its first write was torn and the
                     // log continued elsewhere.
-                    let (end, _) = end_of(disk, job, Position(0))?;
+                    let (end, _) = end_of(disk, job, Lsn(0))?;
                     let at = HEADER_BYTES + MARK_BYTES as u64;
                     let mut window = Window::new(disk, &file, segment.size);
-                    let Some(second) = intact_record_at(&mut window, segment, at, (Position(1), end))? else { return Ok(findings) };
+                    let Some(second) = intact_record_at(&mut window, segment, at, (Lsn(1), end))? else { return Ok(findings) };
                     findings.is_open = true;
-                    SegmentScanCursor { first: Position(second.0 - 1), at, expected: second, bad_from: None }
+                    SegmentScanCursor { first: Lsn(second.0 - 1), at, expected: second, bad_from: None }
                 }
             }
         }
@@ -177,8 +177,8 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
 }
 
 /// The segment's exclusive end LSN, and the first LSN of the next segment if that has records.
-fn end_of<D: Disk>(disk: &D, job: &ScanSegment, first: Position) -> Result<(Position, Option<Position>), DiskError> {
-    let end = Position(job.until.0.saturating_add(1));
+fn end_of<D: Disk>(disk: &D, job: &ScanSegment, first: Lsn) -> Result<(Lsn, Option<Lsn>), DiskError> {
+    let end = Lsn(job.until.0.saturating_add(1));
     for later in &job.later {
         if let Some(later_first) = first_position(disk, *later)?
             && later_first > first
@@ -194,19 +194,19 @@ fn intact_record_at<D: Disk>(
     window: &mut Window<'_, D>,
     segment: SegmentInfo,
     at: u64,
-    (expected, end): (Position, Position),
-) -> Result<Option<Position>, DiskError> {
+    (expected, end): (Lsn, Lsn),
+) -> Result<Option<Lsn>, DiskError> {
     let head = window.get(at, FRAME_BYTES)?;
     if head.len() < FRAME_BYTES {
         return Ok(None);
     }
-    let position = Position(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
+    let position = Lsn(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
     let is_likely = position > expected && position < end;
     Ok((is_likely && read_record(window, segment, at, position)?.is_ok()).then_some(position))
 }
 
 /// The LSN of a segment's first record, if that is an intact mark or seal.
-fn first_position<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<Option<Position>, DiskError> {
+fn first_position<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<Option<Lsn>, DiskError> {
     let path = segment_path(segment.id);
     let file = match disk.open(&path, Mode::Read) {
         // The segment is planned but not yet created.

@@ -1,7 +1,7 @@
 //! Errors from reading a log at startup.
 
 use super::record::Malformed;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::DiskError;
 
 /// Why a log was not recovered. Nothing was changed.
@@ -60,7 +60,7 @@ pub struct LogCorruption {
     /// The bad record's byte offset.
     pub offset: u64,
     /// The expected LSN.
-    pub position: Position,
+    pub position: Lsn,
     /// A description of the data found instead.
     pub found: String,
     /// The evidence that the record was durable.

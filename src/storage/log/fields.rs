@@ -1,19 +1,19 @@
 //! Codecs for the record fields that hold dot sets and hint targets.
 
 use crate::ring::MemberId;
-use crate::vclock::{PackError, Seen, decode_seen, encode_seen};
+use crate::vclock::{DotSet, PackError, decode_dot_set, encode_dot_set};
 
-pub(in crate::storage) fn encode_dots(seen: &Seen) -> Vec<u8> {
+pub(in crate::storage) fn encode_dots(seen: &DotSet) -> Vec<u8> {
     let mut bytes = Vec::new();
     if !seen.is_empty() {
-        encode_seen(seen, &mut bytes);
+        encode_dot_set(seen, &mut bytes);
     }
     bytes
 }
 
 /// Inverse of [`encode_dots`].
-pub(in crate::storage) fn decode_dots(mut bytes: &[u8]) -> Result<Seen, PackError> {
-    if bytes.is_empty() { Ok(Seen::new()) } else { decode_seen(&mut bytes) }
+pub(in crate::storage) fn decode_dots(mut bytes: &[u8]) -> Result<DotSet, PackError> {
+    if bytes.is_empty() { Ok(DotSet::new()) } else { decode_dot_set(&mut bytes) }
 }
 
 /// Encodes hint targets for a log record.

@@ -4,14 +4,14 @@ use super::job::LogWrite;
 use super::writer::Log;
 use crate::broken::mutant;
 use crate::limits::{IDLE_MARK_MS, LAZY_BATCH_BYTES, LAZY_BATCH_MS};
-use crate::message::{Position, SyncMode};
+use crate::message::{Lsn, SyncMode};
 
 /// The log's write and sync schedule. Times are in monotonic milliseconds.
 #[derive(Debug)]
 pub(in crate::storage) struct FlushPolicy {
     mode: SyncMode,
     /// The log must be synced up to this LSN regardless of sync mode.
-    sync_wanted: Position,
+    sync_wanted: Lsn,
     /// When the last write was issued.
     written_ms: u64,
     /// When the last sync was issued.
@@ -24,7 +24,7 @@ pub(in crate::storage) struct FlushPolicy {
 
 impl FlushPolicy {
     pub fn new(mode: SyncMode) -> FlushPolicy {
-        FlushPolicy { mode, sync_wanted: Position(0), written_ms: 0, synced_ms: 0, active_ms: 0, is_active: false }
+        FlushPolicy { mode, sync_wanted: Lsn(0), written_ms: 0, synced_ms: 0, active_ms: 0, is_active: false }
     }
 
     #[inline]
@@ -44,7 +44,7 @@ impl FlushPolicy {
     }
 
     /// Requests a sync up to this LSN regardless of sync mode.
-    pub fn want_sync(&mut self, position: Position) {
+    pub fn want_sync(&mut self, position: Lsn) {
         self.sync_wanted = self.sync_wanted.max(position);
     }
 

@@ -14,7 +14,7 @@
 
 use super::record::{Record, encode_entry_head, kind};
 use crate::limits::RECORD_BYTES_MAX;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::varint::StackBuffer;
 use bytes::BytesMut;
 
@@ -69,7 +69,7 @@ fn length_field(length: usize) -> [u8; 4] {
 }
 
 /// Fills in the LSN and CRC of a record from [`encode_unstamped`]. `bytes` is exactly the record; `offset` is its segment offset.
-pub(in crate::storage) fn stamp(bytes: &mut [u8], salt: u64, offset: u64, position: Position) {
+pub(in crate::storage) fn stamp(bytes: &mut [u8], salt: u64, offset: u64, position: Lsn) {
     bytes[8..16].copy_from_slice(&position.0.to_le_bytes());
     let crc = checksum(bytes, salt, offset);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
@@ -77,7 +77,7 @@ pub(in crate::storage) fn stamp(bytes: &mut [u8], salt: u64, offset: u64, positi
 
 /// Like `stamp`, for the last record in a buffer, starting at `begin`.
 #[inline(always)]
-pub(in crate::storage) fn stamp_last(bytes: &mut [u8], begin: usize, salt: u64, offset: u64, position: Position) {
+pub(in crate::storage) fn stamp_last(bytes: &mut [u8], begin: usize, salt: u64, offset: u64, position: Lsn) {
     // Temporarily overwrite the preceding bytes with the seed so that one CRC call suffices; two cost a third more.
     let Some(from) = (begin + CRC_BYTES).checked_sub(SEED_BYTES) else { return stamp(&mut bytes[begin..], salt, offset, position) };
     bytes[begin + 8..begin + 16].copy_from_slice(&position.0.to_le_bytes());
@@ -138,7 +138,7 @@ pub(in crate::storage) fn verify(bytes: &[u8], salt: u64, offset: u64) -> Result
 }
 
 /// If `bytes` starts with a valid mark or seal for this salt, returns its own LSN and the durable LSN it records.
-pub(in crate::storage) fn read_proof(bytes: &[u8], salt: u64, offset: u64) -> Option<(Position, Position)> {
+pub(in crate::storage) fn read_proof(bytes: &[u8], salt: u64, offset: u64) -> Option<(Lsn, Lsn)> {
     let bytes = bytes.get(..MARK_BYTES)?;
     // Cheap checks first: this runs at every aligned offset after a bad record.
     let likely = matches!(bytes[16], kind::MARK | kind::SEAL)

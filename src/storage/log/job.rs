@@ -5,7 +5,7 @@ use super::location::Location;
 use super::segment::{HEADER_BYTES, LOG_DIR, SegmentInfo, TMP_DIR, encode_header, segment_path, temporary_path};
 use crate::broken::mutant;
 use crate::limits::SEGMENT_FILES_OPEN_MAX;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub struct LogWrite {
     /// The records.
     pub bytes: Bytes,
     /// LSN of the last record.
-    pub last: Position,
+    pub last: Lsn,
     /// Whether to sync after writing.
     pub sync: bool,
 }
@@ -30,7 +30,7 @@ pub struct LogWrite {
 #[derive(Clone, PartialEq, Debug)]
 pub struct LogDone {
     /// LSN of the batch's last record.
-    pub last: Position,
+    pub last: Lsn,
     /// Whether the batch was synced.
     pub sync: bool,
     /// The outcome of the write and sync.

@@ -6,7 +6,7 @@ use super::frame::MARK_BYTES;
 use super::job::{PrepareSegment, SegmentPrepared};
 use super::segment::{HEADER_BYTES, SegmentInfo};
 use super::writer::Resume;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{DiskError, Reason};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
@@ -18,7 +18,7 @@ pub(super) struct SegmentPool {
     /// Existing and planned segments by ID.
     segments: BTreeMap<u32, SegmentInfo>,
     /// The first LSN of each segment that has been active.
-    firsts: BTreeMap<u32, Position>,
+    firsts: BTreeMap<u32, Lsn>,
     /// Obsolete segments kept for recycling.
     spare: Vec<SegmentInfo>,
     /// Upcoming segments in order, ready or not.
@@ -66,7 +66,7 @@ impl SegmentPool {
             bytes_max: resume.segment_bytes_max,
             rng: ChaCha8Rng::seed_from_u64(resume.seed),
         };
-        let current = pool.activate_next(Position(resume.last.0 + 1), 0);
+        let current = pool.activate_next(Lsn(resume.last.0 + 1), 0);
         (pool, current)
     }
 
@@ -81,15 +81,15 @@ impl SegmentPool {
     }
 
     /// The segments before `id`, in order, each with the last LSN it may contain. Segment `id` must have a first LSN.
-    pub fn before(&self, id: u32) -> impl Iterator<Item = (SegmentInfo, Position)> {
+    pub fn before(&self, id: u32) -> impl Iterator<Item = (SegmentInfo, Lsn)> {
         self.segments.range(..id).map(|(id, segment)| {
             let next = self.firsts.range(id + 1..).next().expect("a later segment has been started");
-            (*segment, Position(next.1.0 - 1))
+            (*segment, Lsn(next.1.0 - 1))
         })
     }
 
     /// A segment's first LSN, if it has been active.
-    pub fn first_of(&self, id: u32) -> Option<Position> {
+    pub fn first_of(&self, id: u32) -> Option<Lsn> {
         self.firsts.get(&id).copied()
     }
 
@@ -121,7 +121,7 @@ impl SegmentPool {
     }
 
     /// Activates the next segment at LSN `first`. If none is planned, plans one that fits a record of `bytes`.
-    pub fn activate_next(&mut self, first: Position, bytes: usize) -> SegmentInfo {
+    pub fn activate_next(&mut self, first: Lsn, bytes: usize) -> SegmentInfo {
         if self.upcoming.is_empty() {
             self.plan(bytes);
         }

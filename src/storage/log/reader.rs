@@ -2,7 +2,7 @@
 
 use super::frame::{self, BadFrame, FRAME_BYTES};
 use super::segment::SegmentInfo;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError};
 use crate::storage::io::window::Window;
 
@@ -11,7 +11,7 @@ pub(in crate::storage) fn read_record<'w, D: Disk>(
     window: &'w mut Window<'_, D>,
     info: SegmentInfo,
     at: u64,
-    expected: Position,
+    expected: Lsn,
 ) -> Result<Result<&'w [u8], BadFrame>, DiskError> {
     let head = window.get(at, FRAME_BYTES)?;
     if head.len() < FRAME_BYTES {

@@ -5,10 +5,10 @@
 use super::corrupt_range::CorruptRange;
 use super::frame::FRAME_BYTES;
 use super::moves::Moves;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::MemberId;
 use crate::storage::io::varint::{Reader, StackBuffer, put_slice, put_varint};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use bytes::{BufMut, BytesMut};
 
 /// Record kinds. Numbers are never reused.
@@ -84,7 +84,7 @@ pub enum Record<'a> {
         /// The hint target.
         member: u128,
         /// LSN of the delivered hint. A later hint for the key stays pending.
-        position: Position,
+        position: Lsn,
         /// The key.
         key: &'a [u8],
     },
@@ -109,7 +109,7 @@ pub enum Record<'a> {
         /// The member that the actor belongs or belonged to; 0 if unknown.
         member: MemberId,
         /// The lowest generation still accepted.
-        below: Start,
+        below: Generation,
     },
     /// A partition's completeness, replacing earlier records of it.
     Standing {
@@ -145,16 +145,16 @@ pub enum Record<'a> {
     /// Starts each group commit. Written by the log itself.
     Mark {
         /// The LSN that was durable before this record was written.
-        durable: Position,
+        durable: Lsn,
         /// The generation that wrote it.
-        start: Start,
+        start: Generation,
         /// True for the last record of a clean shutdown.
         clean: bool,
     },
     /// Ends a full segment. Written by the log itself.
     Seal {
         /// The LSN that was durable before this record was written.
-        durable: Position,
+        durable: Lsn,
         /// The next segment, whose file was durable before this record was written.
         next: u32,
     },
@@ -187,7 +187,7 @@ pub struct LoggedMember<'a> {
     /// The actor under which its store writes.
     pub actor: Actor,
     /// Its generation.
-    pub start: Start,
+    pub start: Generation,
     /// A random value chosen at that generation's startup.
     pub nonce: u64,
     /// The record's version within the generation.
@@ -400,12 +400,12 @@ impl<'a> Record<'a> {
     }
 
     /// Decodes a framed record from verified bytes, as returned by a read job or [`Log::peek`](crate::storage::Log::peek).
-    pub fn read(bytes: &'a [u8]) -> Result<(Position, Record<'a>), Malformed> {
+    pub fn read(bytes: &'a [u8]) -> Result<(Lsn, Record<'a>), Malformed> {
         let mut reader = Reader::new(bytes);
         let frame = (|| {
             let _crc = reader.u32()?;
             let length = reader.u32()?;
-            let position = Position(reader.u64()?);
+            let position = Lsn(reader.u64()?);
             let kind = reader.u8()?;
             let body = reader.take((length as usize).checked_sub(FRAME_BYTES)?)?;
             Some((position, kind, body))
@@ -426,7 +426,7 @@ pub(in crate::storage) fn encode_entry_head(head: &mut StackBuffer, flags: u8, (
 
 /// Encodes the body of a mark or seal. It includes the full salt in addition to the CRC, because recovery searches for marks at
 /// every offset after a bad record and client data must not pass for one.
-fn put_proof(out: &mut BytesMut, flags: u8, number: u32, durable: Position, salt: u64) {
+fn put_proof(out: &mut BytesMut, flags: u8, number: u32, durable: Lsn, salt: u64) {
     out.put_slice(&[flags, 0, 0]);
     out.put_u32_le(number);
     out.put_u64_le(durable.0);
@@ -437,7 +437,7 @@ fn decode_proof<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Option<Record<'
     let read = (|| {
         let flags = reader.take(3)?[0];
         let number = reader.u32()?;
-        let durable = Position(reader.u64()?);
+        let durable = Lsn(reader.u64()?);
         let _salt = reader.u64()?;
         reader.is_empty().then_some((flags, number, durable))
     })();
@@ -447,19 +447,19 @@ fn decode_proof<'a>(kind: u8, reader: &mut Reader<'a>) -> Result<Option<Record<'
         return Err(Malformed::Unknown { kind, flags: flags & !known });
     }
     Ok(Some(match kind {
-        kind::MARK => Record::Mark { durable, start: Start(number), clean: flags & FLAG_CLEAN != 0 },
+        kind::MARK => Record::Mark { durable, start: Generation(number), clean: flags & FLAG_CLEAN != 0 },
         _ => Record::Seal { durable, next: number },
     }))
 }
 
 fn decode_fence<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
-    let (actor, member, below) = (Actor(reader.u64()?), MemberId(reader.u128()?), Start(reader.u32()?));
+    let (actor, member, below) = (Actor(reader.u64()?), MemberId(reader.u128()?), Generation(reader.u32()?));
     reader.is_empty().then_some(Record::Fence { actor, member, below })
 }
 
 fn decode_repair_marker<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     let (segment, from, to) = (reader.u32()?, reader.u64()?, reader.u64()?);
-    let (first, next) = (Position(reader.u64()?), Position(reader.u64()?));
+    let (first, next) = (Lsn(reader.u64()?), Lsn(reader.u64()?));
     let (hints, digest, _salt) = (reader.u64()?, reader.u64()?, reader.u64()?);
     let range = CorruptRange { segment, from, to, first, next };
     reader.is_empty().then_some(Record::Healed { gap: range, hints, digest })
@@ -509,7 +509,7 @@ fn decode_hint<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
 fn decode_hint_delivered<'a>(reader: &mut Reader<'a>) -> Option<Record<'a>> {
     let (partition, epoch) = reader.partition_and_epoch()?;
     let member = u128::from_be_bytes(reader.take(size_of::<u128>())?.try_into().ok()?);
-    let position = Position(reader.varint()?);
+    let position = Lsn(reader.varint()?);
     Some(Record::HintPaid { partition, epoch, member, position, key: reader.rest() })
 }
 
@@ -529,7 +529,7 @@ impl<'a> LoggedMember<'a> {
         Some(LoggedMember {
             member: MemberId(reader.u128()?),
             actor: Actor(reader.u64()?),
-            start: Start(reader.u32()?),
+            start: Generation(reader.u32()?),
             nonce: reader.u64()?,
             incarnation: reader.varint_u32()?,
             name: reader.slice()?,

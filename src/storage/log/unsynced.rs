@@ -2,7 +2,7 @@
 
 use super::location::Location;
 use super::writer::Appended;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Debug, Default)]
 pub(in crate::storage) struct Unsynced {
     /// Segment, offset and LSN of each record, oldest first.
-    records: VecDeque<((u32, u32), Position)>,
+    records: VecDeque<((u32, u32), Lsn)>,
     /// Keys whose deletion is not yet durable.
-    removed: BTreeMap<(PartitionId, Bytes), Position>,
+    removed: BTreeMap<(PartitionId, Bytes), Lsn>,
 }
 
 impl Unsynced {
@@ -21,12 +21,12 @@ impl Unsynced {
         self.records.push_back((sort_key(appended.location), appended.position));
     }
 
-    pub fn note_removal(&mut self, partition: PartitionId, key: &[u8], position: Position) {
+    pub fn note_removal(&mut self, partition: PartitionId, key: &[u8], position: Lsn) {
         self.removed.insert((partition, Bytes::copy_from_slice(key)), position);
     }
 
     /// The LSN of a key's deletion, if that is not yet durable.
-    pub fn removal_of(&self, partition: PartitionId, key: &[u8]) -> Option<Position> {
+    pub fn removal_of(&self, partition: PartitionId, key: &[u8]) -> Option<Lsn> {
         if self.removed.is_empty() {
             return None;
         }
@@ -38,19 +38,19 @@ impl Unsynced {
     }
 
     /// The LSN of a record that is not yet durable; otherwise 0.
-    pub fn position_of(&self, location: Location) -> Position {
+    pub fn position_of(&self, location: Location) -> Lsn {
         // Most records are older than every unsynced one.
         if self.records.front().is_none_or(|oldest| sort_key(location) < oldest.0) {
-            return Position(0);
+            return Lsn(0);
         }
         match self.records.binary_search_by_key(&sort_key(location), |record| record.0) {
             Ok(at) => self.records[at].1,
-            Err(_) => Position(0),
+            Err(_) => Lsn(0),
         }
     }
 
     /// Stops tracking records that have become durable.
-    pub fn release(&mut self, durable: Position) {
+    pub fn release(&mut self, durable: Lsn) {
         while self.records.front().is_some_and(|record| record.1 <= durable) {
             self.records.pop_front();
         }
@@ -60,7 +60,7 @@ impl Unsynced {
     /// Approximate memory used to track records that are not yet durable.
     pub fn bytes(&self) -> usize {
         const REMOVED_BYTES: usize = 128;
-        self.records.capacity() * size_of::<((u32, u32), Position)>() + self.removed.len() * REMOVED_BYTES
+        self.records.capacity() * size_of::<((u32, u32), Lsn)>() + self.removed.len() * REMOVED_BYTES
     }
 }
 

@@ -13,17 +13,17 @@ use super::record::Record;
 use super::segment::{HEADER_BYTES, SegmentInfo};
 use super::tail::TailCache;
 use crate::broken::mutant;
-use crate::limits::{RECORD_BYTES_MAX, SURVEY_BYTES};
-use crate::message::Position;
+use crate::limits::{RECORD_BYTES_MAX, SCRUB_STEP_BYTES};
+use crate::message::Lsn;
 use crate::storage::io::disk::DiskError;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The WAL writer. Appends records and tracks the written and durable LSNs.
 #[derive(Debug)]
 pub struct Log {
-    generation: Start,
+    generation: Generation,
     /// The segment pool.
     pool: SegmentPool,
     /// The active segment.
@@ -37,11 +37,11 @@ pub struct Log {
     /// Bytes appended since startup.
     appended_bytes: u64,
     /// LSN of the last appended or recovered record.
-    last: Position,
-    written: Position,
-    durable: Position,
+    last: Lsn,
+    written: Lsn,
+    durable: Lsn,
     /// The last LSN that a mark proves durable, or that needs no mark.
-    marked: Position,
+    marked: Lsn,
     stop: Stop,
     failed: bool,
     /// The log tail cache, which also provides batch buffers.
@@ -54,8 +54,8 @@ struct Chunk {
     segment: SegmentInfo,
     offset: u64,
     bytes: BytesMut,
-    first: Position,
-    last: Position,
+    first: Lsn,
+    last: Lsn,
     /// The next segment's ID, if the batch ends with a seal.
     sealed: Option<u32>,
 }
@@ -66,7 +66,7 @@ struct InFlight {
     segment: u32,
     offset: u64,
     bytes: Bytes,
-    last: Position,
+    last: Lsn,
     sync: bool,
 }
 
@@ -90,7 +90,7 @@ impl Chunk {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Appended {
     /// The record is durable once the durable LSN reaches this value.
-    pub position: Position,
+    pub position: Lsn,
     /// Its location on disk.
     pub location: Location,
 }
@@ -99,9 +99,9 @@ pub struct Appended {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progress {
     /// The last LSN handed to the operating system.
-    pub written: Position,
+    pub written: Lsn,
     /// The last LSN guaranteed to survive a power failure.
-    pub durable: Position,
+    pub durable: Lsn,
 }
 
 /// A record above `limits::RECORD_BYTES_MAX`; nothing was appended.
@@ -114,17 +114,17 @@ pub struct TooLarge {
 
 /// The state from which the log resumes after recovery.
 pub(in crate::storage) struct Resume {
-    pub generation: Start,
+    pub generation: Generation,
     /// All segments, including those in `ready`.
     pub segments: Vec<SegmentInfo>,
     /// The first LSN of each segment that has records.
-    pub firsts: BTreeMap<u32, Position>,
+    pub firsts: BTreeMap<u32, Lsn>,
     /// The highest segment number, log or cold.
     pub newest: u32,
     /// Prepared, unused segments; the log resumes in the first. Empty if the disk is full.
     pub ready: Vec<SegmentInfo>,
     /// The last recovered LSN.
-    pub last: Position,
+    pub last: Lsn,
     pub segment_bytes_min: u64,
     pub segment_bytes_max: u64,
     pub seed: u64,
@@ -147,7 +147,7 @@ impl Log {
             written: last,
             durable: last,
             // Forces a mark in the new segment, which proves that the old segments were durable.
-            marked: Position(0),
+            marked: Lsn(0),
             stop: Stop::Running,
             failed: false,
             tail: TailCache::new(),
@@ -267,7 +267,7 @@ impl Log {
 
     /// The segments before the active one, in order, each with the last LSN it may contain. Includes never-used segments, since the
     /// preceding seal may refer to them.
-    pub(in crate::storage) fn full_segments(&self) -> impl Iterator<Item = (SegmentInfo, Position)> {
+    pub(in crate::storage) fn full_segments(&self) -> impl Iterator<Item = (SegmentInfo, Lsn)> {
         self.pool.before(self.current.id)
     }
 
@@ -285,7 +285,7 @@ impl Log {
 
     /// A segment's first LSN, if it has been active.
     #[inline]
-    pub(in crate::storage) fn first_lsn(&self, id: u32) -> Option<Position> {
+    pub(in crate::storage) fn first_lsn(&self, id: u32) -> Option<Lsn> {
         self.pool.first_of(id)
     }
 
@@ -384,7 +384,7 @@ impl Log {
     }
 
     /// The LSN of the last appended record.
-    pub fn last(&self) -> Position {
+    pub fn last(&self) -> Lsn {
         self.last
     }
 
@@ -457,7 +457,7 @@ impl Log {
             is_followed,
             until: self.durable,
             from: None,
-            bytes_max: SURVEY_BYTES,
+            bytes_max: SCRUB_STEP_BYTES,
         })
     }
 
@@ -481,13 +481,13 @@ impl Log {
             self.seal(0);
         }
         self.begin_chunk();
-        self.append_control(&Record::Mark { durable: Position(0), start: self.generation, clean: false });
+        self.append_control(&Record::Mark { durable: Lsn(0), start: self.generation, clean: false });
     }
 
     fn begin_chunk(&mut self) {
         let (segment, offset) = (self.current, self.offset);
         let bytes = self.tail.buffer();
-        let (first, last) = (Position(self.last.0 + 1), self.last);
+        let (first, last) = (Lsn(self.last.0 + 1), self.last);
         self.pending.push_back(Chunk { segment, offset, bytes, first, last, sealed: None });
     }
 
@@ -503,7 +503,7 @@ impl Log {
     #[inline(always)]
     fn stamp(&mut self, begin: usize, bytes: usize) -> Appended {
         let chunk = self.pending.back_mut().expect("the chunk contains the record");
-        let position = Position(self.last.0 + 1);
+        let position = Lsn(self.last.0 + 1);
         frame::stamp_last(&mut chunk.bytes, begin, chunk.segment.salt, self.offset, position);
         chunk.last = position;
         let location = Location::new(chunk.segment.id, self.offset, bytes);
@@ -525,7 +525,7 @@ impl Log {
             self.begin_chunk();
         }
         // The seal consumes an LSN too.
-        let next = self.pool.activate_next(Position(self.last.0 + 2), bytes);
+        let next = self.pool.activate_next(Lsn(self.last.0 + 2), bytes);
         self.append_control(&Record::Seal { durable: self.durable, next: next.id });
         self.pending.back_mut().expect("the chunk contains the seal").sealed = Some(next.id);
         self.current = next;

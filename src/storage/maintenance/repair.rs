@@ -4,13 +4,13 @@
 //! So that recovery can skip the corrupt range, the segment is then scanned and the other affected keys are repaired. Any metadata
 //! the range may have held is rewritten from memory, and finally a repair record (`Record::Healed`) is appended.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::index::Index;
 use crate::storage::log::corrupt_range::{CorruptRange, ScanSegment, SegmentScanCursor, SegmentScanned};
 use crate::storage::log::location::Location;
 use crate::storage::log::writer::Log;
-use crate::vclock::{Dot, Seen};
+use crate::vclock::{Dot, DotSet};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,14 +24,14 @@ pub struct LostRecord {
     /// Its dot, if it is a plain value.
     pub dot: Option<Dot>,
     /// The partition clock when the corruption was detected.
-    pub clock: Seen,
+    pub clock: DotSet,
 }
 
 /// Corruption repair state.
 #[derive(Debug, Default)]
 pub(in crate::storage) struct Repair {
     /// Segments to scan, each once the rewritten data is durable up to the given LSN.
-    due: BTreeMap<u32, Position>,
+    due: BTreeMap<u32, Lsn>,
     /// True while a scan job is in flight.
     is_scanning: bool,
     /// The unfinished scan: segment, cursor and corrupt ranges so far.
@@ -43,14 +43,14 @@ pub(in crate::storage) struct Repair {
     /// Corrupt ranges with a repair record.
     repaired: BTreeSet<CorruptRange>,
     /// An LSN at or after the last repair record.
-    last_marker_lsn: Position,
+    last_marker_lsn: Lsn,
     /// Records that other owners could not fully restore. Their ranges are never marked repaired.
     unrepairable: Vec<Location>,
 }
 
 impl Repair {
     /// Starts with the ranges that the log marks as repaired up to LSN `last_marker_lsn`.
-    pub fn new(repaired: BTreeSet<CorruptRange>, last_marker_lsn: Position) -> Repair {
+    pub fn new(repaired: BTreeSet<CorruptRange>, last_marker_lsn: Lsn) -> Repair {
         Repair { repaired, last_marker_lsn, ..Repair::default() }
     }
 
@@ -60,7 +60,7 @@ impl Repair {
     }
 
     /// True if no corrupt range is being handled, and replay from after `reflected` would encounter none.
-    pub fn is_settled(&self, reflected: Position) -> bool {
+    pub fn is_settled(&self, reflected: Lsn) -> bool {
         self.due.is_empty() && !self.is_scanning && self.open.is_empty() && self.last_marker_lsn <= reflected
     }
 
@@ -77,7 +77,7 @@ impl Repair {
     }
 
     /// Schedules a segment scan for when the log is durable up to `position`.
-    pub fn schedule_scan(&mut self, segment: u32, position: Position) {
+    pub fn schedule_scan(&mut self, segment: u32, position: Lsn) {
         self.due.insert(segment, position);
     }
 
@@ -128,7 +128,7 @@ impl Repair {
     }
 
     /// The first segment whose scheduled scan can begin.
-    pub fn next_due(&self, durable: Position) -> Option<u32> {
+    pub fn next_due(&self, durable: Lsn) -> Option<u32> {
         self.due.iter().find(|(_, position)| **position <= durable).map(|(segment, _)| *segment)
     }
 
@@ -167,7 +167,7 @@ impl Repair {
     }
 
     /// Closes a range whose repair record was appended at `position`.
-    pub fn mark_repaired(&mut self, range: CorruptRange, position: Position) {
+    pub fn mark_repaired(&mut self, range: CorruptRange, position: Lsn) {
         self.open.remove(&range);
         self.repaired.insert(range);
         self.last_marker_lsn = position;

@@ -11,8 +11,8 @@
 use super::compaction::{ColdSegment, Compaction, gather};
 use super::context::Cx;
 use super::repair::Repair;
-use crate::limits::{SCRUB_PAUSE_MS_MAX, SCRUB_ROUND_MS, SURVEY_BYTES};
-use crate::message::Position;
+use crate::limits::{SCRUB_PAUSE_MS_MAX, SCRUB_ROUND_MS, SCRUB_STEP_BYTES};
+use crate::message::Lsn;
 use crate::storage::checkpoint::{BadFile, BlockCursor, read_blocks};
 use crate::storage::io::disk::{Disk, Mode};
 use crate::storage::log::corrupt_range::{ScanSegment, SegmentScanCursor, SegmentScanned};
@@ -116,7 +116,7 @@ impl Scrub {
             return None;
         }
         let bytes = (cx.log.disk_bytes() + compaction.bytes() + cx.checkpoints.bytes()).max(1);
-        let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SURVEY_BYTES) / bytes).clamp(1, self.pause_ms_max);
+        let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SCRUB_STEP_BYTES) / bytes).clamp(1, self.pause_ms_max);
         let due_ms = *self.due_ms.get_or_insert(monotonic_ms + pause_ms);
         if monotonic_ms < due_ms {
             return None;
@@ -230,7 +230,7 @@ impl Scrub {
                 if let Err(bad) = &done.result {
                     tracing::warn!("{name} is corrupt ({bad}): rebuilding it");
                     self.metrics.damaged += 1;
-                    cx.checkpoints.rewrite(part, Position(cx.log.last().0 + 1));
+                    cx.checkpoints.rewrite(part, Lsn(cx.log.last().0 + 1));
                 }
                 self.metrics.bytes += done.bytes;
                 self.next = Cursor::File(name, done.result.ok().flatten());
@@ -270,12 +270,12 @@ pub(in crate::storage) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>
         match job {
             ScrubFile::Checkpoint(path, from) => {
                 let file = disk.open(path, Mode::Read)?;
-                bytes = disk.size(&file)?.saturating_sub(from.byte()).min(SURVEY_BYTES);
-                read_blocks(disk, &file, (*from, SURVEY_BYTES), |_, _, _| Ok(())).map(|(_, next)| next)
+                bytes = disk.size(&file)?.saturating_sub(from.byte()).min(SCRUB_STEP_BYTES);
+                read_blocks(disk, &file, (*from, SCRUB_STEP_BYTES), |_, _, _| Ok(())).map(|(_, next)| next)
             }
             ScrubFile::Cold(segment, from) => {
                 let mut next = Some(*from);
-                while let Some(at) = next.filter(|at| *at < segment.end && bytes < SURVEY_BYTES) {
+                while let Some(at) = next.filter(|at| *at < segment.end && bytes < SCRUB_STEP_BYTES) {
                     let piece = gather(disk, files, &segment.piece_from(at))?;
                     if piece.is_damaged {
                         return Err(BadFile::Corrupt(format!("there is no record after byte {at}")));

@@ -1,7 +1,7 @@
 //! Dedup records, which let a coordinator recognize a client's retry after a restart.
 
 use crate::storage::log::record::DedupRecord;
-use crate::vclock::{Dot, Seen};
+use crate::vclock::{Dot, DotSet};
 
 /// A dedup record for a client's write. The coordinator's local replica logs it with the entry.
 #[derive(Clone, PartialEq, Debug)]
@@ -19,7 +19,7 @@ pub struct DedupEntry {
     /// The number of consecutive dots issued.
     pub count: u32,
     /// The dots it superseded, as seen by the coordinator.
-    pub covered: Seen,
+    pub covered: DotSet,
 }
 
 impl DedupEntry {

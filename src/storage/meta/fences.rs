@@ -1,8 +1,8 @@
 //! Fences, which reject messages from an actor's ended generations.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use std::collections::BTreeMap;
 
 /// A durable commitment to reject messages from an actor's ended generations.
@@ -11,9 +11,9 @@ pub struct Fence {
     /// The member that the actor belongs or belonged to; 0 if unknown.
     pub member: MemberId,
     /// The lowest generation still accepted.
-    pub below: Start,
+    pub below: Generation,
     /// LSN of the fence record; 0 if restored by replay.
-    position: Position,
+    position: Lsn,
 }
 
 /// The current fence of each actor.
@@ -25,12 +25,12 @@ pub(in crate::storage) struct Fences {
 impl Fences {
     /// The lowest generation of `actor` whose messages are accepted; `None` if it is not fenced.
     #[inline]
-    pub fn lowest_accepted(&self, actor: Actor) -> Option<Start> {
+    pub fn lowest_accepted(&self, actor: Actor) -> Option<Generation> {
         self.by_actor.get(&actor).map(|fence| fence.below)
     }
 
     /// The LSN of the actor's fence, if that is already at `below` or higher.
-    pub fn raised_at(&self, actor: Actor, below: Start) -> Option<Position> {
+    pub fn raised_at(&self, actor: Actor, below: Generation) -> Option<Lsn> {
         self.by_actor.get(&actor).filter(|fence| fence.below >= below).map(|fence| fence.position)
     }
 
@@ -40,7 +40,7 @@ impl Fences {
     }
 
     /// Replaces the actor's fence with the one logged at `position`.
-    pub fn insert(&mut self, actor: Actor, member: MemberId, below: Start, position: Position) {
+    pub fn insert(&mut self, actor: Actor, member: MemberId, below: Generation, position: Lsn) {
         self.by_actor.insert(actor, Fence { member, below, position });
     }
 

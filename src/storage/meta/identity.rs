@@ -14,11 +14,11 @@
 //! ```
 
 use crate::broken::mutant;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{ClusterId, MemberId};
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::io::varint::Reader;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 
 /// A store's identity and generation history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +28,7 @@ pub struct Identity {
     /// The actor for new writes.
     pub actor: Actor,
     /// The current generation. Durable before anything is written under it.
-    pub start: Start,
+    pub start: Generation,
     /// The cluster ID, once the cluster is formed.
     pub cluster: Option<ClusterId>,
     /// The newest log segment at the last startup, or 0 if there is no log yet. If it is missing, the log is corrupt.
@@ -37,7 +37,7 @@ pub struct Identity {
     pub first_segment: u32,
     /// Previous generations, newest first, padded with zeros. Every generation is recorded before it does anything else, so if a
     /// peer has seen one within this range that is not listed, this data directory is a stale copy.
-    pub past: [Start; PAST_GENERATIONS],
+    pub past: [Generation; PAST_GENERATIONS],
     /// Incremented on every slot write; the slot with the higher number wins.
     pub sequence: u64,
 }
@@ -48,12 +48,12 @@ pub const PAST_GENERATIONS: usize = 12;
 impl Identity {
     /// The identity of a store that has never been started and belongs to no cluster.
     pub(in crate::storage) fn new(member: MemberId, actor: Actor) -> Identity {
-        let past = [Start(0); PAST_GENERATIONS];
-        Identity { member, actor, start: Start(0), cluster: None, segment: 0, first_segment: 0, past, sequence: 0 }
+        let past = [Generation(0); PAST_GENERATIONS];
+        Identity { member, actor, start: Generation(0), cluster: None, segment: 0, first_segment: 0, past, sequence: 0 }
     }
 
     /// Advances to generation `generation`, adding the current one to the history.
-    pub(in crate::storage) fn begin(self, generation: Start) -> Identity {
+    pub(in crate::storage) fn begin(self, generation: Generation) -> Identity {
         let mut past = self.past;
         if self.start.0 > 0 {
             past.rotate_right(1);
@@ -64,9 +64,9 @@ impl Identity {
 
     /// Like [`Identity::begin`], but keeps the oldest recorded generation. Peers detect a stale copy only while its history reaches
     /// back before the generations it missed, so a supervisor's restart loop must not push that history out.
-    pub(in crate::storage) fn begin_after_refusal(self, generation: Start) -> Identity {
+    pub(in crate::storage) fn begin_after_refusal(self, generation: Generation) -> Identity {
         let mut next = self.begin(generation);
-        if let [.., oldest @ Start(1..)] = self.past {
+        if let [.., oldest @ Generation(1..)] = self.past {
             next.past[PAST_GENERATIONS - 1] = oldest;
         }
         next
@@ -78,7 +78,7 @@ impl Identity {
 pub(in crate::storage) struct IdentityState {
     current: Identity,
     /// An identity to store once the log is durable up to this LSN.
-    pending: Option<(Position, Identity)>,
+    pending: Option<(Lsn, Identity)>,
 }
 
 impl IdentityState {
@@ -93,22 +93,22 @@ impl IdentityState {
     }
 
     /// Schedules storing the cluster ID once the membership record at `lsn` is durable.
-    pub fn schedule_cluster(&mut self, cluster: ClusterId, lsn: Position) {
+    pub fn schedule_cluster(&mut self, cluster: ClusterId, lsn: Lsn) {
         self.pending = Some((lsn, Identity { cluster: Some(cluster), ..self.current }));
     }
 
     /// Schedules storing a newer segment, so that the recorded one can be dropped. Does nothing if an update is pending.
     pub fn schedule_segment(&mut self, segment: u32) {
-        self.pending.get_or_insert((Position(0), Identity { segment, ..self.current }));
+        self.pending.get_or_insert((Lsn(0), Identity { segment, ..self.current }));
     }
 
     /// Schedules rewriting both slots, because one is corrupt.
     pub fn schedule_rewrite(&mut self) {
-        self.pending = Some((Position(0), self.current));
+        self.pending = Some((Lsn(0), self.current));
     }
 
     /// The identity to store now, given the durable LSN.
-    pub fn take_due(&mut self, durable: Position) -> Option<Identity> {
+    pub fn take_due(&mut self, durable: Lsn) -> Option<Identity> {
         self.pending.take_if(|(lsn, _)| *lsn <= durable).map(|(_, identity)| identity)
     }
 
@@ -217,9 +217,9 @@ fn store_slot<D: Disk>(disk: &D, identity: Identity) -> Result<Identity, DiskErr
 
 /// The next generation: above `last`, and at least the wall clock in seconds, so that a stale copy of the data directory also skips
 /// past the generations it missed.
-pub(in crate::storage) fn next_generation(last: Start, wall_ms: u64) -> Option<Start> {
+pub(in crate::storage) fn next_generation(last: Generation, wall_ms: u64) -> Option<Generation> {
     let wall = u32::try_from(wall_ms / 1_000).unwrap_or(u32::MAX);
-    Some(Start(last.0.checked_add(1)?.max(wall)))
+    Some(Generation(last.0.checked_add(1)?.max(wall)))
 }
 
 pub(in crate::storage) fn encode(identity: &Identity) -> Vec<u8> {
@@ -256,14 +256,14 @@ pub(in crate::storage) fn decode(bytes: &[u8]) -> Option<Result<Identity, u32>> 
     let sequence = reader.u64()?;
     let member = MemberId(reader.u128()?);
     let actor = Actor(reader.u64()?);
-    let generation = Start(reader.u32()?);
+    let generation = Generation(reader.u32()?);
     let segment = reader.u32()?;
     let cluster = ClusterId(reader.u128()?);
     let cluster = (flags & FLAG_CLUSTER != 0).then_some(cluster);
     let first_segment = reader.u32()?;
-    let mut past = [Start(0); PAST_GENERATIONS];
+    let mut past = [Generation(0); PAST_GENERATIONS];
     for generation in &mut past {
-        *generation = Start(reader.u32()?);
+        *generation = Generation(reader.u32()?);
     }
     Some(Ok(Identity { member, actor, start: generation, cluster, segment, first_segment, past, sequence }))
 }
@@ -280,20 +280,20 @@ mod tests {
 
     #[test]
     fn generations_increase_and_are_at_least_the_wall_clock() {
-        assert_eq!(next_generation(Start(7), 5_000), Some(Start(8)));
-        assert_eq!(next_generation(Start(7), 9_999_999), Some(Start(9_999)));
-        assert_eq!(next_generation(Start(7), u64::MAX), Some(Start(u32::MAX)));
-        assert_eq!(next_generation(Start(u32::MAX), 0), None);
+        assert_eq!(next_generation(Generation(7), 5_000), Some(Generation(8)));
+        assert_eq!(next_generation(Generation(7), 9_999_999), Some(Generation(9_999)));
+        assert_eq!(next_generation(Generation(7), u64::MAX), Some(Generation(u32::MAX)));
+        assert_eq!(next_generation(Generation(u32::MAX), 0), None);
     }
 
     #[test]
     fn generation_history_is_bounded_and_newest_first() {
         let mut identity = Identity::new(MemberId(1), Actor(2));
         for generation in 1..=20 {
-            identity = identity.begin(Start(generation * 10));
+            identity = identity.begin(Generation(generation * 10));
             let past: Vec<u32> = identity.past.iter().map(|generation| generation.0).filter(|generation| *generation > 0).collect();
             let expected: Vec<u32> = (1..generation).rev().take(PAST_GENERATIONS).map(|generation| generation * 10).collect();
-            assert_eq!((identity.start, past), (Start(generation * 10), expected));
+            assert_eq!((identity.start, past), (Generation(generation * 10), expected));
         }
     }
 
@@ -303,11 +303,11 @@ mod tests {
             let identity = Identity {
                 member: MemberId(77),
                 actor: Actor(5),
-                start: Start(9),
+                start: Generation(9),
                 cluster,
                 segment: 3,
                 first_segment: 2,
-                past: std::array::from_fn(|at| Start(8u32.saturating_sub(at as u32))),
+                past: std::array::from_fn(|at| Generation(8u32.saturating_sub(at as u32))),
                 sequence: 12,
             };
             let slot = encode(&identity);

@@ -4,10 +4,10 @@
 //! and announces itself again.
 
 use crate::limits::{ENDED_ACTORS_MAX, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
-use crate::message::{EndedActor, MemberRecord};
+use crate::message::{MemberRecord, RetiredActor};
 use crate::ring::MemberId;
 use crate::storage::log::record::{ENDED_BYTES, LoggedMember};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use std::collections::BTreeMap;
 
 /// The newest record of each member.
@@ -58,7 +58,8 @@ impl Members {
 
 /// Calls `visit` with the log representation of `record`.
 pub(in crate::storage) fn with_logged_member(record: &MemberRecord, visit: impl FnOnce(LoggedMember<'_>)) {
-    let ended = |ended: &EndedActor| ended.actor.0.to_le_bytes().into_iter().chain(ended.last.0.to_le_bytes()).collect::<Vec<u8>>();
+    let ended =
+        |ended: &RetiredActor| ended.actor.0.to_le_bytes().into_iter().chain(ended.last.0.to_le_bytes()).collect::<Vec<u8>>();
     let ended: Vec<u8> = record.ended.iter().flat_map(ended).collect();
     let MemberRecord { member, actor, start: generation, nonce, incarnation, .. } = *record;
     let (name, address) = (record.name.as_bytes(), record.address.as_bytes());
@@ -75,9 +76,9 @@ pub(in crate::storage) fn decode(logged: &LoggedMember<'_>) -> Result<MemberReco
     let decode_ended = |bytes: &[u8]| {
         let (actor, last) = bytes.split_at(size_of::<u64>());
         let actor = Actor(u64::from_le_bytes(actor.try_into().expect("eight bytes")));
-        EndedActor { actor, last: Start(u32::from_le_bytes(last.try_into().expect("four bytes"))) }
+        RetiredActor { actor, last: Generation(u32::from_le_bytes(last.try_into().expect("four bytes"))) }
     };
-    let ended: Vec<EndedActor> = logged.ended.chunks_exact(ENDED_BYTES).map(decode_ended).collect();
+    let ended: Vec<RetiredActor> = logged.ended.chunks_exact(ENDED_BYTES).map(decode_ended).collect();
     if ended.len() > ENDED_ACTORS_MAX {
         return Err(format!("it has {} retired actors, and at most {ENDED_ACTORS_MAX} are allowed", ended.len()));
     }
@@ -96,10 +97,10 @@ mod tests {
             member: MemberId(u128::MAX - 4),
             actor: Actor(5),
             ended: vec![
-                EndedActor { actor: Actor(3), last: Start(8) },
-                EndedActor { actor: Actor(u64::MAX), last: Start(u32::MAX) },
+                RetiredActor { actor: Actor(3), last: Generation(8) },
+                RetiredActor { actor: Actor(u64::MAX), last: Generation(u32::MAX) },
             ],
-            start: Start(generation),
+            start: Generation(generation),
             nonce: 77,
             incarnation,
             name: "stone-4".into(),

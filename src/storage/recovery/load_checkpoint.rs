@@ -1,7 +1,7 @@
 //! Loads the checkpoint at startup.
 
 use super::replay::Replay;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::file::{BadFile, Header, corrupt};
 use crate::storage::checkpoint::global::decode_global_block;
@@ -50,7 +50,7 @@ impl CheckpointCorruption {
 #[derive(Default)]
 pub(in crate::storage) struct LoadOutcome {
     /// The LSN up to which the manifest proves that the WAL was durable.
-    pub proven: Position,
+    pub proven: Lsn,
     /// `None` if the checkpoint is missing or unusable.
     pub loaded: Option<Box<LoadedCheckpoint>>,
     /// The corrupt files of an unusable checkpoint.
@@ -112,7 +112,7 @@ impl LoadedCheckpoint {
         mut corruption: CheckpointCorruption,
     ) -> Result<Option<LoadedCheckpoint>, (String, BadFile)> {
         let global = manifest.entries.get(&Part::Global).copied().unwrap_or_default();
-        if manifest.min_reflected() == Position(0) || global.number == 0 {
+        if manifest.min_reflected() == Lsn(0) || global.number == 0 {
             return Ok(None);
         }
         let take = |replay: &mut Replay, header: &Header, kind: u8, body: &[u8]| apply_global_block(replay, header, (kind, body));

@@ -4,7 +4,7 @@ use super::rebuild::{REFUSED_FILE, quarantine_old_segments, rebuild};
 use super::scan::{Recovered, ScanBounds, read_log};
 use crate::broken::mutant;
 use crate::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::MemberId;
 use crate::storage::checkpoint::CHECKPOINT_DIR;
 use crate::storage::io::disk::{Disk, DiskError, Reason};
@@ -16,7 +16,7 @@ use crate::storage::log::record::Record;
 use crate::storage::log::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name};
 use crate::storage::log::writer::{Log, Resume};
 use crate::storage::meta::identity::{Identity, IdentityError, load_identity, next_generation, store_identity};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 
@@ -50,7 +50,7 @@ pub struct Opened {
     /// The store's identity, with the new generation.
     pub identity: Identity,
     /// The previous generation; `None` on first startup.
-    pub previous: Option<Start>,
+    pub previous: Option<Generation>,
     /// True if the previous generation shut down cleanly, so that every dot it used is in the log.
     pub stopped_cleanly: bool,
     /// The recovery report.
@@ -102,7 +102,7 @@ pub enum OpenError {
 pub fn open<D: Disk>(
     disk: &D,
     options: &OpenOptions,
-    visitor: &mut dyn FnMut(Location, Position, &Record<'_>),
+    visitor: &mut dyn FnMut(Location, Lsn, &Record<'_>),
 ) -> Result<Opened, OpenError> {
     let startup = begin(disk, options)?;
     let bounds = ScanBounds { newest_segment: startup.identity.segment, ..ScanBounds::default() };
@@ -114,7 +114,7 @@ pub fn open<D: Disk>(
 /// Startup state after the generation is assigned and before the log is read.
 pub(in crate::storage) struct Startup {
     pub identity: Identity,
-    previous: Option<Start>,
+    previous: Option<Generation>,
     rng: ChaCha8Rng,
 }
 
@@ -170,7 +170,7 @@ fn advance_generation<D: Disk>(
     disk: &D,
     options: &OpenOptions,
     rng: &mut ChaCha8Rng,
-) -> Result<(Option<Start>, Identity), OpenError> {
+) -> Result<(Option<Generation>, Identity), OpenError> {
     let loaded = load_identity(disk)?;
     let identity = match loaded {
         Some(identity) => identity,

@@ -16,11 +16,11 @@
 //!
 //! The partition's dedup records are discarded, as for a dropped replica, so a retry gets an unknown outcome.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::MemberId;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::record::Record;
-use crate::vclock::{Entry, Seen, unpack};
+use crate::vclock::{DotSet, Entry, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(in crate::storage) struct PartialPartition {
 
 #[derive(Debug)]
 pub(in crate::storage) struct RecoveredHint {
-    position: Position,
+    position: Lsn,
     pub since_ms: u64,
     pub targets: Vec<MemberId>,
     pub entry: Bytes,
@@ -41,7 +41,7 @@ pub(in crate::storage) struct RecoveredHint {
 
 impl PartialPartition {
     /// Applies the partition's next record.
-    pub(in crate::storage) fn apply(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
+    pub(in crate::storage) fn apply(&mut self, position: Lsn, record: &Record<'_>) -> Result<(), String> {
         match record {
             Record::Entry { key, entry, gone, .. } => self.apply_entry(key, entry, gone),
             Record::Hint { since_ms, owed: targets, key, entry, .. } => {
@@ -67,7 +67,7 @@ impl PartialPartition {
         };
         let before = self.entries.remove(key).unwrap_or_default();
         // Dots that were live before this record and are absent from it have been superseded.
-        let mut context: Seen = before.dots().collect();
+        let mut context: DotSet = before.dots().collect();
         context.union_with(before.context());
         context.union_with(&decode_dots(gone).map_err(|error| error.to_string())?);
         context.union_with(entry.context());

@@ -8,7 +8,7 @@ use super::open_log::{OpenError, OpenOptions, newest_segment};
 use super::replay::replay_log;
 use super::salvage::{Salvaged, read_hint};
 use crate::broken::mutant;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{self, Change, MemberId};
 use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
 use crate::storage::io::quarantine::{QUARANTINE_DIR, exists, quarantine};
@@ -22,7 +22,7 @@ use crate::storage::log::writer::{Log, Resume};
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::meta::identity::{Identity, load_identity, store_identity};
 use crate::storage::meta::members::{Members, with_logged_member};
-use crate::vclock::{Actor, Start, pack};
+use crate::vclock::{Actor, Generation, pack};
 use bytes::BytesMut;
 use rand::Rng;
 use rand::rngs::ChaCha8Rng;
@@ -62,7 +62,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         salvaged.hints.clear();
         salvaged.clocks.clear();
     }
-    salvaged.fences.insert(identity.actor, (identity.member, Start(u32::MAX)));
+    salvaged.fences.insert(identity.actor, (identity.member, Generation(u32::MAX)));
     let first = newest_segment(disk)?.max(identity.segment) + 1;
     let mut log = NewLog::begin(disk, options, rng, (first, identity.start))?;
     log.append_metadata(&salvaged.changes, &salvaged.fences, &salvaged.members)?;
@@ -105,10 +105,10 @@ pub(in crate::storage) fn rebuild<D: Disk>(
 pub fn replace<D: Disk>(
     disk: &D,
     options: &OpenOptions,
-    (member, last): (MemberId, Start),
+    (member, last): (MemberId, Generation),
     changes: &[Change],
 ) -> Result<(), OpenError> {
-    let formed = ring::checked(changes).map_err(|error| OpenError::NoMember(member, error.to_string()))?;
+    let formed = ring::validate_changes(changes).map_err(|error| OpenError::NoMember(member, error.to_string()))?;
     let Change::Formed { cluster, founders, .. } = formed;
     if !founders.iter().any(|founder| founder.member == member) {
         return Err(OpenError::NoMember(member, "it is not in the list of members".to_string()));
@@ -164,7 +164,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
         disk: &'a D,
         options: &OpenOptions,
         rng: &mut ChaCha8Rng,
-        (id, generation): (u32, Start),
+        (id, generation): (u32, Generation),
     ) -> Result<NewLog<'a, D>, DiskError> {
         let segment = SegmentInfo { id, salt: rng.next_u64(), size: options.segment_bytes_min };
         prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true })?;
@@ -174,7 +174,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
             ready: vec![segment],
             firsts: BTreeMap::new(),
             newest: id,
-            last: Position(0),
+            last: Lsn(0),
             segment_bytes_min: options.segment_bytes_min,
             segment_bytes_max: options.segment_bytes_max,
             seed: rng.next_u64(),
@@ -186,12 +186,13 @@ impl<'a, D: Disk> NewLog<'a, D> {
     fn append_metadata(
         &mut self,
         changes: &BTreeMap<u32, Vec<u8>>,
-        fences: &BTreeMap<Actor, (MemberId, Start)>,
+        fences: &BTreeMap<Actor, (MemberId, Generation)>,
         members: &Members,
     ) -> Result<(), OpenError> {
         let decoded: Result<Vec<Change>, _> = changes.values().map(|change| rmp_serde::from_slice(change)).collect();
         let decoded = decoded.map_err(|error| OpenError::Members(error.to_string()))?;
-        let Change::Formed { partitions, .. } = ring::checked(&decoded).map_err(|error| OpenError::Members(error.to_string()))?;
+        let Change::Formed { partitions, .. } =
+            ring::validate_changes(&decoded).map_err(|error| OpenError::Members(error.to_string()))?;
         let mut batch = BytesMut::new();
         changes.iter().for_each(|(index, change)| Batch::push(&mut batch, &Record::Membership { index: *index, change }));
         for (actor, (member, below)) in fences {

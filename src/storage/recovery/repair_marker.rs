@@ -4,7 +4,7 @@
 //! corrupt or beyond a torn tail, replay never reaches it and rejects the range as usual. It also carries a digest of the store's
 //! state: recovery fails if skipping the range led to a different state.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::index::Index;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
@@ -15,13 +15,13 @@ use crate::storage::log::record::{REPAIR_MARKER_BYTES, Record, kind};
 use crate::storage::log::segment::{HEADER_BYTES, SegmentInfo, segment_path};
 use crate::storage::meta::fences::Fences;
 use crate::storage::trie::Summary;
-use crate::vclock::encode_seen;
+use crate::vclock::encode_dot_set;
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeMap;
 use std::hash::Hasher;
 
 /// Ranges that have a repair record, keyed by segment, start offset and first LSN.
-pub(in crate::storage) type RepairMarkers = BTreeMap<(u32, u64, Position), CorruptRange>;
+pub(in crate::storage) type RepairMarkers = BTreeMap<(u32, u64, Lsn), CorruptRange>;
 
 /// Searches `segments` for repair records, starting at offset `from` in the first.
 pub(in crate::storage) fn find_markers<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64) -> Result<RepairMarkers, DiskError> {
@@ -82,7 +82,7 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
         let Summary { count, sum } = partition.summary();
         hasher.write(&count.to_le_bytes());
         hasher.write(&sum.to_le_bytes());
-        encode_seen(partition.clock(), &mut buffer);
+        encode_dot_set(partition.clock(), &mut buffer);
         hasher.put(&mut buffer);
         for (key, context) in partition.contexts() {
             let mut context = context.clone();
@@ -90,7 +90,7 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
             if !context.is_empty() {
                 hasher.write_usize_le(key.len());
                 hasher.write(key);
-                encode_seen(&context, &mut buffer);
+                encode_dot_set(&context, &mut buffer);
                 hasher.put(&mut buffer);
             }
         }

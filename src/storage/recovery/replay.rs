@@ -8,7 +8,7 @@ use super::partial::PartialPartition;
 use super::repair_marker::digest;
 use super::scan::{Recovered, ScanBounds, read_log};
 use crate::broken::mutant;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
 use crate::storage::checkpoint::schedule::{DirtyParts, parts_of};
@@ -124,7 +124,7 @@ impl RecordChunk {
         self.records.push((location, self.bytes.len()));
     }
 
-    fn records(&self) -> impl Iterator<Item = (Location, Position, Record<'_>)> {
+    fn records(&self) -> impl Iterator<Item = (Location, Lsn, Record<'_>)> {
         let mut begin = 0;
         self.records.iter().map(move |(location, end)| {
             let bytes = &self.bytes[std::mem::replace(&mut begin, *end)..*end];
@@ -149,7 +149,7 @@ pub(in crate::storage) struct Replay {
     /// Whether the replayed state matched the digest in the last repair record.
     digest_matches: bool,
     /// Per checkpoint part, the last LSN that its file includes. Empty without a checkpoint.
-    pub reflects: Vec<Position>,
+    pub reflects: Vec<Lsn>,
     /// How far each checkpoint file lags the log.
     pub dirty: DirtyParts,
     /// Partitions with corrupt checkpoint files, and their data recovered from the log.
@@ -157,14 +157,14 @@ pub(in crate::storage) struct Replay {
 }
 
 /// True if the checkpoint does not include all of the record's effects.
-fn is_needed(reflects: &[Position], position: Position, record: &Record<'_>) -> bool {
+fn is_needed(reflects: &[Lsn], position: Lsn, record: &Record<'_>) -> bool {
     let mut is_needed = matches!(record, Record::Healed { .. });
     parts_of(record, &mut |part| is_needed |= lacks(reflects, part, position));
     is_needed
 }
 
 /// True if the part's checkpoint file does not include the record at `position`.
-fn lacks(reflects: &[Position], part: usize, position: Position) -> bool {
+fn lacks(reflects: &[Lsn], part: usize, position: Lsn) -> bool {
     reflects.get(part).is_none_or(|reflected| position > *reflected)
 }
 
@@ -185,7 +185,7 @@ impl Replay {
     }
 
     /// Prefetches the trie nodes that these records will update.
-    fn prefetch(&self, records: &[(Location, Position, Record<'_>)]) {
+    fn prefetch(&self, records: &[(Location, Lsn, Record<'_>)]) {
         let Some(index) = &self.index else { return };
         let keys = records.iter().filter_map(|(_, position, record)| match record {
             Record::Entry { partition, key, .. } if lacks(&self.reflects, usize::from(*partition) + 1, *position) => {
@@ -196,7 +196,7 @@ impl Replay {
         index.locations(&keys.collect::<SmallVec<[_; LOOKUP_BATCH]>>());
     }
 
-    fn visit(&mut self, location: Location, position: Position, record: &Record<'_>) {
+    fn visit(&mut self, location: Location, position: Lsn, record: &Record<'_>) {
         if self.invalid.is_some() {
             return;
         }
@@ -222,7 +222,7 @@ impl Replay {
     }
 
     /// Applies a record embedded in the checkpoint's tables file.
-    pub(in crate::storage) fn apply_from_checkpoint(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
+    pub(in crate::storage) fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) -> Result<(), String> {
         self.try_record(Location { segment: 0, offset: 0, class: 0 }, position, record)
     }
 
@@ -231,7 +231,7 @@ impl Replay {
         if let Some(index) = &mut self.index {
             index.partition_mut(partition).set_completeness(ReplicaCompleteness::lost());
         }
-        self.reflects[usize::from(partition.0) + 1] = Position(0);
+        self.reflects[usize::from(partition.0) + 1] = Lsn(0);
         self.lost.insert(partition, PartialPartition::default());
     }
 
@@ -254,12 +254,12 @@ impl Replay {
         self.lost.get_mut(&PartitionId(partition))
     }
 
-    fn global_lacks(&self, position: Position) -> bool {
+    fn global_lacks(&self, position: Lsn) -> bool {
         lacks(&self.reflects, 0, position)
     }
 
     /// True if the record can be skipped because its checkpoint part already includes it.
-    fn is_reflected(&self, position: Position, record: &Record<'_>) -> bool {
+    fn is_reflected(&self, position: Lsn, record: &Record<'_>) -> bool {
         match record {
             Record::Clock { partition, .. }
             | Record::Hint { partition, .. }
@@ -270,7 +270,7 @@ impl Replay {
         }
     }
 
-    fn try_record(&mut self, location: Location, position: Position, record: &Record<'_>) -> Result<(), String> {
+    fn try_record(&mut self, location: Location, position: Lsn, record: &Record<'_>) -> Result<(), String> {
         if let Some(partial) = self.partial_for(record) {
             return partial.apply(position, record);
         }
@@ -280,7 +280,7 @@ impl Replay {
         match record {
             Record::Membership { change, .. } => {
                 let change = decode_change(change)?;
-                ring::checked(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
+                ring::validate_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
                 self.index.get_or_insert_default().apply_membership(change);
                 Ok(())
             }
@@ -322,7 +322,7 @@ impl Replay {
                 Ok(())
             }
             Record::Fence { actor, member, below } => {
-                self.fences.insert(*actor, *member, *below, Position(0));
+                self.fences.insert(*actor, *member, *below, Lsn(0));
                 Ok(())
             }
             Record::Standing { partition, incomplete, compared: partners, .. } => {
@@ -366,7 +366,7 @@ impl Replay {
         }
     }
 
-    fn on_batch(&mut self, location: Location, position: Position, batch: &Batch<'_>) -> Result<(), String> {
+    fn on_batch(&mut self, location: Location, position: Lsn, batch: &Batch<'_>) -> Result<(), String> {
         batch.iter().try_for_each(|record| self.try_record(location, position, &record))
     }
 

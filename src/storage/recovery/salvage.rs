@@ -4,7 +4,7 @@
 //! used. The partition clock, and the deletions it implies, are discarded (mutants `hole_clock`, `hole_fill`).
 
 use crate::broken::mutant;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::MemberId;
 use crate::storage::checkpoint::reader::salvage_global;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
@@ -16,12 +16,12 @@ use crate::storage::log::record::{Malformed, Record};
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
 use crate::storage::meta::members::Members;
-use crate::vclock::{Actor, Entry, Seen, Start, unpack};
+use crate::vclock::{Actor, DotSet, Entry, Generation, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// The segment, offset, LSN and remaining targets of a hint's latest record.
-type SalvagedHint = (SegmentInfo, u64, Position, Vec<MemberId>);
+type SalvagedHint = (SegmentInfo, u64, Lsn, Vec<MemberId>);
 
 /// The state salvaged from a corrupt log.
 #[derive(Default)]
@@ -29,17 +29,17 @@ pub(in crate::storage) struct Salvaged {
     /// Encoded membership changes by index.
     pub changes: BTreeMap<u32, Vec<u8>>,
     /// The segment, offset and LSN of each key's latest readable record.
-    pub entries: BTreeMap<(u16, Vec<u8>), (SegmentInfo, u64, Position)>,
+    pub entries: BTreeMap<(u16, Vec<u8>), (SegmentInfo, u64, Lsn)>,
     /// Each key's latest readable hint.
     pub hints: BTreeMap<(u16, Vec<u8>), SalvagedHint>,
     /// Each fenced actor's member and lowest accepted generation.
-    pub fences: BTreeMap<Actor, (MemberId, Start)>,
+    pub fences: BTreeMap<Actor, (MemberId, Generation)>,
     /// The members' gossip records.
     pub members: Members,
     /// Number of readable records.
     pub records: u64,
     /// The partition clocks from before the corruption. Used only by mutants.
-    pub clocks: BTreeMap<u16, Seen>,
+    pub clocks: BTreeMap<u16, DotSet>,
 }
 
 impl Salvaged {
@@ -57,13 +57,13 @@ impl Salvaged {
             })?;
         }
         let segments = readable_segments(disk)?;
-        let mut last = Position(0);
+        let mut last = Lsn(0);
         for (at, (info, first)) in segments.iter().enumerate() {
             // After a torn tail the log continues in the next segment, and records here from that LSN on were never reported as
             // durable. A later segment starting at LSN 1 is left over from an interrupted rebuild and is not a successor.
-            let first_lsn = last.max(first.unwrap_or(Position(1))).max(Position(1));
+            let first_lsn = last.max(first.unwrap_or(Lsn(1))).max(Lsn(1));
             let next = segments[at + 1..].iter().find_map(|(_, first)| first.filter(|first| *first > first_lsn));
-            let limit = next.unwrap_or(Position(u64::MAX));
+            let limit = next.unwrap_or(Lsn(u64::MAX));
             last = salvaged.scan(disk, *info, (last, limit))?;
         }
         salvage_global(disk, |record| salvaged.apply_from_checkpoint(record));
@@ -85,12 +85,7 @@ impl Salvaged {
 
     /// Tries every aligned offset in a segment for records with an LSN between `last` and `limit`, exclusive. Returns the last LSN
     /// found.
-    fn scan<D: Disk>(
-        &mut self,
-        disk: &D,
-        info: SegmentInfo,
-        (mut last, limit): (Position, Position),
-    ) -> Result<Position, RecoveryError> {
+    fn scan<D: Disk>(&mut self, disk: &D, info: SegmentInfo, (mut last, limit): (Lsn, Lsn)) -> Result<Lsn, RecoveryError> {
         let file = disk.open(&segment_path(info.id), Mode::Read)?;
         let mut window = Window::new(disk, &file, info.size);
         let mut at = HEADER_BYTES;
@@ -121,7 +116,7 @@ impl Salvaged {
         Ok(last)
     }
 
-    fn apply(&mut self, record: &Record<'_>, location: (SegmentInfo, u64), position: Position) {
+    fn apply(&mut self, record: &Record<'_>, location: (SegmentInfo, u64), position: Lsn) {
         match record {
             Record::Membership { index, change } => drop(self.changes.insert(*index, change.to_vec())),
             Record::Entry { partition, key, entry, gone, .. } => {
@@ -249,7 +244,7 @@ pub(in crate::storage) fn entry_of<'a>(record: &Record<'a>, (partition, key): (u
 }
 
 /// The size of a candidate record. Requiring an LSN not far ahead of `last` rejects nearly all garbage before the body is read.
-fn plausible(head: &[u8], available: u64, last: Position, limit: Position) -> Option<usize> {
+fn plausible(head: &[u8], available: u64, last: Lsn, limit: Lsn) -> Option<usize> {
     let head: &[u8; FRAME_BYTES] = head.try_into().ok()?;
     let position = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
     let is_ahead = position > last.0 && position - last.0 <= POSITIONS_AHEAD_MAX && position < limit.0;
@@ -260,7 +255,7 @@ fn plausible(head: &[u8], available: u64, last: Position, limit: Position) -> Op
 const POSITIONS_AHEAD_MAX: u64 = 1 << 32;
 
 /// The segments with a readable header, in order, each with its first LSN if readable.
-fn readable_segments<D: Disk>(disk: &D) -> Result<Vec<(SegmentInfo, Option<Position>)>, RecoveryError> {
+fn readable_segments<D: Disk>(disk: &D) -> Result<Vec<(SegmentInfo, Option<Lsn>)>, RecoveryError> {
     let mut ids: Vec<u32> = disk.list(LOG_DIR)?.iter().filter_map(|name| parse_file_name(name)).collect();
     ids.sort_unstable();
     let mut segments = Vec::new();

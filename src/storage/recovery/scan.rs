@@ -16,7 +16,7 @@
 use super::repair_marker::{RepairMarkers, find_markers};
 use super::torn_write::{Evidence, search};
 use crate::broken::mutant;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::corrupt_range::CorruptRange;
@@ -28,14 +28,14 @@ use crate::storage::log::record::{Malformed, Record};
 use crate::storage::log::segment::{
     BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, is_reused, parse_file_name, segment_path,
 };
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The result of log recovery.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Recovered {
     /// The last LSN.
-    pub last: Position,
+    pub last: Lsn,
     /// Number of records passed to the visitor.
     pub records: u64,
     /// Bytes of all records, marks and seals included.
@@ -43,13 +43,13 @@ pub struct Recovered {
     /// Bytes of the torn tail that was dropped; 0 if there was none.
     pub cut_bytes: u64,
     /// The generation whose clean-shutdown mark ends the log, if any.
-    pub clean: Option<Start>,
+    pub clean: Option<Generation>,
     /// The newest generation that wrote a mark, if any.
-    pub last_start: Option<Start>,
+    pub last_start: Option<Generation>,
     /// The segments, in order.
     pub segments: Vec<SegmentInfo>,
     /// The first LSN of each segment that has records.
-    pub firsts: BTreeMap<u32, Position>,
+    pub firsts: BTreeMap<u32, Lsn>,
     /// Trailing segments that were prepared but never written. Excludes recycled segments, for which this cannot be determined.
     pub unused: Vec<SegmentInfo>,
     /// Files in the log directory that are not segments. They are left alone.
@@ -64,9 +64,9 @@ pub(in crate::storage) struct ScanBounds {
     /// The newest segment recorded in the identity, which must exist; 0 for none.
     pub newest_segment: u32,
     /// The checkpoint includes all records up to this LSN, so replay can start at the segment containing the next one.
-    pub reflected: Position,
+    pub reflected: Lsn,
     /// The log is known to have been durable up to this LSN.
-    pub proven: Position,
+    pub proven: Lsn,
 }
 
 /// Reads the log and passes each record except marks and seals to `visit`, in order.
@@ -86,7 +86,7 @@ pub(in crate::storage) fn read_log<D: Disk>(
     }
     scanner.found.firsts = segments.iter().filter_map(|found| Some((found.info.id, found.first?))).collect();
     let segments = &segments[first_to_replay(&segments, known.reflected)..];
-    if known.reflected > Position(0)
+    if known.reflected > Lsn(0)
         && let Some(SegmentHead { first: Some(first), .. }) = segments.first()
     {
         if first.0 > known.reflected.0 + 1 {
@@ -94,7 +94,7 @@ pub(in crate::storage) fn read_log<D: Disk>(
                 format!("replay must start at record {}, but the log begins with record {}", known.reflected.0 + 1, first.0);
             return Err(RecoveryError::Missing { file: LOG_DIR.into(), named_by });
         }
-        scanner.found.last = Position(first.0.saturating_sub(1));
+        scanner.found.last = Lsn(first.0.saturating_sub(1));
     }
     let blank = segments.iter().take_while(|segment| segment.first.is_none()).count();
     if segments.len() > blank {
@@ -116,7 +116,7 @@ pub(in crate::storage) fn read_log<D: Disk>(
 /// A record passed to the recovery visitor.
 pub(in crate::storage) struct ScannedRecord<'a> {
     pub location: Location,
-    pub position: Position,
+    pub position: Lsn,
     pub record: Record<'a>,
     /// The raw bytes from which [`Record::read`] decoded `position` and `record`.
     pub bytes: &'a [u8],
@@ -152,16 +152,16 @@ impl ScannedLog {
 /// A segment file and its first LSN, if the first record is an intact mark or seal.
 struct SegmentHead {
     info: SegmentInfo,
-    first: Option<Position>,
+    first: Option<Lsn>,
     /// True if recycled. Stale data then follows its records, so the size of a torn tail is unknown.
     is_reused: bool,
 }
 
 /// The index of the segment where replay starts: the one containing the record after `reflected`, judging by each segment's first
 /// LSN.
-fn first_to_replay(segments: &[SegmentHead], reflected: Position) -> usize {
+fn first_to_replay(segments: &[SegmentHead], reflected: Lsn) -> usize {
     let first_lsn = |segment: &SegmentHead| segment.first.filter(|first| first.0 > 0);
-    if reflected == Position(0) {
+    if reflected == Lsn(0) {
         return 0;
     }
     let ahead = segments.iter().position(|segment| first_lsn(segment).is_some_and(|first| first.0 - 1 > reflected.0));
@@ -246,8 +246,8 @@ impl<D: Disk> Scanner<'_, D> {
         self.found.segments.binary_search_by_key(&id, |segment| segment.id).is_err()
     }
 
-    fn expected(&self) -> Position {
-        Position(self.found.last.0 + 1)
+    fn expected(&self) -> Lsn {
+        Lsn(self.found.last.0 + 1)
     }
 
     /// Replays a segment whose first LSN is `first`. `next` is the ID and first LSN of the next segment with records; `blank` are
@@ -255,8 +255,8 @@ impl<D: Disk> Scanner<'_, D> {
     fn segment(
         &mut self,
         info: SegmentInfo,
-        first: Position,
-        next: Option<(u32, Position)>,
+        first: Lsn,
+        next: Option<(u32, Lsn)>,
         blank: &[SegmentHead],
     ) -> Result<(), RecoveryError> {
         if first != self.expected() {
@@ -347,7 +347,7 @@ impl<D: Disk> Scanner<'_, D> {
         info: SegmentInfo,
         at: u64,
         bad: BadFrame,
-        next: Option<(u32, Position)>,
+        next: Option<(u32, Lsn)>,
     ) -> Result<Option<u64>, RecoveryError> {
         let position = self.expected();
         let proof = match (next, self.search(info, at, position)?.proof) {
@@ -363,7 +363,7 @@ impl<D: Disk> Scanner<'_, D> {
         let Some(range) = known.copied().filter(|range| range.to <= info.size) else { return Ok(None) };
         let RecoveryError::Rot(corruption) = self.corruption(info.id, at, bad.to_string(), proof) else { return Ok(None) };
         self.skipped.push((range, *corruption));
-        self.found.last = Position(range.next.0 - 1);
+        self.found.last = Lsn(range.next.0 - 1);
         self.found.clean = None;
         Ok(Some(range.to))
     }
@@ -393,7 +393,7 @@ impl<D: Disk> Scanner<'_, D> {
     }
 
     /// Fails if the log ends before an LSN known to have been durable.
-    fn check_not_truncated(&self, proven: Position) -> Result<(), RecoveryError> {
+    fn check_not_truncated(&self, proven: Lsn) -> Result<(), RecoveryError> {
         if self.found.last >= proven {
             return Ok(());
         }
@@ -417,7 +417,7 @@ impl<D: Disk> Scanner<'_, D> {
         blank.iter().map(check).collect()
     }
 
-    fn search(&self, info: SegmentInfo, from: u64, position: Position) -> Result<Evidence, DiskError> {
+    fn search(&self, info: SegmentInfo, from: u64, position: Lsn) -> Result<Evidence, DiskError> {
         let file = self.disk.open(&segment_path(info.id), Mode::Read)?;
         search(&mut Window::new(self.disk, &file, info.size), info, from, position)
     }
@@ -432,20 +432,20 @@ const REWRITE_BYTES: usize = 1 << 20;
 
 /// Tracks a segment's marks to find the suffix that none proves durable.
 struct Marks {
-    durable: Position,
+    durable: Lsn,
     /// LSN and offset of the marks after `durable`, in order.
-    later: VecDeque<(Position, u64)>,
+    later: VecDeque<(Lsn, u64)>,
     /// Offset of the last mark at or before the first unproven LSN.
     from: u64,
 }
 
 impl Marks {
     /// Starts a segment at LSN `first`; all earlier records are durable.
-    fn new(first: Position) -> Marks {
-        Marks { durable: Position(first.0 - 1), later: VecDeque::new(), from: HEADER_BYTES }
+    fn new(first: Lsn) -> Marks {
+        Marks { durable: Lsn(first.0 - 1), later: VecDeque::new(), from: HEADER_BYTES }
     }
 
-    fn add(&mut self, position: Position, at: u64, durable: Position) {
+    fn add(&mut self, position: Lsn, at: u64, durable: Lsn) {
         self.durable = self.durable.max(durable);
         self.later.push_back((position, at));
         while let Some((_, offset)) = self.later.front().copied().filter(|(own, _)| own.0 <= self.durable.0.saturating_add(1)) {

@@ -1,6 +1,6 @@
 //! Distinguishes corruption from a torn write by searching past a bad record for proof that it was durable.
 
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError};
 use crate::storage::io::window::Window;
 use crate::storage::log::frame::{MARK_BYTES, UNIT, read_proof};
@@ -22,7 +22,7 @@ pub(in crate::storage) fn search<D: Disk>(
     window: &mut Window<'_, D>,
     segment: SegmentInfo,
     from: u64,
-    position: Position,
+    position: Lsn,
 ) -> Result<Evidence, DiskError> {
     let mut evidence = Evidence { proof: None, end: from };
     let mut at = from;

@@ -1,13 +1,13 @@
 //! Storage support for anti-entropy: Merkle hashes, key listings, explicit contexts, and merging another owner's partition clock.
 
 use super::{Store, StoreError};
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::index::watches::LateArrivals;
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Children, Nibbles, Summary};
-use crate::vclock::{Entry, Seen, encode_seen};
+use crate::vclock::{DotSet, Entry, encode_dot_set};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
@@ -39,7 +39,7 @@ impl Store {
     }
 
     /// A partition's explicit contexts, stripped of the dots in its clock.
-    pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, Seen> {
+    pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, DotSet> {
         let state = self.index.partition_mut(partition);
         state.strip_contexts();
         state.contexts()
@@ -51,7 +51,7 @@ impl Store {
     }
 
     /// True if the partition clock and the key's explicit context together contain all of `dots`.
-    pub fn has_seen_dots(&self, partition: PartitionId, key: &[u8], dots: &Seen) -> bool {
+    pub fn has_seen_dots(&self, partition: PartitionId, key: &[u8], dots: &DotSet) -> bool {
         let state = self.index.partition(partition);
         if dots.is_subset_of(state.clock()) {
             return true;
@@ -64,7 +64,7 @@ impl Store {
 
     /// Reads an entry with its context relative to `base_clock`: their union is the full causal context. `base_clock` must be the
     /// current or an earlier value of this partition's clock.
-    pub fn read_relative_to(&mut self, partition: PartitionId, key: &[u8], base_clock: &Seen) -> Result<Entry, StoreError> {
+    pub fn read_relative_to(&mut self, partition: PartitionId, key: &[u8], base_clock: &DotSet) -> Result<Entry, StoreError> {
         let (mut entry, _) = self.read(partition, key)?;
         entry.fill(self.clock(partition));
         entry.strip(base_clock);
@@ -74,7 +74,7 @@ impl Store {
     /// Merges another owner's clock, after all of that owner's entries have been compared. Dots in it that this store does not hold
     /// then count as deleted. Appends a record if the clock grows. Returns the LSN that must be durable before the result is relied
     /// on.
-    pub fn merge_clock(&mut self, partition: PartitionId, clock: &Seen) -> Position {
+    pub fn merge_clock(&mut self, partition: PartitionId, clock: &DotSet) -> Lsn {
         if !clock.is_subset_of(self.clock(partition)) {
             let state = self.index.partition_mut(partition);
             state.clock_mut().union_with(clock);
@@ -87,12 +87,12 @@ impl Store {
     }
 
     /// Requests a prompt sync up to this LSN, regardless of sync mode.
-    pub fn want_durable(&mut self, position: Position) {
+    pub fn want_durable(&mut self, position: Lsn) {
         self.flush.want_sync(position);
     }
 
     /// Starts tracking, for a pull, incoming live dots of the partition that `clock` contains.
-    pub fn watch(&mut self, pull: u64, partition: PartitionId, clock: &Seen) {
+    pub fn watch(&mut self, pull: u64, partition: PartitionId, clock: &DotSet) {
         self.watches.insert(pull, partition, clock, self.index.partition(partition).clock());
     }
 
@@ -118,8 +118,8 @@ impl Store {
 }
 
 /// A nonzero hash of a clock.
-pub fn clock_digest(clock: &Seen) -> u64 {
+pub fn clock_digest(clock: &DotSet) -> u64 {
     let mut encoded = Vec::new();
-    encode_seen(clock, &mut encoded);
+    encode_dot_set(clock, &mut encoded);
     XxHash3_64::oneshot(&encoded).max(1)
 }

@@ -6,13 +6,13 @@
 use super::{ApplyOutcome, KeyState, Store, StoreError};
 use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::index::hints::{Hint, HintKey, bytes_of};
 use crate::storage::log::fields::encode_targets;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
-use crate::vclock::{Actor, Entry, PackError, Seen, Start, pack, unpack};
+use crate::vclock::{Actor, DotSet, Entry, Generation, PackError, pack, unpack};
 use bytes::Bytes;
 
 /// A hint awaiting delivery to a target.
@@ -23,7 +23,7 @@ pub struct PendingHint {
     /// Its key.
     pub key: Bytes,
     /// The LSN of its record. An update gives the hint a new LSN, above all others.
-    pub position: Position,
+    pub position: Lsn,
     /// Its approximate size.
     pub bytes: u64,
 }
@@ -34,9 +34,9 @@ pub struct LostHint {
     /// The record's location.
     pub location: Location,
     /// The dots of its versions.
-    pub live: Seen,
+    pub live: DotSet,
     /// Its explicit context.
-    pub context: Seen,
+    pub context: DotSet,
 }
 
 /// A summary of the pending hints for one target.
@@ -109,7 +109,7 @@ impl Store {
     ///
     /// # Errors
     /// `Cold` and `Unreadable`.
-    pub fn read_hint(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<(Entry, Position)>, StoreError> {
+    pub fn read_hint(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<(Entry, Lsn)>, StoreError> {
         let hint_key = (partition, Bytes::copy_from_slice(key));
         let stored = match self.index.hints().get(&hint_key).map(|hint| hint.location) {
             Some(location) => Some((self.entry_at(location)?, self.unsynced.position_of(location))),
@@ -136,7 +136,7 @@ impl Store {
     ///
     /// # Errors
     /// `Cold` and `Unreadable`.
-    pub fn hint_to_deliver(&mut self, partition: PartitionId, key: &Bytes) -> Result<Option<(Bytes, Position)>, StoreError> {
+    pub fn hint_to_deliver(&mut self, partition: PartitionId, key: &Bytes) -> Result<Option<(Bytes, Lsn)>, StoreError> {
         let Some(hint) = self.index.hints().get(&(partition, key.clone())) else { return Ok(None) };
         let (location, position) = (hint.location, hint.position);
         Ok(Some((self.packed_at(location)?, position)))
@@ -144,7 +144,7 @@ impl Store {
 
     /// Records that `member` has durably stored the hint with this LSN, and drops the hint if no target remains. Synced in every
     /// mode. Returns false without writing if `member` is not a target or the hint has since been updated.
-    pub fn mark_hint_delivered(&mut self, partition: PartitionId, key: &Bytes, member: MemberId, position: Position) -> bool {
+    pub fn mark_hint_delivered(&mut self, partition: PartitionId, key: &Bytes, member: MemberId, position: Lsn) -> bool {
         let (is_delivered, obsolete) = self.index.hints_mut().mark_delivered(&(partition, key.clone()), member, position);
         if let Some(location) = obsolete {
             self.cache.remove(location);
@@ -166,7 +166,7 @@ impl Store {
 
     /// Replaces a hint's unreadable record with `entry`, keeping the remaining targets. Does nothing and returns `None` if the
     /// record has since been replaced, no target remains, or the entry is too large for a record.
-    pub fn repair_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Position> {
+    pub fn repair_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Lsn> {
         let hint_key = (partition, Bytes::copy_from_slice(key));
         let hint = self.index.hints().get(&hint_key).filter(|hint| hint.location == lost.location)?;
         let (targets, since_ms, packed) = (hint.targets.clone(), hint.since_ms, pack(entry));
@@ -186,7 +186,7 @@ impl Store {
     }
 
     /// Logs and indexes a hint, replacing the key's previous one.
-    fn write_hint(&mut self, hint_key: &HintKey, entry: &Entry, packed: Bytes, targets: Vec<MemberId>, since_ms: u64) -> Position {
+    fn write_hint(&mut self, hint_key: &HintKey, entry: &Entry, packed: Bytes, targets: Vec<MemberId>, since_ms: u64) -> Lsn {
         let (partition, key) = hint_key;
         let hint = Hint::new(key, entry, &packed, targets, since_ms);
         let targets = encode_targets(&hint.targets);
@@ -198,7 +198,7 @@ impl Store {
     }
 
     /// The first pending hint for `member` with an LSN above `after`.
-    pub fn next_hint_for(&self, member: MemberId, after: Position) -> Option<PendingHint> {
+    pub fn next_hint_for(&self, member: MemberId, after: Lsn) -> Option<PendingHint> {
         let (position, hint_key, hint) = self.index.hints().pending_for(member, after).next()?;
         Some(PendingHint { partition: hint_key.0, key: hint_key.1.clone(), position, bytes: hint.bytes })
     }
@@ -207,7 +207,7 @@ impl Store {
     pub fn hint_backlogs(&self) -> impl Iterator<Item = HintBacklog> {
         let hints = self.index.hints();
         hints.targets().map(|(member, queue)| {
-            let since_ms = hints.pending_for(member, Position(0)).next().map_or(0, |(_, _, hint)| hint.since_ms);
+            let since_ms = hints.pending_for(member, Lsn(0)).next().map_or(0, |(_, _, hint)| hint.since_ms);
             HintBacklog { member, hints: queue.count(), bytes: queue.bytes(), since_ms }
         })
     }
@@ -233,7 +233,7 @@ impl Store {
     }
 
     /// The partitions, in order, with a hint that holds a live dot of `actor` from a generation before `below`.
-    pub fn partitions_with_hinted_dots(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
+    pub fn partitions_with_hinted_dots(&self, actor: Actor, below: Generation) -> Vec<PartitionId> {
         self.index.hints().partitions_with_dots(actor, below)
     }
 

@@ -2,7 +2,7 @@
 
 use super::Store;
 use crate::broken::mutant;
-use crate::message::{Position, SyncMode};
+use crate::message::{Lsn, SyncMode};
 use crate::ring::PartitionId;
 use crate::storage::job::{DiskDone, DiskJob};
 use crate::storage::log::job::{ReadError, ReadRecord};
@@ -207,19 +207,19 @@ impl Store {
     }
 
     /// The LSN of the last appended record.
-    pub fn appended(&self) -> Position {
+    pub fn appended(&self) -> Lsn {
         self.log.last()
     }
 
     /// The LSN up to which the log is durable.
-    pub fn durable(&self) -> Position {
+    pub fn durable(&self) -> Lsn {
         self.log.progress().durable
     }
 
     /// The LSN that an ack depending on `position` must wait for: `position` in mode `always`, otherwise 0.
-    pub fn ack_barrier(&self, position: Position) -> Position {
-        mutant!(AckEarly, return Position(0));
-        if self.flush.mode() == SyncMode::Always { position } else { Position(0) }
+    pub fn ack_barrier(&self, position: Lsn) -> Lsn {
+        mutant!(AckEarly, return Lsn(0));
+        if self.flush.mode() == SyncMode::Always { position } else { Lsn(0) }
     }
 
     /// Log bytes queued or being written.
@@ -243,7 +243,7 @@ impl Store {
     }
 
     /// Requests a sync up to this LSN regardless of sync mode, because data will be discarded in reliance on it.
-    pub fn want_sync(&mut self, position: Position) {
+    pub fn want_sync(&mut self, position: Lsn) {
         self.flush.want_sync(position);
     }
 }

@@ -1,13 +1,13 @@
 //! Logging changes to completeness, fences and member records.
 
 use super::Store;
-use crate::message::{MemberRecord, Position};
+use crate::message::{Lsn, MemberRecord};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::meta::completeness::{CompletenessProgress, ReplicaCompleteness};
 use crate::storage::meta::fences::Fence;
 use crate::storage::meta::members::with_logged_member;
-use crate::vclock::{Actor, Interval, Seen, Start};
+use crate::vclock::{Actor, DotSet, Generation, Interval};
 use bytes::BytesMut;
 
 impl Store {
@@ -28,7 +28,7 @@ impl Store {
         partition: PartitionId,
         partner: Option<(MemberId, bool)>,
         others: &[MemberId],
-    ) -> (Position, CompletenessProgress) {
+    ) -> (Lsn, CompletenessProgress) {
         let mut completeness = self.completeness(partition).clone();
         if let Some((partner, is_complete)) = partner.filter(|(partner, _)| others.contains(partner)) {
             completeness.note(partner, is_complete);
@@ -38,13 +38,13 @@ impl Store {
             completeness = ReplicaCompleteness::Complete;
         }
         if completeness == *self.completeness(partition) {
-            return (Position(0), progress);
+            return (Lsn(0), progress);
         }
         self.index.partition_mut(partition).set_completeness(completeness.clone());
         (self.append_completeness(partition, &completeness), progress)
     }
 
-    pub(super) fn append_completeness(&mut self, partition: PartitionId, completeness: &ReplicaCompleteness) -> Position {
+    pub(super) fn append_completeness(&mut self, partition: PartitionId, completeness: &ReplicaCompleteness) -> Lsn {
         let (partners, incomplete) = (completeness.encoded(), *completeness != ReplicaCompleteness::Complete);
         let record = Record::Standing { partition: partition.0, epoch: 0, incomplete, compared: &partners };
         let (position, _) = self.append(&record);
@@ -55,7 +55,7 @@ impl Store {
     /// Drops a partition's data and marks it incomplete, as for a peer that regains ownership. Both changes are in one record, so
     /// that an emptied replica can never appear complete. The dot counter is kept (mutant `drop_counter`). The partition must be
     /// loaded.
-    pub fn reset_partition(&mut self, partition: PartitionId) -> Position {
+    pub fn reset_partition(&mut self, partition: PartitionId) -> Lsn {
         let mut batch = BytesMut::new();
         let partners = ReplicaCompleteness::lost().encoded();
         Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
@@ -69,7 +69,7 @@ impl Store {
     }
 
     /// The explicit contexts of a partition, in the order of their keys.
-    pub fn contexts_of(&self, partition: PartitionId) -> impl Iterator<Item = &Seen> {
+    pub fn contexts_of(&self, partition: PartitionId) -> impl Iterator<Item = &DotSet> {
         self.index.partition(partition).contexts().values()
     }
 
@@ -83,7 +83,7 @@ impl Store {
     }
 
     /// The lowest generation of `actor` whose messages are accepted; `None` if it is not fenced.
-    pub fn fence(&self, actor: Actor) -> Option<Start> {
+    pub fn fence(&self, actor: Actor) -> Option<Generation> {
         self.fences.lowest_accepted(actor)
     }
 
@@ -94,7 +94,7 @@ impl Store {
 
     /// Fences off the generations of `actor` before `below`. A fence only rises. In every sync mode, it may be relied on only once
     /// the returned LSN is durable. A `member` of 0 means unknown and keeps the recorded member.
-    pub fn raise_fence(&mut self, actor: Actor, member: MemberId, below: Start) -> Position {
+    pub fn raise_fence(&mut self, actor: Actor, member: MemberId, below: Generation) -> Lsn {
         if let Some(position) = self.fences.raised_at(actor, below) {
             return position;
         }

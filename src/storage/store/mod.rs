@@ -17,7 +17,7 @@ mod unload;
 
 use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
-use crate::message::{Position, SyncMode};
+use crate::message::{Lsn, SyncMode};
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::cache::Cache;
 use crate::storage::cache::alloc::{SINGLE_ALLOC_BYTES_MAX, shared_copy};
@@ -44,7 +44,7 @@ use crate::storage::meta::identity::{Identity, IdentityState};
 use crate::storage::meta::members::Members;
 use crate::storage::trie::{LeafRef, Summary};
 use crate::vclock::{
-    Actor, Dot, Entry, Kind, PackError, Plain, Seen, Start, Timestamp, Version, WithoutContext, pack, pack_plain,
+    Actor, Dot, DotSet, Entry, Generation, Kind, PackError, PlainHeader, Timestamp, Version, WithoutContext, pack, pack_plain,
     plain_with_context, unpack, without_context,
 };
 use bytes::Bytes;
@@ -112,7 +112,7 @@ pub struct ListedKey {
 #[derive(Debug)]
 pub struct ApplyOutcome {
     /// The LSN that must be durable before the write is acknowledged.
-    pub position: Position,
+    pub position: Lsn,
     /// The key's resulting state.
     pub held: KeyState,
     /// The latest timestamp among the arriving versions.
@@ -186,18 +186,19 @@ impl Store {
 
     /// The current generation.
     #[inline]
-    pub fn generation(&self) -> Start {
+    pub fn generation(&self) -> Generation {
         self.identity.current().start
     }
 
     /// The previous generations recorded in the data directory, newest first.
-    pub fn past_generations(&self) -> impl Iterator<Item = Start> {
+    pub fn past_generations(&self) -> impl Iterator<Item = Generation> {
         self.identity.current().past.into_iter().take_while(|generation| generation.0 > 0)
     }
 
     /// The newest generation of `actor` that appears in any partition clock.
-    pub fn newest_generation_of(&self, actor: Actor) -> Option<Start> {
-        let last = |clock: &Seen| clock.intervals(actor).last().map(|interval| Dot { actor, counter: interval.last }.start());
+    pub fn newest_generation_of(&self, actor: Actor) -> Option<Generation> {
+        let last =
+            |clock: &DotSet| clock.intervals(actor).last().map(|interval| Dot { actor, counter: interval.last }.generation());
         self.index.partitions().iter().filter_map(|partition| last(partition.clock())).max()
     }
 
@@ -217,7 +218,7 @@ impl Store {
     }
 
     /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
-    pub fn append_membership(&mut self, change: &Change) -> Position {
+    pub fn append_membership(&mut self, change: &Change) -> Lsn {
         assert!(self.index.membership().is_empty(), "a peer is formed once");
         let bytes = rmp_serde::to_vec(change).expect("a membership change always serializes");
         let (position, _) = self.append(&Record::Membership { index: 0, change: &bytes });
@@ -229,7 +230,7 @@ impl Store {
     }
 
     /// Every dot that has been seen in a partition.
-    pub fn clock(&self, partition: PartitionId) -> &Seen {
+    pub fn clock(&self, partition: PartitionId) -> &DotSet {
         self.index.partition(partition).clock()
     }
 
@@ -240,7 +241,7 @@ impl Store {
     }
 
     /// The LSN of a partition's last record. Its contents are durable once that LSN is.
-    pub fn changed_at(&self, partition: PartitionId) -> Position {
+    pub fn changed_at(&self, partition: PartitionId) -> Lsn {
         self.checkpoints.last(usize::from(partition.0) + 1)
     }
 
@@ -315,7 +316,7 @@ impl Store {
         let (mut is_known, mut is_superseded) = (true, current.dot.is_none());
         mutant!(PlainOverwrites, is_superseded = true);
         let plain = plain_with_context(incoming, |interval| {
-            is_known &= clock.covers(&interval);
+            is_known &= clock.contains_interval(&interval);
             is_superseded |= current.dot.is_some_and(|dot| interval.contains(dot));
         })?;
         let mut is_new = !clock.contains(plain.dot);
@@ -332,13 +333,13 @@ impl Store {
         &mut self,
         partition: PartitionId,
         (key, current): (&Bytes, &PlainKeyState),
-        (packed, plain): (&Bytes, &Plain),
+        (packed, plain): (&Bytes, &PlainHeader),
         dedup_entry: Option<&DedupEntry>,
-    ) -> Position {
+    ) -> Lsn {
         let bare = without_context(packed, plain);
         let (position, location) = match dedup_entry {
             None => self.append_plain(partition, key, bare),
-            dedup_entry => self.append_entry(partition, key, &bare.pieces().concat(), &Seen::new(), dedup_entry),
+            dedup_entry => self.append_entry(partition, key, &bare.pieces().concat(), &DotSet::new(), dedup_entry),
         };
         let value = &packed[plain.value.clone()];
         let old = self
@@ -381,7 +382,7 @@ impl Store {
         (kind, value): (Kind, &[u8]),
         time: Timestamp,
         mut dedup_entry: Option<&mut DedupEntry>,
-    ) -> (Dot, Bytes, Position) {
+    ) -> (Dot, Bytes, Lsn) {
         let dot = self.issue_dots(partition, 1);
         if let Some(dedup_entry) = &mut dedup_entry {
             dedup_entry.first = dot;
@@ -426,7 +427,7 @@ impl Store {
         let mut claimed = None;
         mutant!(AddContext, claimed = Some(incoming.context().clone()));
         let clock = self.index.partition_mut(partition).clock_mut();
-        let gone: Seen = entry.take(incoming, clock).into_iter().collect();
+        let gone: DotSet = entry.apply(incoming, clock).into_iter().collect();
         claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
         let unchanged = gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
         let position =
@@ -460,7 +461,7 @@ impl Store {
         let (entry, _) = self.read_dots(partition, key)?;
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
         let is_gone = |version: &&Version| is_plain || has_expired(&entry, version, by_ms);
-        let mut gone: Seen = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
+        let mut gone: DotSet = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
         mutant!(ExpireAll, gone = entry.versions().iter().map(|version| version.dot).collect());
         let (mut kept, context) = entry.into_parts();
         kept.retain(|version| !gone.contains(version.dot));
@@ -469,14 +470,7 @@ impl Store {
     }
 
     /// Logs a key's state and updates the index.
-    fn put(
-        &mut self,
-        partition: PartitionId,
-        key: &Bytes,
-        entry: &Entry,
-        gone: &Seen,
-        dedup_entry: Option<&DedupEntry>,
-    ) -> Position {
+    fn put(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, gone: &DotSet, dedup_entry: Option<&DedupEntry>) -> Lsn {
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
         let old = self.index.update(partition, key, entry, location);
@@ -492,9 +486,9 @@ impl Store {
         partition: PartitionId,
         key: &[u8],
         entry: &[u8],
-        gone: &Seen,
+        gone: &DotSet,
         dedup_entry: Option<&DedupEntry>,
-    ) -> (Position, Location) {
+    ) -> (Lsn, Location) {
         let gone = encode_dots(gone);
         let superseded = dedup_entry.map(|dedup_entry| encode_dots(&dedup_entry.covered)).unwrap_or_default();
         let dedup_entry = dedup_entry.map(|dedup_entry| dedup_entry.record(&superseded));
@@ -506,14 +500,14 @@ impl Store {
 
     /// Logs a plain entry without `gone` or `retry`.
     #[inline]
-    fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Position, Location) {
+    fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Lsn, Location) {
         let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);
         self.flush.note_activity();
         self.checkpoints.mark_dirty(usize::from(partition.0) + 1, appended.position);
         self.on_appended(appended)
     }
 
-    fn append(&mut self, record: &Record<'_>) -> (Position, Location) {
+    fn append(&mut self, record: &Record<'_>) -> (Lsn, Location) {
         let appended = self.log.append(record).expect(BOUNDED);
         if !matches!(record, Record::Moved { .. }) {
             self.flush.note_activity();
@@ -523,7 +517,7 @@ impl Store {
     }
 
     #[inline]
-    fn on_appended(&mut self, appended: Appended) -> (Position, Location) {
+    fn on_appended(&mut self, appended: Appended) -> (Lsn, Location) {
         self.is_idle = false;
         if self.flush.mode() == SyncMode::Always {
             self.unsynced.push(appended);

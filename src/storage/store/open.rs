@@ -3,10 +3,10 @@
 use super::Store;
 use crate::broken::mutant;
 use crate::limits::{
-    CHECKPOINT_BYTES_MIN, COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES, HINT_BYTES_MAX, HINTS_MAX, LOG_PENDING_BYTES_FULL,
-    RETRY_MEMORY_MS, SCRUB_PAUSE_MS_MAX, UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN,
+    CHECKPOINT_BYTES_MIN, COMPACTION_BYTES_MIN, COMPACTION_STEP_BYTES, DEDUP_TTL_MS, HINT_BYTES_MAX, HINTS_MAX,
+    LOG_PENDING_BYTES_FULL, SCRUB_PAUSE_MS_MAX, UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN,
 };
-use crate::message::{Position, SyncMode};
+use crate::message::{Lsn, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::checkpoint::reader::remove_obsolete;
 use crate::storage::checkpoint::schedule::Checkpoints;
@@ -70,7 +70,7 @@ impl Default for StoreBounds {
             waiting_bytes_full: LOG_PENDING_BYTES_FULL,
             checkpoint_bytes_min: CHECKPOINT_BYTES_MIN,
             compaction_bytes_min: COMPACTION_BYTES_MIN,
-            compaction_piece_bytes: COMPACTION_PIECE_BYTES,
+            compaction_piece_bytes: COMPACTION_STEP_BYTES,
             scrub_pause_ms_max: SCRUB_PAUSE_MS_MAX,
             unload_after_ms: UNLOAD_AFTER_MS,
             unload_bytes_min: UNLOAD_BYTES_MIN,
@@ -145,7 +145,7 @@ impl Store {
         store.restore_dedup(replay.dedup, options.log.wall_ms);
         store.fences = replay.fences;
         store.members = replay.members;
-        let last_marker_lsn = if opened.recovered.gaps.is_empty() { Position(0) } else { opened.recovered.last };
+        let last_marker_lsn = if opened.recovered.gaps.is_empty() { Lsn(0) } else { opened.recovered.last };
         store.repair = Repair::new(replay.repaired, last_marker_lsn);
         if !opened.recovered.gaps.is_empty() {
             let ranges = opened.recovered.gaps.len();
@@ -163,11 +163,11 @@ impl Store {
             store.index.partitions_mut().iter_mut().for_each(|partition| partition.resume_counter(identity.actor, identity.start))
         );
         if corruption.global {
-            store.checkpoints.rewrite(0, Position(store.appended().0 + 1));
+            store.checkpoints.rewrite(0, Lsn(store.appended().0 + 1));
         }
         let lost_partitions = replay.lost.len();
         for (partition, partial) in replay.lost {
-            store.checkpoints.rewrite(usize::from(partition.0) + 1, Position(store.appended().0 + 1));
+            store.checkpoints.rewrite(usize::from(partition.0) + 1, Lsn(store.appended().0 + 1));
             store.restore_partial(partition, partial);
         }
         store.on_space_changed(false);
@@ -189,7 +189,7 @@ impl Store {
     /// Restores the dedup records that have not expired.
     fn restore_dedup(&mut self, dedup: Vec<(PartitionId, DedupEntry)>, wall_ms: u64) {
         for (partition, mut entry) in dedup {
-            if entry.wall_ms.saturating_add(RETRY_MEMORY_MS) > wall_ms {
+            if entry.wall_ms.saturating_add(DEDUP_TTL_MS) > wall_ms {
                 // The actor cannot be inferred from the entry's dots, since other actors may use the same counter.
                 entry.first.actor = self.actor();
                 let superseded = encode_dots(&entry.covered);

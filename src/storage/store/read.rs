@@ -3,14 +3,14 @@
 use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
 use crate::fetch::{fetch, fetch_bytes};
-use crate::limits::{INPUTS_PER_TURN_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{Position, ScanAsk};
+use crate::limits::{INPUTS_PER_BATCH_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::message::{Lsn, ScanAsk};
 use crate::ring::PartitionId;
 use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Scan, Slot, Trie, descend_interleaved};
-use crate::vclock::{Dot, Entry, Kind, PackError, Path, Plain, Timestamp, Version, plain, unpack};
+use crate::vclock::{Dot, Entry, Kind, PackError, Path, PlainHeader, Timestamp, Version, plain, unpack};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
@@ -44,14 +44,14 @@ impl Store {
             let trie = if key.is_empty() { empty.trie } else { self.index.partition(partition).trie_for_prefetch() };
             Lookup { partition: Some(partition), trie, key, is_read }
         };
-        let mut keys: SmallVec<[Lookup<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
+        let mut keys: SmallVec<[Lookup<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         keys.extend(requests.map(|key| key.map_or(empty, to_lookup)));
         keys.iter().for_each(|key| key.trie.prefetch());
         // Fill in place; `collect` would cost an extra move.
-        let mut descents: SmallVec<[Descent<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
+        let mut descents: SmallVec<[Descent<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         descents.extend(keys.iter().map(|Lookup { trie, key, .. }| trie.begin_descent(key)));
         descend_interleaved(&mut descents);
-        let mut locations: SmallVec<[(Location, bool); INPUTS_PER_TURN_MAX]> = SmallVec::new();
+        let mut locations: SmallVec<[(Location, bool); INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         let mut hints = Vec::with_capacity(descents.len());
         for (descent, Lookup { partition, is_read, .. }) in descents.iter().zip(&keys) {
             let end = descent.end();
@@ -84,7 +84,7 @@ impl Store {
 
     /// Fast path for a key with a single plain version. Returns its metadata, its value, and the LSN that must be durable before
     /// responding. `None` for any other key or an uncached record; fall back to [`Store::read`].
-    pub fn read_plain(&mut self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<(Plain, Bytes, Position)> {
+    pub fn read_plain(&mut self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<(PlainHeader, Bytes, Lsn)> {
         let (slot, _) = self.slot_at(partition, key, lookup)?;
         let location = location_of(Some(slot).filter(|slot| slot.flags & PLAIN != 0)?);
         let mut value = self.packed_at(location).ok()?;
@@ -100,12 +100,12 @@ impl Store {
     }
 
     /// A key's entry and the LSN that must be durable before responding. The context is explicit, not filled from the clock.
-    pub fn read(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position), StoreError> {
+    pub fn read(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn), StoreError> {
         self.read_with_hash(partition, key).map(|(entry, position, _)| (entry, position))
     }
 
     /// Like `read`, but also returns the hash of the live state (`vclock::leaf_hash`), or 0 if the key is absent.
-    pub fn read_with_hash(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position, u64), StoreError> {
+    pub fn read_with_hash(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn, u64), StoreError> {
         let Some(slot) = self.index.partition(partition).trie().get(key) else {
             let (entry, position) = self.absent(partition, key);
             return Ok((entry, position, 0));
@@ -120,7 +120,7 @@ impl Store {
     }
 
     /// Like `read`, but omits the value where that avoids reading the record.
-    pub fn read_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position), StoreError> {
+    pub fn read_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn), StoreError> {
         match self.index.locate_with_dot(partition, key) {
             None => Ok(self.absent(partition, key)),
             Some((_, None)) => self.read(partition, key),
@@ -133,7 +133,7 @@ impl Store {
 
     /// Serves a digest read. If the key is live and its state has this hash, returns the LSN that must be durable before
     /// responding.
-    pub fn match_digest(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Position> {
+    pub fn match_digest(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Lsn> {
         if hash == 0 {
             return None;
         }
@@ -188,7 +188,7 @@ impl Store {
         (listed, !heads.is_empty())
     }
 
-    fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Position) {
+    fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Lsn) {
         let mut position = self.unsynced.removal_of(partition, key);
         mutant!(AbsentEarly, position = None);
         let position = position.unwrap_or_default().max(self.index.partition(partition).clock_lsn());
@@ -196,7 +196,7 @@ impl Store {
     }
 
     /// The LSN at which both a key's record and the clock that completes its context are durable.
-    fn read_barrier(&self, partition: PartitionId, location: Location) -> Position {
+    fn read_barrier(&self, partition: PartitionId, location: Location) -> Lsn {
         self.unsynced.position_of(location).max(self.index.partition(partition).clock_lsn())
     }
 

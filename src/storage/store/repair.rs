@@ -1,7 +1,7 @@
 //! Rewrites unreadable records and logs repaired ranges.
 
 use super::Store;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::log::corrupt_range::ScanSegment;
 use crate::storage::log::fields::encode_dots;
@@ -11,7 +11,7 @@ use crate::storage::log::segment::is_cold;
 use crate::storage::maintenance::repair::LostRecord;
 use crate::storage::meta::members::with_logged_member;
 use crate::storage::recovery::repair_marker::digest;
-use crate::vclock::{Entry, Seen, Version};
+use crate::vclock::{DotSet, Entry, Version};
 use bytes::Bytes;
 
 impl Store {
@@ -24,7 +24,7 @@ impl Store {
 
     /// True if these versions hash to exactly the state of the unreadable record.
     pub fn is_lost_state(&self, key: &[u8], lost: &LostRecord, versions: &[Version]) -> bool {
-        let entry = Entry::new(versions.to_vec(), Seen::new());
+        let entry = Entry::new(versions.to_vec(), DotSet::new());
         !versions.is_empty() && self.index.leaf_hash(key, &entry) == lost.hash
     }
 
@@ -32,24 +32,18 @@ impl Store {
     /// the record has since been replaced.
     ///
     /// The partition clock must already contain the versions' dots.
-    pub fn repair_record(
-        &mut self,
-        partition: PartitionId,
-        key: &Bytes,
-        lost: &LostRecord,
-        versions: Vec<Version>,
-    ) -> Option<Position> {
+    pub fn repair_record(&mut self, partition: PartitionId, key: &Bytes, lost: &LostRecord, versions: Vec<Version>) -> Option<Lsn> {
         if self.index.location(partition, key) != Some(lost.location) {
             return None;
         }
         let entry = Entry::new(versions, self.index.context(partition, key));
-        let position = self.put(partition, key, &entry, &Seen::new(), None);
+        let position = self.put(partition, key, &entry, &DotSet::new(), None);
         self.schedule_repair_scan(lost.location, position);
         Some(position)
     }
 
     /// Schedules a scan of a corrupt record's segment for when its replacement at `position` is durable.
-    pub(super) fn schedule_repair_scan(&mut self, lost: Location, position: Position) {
+    pub(super) fn schedule_repair_scan(&mut self, lost: Location, position: Lsn) {
         if is_cold(lost.segment) {
             return self.compaction.suspect(lost.segment);
         }

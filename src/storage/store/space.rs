@@ -1,7 +1,7 @@
 //! Disk-full handling; see [`DiskSpace`](crate::storage::maintenance::space::DiskSpace).
 
 use super::Store;
-use crate::limits::{REMOVAL_BYTES, ROOM_KEPT_SHARE};
+use crate::limits::{DELETE_RESERVE_BYTES, DISK_RESERVE_DIVISOR};
 use crate::message::SyncMode;
 use crate::storage::io::disk::DiskError;
 use crate::storage::job::DiskJob;
@@ -15,7 +15,7 @@ impl Store {
 
     /// True if deletes can be logged. On a full disk they use the reserve.
     pub fn accepts_deletes(&self) -> bool {
-        !self.is_full() || self.log.has_space_for(REMOVAL_BYTES)
+        !self.is_full() || self.log.has_space_for(DELETE_RESERVE_BYTES)
     }
 
     /// True if both the disk and the write queue are full, so that all writes from other peers are rejected.
@@ -26,7 +26,7 @@ impl Store {
     /// Bytes reserved for deletes and compaction: one segment to compact into, one for the log, and a share of the stored data,
     /// since deleting many small values writes many records.
     fn reserved_bytes(&self) -> u64 {
-        2 * self.segment_bytes() + self.log_bytes() / ROOM_KEPT_SHARE
+        2 * self.segment_bytes() + self.log_bytes() / DISK_RESERVE_DIVISOR
     }
 
     /// The most space that compacting one segment can need. Small stores have small segments.

@@ -8,7 +8,7 @@ use crate::storage::{
     DedupEntry, DiskDone, DiskJob, Location, OpenFiles, OpenOptions, RecoverySummary, Store, StoreBounds, StoreError, StoreOptions,
     execute,
 };
-use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, pack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -212,12 +212,14 @@ impl Harness {
             time,
             expiry_ms,
         };
-        let foreign =
-            Dot { actor: Actor(u64::from(number % 5) + 1), counter: Start(2 + u32::from(number % 3)).base() | u64::from(number) };
+        let foreign = Dot {
+            actor: Actor(u64::from(number % 5) + 1),
+            counter: Generation(2 + u32::from(number % 3)).base() | u64::from(number),
+        };
         match kind {
             0..6 => {
                 let dot = if kind < 4 { self.store.issue_dots(partition, 1) } else { foreign };
-                let context = if number.is_multiple_of(2) { self.store.clock(partition).clone() } else { Seen::new() };
+                let context = if number.is_multiple_of(2) { self.store.clock(partition).clone() } else { DotSet::new() };
                 let expiry_ms = if number.is_multiple_of(5) { WALL_MS + u64::from(number) } else { 0 };
                 let entry = pack(&Entry::new(vec![version(dot, "", expiry_ms)], context.clone()));
                 let dedup_entry = DedupEntry {
@@ -233,7 +235,7 @@ impl Harness {
             }
             6 => {
                 // A context dot that is not in the partition clock.
-                let unseen: Seen = [Dot { counter: foreign.counter + 70_000, ..foreign }].into_iter().collect();
+                let unseen: DotSet = [Dot { counter: foreign.counter + 70_000, ..foreign }].into_iter().collect();
                 let dot = self.store.issue_dots(partition, 2);
                 let second = Dot { counter: dot.counter + 1, ..dot };
                 let entry = pack(&Entry::new(vec![version(dot, "a.b", 0), version(second, "a.c", 0)], unseen));
@@ -244,16 +246,16 @@ impl Harness {
                 self.with_reads(|store| store.apply(partition, &key, &removal, None));
             }
             8 => {
-                let entry = pack(&Entry::new(vec![version(foreign, "", 0)], Seen::new()));
+                let entry = pack(&Entry::new(vec![version(foreign, "", 0)], DotSet::new()));
                 let targets: &[MemberId] = if number.is_multiple_of(2) { &[OTHER] } else { &[OTHER, THIRD] };
                 self.with_reads(|store| store.store_hint(partition, &key, &entry, targets, WALL_MS));
             }
             9 => {
-                if let Some(hint) = self.store.next_hint_for(OTHER, crate::message::Position(0)) {
+                if let Some(hint) = self.store.next_hint_for(OTHER, crate::message::Lsn(0)) {
                     self.store.mark_hint_delivered(hint.partition, &hint.key, OTHER, hint.position);
                 }
             }
-            10 => drop(self.store.raise_fence(Actor(u64::from(number % 4)), OTHER, Start(u32::from(number)))),
+            10 => drop(self.store.raise_fence(Actor(u64::from(number % 4)), OTHER, Generation(u32::from(number)))),
             11 => drop(
                 self.store.merge_clock(partition, &[Dot { counter: foreign.counter + 90_000, ..foreign }].into_iter().collect()),
             ),
@@ -266,7 +268,7 @@ impl Harness {
                     member: if number.is_multiple_of(2) { OTHER } else { THIRD },
                     actor: Actor(9),
                     ended: Vec::new(),
-                    start: Start(u32::from(number)),
+                    start: Generation(u32::from(number)),
                     nonce: 5,
                     incarnation: 1,
                     name: "other".into(),

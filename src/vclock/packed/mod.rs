@@ -101,7 +101,7 @@ pub fn pack_without_values(entry: &Entry) -> Bytes {
 }
 
 /// Encodes an entry of one version, which must be at the root path, without copying its context.
-pub(crate) fn pack_single(version: &super::Version, context: &super::Seen) -> Bytes {
+pub(crate) fn pack_single(version: &super::Version, context: &super::DotSet) -> Bytes {
     plain::pack_root_version(version, context, false)
 }
 

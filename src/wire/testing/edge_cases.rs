@@ -34,9 +34,9 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         cluster: None,
         member: MemberId(u128::MAX),
         actor: Actor(u64::MAX),
-        start: Start(u32::MAX),
-        previous: Start(u32::MAX),
-        earlier: vec![Start(u32::MAX); 11],
+        start: Generation(u32::MAX),
+        previous: Generation(u32::MAX),
+        earlier: vec![Generation(u32::MAX); 11],
         address: String::new(),
         name: String::new(),
     };
@@ -47,7 +47,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         role: Role::Peer(identity),
     }));
     all.push(Sample::Refused(Refused { code: RefusalCode::Other(200), message: "later".into() }));
-    let first = Some(Attempt { member: MemberId(u128::MAX), start: Start(u32::MAX) });
+    let first = Some(Attempt { member: MemberId(u128::MAX), start: Generation(u32::MAX) });
     for retry in [None, Some(Retry { session: 0, number: 0, first: None }), Some(Retry { session: u64::MAX, number: 1, first })] {
         let (key, context) = (Bytes::from(vec![0xc0; 4_096]), Bytes::from(vec![7; 300]));
         let body = Body::Bytes(Bytes::from(vec![1; 70_000]));
@@ -96,7 +96,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
     }
     all.push(Sample::Request(1, Request::Expire(Expire { expiry_ms: u64::MAX, retry: None, ..expire() })));
     let counter = Value::Counter(Bytes::from_static(b"-170141183460469231731687303715884105728"));
-    let values = vec![counter, Value::Set(Members::of([&b""[..], b"\xff"])), Value::Set(Members::default())];
+    let values = vec![counter, Value::Set(Members::new([&b""[..], b"\xff"])), Value::Set(Members::default())];
     for value in values.clone() {
         all.push(Sample::Reply(1, Reply::Found(Found { value: Some(value), conflicts: vec![], expiry_ms: u64::MAX, ..found() })));
     }
@@ -164,8 +164,8 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
     let longest = MemberRecord {
         member: MemberId(u128::MAX),
         actor: Actor(u64::MAX),
-        ended: vec![RetiredActor { actor: Actor(u64::MAX), last: Start(u32::MAX) }; crate::limits::ENDED_ACTORS_MAX],
-        start: Start(u32::MAX),
+        ended: vec![RetiredActor { actor: Actor(u64::MAX), last: Generation(u32::MAX) }; crate::limits::ENDED_ACTORS_MAX],
+        start: Generation(u32::MAX),
         nonce: u64::MAX,
         incarnation: u32::MAX,
         name: "n".repeat(crate::limits::MEMBER_NAME_BYTES_MAX),

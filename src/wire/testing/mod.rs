@@ -8,7 +8,7 @@ pub(super) use edge_cases::{all, typed};
 use super::*;
 use crate::message::*;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
-use crate::vclock::{Actor, Dot, Path, Seen, Start, Timestamp};
+use crate::vclock::{Actor, Dot, DotSet, Generation, Path, Timestamp};
 use bytes::{Bytes, BytesMut};
 use peers::{exchange, fences, gossip, probe, pull, rank, record};
 use smallvec::smallvec;
@@ -77,11 +77,11 @@ fn founder(last: u8) -> Founder {
 }
 
 fn dot(n: u64) -> Dot {
-    Dot { actor: Actor(0xa1a2_a3a4_a5a6_a7a8), counter: Start(0x6553_f100).base() + n }
+    Dot { actor: Actor(0xa1a2_a3a4_a5a6_a7a8), counter: Generation(0x6553_f100).base() + n }
 }
 
 fn attempt() -> Attempt {
-    Attempt { member: member(1), start: Start(0x6553_f100) }
+    Attempt { member: member(1), start: Generation(0x6553_f100) }
 }
 
 fn formed() -> Change {
@@ -197,9 +197,9 @@ pub(super) fn one_of_each() -> Vec<Sample> {
         cluster: Some(CLUSTER),
         member: member(1),
         actor: Actor(0xa1a2_a3a4_a5a6_a7a8),
-        start: Start(0x6553_f100),
-        previous: Start(0x6553_f0ff),
-        earlier: vec![Start(0x6553_f0fe), Start(7)],
+        start: Generation(0x6553_f100),
+        previous: Generation(0x6553_f0ff),
+        earlier: vec![Generation(0x6553_f0fe), Generation(7)],
         address: "10.0.0.1:7400".into(),
         name: "stone-1".into(),
     };
@@ -284,7 +284,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                 name: "stone-1".into(),
                 address: "10.0.0.1:7400".into(),
                 cluster: Some(CLUSTER),
-                start: Start(0x6553_f100),
+                start: Generation(0x6553_f100),
                 version: "0.1.0".into(),
                 sync: SyncMode::Never,
                 uptime_ms: 3_600_000,
@@ -341,7 +341,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
                     member: member(2),
                     state: ViewState::Suspect,
                     since_ms: 1_500,
-                    start: Start(0x6553_f100),
+                    start: Generation(0x6553_f100),
                     incarnation: 3,
                     incomplete: 0,
                     wall_offset_ms: Some(-61_000),
@@ -351,7 +351,7 @@ pub(super) fn one_of_each() -> Vec<Sample> {
         reply(Reply::Description(Description {
             founder: founder(1),
             changes: vec![formed()],
-            starts: vec![(member(1), Start(0x6553_f100))],
+            starts: vec![(member(1), Generation(0x6553_f100))],
         })),
         reply(Reply::Formed),
         reply(Reply::Failed(failure())),

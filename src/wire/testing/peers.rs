@@ -35,7 +35,7 @@ pub(super) fn exchange(exchange: ExchangeMessage) -> Sample {
 /// The messages of a pull, in the order of their kinds.
 pub(super) fn pull() -> Vec<ExchangeMessage> {
     let pull = OperationId(0x6553_f100_0000_0007);
-    let dot_set: Seen = [dot(1), dot(2), dot(4)].into_iter().collect();
+    let dot_set: DotSet = [dot(1), dot(2), dot(4)].into_iter().collect();
     let (user7, user8) = (Bytes::from_static(b"user7"), Bytes::from_static(b"user8"));
     vec![
         ExchangeMessage::Compare(Compare { pull, partition: 152, known: u64::MAX, snapshot: 0, page: 0 }),
@@ -91,15 +91,15 @@ pub(super) fn probe(news: Vec<MemberUpdate>) -> Probe {
 }
 
 pub(super) fn rank() -> Rank {
-    Rank { actors: 1, start: Start(0x6553_f100), incarnation: 2 }
+    Rank { actors: 1, start: Generation(0x6553_f100), incarnation: 2 }
 }
 
 pub(super) fn record() -> MemberRecord {
     MemberRecord {
         member: member(1),
         actor: Actor(0xa1a2_a3a4_a5a6_a7a8),
-        ended: vec![RetiredActor { actor: Actor(7), last: Start(0x6553_f000) }],
-        start: Start(0x6553_f100),
+        ended: vec![RetiredActor { actor: Actor(7), last: Generation(0x6553_f000) }],
+        start: Generation(0x6553_f100),
         nonce: 0x1112_1314_1516_1718,
         incarnation: 2,
         name: "stone-1".into(),

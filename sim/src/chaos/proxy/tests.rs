@@ -3,7 +3,7 @@
 use super::{Link, LinkFaults, Proxy};
 use bytes::BytesMut;
 use henge::ring::MemberId;
-use henge::vclock::{Actor, Start};
+use henge::vclock::{Actor, Generation};
 use henge::wire::{Hello, Identity, Role, Versions, encode_hello};
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,8 +71,8 @@ fn peer_hello(address: &str) -> Hello {
         cluster: None,
         member: MemberId(7),
         actor: Actor(7),
-        start: Start(1),
-        previous: Start(0),
+        start: Generation(1),
+        previous: Generation(0),
         earlier: Vec::new(),
         address: address.to_string(),
         name: "peer".to_string(),

@@ -3,11 +3,11 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, msgpack, no_structure};
 use crate::rng::SimRng;
-use henge::message::Position;
+use henge::message::Lsn;
 use henge::ring::{Change, Placement};
-use henge::storage::coded::{
+use henge::storage::codec::{
     decode_change, decode_identity, decode_member, decode_record, decode_segment_header, encode_change, encode_identity,
-    encode_member, encode_record, encode_segment_header, mend_checksum, mend_record,
+    encode_member, encode_record, encode_segment_header, recompute_checksum, recompute_record_checksum,
 };
 use henge::storage::{Record, SegmentInfo};
 
@@ -93,20 +93,20 @@ fn fix_up_record(record: &mut Vec<u8>) {
         record[4..8].copy_from_slice(&(length as u32).to_le_bytes());
         record.resize(length.next_multiple_of(ALIGNMENT), 0);
     }
-    mend_record(record, SEGMENT, OFFSET);
+    recompute_record_checksum(record, SEGMENT, OFFSET);
 }
 
 fn fix_up_header(header: &mut [u8]) {
     for at in [0, 2_048] {
         if let Some(copy) = header.get_mut(at..at + 64) {
-            mend_checksum(copy);
+            recompute_checksum(copy);
         }
     }
 }
 
 fn fix_up_slot(slot: &mut [u8]) {
     if let Some(slot) = slot.get_mut(..SLOT_BYTES) {
-        mend_checksum(slot);
+        recompute_checksum(slot);
     }
 }
 
@@ -193,7 +193,7 @@ fn check_member(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     encode_member(&member, |record| written = Some(encode_record(&Record::Member(record), SEGMENT, OFFSET, lsn)));
     let written = written.expect("the callback ran");
     match decode_record(&written, SEGMENT, OFFSET) {
-        Some(Ok((Position(_), Record::Member(record)))) if decode_member(&record).as_ref() == Ok(&member) => {
+        Some(Ok((Lsn(_), Record::Member(record)))) if decode_member(&record).as_ref() == Ok(&member) => {
             Ok(Outcome::Accepted(outcome_class("member", &[member.ended.len(), member.name.len(), member.address.len()])))
         }
         other => Err(format!("{member:?} is read back as {other:?}")),

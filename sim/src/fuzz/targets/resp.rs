@@ -87,7 +87,7 @@ fn parse_stream(stream: &[u8], bounds: Bounds, mut chunk: impl FnMut() -> usize,
 /// Checks that chunking does not affect parsing and that the commands round-trip as multibulk arrays.
 fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Some((&seed, stream)) = input.split_first() else { return Ok(Outcome::Rejected(0)) };
-    let bounds = if seed & 128 == 0 { Bounds::CLIENT } else { Bounds::STRANGER };
+    let bounds = if seed & 128 == 0 { Bounds::CLIENT } else { Bounds::UNAUTHENTICATED };
     let (commands, error) = parse_stream(stream, bounds, || usize::MAX, probe);
     let mut rng = u32::from(seed) + 1;
     let chunked = parse_stream(

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use henge::cli::load_lines::parse_line;
 use henge::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::vclock::{
-    Actor, DocumentError, Dot, Draft, Entry, Kind, Leaf, Path, Sealed, Seen, Timestamp, Value, draft, leaves_from_json,
-    merge_patch, pack, render, set, unpack,
+    Actor, DocumentError, Dot, DotSet, Entry, Kind, Leaf, Path, PreparedEdit, SignedContext, Timestamp, Value, leaves_from_json,
+    merge_patch, pack, prepare_edit, render, set, unpack,
 };
 
 const JSON_DICTIONARY: &[&[u8]] = &[
@@ -128,14 +128,14 @@ fn load_lines() -> Vec<Vec<u8>> {
 }
 
 fn tokens() -> Vec<Vec<u8>> {
-    super::examples("sealed").iter().map(|signed| Sealed::to_text(signed).into_bytes()).chain([b"Zm9v".to_vec()]).collect()
+    super::examples("sealed").iter().map(|signed| SignedContext::to_text(signed).into_bytes()).chain([b"Zm9v".to_vec()]).collect()
 }
 
 /// An entry of these leaves, written by a different actor in each round.
 fn entry_from_leaves(leaves: &[Leaf], round: u64) -> Entry {
     let dot = |n| Dot { actor: Actor(round), counter: 7 << 32 | (n + 1) };
     let version = |(n, leaf): (u64, &Leaf)| leaf.clone().into_version(dot(n), Timestamp(round << 16), 0);
-    Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), Seen::new())
+    Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
 }
 
 /// Renders an entry as JSON, or `None` if it is empty. A single document must not produce siblings or raw bytes.
@@ -190,7 +190,7 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 }
 
 /// Applies a prepared patch to an entry.
-fn patched(entry: &Entry, draft: &Draft, round: u64) -> Entry {
+fn patched(entry: &Entry, draft: &PreparedEdit, round: u64) -> Entry {
     let (mut versions, context) = entry.clone().into_parts();
     versions.retain(|version| !draft.covers.contains(&version.dot));
     versions.extend(entry_from_leaves(&draft.leaves, round).into_parts().0);
@@ -206,8 +206,8 @@ fn check_patch(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     };
     let before = leaves_from_json(br#"{"a":{"b":1,"c":[2]},"d":"x","e":{}}"#, &Path::ROOT).expect("a valid document");
     for view in [Entry::default(), entry_from_leaves(&before, 1)] {
-        let once = patched(&view, &draft(&view, &changes), 2);
-        let twice = patched(&once, &draft(&once, &changes), 3);
+        let once = patched(&view, &prepare_edit(&view, &changes), 2);
+        let twice = patched(&once, &prepare_edit(&once, &changes), 3);
         let (once, twice) = (render_json(&once)?, render_json(&twice)?);
         if once != twice {
             return Err(format!("the patch is not idempotent: {once:?}, then {twice:?}"));
@@ -296,9 +296,9 @@ fn check_line(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn check_token(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Ok(text) = std::str::from_utf8(input) else { return Ok(Outcome::Rejected(outcome_class("no text", &[]))) };
-    match probe.decode(|| Sealed::from_text(text)) {
+    match probe.decode(|| SignedContext::from_text(text)) {
         Err(error) => Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[text.len() % 4]))),
-        Ok(signed) if Sealed::to_text(&signed) != text.trim() => Err(format!("accepted the non-canonical {text:?}")),
+        Ok(signed) if SignedContext::to_text(&signed) != text.trim() => Err(format!("accepted the non-canonical {text:?}")),
         Ok(signed) => Ok(Outcome::Accepted(outcome_class("token", &[signed.len()]))),
     }
 }

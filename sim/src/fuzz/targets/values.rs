@@ -6,12 +6,12 @@ use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::vclock::{
-    Actor, Dot, Entry, Interval, Kind, Path, SealKey, SealKeys, Sealed, Seen, Timestamp, Version, decode_seen, encode_seen,
-    leaf_hash, leaves_from_json, pack, pack_bare, plain, plain_with_context, render, select, unpack,
+    Actor, Dot, DotSet, Entry, Interval, Kind, Path, SignedContext, SigningKey, SigningKeys, Timestamp, Version, decode_dot_set,
+    encode_dot_set, leaf_hash, leaves_from_json, pack, pack_without_values, plain, plain_with_context, render, select, unpack,
 };
 
 /// The signing key and data key used by the examples in docs/storage-format.md.
-const KEYS: SealKeys = SealKeys { newest: SealKey { number: 0, secret: *b"sixteen byte key" }, previous: None };
+const KEYS: SigningKeys = SigningKeys { newest: SigningKey { number: 0, secret: *b"sixteen byte key" }, previous: None };
 const KEY: &[u8] = b"user7";
 const MAC_BYTES: usize = 16;
 
@@ -50,14 +50,14 @@ fn leaves_memory_max(bytes: usize) -> usize {
     2_048 + 128 * bytes + (2_100 * bytes).min(12 * DOCUMENT_PATH_BYTES_MAX)
 }
 
-fn encoded(dots: &Seen) -> Vec<u8> {
+fn encoded(dots: &DotSet) -> Vec<u8> {
     let mut out = Vec::new();
-    encode_seen(dots, &mut out);
+    encode_dot_set(dots, &mut out);
     out
 }
 
-fn many_dots() -> Seen {
-    let mut dots = Seen::new();
+fn many_dots() -> DotSet {
+    let mut dots = DotSet::new();
     for n in 0..40u64 {
         dots.insert_interval(Interval { actor: Actor(n % 5), first: n * 1_000, last: n * 1_000 + n % 3 * 300 });
     }
@@ -67,14 +67,17 @@ fn many_dots() -> Seen {
 
 fn sets() -> Vec<Vec<u8>> {
     let mut sets = examples("seen");
-    sets.extend([encoded(&Seen::new()), encoded(&many_dots())]);
+    sets.extend([encoded(&DotSet::new()), encoded(&many_dots())]);
     sets
 }
 
 fn contexts() -> Vec<Vec<u8>> {
-    let more =
-        [Sealed::default(), Sealed { live: many_dots(), context: Seen::new() }, Sealed { live: Seen::new(), context: many_dots() }];
-    examples("sealed").into_iter().chain(more.iter().map(|signed| signed.seal(&KEYS, KEY).to_vec())).collect()
+    let more = [
+        SignedContext::default(),
+        SignedContext { live: many_dots(), context: DotSet::new() },
+        SignedContext { live: DotSet::new(), context: many_dots() },
+    ];
+    examples("sealed").into_iter().chain(more.iter().map(|signed| signed.sign(&KEYS, KEY).to_vec())).collect()
 }
 
 fn entries() -> Vec<Vec<u8>> {
@@ -92,16 +95,16 @@ fn entries() -> Vec<Vec<u8>> {
     examples("entry").into_iter().chain(generated).chain([pack(&Entry::default()).to_vec()]).collect()
 }
 
-fn decode_context(mut body: &[u8]) -> Option<Sealed> {
-    let (context, live) = (decode_seen(&mut body).ok()?, decode_seen(&mut body).ok()?);
-    body.is_empty().then_some(Sealed { live, context })
+fn decode_context(mut body: &[u8]) -> Option<SignedContext> {
+    let (context, live) = (decode_dot_set(&mut body).ok()?, decode_dot_set(&mut body).ok()?);
+    body.is_empty().then_some(SignedContext { live, context })
 }
 
 /// Re-signs a context if its body is well-formed.
 fn re_sign(signed: &mut Vec<u8>) {
     let body = signed.get(2..signed.len().saturating_sub(MAC_BYTES));
     if let Some(decoded) = body.and_then(decode_context) {
-        *signed = decoded.seal(&KEYS, KEY).to_vec();
+        *signed = decoded.sign(&KEYS, KEY).to_vec();
     }
 }
 
@@ -112,11 +115,11 @@ fn random_interval(rng: &mut SimRng) -> Interval {
 }
 
 fn mutate_dot_set(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
-    let Ok(mut dots) = decode_seen(&mut input.as_slice()) else { return };
+    let Ok(mut dots) = decode_dot_set(&mut input.as_slice()) else { return };
     for _ in 0..rng.log_uniform(1, 30) {
         dots.insert_interval(random_interval(rng));
     }
-    if let Ok(other) = decode_seen(&mut &*other)
+    if let Ok(other) = decode_dot_set(&mut &*other)
         && rng.chance(0.2)
     {
         if rng.chance(0.5) { dots.subtract(&other) } else { dots.union_with(&other) }
@@ -131,9 +134,9 @@ fn mutate_context(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
         if rng.chance(0.5) { signed.live.insert_interval(interval) } else { signed.context.insert_interval(interval) }
     }
     if other.len() > input.len() && rng.chance(0.1) {
-        signed.live = Seen::new();
+        signed.live = DotSet::new();
     }
-    *input = signed.seal(&KEYS, KEY).to_vec();
+    *input = signed.sign(&KEYS, KEY).to_vec();
 }
 
 /// Adds or removes a version, changes its kind, path, time or expiry, extends the context, or splices in another entry's versions.
@@ -179,7 +182,7 @@ fn mutate_entry(input: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
 
 fn check_dot_set(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let mut rest = input;
-    match probe.decode(|| decode_seen(&mut rest)) {
+    match probe.decode(|| decode_dot_set(&mut rest)) {
         Err(error) => Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[]))),
         Ok(dots) if encoded(&dots) != input[..input.len() - rest.len()] => {
             Err(format!("accepted a non-canonical encoding of {dots:?}"))
@@ -189,10 +192,10 @@ fn check_dot_set(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 }
 
 fn check_context(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    match probe.decode(|| Sealed::open(input, &KEYS, KEY)) {
+    match probe.decode(|| SignedContext::verify(input, &KEYS, KEY)) {
         Err(error) => Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[]))),
-        Ok(signed) if signed.seal(&KEYS, KEY) != input => Err(format!("accepted a non-canonical encoding of {signed:?}")),
-        Ok(_) if Sealed::from_text(&Sealed::to_text(input)).as_deref() != Ok(input) => {
+        Ok(signed) if signed.sign(&KEYS, KEY) != input => Err(format!("accepted a non-canonical encoding of {signed:?}")),
+        Ok(_) if SignedContext::from_text(&SignedContext::to_text(input)).as_deref() != Ok(input) => {
             Err("the context does not round-trip through text".into())
         }
         Ok(signed) => {
@@ -222,7 +225,8 @@ fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     if pack(&entry) != packed {
         return Err(format!("accepted a non-canonical encoding of {entry:?}"));
     }
-    let bare = unpack(&pack_bare(&entry)).map_err(|error| format!("cannot decode the entry packed without values: {error}"))?;
+    let bare =
+        unpack(&pack_without_values(&entry)).map_err(|error| format!("cannot decode the entry packed without values: {error}"))?;
     if !bare.dots().eq(entry.dots()) {
         return Err("packing without values changes the dots".into());
     }

@@ -1,9 +1,9 @@
 //! Liveness, member addresses and handshake validation based on gossip.
 
 use super::*;
-use crate::message::{EndedActor, Gossip, MemberRecord, News};
+use crate::message::{Gossip, MemberRecord, MemberUpdate, RetiredActor};
 use crate::peer::{HandshakeVerdict, NodeIdentity};
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 
 /// Brings the link of two peers up, and no other.
 fn link(cluster: &mut TestCluster, a: usize, b: usize) {
@@ -16,7 +16,7 @@ fn link(cluster: &mut TestCluster, a: usize, b: usize) {
 
 fn send_record(cluster: &mut TestCluster, node: usize, from: usize, record: MemberRecord) {
     let NodeIdentity { member, start, .. } = cluster.peer(from).identity();
-    let message = Message::Gossip(Box::new(Gossip::Tell { news: vec![News::Record(Box::new(record))] }));
+    let message = Message::Gossip(Box::new(Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(record))] }));
     cluster.step(node, Input::Message { from: member, start, message });
 }
 
@@ -59,12 +59,13 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
     let cluster = TestCluster::new(3);
     let met = cluster.peer(1).identity();
     let validate_handshake = |other: NodeIdentity| cluster.peer(0).validate_handshake(&other);
-    let Start(start) = met.start;
+    let Generation(start) = met.start;
     assert_eq!(validate_handshake(met.clone()), HandshakeVerdict::Welcome, "the same generation reconnects");
-    let older = validate_handshake(NodeIdentity { start: Start(start - 1), previous: Start(start - 2), ..met.clone() });
+    let older = validate_handshake(NodeIdentity { start: Generation(start - 1), previous: Generation(start - 2), ..met.clone() });
     assert!(is_copy(&older, &["p1 at 127.0.0.1:7402", "p0 at 127.0.0.1:7401", "old or second copy"]), "{older:?}");
     assert!(is_copy(&validate_handshake(NodeIdentity { nonce: !met.nonce, ..met.clone() }), &["with a different nonce"]));
-    let later = |previous, start| NodeIdentity { previous: Start(previous), start: Start(start), nonce: 7, ..met.clone() };
+    let later =
+        |previous, start| NodeIdentity { previous: Generation(previous), start: Generation(start), nonce: 7, ..met.clone() };
     assert_eq!(validate_handshake(later(start, start + 1)), HandshakeVerdict::Welcome);
     assert_eq!(
         validate_handshake(later(start + 2, start + 4)),
@@ -76,7 +77,7 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
         "its data directory lacks the observed generation"
     );
     let past = |past: &[u32]| NodeIdentity {
-        earlier: past.iter().map(|by| Start(start - 5 + by)).collect(),
+        earlier: past.iter().map(|by| Generation(start - 5 + by)).collect(),
         ..later(start + 2, start + 4)
     };
     assert_eq!(validate_handshake(past(&[6, 5, 2])), HandshakeVerdict::Welcome, "its history includes the observed generation");
@@ -98,9 +99,9 @@ fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
-    let older = NodeIdentity { start: Start(other.start.0 - 1), ..other.clone() };
+    let older = NodeIdentity { start: Generation(other.start.0 - 1), ..other.clone() };
     assert!(is_copy(&cluster.peer(0).validate_handshake(&older), &["old or second copy"]), "it remembers");
-    let newer = MemberRecord { start: Start(other.start.0 + 9), nonce: 5, ..later_record(&other, 0) };
+    let newer = MemberRecord { start: Generation(other.start.0 + 9), nonce: 5, ..later_record(&other, 0) };
     link(&mut cluster, 0, 2);
     assert_eq!(cluster.peer(0).validate_handshake(&other), HandshakeVerdict::Welcome);
     send_record(&mut cluster, 0, 2, newer);
@@ -109,9 +110,9 @@ fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
         "it was never linked to that generation"
     );
 
-    let ended = vec![EndedActor { actor: other.actor, last: other.start }];
+    let ended = vec![RetiredActor { actor: other.actor, last: other.start }];
     let replaced = MemberRecord { actor: Actor(99), ended, ..later_record(&other, 0) };
-    let other = NodeIdentity { start: Start(other.start.0 + 9), ..other };
+    let other = NodeIdentity { start: Generation(other.start.0 + 9), ..other };
     send_record(&mut cluster, 0, 2, replaced);
     let verdict = cluster.peer(0).validate_handshake(&other);
     assert!(is_copy(&verdict, &["p1 at", "p0 at", "which was retired at generation"]), "{verdict:?}");
@@ -166,13 +167,13 @@ fn former_actors_survive_a_restart() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
     let me = cluster.peer(0).identity();
-    send_record(&mut cluster, 0, 2, MemberRecord { actor: Actor(99), start: Start(7), ..later_record(&me, 0) });
+    send_record(&mut cluster, 0, 2, MemberRecord { actor: Actor(99), start: Generation(7), ..later_record(&me, 0) });
     cluster.wait(3_000);
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
     let record = cluster.peer(0).env.cluster.gossip().own_record();
-    assert_eq!((&record.ended, record.incarnation), (&vec![EndedActor { actor: Actor(99), last: Start(7) }], 0));
+    assert_eq!((&record.ended, record.incarnation), (&vec![RetiredActor { actor: Actor(99), last: Generation(7) }], 0));
     assert!(record.start > me.start);
 }
 

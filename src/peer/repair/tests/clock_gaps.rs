@@ -3,7 +3,7 @@
 use super::is_fenced;
 use super::*;
 use crate::storage::{OpenOptions, StoreOptions, replace};
-use crate::vclock::{Actor, Dot, Seen};
+use crate::vclock::{Actor, Dot, DotSet};
 
 fn intervals(cluster: &TestCluster, node: usize) -> Vec<usize> {
     let clock = |partition| cluster.peer(node).store().clock(PartitionId(partition));
@@ -60,14 +60,14 @@ const ORPHAN: Actor = Actor(77);
 /// Three peers, the first of which has seen a dot of the orphaned actor.
 fn with_orphan() -> TestCluster {
     let mut cluster = TestCluster::new(3);
-    let gap: Seen = [Dot { actor: ORPHAN, counter: Start(9).base() | 3 }].into_iter().collect();
-    cluster.machines[0].peer.as_mut().expect("the peer is up").replica.store_mut().take_clock(PartitionId(0), &gap);
+    let gap: DotSet = [Dot { actor: ORPHAN, counter: Generation(9).base() | 3 }].into_iter().collect();
+    cluster.machines[0].peer.as_mut().expect("the peer is up").replica.store_mut().merge_clock(PartitionId(0), &gap);
     cluster
 }
 
 fn is_closed(cluster: &TestCluster, node: usize) -> bool {
     let clock = cluster.peer(node).store().clock(PartitionId(0));
-    let end = Start(u32::MAX).base();
+    let end = Generation(u32::MAX).base();
     clock.intervals(ORPHAN).first().is_some_and(|first| (first.first, first.last) == (1, end))
 }
 
@@ -88,7 +88,7 @@ fn answer(cluster: &mut TestCluster, node: usize) -> Option<Message> {
 fn gaps_of_an_actor_denied_by_all_members_are_sealed() {
     let mut cluster = with_orphan();
     cluster.wait(90_000);
-    assert!((0..3).all(|node| cluster.peer(node).store().fence(ORPHAN) == Some(Start(u32::MAX))));
+    assert!((0..3).all(|node| cluster.peer(node).store().fence(ORPHAN) == Some(Generation(u32::MAX))));
     assert!((0..3).all(|node| is_closed(&cluster, node)));
     // The orphan's fence must not block any linked member.
     for node in 0..3 {
@@ -99,7 +99,7 @@ fn gaps_of_an_actor_denied_by_all_members_are_sealed() {
         assert!(!is_fenced(cluster.peer(node), reported.member, reported.start));
         assert_eq!(cluster.peer(node).check_identity(&reported), Ok(()));
         // A message from a generation without a link could come from the orphan.
-        assert!(is_fenced(cluster.peer(node), reported.member, Start(reported.start.0 - 1)));
+        assert!(is_fenced(cluster.peer(node), reported.member, Generation(reported.start.0 - 1)));
     }
 }
 
@@ -130,17 +130,17 @@ fn raising_a_fence_for_an_orphaned_actor_keeps_its_known_member() {
     let mut cluster = TestCluster::new(3);
     let member = cluster.id(2);
     let store = cluster.machines[0].peer.as_mut().expect("the peer is up").replica.store_mut();
-    store.raise_fence(ORPHAN, member, Start(5));
-    store.raise_fence(ORPHAN, MemberId(0), Start(u32::MAX));
+    store.raise_fence(ORPHAN, member, Generation(5));
+    store.raise_fence(ORPHAN, MemberId(0), Generation(u32::MAX));
     let named = |cluster: &TestCluster| {
         let fences = cluster.peer(0).store().fences().map(|(actor, fence)| (actor, fence.member, fence.below));
         fences.collect::<Vec<_>>()
     };
-    assert_eq!(named(&cluster), [(ORPHAN, member, Start(u32::MAX))]);
+    assert_eq!(named(&cluster), [(ORPHAN, member, Generation(u32::MAX))]);
     cluster.wait(300);
     cluster.kill(0);
     cluster.start(0);
-    assert_eq!(named(&cluster), [(ORPHAN, member, Start(u32::MAX))]);
+    assert_eq!(named(&cluster), [(ORPHAN, member, Generation(u32::MAX))]);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn actor_known_to_be_in_use_is_never_denied() {
     assert!(answer(&mut cluster, 0).is_some(), "no member has seen it");
     // Peer 2 restarts as this actor and links to peer 0.
     let (third, start) = (cluster.id(2), cluster.peer(2).identity().start);
-    let back = Start(start.0 + 5);
+    let back = Generation(start.0 + 5);
     cluster.step(0, Input::LinkDown { member: third });
     cluster.step(0, Input::LinkUp { member: third, actor: ORPHAN, start: back });
     assert_eq!(answer(&mut cluster, 0), None);
@@ -158,7 +158,7 @@ fn actor_known_to_be_in_use_is_never_denied() {
     assert!(answer(&mut cluster, 0).is_some());
     let mut record = cluster.peer(2).env.cluster.gossip().own_record().clone();
     (record.actor, record.start) = (ORPHAN, back);
-    let broadcasts = crate::message::Gossip::Tell { news: vec![crate::message::News::Record(Box::new(record))] };
+    let broadcasts = crate::message::Gossip::Tell { news: vec![crate::message::MemberUpdate::Record(Box::new(record))] };
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
     cluster.step(0, Input::Message { from, start, message: Message::Gossip(Box::new(broadcasts)) });
     assert_eq!(answer(&mut cluster, 0), None);
@@ -185,7 +185,7 @@ fn replaced_member_recovers_its_data_and_its_old_gaps_are_sealed() {
     let Change::Formed { founders, .. } = &changes[0];
     let log = OpenOptions { wall_ms: cluster.now.wall_ms, seed: 99, ..cluster.options.log };
     cluster.machines[0].disk.wipe();
-    replace(&cluster.machines[0].disk, &StoreOptions { log, ..cluster.options }.log, (founders[0].member, Start(0)), &changes)
+    replace(&cluster.machines[0].disk, &StoreOptions { log, ..cluster.options }.log, (founders[0].member, Generation(0)), &changes)
         .expect("it is fresh");
     cluster.start(0);
     cluster.connect(0);

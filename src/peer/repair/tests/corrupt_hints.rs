@@ -100,7 +100,7 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     corrupt_value(&mut cluster, fallback, "needle");
     let keeps = |cluster: &TestCluster| {
         let peer = cluster.peer(fallback);
-        peer.store().hint_owed(peer.env.cluster.partition_of(b"key"), b"key").len()
+        peer.store().targets_of_hint(peer.env.cluster.partition_of(b"key"), b"key").len()
     };
     let hint_targets = keeps(&cluster);
     assert!(hint_targets >= 2, "the other fallback node would have held the remaining hints");

@@ -2,7 +2,7 @@
 
 use super::is_fenced;
 use super::*;
-use crate::storage::{OpenOptions, Standing, StoreOptions, replace, store_refusal};
+use crate::storage::{OpenOptions, ReplicaCompleteness, StoreOptions, replace, store_refusal};
 
 /// Three peers that each own all partitions, with some keys; the first of them is down.
 fn with_one_down() -> (TestCluster, Vec<String>) {
@@ -57,9 +57,9 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     let survivors = store.keys();
     assert!(survivors >= 30 && survivors < keys.len() as u64, "{survivors}");
     let partitions = (0..8).map(PartitionId);
-    partitions.clone().for_each(|partition| assert_eq!(*store.standing(partition), Standing::lost()));
+    partitions.clone().for_each(|partition| assert_eq!(*store.completeness(partition), ReplicaCompleteness::lost()));
     let ended: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).collect();
-    assert!(matches!(ended[..], [(actor, fence)] if actor != store.actor() && fence.below == Start(u32::MAX)), "{ended:?}");
+    assert!(matches!(ended[..], [(actor, fence)] if actor != store.actor() && fence.below == Generation(u32::MAX)), "{ended:?}");
     // The clocks hold only the surviving dots, and not those of the deleted key.
     let seen: u64 = partitions.map(|of| store.clock(of).dots().count() as u64).sum();
     assert_eq!(seen, survivors);
@@ -174,10 +174,10 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     let last = cluster.peer(1).newest_generation(member).expect("the handshake has completed");
     let disk = &cluster.machines[0].disk;
     let old = Store::open(disk, &options(&cluster, false)).expect("it opens").0.actor();
-    let occupied = replace(disk, &options(&cluster, false).log, (founders[1].member, Start(0)), &changes);
+    let occupied = replace(disk, &options(&cluster, false).log, (founders[1].member, Generation(0)), &changes);
     assert!(occupied.is_err_and(|error| error.to_string().contains("belongs to member")));
     disk.wipe();
-    let outsider = replace(disk, &options(&cluster, false).log, (MemberId(5), Start(0)), &changes);
+    let outsider = replace(disk, &options(&cluster, false).log, (MemberId(5), Generation(0)), &changes);
     assert!(outsider.is_err_and(|error| error.to_string().contains("is not in the list of members")));
     for _ in 0..2 {
         replace(disk, &options(&cluster, false).log, (member, last), &changes).expect("it is fresh, or replaced already");
@@ -186,7 +186,7 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     cluster.now.wall_ms -= 5_000;
     cluster.start(0);
     let store = cluster.peer(0).store();
-    assert_eq!(store.start(), Start(last.0 + 1));
+    assert_eq!(store.generation(), Generation(last.0 + 1));
     assert_eq!((store.member(), store.keys()), (member, 0));
     assert!(store.actor() != old && (0..8).all(|of| !store.is_complete(PartitionId(of))));
     cluster.connect(0);
@@ -245,15 +245,15 @@ fn fence_survives_a_restart_and_rejects_older_generations() {
     let request =
         |below| Message::FenceAsk(crate::message::FenceAsk { operation: crate::message::OperationId(1), actor, member, below });
     let from = (cluster.id(1), cluster.peer(1).identity().start);
-    cluster.step(0, Input::Message { from: from.0, start: from.1, message: request(Start(start.0 + 1)) });
+    cluster.step(0, Input::Message { from: from.0, start: from.1, message: request(Generation(start.0 + 1)) });
     cluster.run();
     assert_eq!(cluster.peer(0).store().fence(actor), None, "a peer never fences its running generation");
-    cluster.step(2, Input::Message { from: from.0, start: from.1, message: request(Start(start.0 + 1)) });
+    cluster.step(2, Input::Message { from: from.0, start: from.1, message: request(Generation(start.0 + 1)) });
     cluster.run();
-    assert_eq!(cluster.peer(2).store().fence(actor), Some(Start(start.0 + 1)));
+    assert_eq!(cluster.peer(2).store().fence(actor), Some(Generation(start.0 + 1)));
     cluster.kill(2);
     cluster.start(2);
-    assert!(is_fenced(cluster.peer(2), member, start) && !is_fenced(cluster.peer(2), member, Start(start.0 + 1)));
+    assert!(is_fenced(cluster.peer(2), member, start) && !is_fenced(cluster.peer(2), member, Generation(start.0 + 1)));
     assert!(!is_fenced(cluster.peer(2), from.0, from.1));
 }
 
@@ -481,7 +481,7 @@ fn with_corrupt_document(what: &str, alone: bool) -> TestCluster {
     cluster.wait(300);
     cluster.kill(0);
     match what {
-        "expire" => cluster.wait(crate::limits::EXPIRED_KEPT_MS + 5_000),
+        "expire" => cluster.wait(crate::limits::EXPIRY_GRACE_MS + 5_000),
         "remove" => drop(cluster.request(1, remove("key", "", &receipt.context))),
         _ => drop(written(cluster.request(1, set("key", "d", "2", &receipt.context)))),
     }

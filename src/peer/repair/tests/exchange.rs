@@ -1,7 +1,7 @@
 use super::*;
-use crate::message::{Apply, Comparing, Fetch, FetchMode, Naming, OperationId};
+use crate::message::{Apply, DotReport, ExchangeMessage, Fetch, FetchMode, OperationId};
 use crate::ring::PartitionId;
-use crate::vclock::{Actor, Dot, Entry, Seen, pack, unpack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, pack, unpack};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -50,7 +50,7 @@ impl TestCluster {
         let operation = OperationId(u64::MAX);
         let fetch = Fetch { operation, key: bytes(key), mode: FetchMode::Dots, hash: 0 };
         self.step(node, Input::Message { from: other, start, message: Message::Fetch(fetch) });
-        let of = |network: &(usize, (MemberId, Start), Message)| match &network.2 {
+        let of = |network: &(usize, (MemberId, Generation), Message)| match &network.2 {
             Message::Fetched(fetched) if fetched.operation == operation => Some(fetched.entry.clone()),
             _ => None,
         };
@@ -70,14 +70,14 @@ fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     let store = peer.replica.store_mut();
     assert!(store.read_dots(partition, &key).expect("the entry is stored").1 <= store.durable());
-    let seen: Seen = (1..=3).map(|counter| Dot { actor: Actor(77), counter }).collect();
-    let taken_over = store.take_clock(partition, &seen);
+    let seen: DotSet = (1..=3).map(|counter| Dot { actor: Actor(77), counter }).collect();
+    let taken_over = store.merge_clock(partition, &seen);
     assert!(taken_over > store.durable());
     let removal = pack(&Entry::new(Vec::new(), seen));
     for key in [key, bytes("absent")] {
         assert_eq!(store.read_dots(partition, &key).expect("the read succeeds").1, taken_over);
         // A redundant delete: its dots are already superseded, but that is not yet durable.
-        assert_eq!(store.take(partition, &key, &removal, None).expect("the write is applied").position, taken_over);
+        assert_eq!(store.apply(partition, &key, &removal, None).expect("the write is applied").position, taken_over);
     }
 }
 
@@ -104,7 +104,7 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     for node in 0..3 {
         assert_eq!(cluster.peer(node).store().keys(), 70, "the deleted ones are gone, and did not come back");
         assert_eq!(cluster.peer(node).env.stats.read_repairs(), 0, "no read has repaired anything");
-        let (partitions, in_sync) = cluster.peer(node).repair.anti_entropy.rounds.in_step();
+        let (partitions, in_sync) = cluster.peer(node).repair.anti_entropy.rounds.in_sync();
         assert_eq!((partitions, in_sync), (8, 8), "all replicas report being in sync");
     }
 }
@@ -131,12 +131,12 @@ fn pull_request_is_satisfied_only_by_a_pull_that_starts_later() {
     cluster.wait(1_000);
     let (partition, partner) = (PartitionId(3), cluster.id(1));
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
-    let first = peer.repair.anti_entropy.rounds.want(partition, partner);
+    let first = peer.repair.anti_entropy.rounds.request(partition, partner);
     assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) < first);
     cluster.wait(2_000);
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) >= first);
-    let second = peer.repair.anti_entropy.rounds.want(partition, partner);
+    let second = peer.repair.anti_entropy.rounds.request(partition, partner);
     assert!(second > first && peer.repair.anti_entropy.rounds.finished(partition, partner) < second);
     cluster.kill(1);
     cluster.wait(3_000);
@@ -170,10 +170,11 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     let partition = cluster.peer(a).env.cluster.partition_of(b"{g}k");
     let (from, start) = (cluster.id(b), cluster.peer(b).identity().start);
     // Drop `b`'s responses to the Merkle tree walk.
-    cluster.filter =
-        Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Walked(_)))));
+    cluster.filter = Box::new(move |to, message| {
+        !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, ExchangeMessage::Walked(_))))
+    });
     let peer = cluster.machines[a].peer.as_mut().expect("the peer is up");
-    let wanted = peer.repair.anti_entropy.rounds.want(partition, from);
+    let wanted = peer.repair.anti_entropy.rounds.request(partition, from);
     cluster.wait(1_200);
     cluster.step(a, Input::Message { from, start, message: late });
     assert!(cluster.entry_at(a, "{g}k").versions().len() == 1, "the message arrived");
@@ -195,18 +196,19 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     let partition = cluster.peer(a).env.cluster.partition_of(b"{g}");
     let all = cluster.peer(b).store().keys();
     assert_eq!(
-        (cluster.peer(a).repair.anti_entropy.rounds.in_step(), cluster.peer(a).store().keys()),
+        (cluster.peer(a).repair.anti_entropy.rounds.in_sync(), cluster.peer(a).store().keys()),
         ((8, 8), all),
         "test precondition"
     );
     cluster.filter = Box::new(move |to, message| !(to == a && matches!(message, Message::Apply(_))));
     cluster.put(b, "{g}different", "1", &NONE);
     // The pulls from both partners find the difference, but do not receive the entries.
-    cluster.filter =
-        Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Entries(_)))));
+    cluster.filter = Box::new(move |to, message| {
+        !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, ExchangeMessage::Entries(_))))
+    });
     for partner in [b, 2] {
         let partner = cluster.id(partner);
-        cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.want(partition, partner);
+        cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.request(partition, partner);
     }
     cluster.wait(1_200);
     cluster.machines[a].peer.as_mut().expect("the peer is up").drop_partition(partition);
@@ -217,7 +219,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     }
     assert_eq!(cluster.peer(a).store().keys(), all + 1);
     cluster.wait(5_000);
-    assert_eq!((cluster.differences(), cluster.peer(a).repair.anti_entropy.rounds.in_step()), (vec![], (8, 8)));
+    assert_eq!((cluster.differences(), cluster.peer(a).repair.anti_entropy.rounds.in_sync()), (vec![], (8, 8)));
 }
 
 #[test]
@@ -226,12 +228,18 @@ fn contexts_that_exceed_one_response_are_paged() {
     let (a, b) = (0, 1);
     let partition = cluster.peer(b).env.cluster.partition_of(b"{g}");
     let (from, start) = (cluster.id(2), cluster.peer(2).identity().start);
-    let outsider = |n: u64| Dot { actor: Actor(77), counter: Start(5).base() + 2 * n + 1 };
+    let outsider = |n: u64| Dot { actor: Actor(77), counter: Generation(5).base() + 2 * n + 1 };
     for n in 0..9_000 {
         let entry = Entry::new(Vec::new(), [outsider(n)].into_iter().collect());
         let key = bytes(&format!("{{g}}{n}"));
-        let apply =
-            Apply { operation: OperationId(0), key, entry: pack(&entry), naming: Naming::Nothing, owed: Vec::new(), relief: false };
+        let apply = Apply {
+            operation: OperationId(0),
+            key,
+            entry: pack(&entry),
+            naming: DotReport::Nothing,
+            owed: Vec::new(),
+            relief: false,
+        };
         cluster.step(b, Input::Message { from, start, message: Message::Apply(apply) });
     }
     assert_eq!(cluster.peer(b).store().contexts(), 9_000);
@@ -244,12 +252,12 @@ fn contexts_that_exceed_one_response_are_paged() {
         true
     });
     let from = cluster.id(b);
-    let wanted = cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.want(partition, from);
+    let wanted = cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.request(partition, from);
     cluster.wait(2_000);
     assert!(cluster.peer(a).repair.anti_entropy.rounds.finished(partition, from) >= wanted);
     assert_eq!(cluster.peer(a).store().contexts(), 9_000);
     let pages = tapped.take().into_iter().filter(|(_, message)| {
-        matches!(message, Message::Comparing(c) if matches!(&**c, Comparing::Compared(compared) if !compared.contexts.is_empty()))
+        matches!(message, Message::Comparing(c) if matches!(&**c, ExchangeMessage::Compared(compared) if !compared.contexts.is_empty()))
     });
     let pages = pages.count();
     assert!(pages >= 2, "{pages} pages");
@@ -333,7 +341,14 @@ fn nemesis_run(seed: u64) {
                 let (node, partner) = (rng.random_range(0..3), rng.random_range(0..3));
                 let (key, partner) = (&keys[rng.random_range(0..2)], cluster.id(partner));
                 let partition = cluster.peer(node).env.cluster.partition_of(key.as_bytes());
-                cluster.machines[node].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.want(partition, partner);
+                cluster.machines[node]
+                    .peer
+                    .as_mut()
+                    .expect("the peer is up")
+                    .repair
+                    .anti_entropy
+                    .rounds
+                    .request(partition, partner);
             }
             _ => {
                 cluster.now.monotonic_ms += rng.random_range(1..400);
@@ -351,7 +366,7 @@ fn nemesis_run(seed: u64) {
         let Message::Apply(apply) = message else { continue };
         merged.entry(apply.key).or_default().merge(unpack(&apply.entry).expect("a packed entry"));
     }
-    let dots = |entry: &Entry| entry.dots().collect::<Seen>();
+    let dots = |entry: &Entry| entry.dots().collect::<DotSet>();
     for (key, entry) in &merged {
         let key = std::str::from_utf8(key).expect("a text");
         for node in 0..3 {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::message::FailureKind;
-use crate::message::{Apply, DebtStatus, Naming, OperationId};
+use crate::message::{Apply, DebtStatus, DotReport, OperationId};
 use crate::storage::StoreBounds;
 
 impl TestCluster {
@@ -201,13 +201,13 @@ fn hint_updated_during_delivery_is_not_lost() {
     let (partition, key) = (cluster.peer(fallback).env.cluster.partition_of(b"k"), bytes("k"));
     let entry = {
         let peer = cluster.machines[fallback].peer.as_mut().expect("the peer is up");
-        let dot = peer.replica.store_mut().mint(partition, 1);
+        let dot = peer.replica.store_mut().issue_dots(partition, 1);
         let (path, value) = (crate::vclock::Path::ROOT, bytes("2"));
         let (kind, time) = (crate::vclock::Kind::Scalar, crate::vclock::Timestamp(1));
         let version = crate::vclock::Version { dot, path, kind, value, time, expiry_ms: 0 };
         crate::vclock::pack(&crate::vclock::Entry::new(vec![version], Default::default()))
     };
-    let apply = Apply { operation: OperationId(0), key, entry, naming: Naming::Nothing, owed: hint_targets, relief: false };
+    let apply = Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: hint_targets, relief: false };
     let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);
     cluster.step(fallback, Input::Message { from, start, message: Message::Apply(apply) });
     cluster.filter = Box::new(|_, _| true);

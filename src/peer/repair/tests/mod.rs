@@ -11,8 +11,8 @@ use crate::peer::testing::*;
 
 use crate::peer::Peer;
 use crate::ring::MemberId;
-use crate::vclock::Start;
+use crate::vclock::Generation;
 
-fn is_fenced(peer: &Peer, member: MemberId, generation: Start) -> bool {
+fn is_fenced(peer: &Peer, member: MemberId, generation: Generation) -> bool {
     super::clock_gaps::is_fenced(&peer.env.cluster, &peer.replica, member, generation)
 }

@@ -1,7 +1,7 @@
 //! Expired values are hidden immediately and dropped a minute later, without conflicts between replicas.
 
 use super::*;
-use crate::limits::EXPIRED_KEPT_MS;
+use crate::limits::EXPIRY_GRACE_MS;
 use crate::message::FailureKind;
 
 const NONE: Bytes = Bytes::new();
@@ -62,7 +62,7 @@ fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
     assert!(matches!(cluster.get(1, "short"), Reply::Missing(_)));
     assert_eq!(listed(&mut cluster), [bytes("long")]);
     assert_eq!(keys(&cluster), [2, 2, 2], "hidden, and kept a while for replicas whose clocks are behind");
-    cluster.wait(EXPIRED_KEPT_MS + 2_000);
+    cluster.wait(EXPIRY_GRACE_MS + 2_000);
     assert_eq!(keys(&cluster), [1, 1, 1]);
     assert!((0..3).all(|node| cluster.peer(node).store().contexts() == 0), "a dropped value costs nothing");
     cluster.machines.iter_mut().for_each(|machine| machine.peer = None);
@@ -82,7 +82,7 @@ fn expiry_survives_a_restart() {
     (0..3).for_each(|node| cluster.start(node));
     (0..3).for_each(|node| cluster.connect(node));
     assert_eq!(cluster.found(0, "doc").dots.len(), 2);
-    cluster.wait(EXPIRED_KEPT_MS + 7_000);
+    cluster.wait(EXPIRY_GRACE_MS + 7_000);
     assert_eq!(keys(&cluster), [1, 1, 1]);
     assert_eq!(cluster.found(0, "doc").dots.len(), 1, "the leaf has gone, the rest of the document stays");
     assert!((0..3).all(|node| cluster.peer(node).store().next_expiry().is_none()));
@@ -93,7 +93,7 @@ fn write_without_a_ttl_clears_the_old_ttl() {
     let mut cluster = TestCluster::new(3);
     written(cluster.request(0, put_for("key", "1", 5_000)));
     written(cluster.request(0, put("key", "2", &NONE)));
-    cluster.wait(EXPIRED_KEPT_MS + 7_000);
+    cluster.wait(EXPIRY_GRACE_MS + 7_000);
     assert!(matches!(cluster.get(0, "key"), Reply::Found(_)));
 }
 
@@ -103,7 +103,7 @@ fn returning_replica_does_not_resurrect_an_expired_value() {
     written(cluster.request(0, put_for("key", "1", 5_000)));
     let owner = cluster.owners("key")[0];
     cluster.machines[owner].peer = None;
-    cluster.wait(EXPIRED_KEPT_MS + 7_000);
+    cluster.wait(EXPIRY_GRACE_MS + 7_000);
     cluster.start(owner);
     cluster.connect(owner);
     for node in 0..3 {
@@ -134,7 +134,7 @@ fn peer_with_a_jumped_or_unverified_clock_reclaims_nothing_early() {
     }
     cluster.now = later(70_000, right.wall_ms + 70_000);
     cluster.connect(owner);
-    cluster.wait(600_000 + EXPIRED_KEPT_MS);
+    cluster.wait(600_000 + EXPIRY_GRACE_MS);
     assert_eq!(keys(&cluster), [0, 0, 0], "expired keys are reclaimed once the clock is correct");
 }
 
@@ -146,7 +146,7 @@ fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
     cluster.now.wall_ms += 1_000_000_000;
     written(cluster.request(0, put_for("key", "1", 5_000)));
     assert!(cluster.peer(0).next_wake().is_some_and(|node| node <= cluster.now.monotonic_ms + 60_000));
-    cluster.wait(2 * EXPIRED_KEPT_MS + 5_000);
+    cluster.wait(2 * EXPIRY_GRACE_MS + 5_000);
     assert_eq!(keys(&cluster), [0]);
 }
 
@@ -177,7 +177,7 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
         for n in 0..10_000 {
             written(cluster.request(0, put_for(&format!("k{n}"), value, 1_000)));
         }
-        run_timers(&mut cluster, EXPIRED_KEPT_MS);
+        run_timers(&mut cluster, EXPIRY_GRACE_MS);
         assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![10_000], 10_000));
         let held = cluster.peer(0).store().trie_bytes();
         run_timers(&mut cluster, 2_000);
@@ -192,7 +192,7 @@ fn reclaiming_advances_with_requests_when_no_timer_fires() {
     for n in 0..5_000 {
         written(cluster.request(0, put_for(&format!("k{n}"), "1", 1_000)));
     }
-    cluster.wait(EXPIRED_KEPT_MS);
+    cluster.wait(EXPIRY_GRACE_MS);
     while keys(&cluster) == [5_000] {
         cluster.wait(50);
     }

@@ -329,7 +329,7 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"), "a new TTL does not resurrect expired amounts");
     written(cluster.request(owners[2], Request::Expire(Expire::of(bytes("k"), 0))));
     assert_eq!(cluster.found(owners[0], "k").expiry_ms, 0);
-    cluster.wait(crate::limits::EXPIRED_KEPT_MS + 3_000);
+    cluster.wait(crate::limits::EXPIRY_GRACE_MS + 3_000);
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"));
     assert_eq!(cluster.found(owners[0], "k").dots.len(), 1, "all else has been dropped");
 }
@@ -348,6 +348,6 @@ fn increment_with_a_ttl_sets_the_counter_ttl() {
     assert_eq!((found.value, found.expiry_ms), (json(r#"{"n":4}"#), cluster.now.wall_ms + 4_000));
     cluster.wait(4_000);
     assert!(matches!(cluster.get(node, "k"), Reply::Missing(_)));
-    cluster.wait(crate::limits::EXPIRED_KEPT_MS + 3_000);
+    cluster.wait(crate::limits::EXPIRY_GRACE_MS + 3_000);
     assert!((0..3).all(|node| cluster.peer(node).store().keys() == 0));
 }

@@ -1,13 +1,13 @@
 //! Batched digest reads of partitions that have not changed recently.
 
 use super::*;
-use crate::limits::REST_MS;
+use crate::limits::DIGEST_READ_IDLE_MS;
 use crate::message::{Confirm, Confirmed, OperationId};
 
 /// Makes the key's partition eligible for batched digest reads at a peer.
 fn make_quiescent(cluster: &mut TestCluster, node: usize, key: &str) {
     cluster.found(node, key);
-    cluster.now.monotonic_ms += REST_MS;
+    cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
 }
 
 fn confirms(cluster: &mut TestCluster) -> Vec<(usize, usize)> {
@@ -74,7 +74,7 @@ fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
     assert!(due <= cluster.now.monotonic_ms + 250, "due in {} ms", due - cluster.now.monotonic_ms);
     cluster.wait(250);
     assert!(matches!(cluster.replies.get(&silent), Some(Reply::Found(_))));
-    cluster.now.monotonic_ms += REST_MS;
+    cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
     let cut = cluster.begin(0, get("k", ""));
     assert!(!cluster.replies.contains_key(&cut));
     cluster.kill(1);
@@ -99,7 +99,7 @@ fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
         pass(&mut cluster, 10, &[]);
         assert!(matches!(cluster.replies.remove(&id), Some(Reply::Found(_))), "the {lost}th that was lost");
         cluster.filter = Box::new(|_, _| true);
-        cluster.now.monotonic_ms += REST_MS;
+        cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
     }
 }
 

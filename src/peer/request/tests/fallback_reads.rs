@@ -1,6 +1,6 @@
 use super::*;
 use crate::message::{FailureKind, Fetched};
-use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Timestamp, Version, pack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Timestamp, Version, pack};
 
 /// A five-peer cluster, and its peers in order: the three owners of "k", then the two fallback nodes.
 fn five_peers() -> (TestCluster, Vec<usize>) {
@@ -11,9 +11,9 @@ fn five_peers() -> (TestCluster, Vec<usize>) {
 
 /// A hint that holds a plain value the owners have missed.
 fn hint() -> Entry {
-    let dot = Dot { actor: Actor(77), counter: Start(5).base() + 1 };
+    let dot = Dot { actor: Actor(77), counter: Generation(5).base() + 1 };
     let (kind, value) = (Kind::Scalar, bytes("7"));
-    Entry::new(vec![Version { dot, path: Path::ROOT, kind, value, time: Timestamp::from_wall_ms(1), expiry_ms: 0 }], Seen::new())
+    Entry::new(vec![Version { dot, path: Path::ROOT, kind, value, time: Timestamp::from_wall_ms(1), expiry_ms: 0 }], DotSet::new())
 }
 
 /// Runs a request, faking a response with `hint` from each remote fallback node that is queried.

@@ -1,7 +1,7 @@
 //! Overload, where every response is late but few messages are lost.
 
 use super::*;
-use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT};
+use crate::limits::{RESEND_BURST, RESEND_PERCENT};
 
 const REQUESTS: usize = 3_000;
 
@@ -20,7 +20,7 @@ fn retransmissions_stay_within_budget_until_a_link_reconnects() {
     assert_eq!(sent(&mut cluster), 2 * REQUESTS);
     cluster.wait(1_000);
     let again = sent(&mut cluster);
-    let max = ASKED_AGAIN_BURST as usize + REQUESTS * ASKED_AGAIN_PERCENT as usize / 100;
+    let max = RESEND_BURST as usize + REQUESTS * RESEND_PERCENT as usize / 100;
     assert!((1..=2 * max).contains(&again), "{again} were sent again, of {REQUESTS} to two others that waited for four checks");
     assert!(cluster.replies.is_empty(), "two of three have to have it");
     // Reconnecting resends everything, because the old link may have lost messages.

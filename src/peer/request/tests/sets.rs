@@ -64,7 +64,7 @@ fn member_added_and_removed_in_one_request_is_added() {
     written(cluster.request(1, elements("k", "tags", &[b"a"], &[b"a"])));
     assert_eq!(cluster.found(0, "k").value, json(r#"{"tags":["a"]}"#));
     let Reply::Found(found) = cluster.request(2, get("k", "tags")) else { panic!("the value must exist") };
-    assert_eq!(found.value, Some(Value::Set(Members::of([b"a"]))));
+    assert_eq!(found.value, Some(Value::Set(Members::new([b"a"]))));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 mod portable;
 
 use super::*;
-use crate::storage::{DiskJob, OpenOptions, Record, execute, open, read_at_once};
+use crate::storage::{DiskJob, OpenOptions, Record, execute, open, try_read_inline};
 
 /// A temporary directory, removed on drop.
 struct TempDir(PathBuf);
@@ -104,7 +104,7 @@ fn a_written_record_is_recovered_on_reopen() {
     let write = log.take_write(true).expect("a write is pending");
     execute(&disk, &mut files, DiskJob::Write(write));
     let read = log.read_job(7, appended.location);
-    if let Some(inline) = read_at_once(&disk, &mut files, &read) {
+    if let Some(inline) = try_read_inline(&disk, &mut files, &read) {
         let read = execute(&disk, &mut files, DiskJob::Read(read));
         assert_eq!(format!("{inline:?}"), format!("{read:?}"), "inline and pooled reads agree");
     }

@@ -1,7 +1,9 @@
 //! Runs the file disk without its Linux-only methods, as other platforms compile it.
 
 use super::*;
-use crate::storage::{DiskDone, DiskJob, OpenFiles, OpenOptions, PrepareSegment, Record, begin_read, execute, open, read_at_once};
+use crate::storage::{
+    DiskDone, DiskJob, OpenFiles, OpenOptions, PrepareSegment, Record, begin_read, execute, open, try_read_inline,
+};
 
 struct Portable(FileDisk);
 
@@ -52,7 +54,7 @@ fn the_log_grows_reads_and_recovers_with_portable_calls_only() {
 
     let read = log.read_job(0, location);
     begin_read(&disk, &mut files, &read);
-    assert!(read_at_once(&disk, &mut files, &read).is_none(), "reads go to a disk thread");
+    assert!(try_read_inline(&disk, &mut files, &read).is_none(), "reads go to a disk thread");
     let DiskDone::Read(done) = execute(&disk, &mut files, DiskJob::Read(read)) else { unreachable!() };
     assert_eq!(Record::read(&done.result.unwrap()).unwrap().1, record);
 

@@ -66,8 +66,8 @@ fn the_index_matches_the_model() {
                     last += 1;
                     let pending_for = targets.iter().map(|member| MemberId(*member)).collect();
                     let location = Location { segment: 1, offset: last as u32, class: 0 };
-                    let hint_authors = authors.iter().map(|(actor, generation)| (Actor(*actor), Start(*generation))).collect();
-                    let (position, dots) = (Position(last), Box::default());
+                    let hint_authors = authors.iter().map(|(actor, generation)| (Actor(*actor), Generation(*generation))).collect();
+                    let (position, dots) = (Lsn(last), Box::default());
                     let hint = Hint { location, position, since_ms: 0, bytes, targets: pending_for, authors: hint_authors, dots };
                     let before = model.insert(hint_key(partition, key), (last, bytes, targets, authors));
                     let old = hints.set(&hint_key(partition, key), hint, std::iter::empty());
@@ -77,7 +77,7 @@ fn the_index_matches_the_model() {
                     let hint_key = hint_key(partition, key);
                     let position = model.get(&hint_key).map_or(1, |row| row.0 - staleness.min(row.0));
                     let is_pending = model.get(&hint_key).is_some_and(|row| staleness == 0 && row.2.contains(&member));
-                    let (is_delivered, obsolete) = hints.mark_delivered(&hint_key, MemberId(member), Position(position));
+                    let (is_delivered, obsolete) = hints.mark_delivered(&hint_key, MemberId(member), Lsn(position));
                     assert_eq!(is_delivered, is_pending);
                     if is_pending && let Some(row) = model.get_mut(&hint_key) {
                         row.2.retain(|targets| *targets != member);
@@ -100,7 +100,7 @@ fn assert_matches_model(hints: &Hints, model: &BTreeMap<HintKey, Row>) {
             model.iter().filter(|(_, row)| row.2.contains(&member)).map(|(hint_key, row)| (row.0, hint_key, row.1)).collect();
         targets.sort();
         let found: Vec<_> = hints
-            .pending_for(MemberId(member), Position(0))
+            .pending_for(MemberId(member), Lsn(0))
             .map(|(position, hint_key, hint)| (position.0, hint_key, hint.bytes))
             .collect();
         assert_eq!(found, targets);
@@ -110,7 +110,7 @@ fn assert_matches_model(hints: &Hints, model: &BTreeMap<HintKey, Row>) {
         assert_eq!(backlog, expected);
         let resumed = targets.get(1).map(|row| row.0);
         if let Some(first) = targets.first() {
-            assert_eq!(hints.pending_for(MemberId(member), Position(first.0)).next().map(|row| row.0.0), resumed);
+            assert_eq!(hints.pending_for(MemberId(member), Lsn(first.0)).next().map(|row| row.0.0), resumed);
         }
     }
     for (actor, below) in (1..3).flat_map(|actor| (1..5).map(move |below| (actor, below))) {
@@ -120,7 +120,7 @@ fn assert_matches_model(hints: &Hints, model: &BTreeMap<HintKey, Row>) {
             .map(|(hint_key, _)| hint_key.0)
             .collect();
         partitions.dedup();
-        assert_eq!(hints.partitions_with_dots(Actor(actor), Start(below)), partitions);
+        assert_eq!(hints.partitions_with_dots(Actor(actor), Generation(below)), partitions);
     }
 }
 
@@ -129,16 +129,16 @@ fn limits_reject_only_new_or_growing_hints() {
     let mut hints = Hints::default();
     hints.set_bounds(100, 1);
     assert!(!hints.would_overflow(None, 100) && hints.would_overflow(None, 101) && !hints.is_full());
-    let dot = Dot { actor: Actor(1), counter: Start(2).base() | 1 };
-    let entry = Entry::new(vec![version(dot)], Seen::new());
+    let dot = Dot { actor: Actor(1), counter: Generation(2).base() | 1 };
+    let entry = Entry::new(vec![version(dot)], DotSet::new());
     let hint = Hint::new(b"key", &entry, b"", vec![MemberId(1)], 5);
     let bytes = hint.bytes;
-    hints.set(&hint_key(0, 1), Hint { position: Position(1), ..hint }, entry.dots());
+    hints.set(&hint_key(0, 1), Hint { position: Lsn(1), ..hint }, entry.dots());
     assert!(hints.is_full() && hints.would_overflow(None, 1), "the count limit is 1");
     assert!(!hints.would_overflow(Some(bytes), bytes) && !hints.would_overflow(Some(bytes), 100));
     assert!(hints.would_overflow(Some(bytes), 101));
     assert_eq!(
-        (hints.partitions_with_dots(Actor(1), Start(3)), hints.partitions_with_dots(Actor(1), Start(2))),
+        (hints.partitions_with_dots(Actor(1), Generation(3)), hints.partitions_with_dots(Actor(1), Generation(2))),
         (vec![PartitionId(0)], vec![])
     );
 }

@@ -7,7 +7,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 const SALT: u64 = 0x0123_4567_89ab_cdef;
 
-fn encode(record: &Record<'_>, position: Position, offset: u64) -> BytesMut {
+fn encode(record: &Record<'_>, position: Lsn, offset: u64) -> BytesMut {
     let mut bytes = BytesMut::new();
     let size = frame::encode_unstamped(&mut bytes, record, SALT);
     assert_eq!(size, bytes.len());
@@ -16,7 +16,7 @@ fn encode(record: &Record<'_>, position: Position, offset: u64) -> BytesMut {
 }
 
 /// Decodes as recovery does: length, then checksum, then body.
-fn decode(bytes: &[u8], offset: u64) -> Option<(Position, Record<'_>)> {
+fn decode(bytes: &[u8], offset: u64) -> Option<(Lsn, Record<'_>)> {
     let size = frame::size(bytes.get(..frame::FRAME_BYTES)?, bytes.len() as u64).ok()?;
     frame::verify(&bytes[..size], SALT, offset).ok()?;
     Record::read(&bytes[..size]).ok()
@@ -41,7 +41,7 @@ fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
     let count = epoch / 3;
     let dedup_entry =
         DedupRecord { session: !number, number, digest: wall_ms, wall_ms, first_counter: number, count, covered: gone };
-    let durable = Position(number);
+    let durable = Lsn(number);
     let member = u128::from(number) << 64 | u128::from(wall_ms);
     let targets = [member.to_be_bytes(), (!member).to_be_bytes()].concat();
     let simple = [
@@ -51,13 +51,13 @@ fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
         Record::Clock { partition, epoch, clock: entry },
         Record::Membership { index: epoch, change: entry },
         Record::PartitionDropped { partition, epoch },
-        Record::Fence { actor: Actor(number), member: MemberId(wall_ms.into()), below: Start(epoch) },
+        Record::Fence { actor: Actor(number), member: MemberId(wall_ms.into()), below: Generation(epoch) },
         Record::Standing { partition, epoch, incomplete: *flag, compared: &gone[..gone.len() / PARTNER_BYTES * PARTNER_BYTES] },
     ];
     let logged = LoggedMember {
         member: MemberId(member),
         actor: Actor(number),
-        start: Start(epoch),
+        start: Generation(epoch),
         nonce: wall_ms,
         incarnation: count,
         name: key,
@@ -69,7 +69,7 @@ fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
     simple.iter().for_each(|record| Batch::push(&mut batch, record));
     simple.iter().for_each(&mut visit);
     visit(&Record::Batch(Batch::new(&batch).expect("the batch is valid")));
-    visit(&Record::Mark { durable, start: Start(epoch), clean: *flag });
+    visit(&Record::Mark { durable, start: Generation(epoch), clean: *flag });
     visit(&Record::Seal { durable, next: epoch });
 }
 
@@ -77,9 +77,9 @@ fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
 fn records_round_trip() {
     let check_property = |parts: Parts| {
         with_each(&parts, |record| {
-            let bytes = encode(record, Position(77), 4_096);
+            let bytes = encode(record, Lsn(77), 4_096);
             assert!(bytes.len().is_multiple_of(frame::UNIT));
-            assert_eq!(decode(&bytes, 4_096), Some((Position(77), *record)));
+            assert_eq!(decode(&bytes, 4_096), Some((Lsn(77), *record)));
             if let Record::Batch(batch) = record {
                 assert_eq!(batch.iter().count(), 9);
             }
@@ -93,7 +93,7 @@ fn records_round_trip() {
 fn bit_flips_wrong_offsets_and_wrong_salts_are_detected() {
     let parts = ((3, 4, 5, 6, true), b"key".to_vec(), b"entry".to_vec(), b"gone".to_vec());
     with_each(&parts, |record| {
-        let bytes = encode(record, Position(77), 4_096);
+        let bytes = encode(record, Lsn(77), 4_096);
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
@@ -117,7 +117,7 @@ fn decoding_a_malformed_body_never_panics() {
     // Repeat with nearly valid bodies.
     let check_mutated = |(parts, at, byte): (Parts, usize, u8)| {
         with_each(&parts, |record| {
-            let mut bytes = encode(record, Position(1), 0);
+            let mut bytes = encode(record, Lsn(1), 0);
             let at = frame::FRAME_BYTES - 1 + at % (bytes.len() - frame::FRAME_BYTES + 1);
             bytes[at] = byte;
             let _ = Record::read(&bytes);
@@ -164,17 +164,17 @@ fn a_small_entry_costs_at_most_32_bytes_over_key_and_entry() {
     for (key, entry) in (1..40).flat_map(|key| (0..200).map(move |entry| (key, entry))) {
         let (key, entry) = (vec![1; key], vec![2; entry]);
         let record = Record::Entry { partition: 4_095, epoch: 100, key: &key, entry: &entry, gone: &[], retry: None };
-        assert!(encode(&record, Position(u64::MAX), 0).len() - key.len() - entry.len() <= 32);
+        assert!(encode(&record, Lsn(u64::MAX), 0).len() - key.len() - entry.len() <= 32);
     }
 }
 
 #[test]
 fn records_match_their_golden_bytes() {
     let record = Record::Entry { partition: 300, epoch: 1, key: b"key", entry: b"entry", gone: &[], retry: None };
-    let bytes = encode(&record, Position(2), 4_136);
+    let bytes = encode(&record, Lsn(2), 4_136);
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, GOLDEN_ENTRY);
-    let mark = encode(&Record::Mark { durable: Position(7), start: Start(9), clean: true }, Position(8), 4_096);
+    let mark = encode(&Record::Mark { durable: Lsn(7), start: Generation(9), clean: true }, Lsn(8), 4_096);
     let hex: String = mark.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, GOLDEN_MARK);
 }

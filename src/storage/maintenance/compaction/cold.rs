@@ -4,8 +4,8 @@
 //! of their records.
 
 use super::job::{FIRST_RECORD_OFFSET, GatherRecords, gather};
-use crate::limits::COMPACTION_PIECE_BYTES;
-use crate::message::Position;
+use crate::limits::COMPACTION_STEP_BYTES;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::job::OpenFiles;
@@ -29,7 +29,7 @@ impl ColdSegment {
 
     /// A scan job starting with the record at byte offset `from`.
     pub(in crate::storage) fn piece_from(&self, from: u64) -> GatherRecords {
-        GatherRecords { segment: self.info, from, to: self.end, last: Position(u64::MAX), bytes: COMPACTION_PIECE_BYTES }
+        GatherRecords { segment: self.info, from, to: self.end, last: Lsn(u64::MAX), bytes: COMPACTION_STEP_BYTES }
     }
 }
 
@@ -63,7 +63,7 @@ pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Vec<ColdSegment>, Re
 pub(in crate::storage) fn for_each_record<D: Disk>(
     disk: &D,
     segment: &ColdSegment,
-    mut visit: impl FnMut(u64, Position, &Record<'_>, usize),
+    mut visit: impl FnMut(u64, Lsn, &Record<'_>, usize),
 ) -> Result<bool, DiskError> {
     let (mut files, mut from, mut is_corrupt) = (OpenFiles::default(), Some(FIRST_RECORD_OFFSET), false);
     while let Some(begin) = from.filter(|begin| *begin < segment.end) {

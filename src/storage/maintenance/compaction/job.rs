@@ -1,7 +1,7 @@
 //! Compaction's disk jobs: scan part of a segment, copy records, drop segments.
 
 use crate::broken::mutant;
-use crate::message::Position;
+use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::io::quarantine::quarantine;
 use crate::storage::log::frame::{self, FRAME_BYTES, UNIT};
@@ -11,7 +11,7 @@ use crate::storage::log::record::{Record, kind};
 use crate::storage::log::segment::{
     COLD_DIR, HEADER_BYTES, LOG_DIR, SegmentInfo, encode_header, is_cold, segment_path, temporary_path,
 };
-use crate::vclock::Start;
+use crate::vclock::Generation;
 use bytes::{Bytes, BytesMut};
 
 /// A job that scans one piece (byte range) of a segment for intact records.
@@ -24,7 +24,7 @@ pub struct GatherRecords {
     /// Upper bound on the end offset of the segment's last record.
     pub to: u64,
     /// Upper bound on the segment's LSNs; exact for a WAL segment.
-    pub last: Position,
+    pub last: Lsn,
     /// Target piece size in bytes. The piece grows to fit its first record, or to a few times this size if it has few records.
     pub bytes: usize,
 }
@@ -83,7 +83,7 @@ pub struct DropSegments {
     /// The segment ids.
     pub segments: Vec<u32>,
     /// Set for corrupt segments, which move to this generation's directory under `quarantine/` for inspection.
-    pub aside: Option<Start>,
+    pub aside: Option<Generation>,
 }
 
 /// Scans one piece, skipping corrupt bytes.
@@ -162,7 +162,7 @@ const PIECES_AHEAD: usize = 4;
 /// The result of parsing at an offset.
 enum Probe {
     /// An intact record's size and LSN.
-    Intact(usize, Position),
+    Intact(usize, Lsn),
     /// The buffer is too short; this many bytes are needed.
     Truncated(usize),
     /// No record.
@@ -171,7 +171,7 @@ enum Probe {
 
 fn probe(bytes: &[u8], job: &GatherRecords, offset: u64) -> Probe {
     let Some(head) = bytes.get(..FRAME_BYTES) else { return Probe::Truncated(FRAME_BYTES) };
-    let position = Position(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
+    let position = Lsn(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
     let size = match frame::size(head, job.to - offset) {
         Ok(size) if position <= job.last => size,
         _ => return Probe::BadFrame,

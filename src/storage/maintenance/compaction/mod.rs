@@ -38,8 +38,8 @@ pub(in crate::storage) use job::{copy, drop_segments, gather};
 
 use super::context::Cx;
 use crate::broken::mutant;
-use crate::limits::{COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES};
-use crate::message::Position;
+use crate::limits::{COMPACTION_BYTES_MIN, COMPACTION_STEP_BYTES};
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::io::disk::{DiskError, Reason};
 use crate::storage::log::location::Location;
@@ -72,7 +72,7 @@ pub(in crate::storage) struct Compaction {
     /// Cold segments in which a read found corruption; compacted first.
     suspect: BTreeSet<u32>,
     /// Unreferenced segments, each with the LSN that must be durable before it is dropped.
-    empty: BTreeMap<u32, Position>,
+    empty: BTreeMap<u32, Lsn>,
     /// Minimum garbage threshold, regardless of the amount of live data.
     bytes_min: u64,
     /// Bytes per scan at full speed.
@@ -118,7 +118,7 @@ struct Victim {
     /// Upper bound on the end offset of the last record.
     to: u64,
     /// Upper bound on the segment's LSNs.
-    last: Position,
+    last: Lsn,
 }
 
 /// The job in flight, apart from any copy.
@@ -175,7 +175,7 @@ impl Compaction {
             corrupt_segments: BTreeSet::new(),
             empty: BTreeMap::new(),
             bytes_min: COMPACTION_BYTES_MIN,
-            piece_bytes: COMPACTION_PIECE_BYTES,
+            piece_bytes: COMPACTION_STEP_BYTES,
             rate: Rate::Full,
             next: Due::default(),
             is_full: false,

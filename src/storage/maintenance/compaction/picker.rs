@@ -2,8 +2,8 @@
 
 use super::{Compaction, LiveRecords, Rate, Victim, job};
 use crate::broken::mutant;
-use crate::limits::{COMPACTION_GARBAGE_SHARE, COMPACTION_GARBAGE_SHARE_AT_REST, TIDYING_PERCENT};
-use crate::message::Position;
+use crate::limits::{COMPACTION_GARBAGE_DIVISOR, COMPACTION_GARBAGE_DIVISOR_IDLE, IDLE_COMPACTION_PERCENT};
+use crate::message::Lsn;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
 use crate::storage::log::flush::FlushPolicy;
@@ -17,7 +17,7 @@ pub(super) struct Evaluation {
     /// Bytes appended to the WAL.
     appended: u64,
     /// The checkpoint LSN.
-    reflected: Position,
+    reflected: Lsn,
     /// The store was idle.
     is_quiet: bool,
     /// Garbage exceeded the threshold for an idle store.
@@ -54,9 +54,9 @@ impl Compaction {
     /// The garbage threshold in bytes.
     fn garbage_threshold(&self, cx: &Cx<'_>, is_quiet: bool) -> u64 {
         let share = if is_quiet && self.has_spare_io(cx.log, cx.checkpoints) {
-            COMPACTION_GARBAGE_SHARE_AT_REST
+            COMPACTION_GARBAGE_DIVISOR_IDLE
         } else {
-            COMPACTION_GARBAGE_SHARE
+            COMPACTION_GARBAGE_DIVISOR
         };
         let times = if is_quiet { 1 } else { UNDER_LOAD_FACTOR };
         (cx.index.live_bytes() / share).max(self.bytes_min.saturating_mul(times))
@@ -65,7 +65,7 @@ impl Compaction {
     /// True if checkpoints and compaction have written little enough, relative to the WAL, to allow optional work when idle.
     pub fn has_spare_io(&self, log: &Log, checkpoints: &Checkpoints) -> bool {
         let spent = checkpoints.written_bytes() + self.copied_bytes;
-        spent <= log.appended_bytes() / 100 * TIDYING_PERCENT
+        spent <= log.appended_bytes() / 100 * IDLE_COMPACTION_PERCENT
     }
 
     /// True if there have been no recent writes.
@@ -156,7 +156,7 @@ impl Cx<'_> {
     }
 
     /// True if startup no longer needs the WAL up to `last`.
-    fn is_reflected(&self, last: Position) -> bool {
+    fn is_reflected(&self, last: Lsn) -> bool {
         mutant!(FreedEarly, return true);
         let reflected = self.checkpoints.reflected();
         last <= reflected && self.repair.is_settled(reflected)
