@@ -5,7 +5,7 @@ use super::trie::{Descent, Nibbles, Summary, Trie};
 use super::*;
 use crate::message::{Lsn, MemberRecord};
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{Actor, Dot, Entry, Generation, Seen, Version};
+use crate::vclock::{Actor, Dot, Entry, Generation, Kind, Seen, Timestamp, Version, pack_plain};
 use bytes::Bytes;
 
 #[doc(hidden)]
@@ -584,5 +584,34 @@ pub(super) mod codec_aliases {
     #[inline]
     pub fn mend_checksum(bytes: &mut [u8]) {
         recompute_checksum(bytes)
+    }
+}
+
+impl Store {
+    #[doc(hidden)]
+    #[deprecated = "`apply` has no precondition"]
+    pub fn can_put_plain(&mut self) -> bool {
+        self.index.can_alias(Dot { actor: self.actor(), counter: self.generation().base() })
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `issue_dots` and `apply`"]
+    pub fn put_plain(
+        &mut self,
+        partition: PartitionId,
+        current: (&Bytes, &PlainKeyState),
+        (kind, value): (Kind, &[u8]),
+        time: Timestamp,
+        mut dedup_entry: Option<&mut DedupEntry>,
+    ) -> (Dot, Bytes, Lsn) {
+        let dot = self.issue_dots(partition, 1);
+        if let Some(dedup_entry) = &mut dedup_entry {
+            dedup_entry.first = dot;
+        }
+        let mut packed = Vec::new();
+        let plain = pack_plain((dot, time), kind, value, self.clock(partition), &mut packed);
+        let entry = Bytes::from(packed);
+        let lsn = self.write_plain(partition, current, (&entry, &plain), dedup_entry.as_deref());
+        (dot, entry, lsn)
     }
 }

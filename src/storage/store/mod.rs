@@ -20,7 +20,6 @@ use crate::limits::RECORD_BYTES_MAX;
 use crate::message::{Lsn, SyncMode};
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::cache::Cache;
-use crate::storage::cache::alloc::{SINGLE_ALLOC_BYTES_MAX, shared_copy};
 use crate::storage::cache::budget::Budget;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
@@ -44,8 +43,8 @@ use crate::storage::meta::identity::{Identity, IdentityState};
 use crate::storage::meta::members::Members;
 use crate::storage::trie::{LeafRef, Summary};
 use crate::vclock::{
-    Actor, Dot, DotSet, Entry, Generation, Kind, PackError, PlainHeader, Timestamp, Version, WithoutContext, pack, pack_plain,
-    plain_with_context, unpack, without_context,
+    Actor, Dot, DotSet, Entry, Generation, PackError, PlainHeader, Timestamp, Version, WithoutContext, pack, plain_with_context,
+    unpack, without_context,
 };
 use bytes::Bytes;
 use read::LookupHint;
@@ -80,8 +79,6 @@ pub struct Store {
     unloader: Unloader,
     /// Disk space state.
     space: DiskSpace,
-    /// Scratch buffer for packing entries, reused to avoid an allocation per write.
-    packed: Vec<u8>,
     /// True if the last search found no background job and nothing has since happened that could create one.
     is_idle: bool,
 }
@@ -164,7 +161,6 @@ impl Store {
             compaction,
             unloader: Unloader::default(),
             space: Default::default(),
-            packed: Vec::new(),
             is_idle: false,
         };
         store.resize_caches();
@@ -273,8 +269,7 @@ impl Store {
         self.index.partition(partition).last_dot_before_reset(self.actor(), self.generation())
     }
 
-    /// Applies an entry from any source, such as a coordinator or a repair. Only locally coordinated plain puts bypass this,
-    /// through [`Store::put_plain`].
+    /// Applies an entry from any source, such as a coordinator or a repair.
     ///
     /// The common case, a plain version for an absent key or superseding a single plain version, neither reads a record nor builds
     /// an `Entry`.
@@ -329,7 +324,7 @@ impl Store {
     }
 
     /// Logs and indexes a plain entry that supersedes `current`. Its author must have an alias.
-    fn write_plain(
+    pub(super) fn write_plain(
         &mut self,
         partition: PartitionId,
         (key, current): (&Bytes, &PlainKeyState),
@@ -365,37 +360,6 @@ impl Store {
         // After data loss, a surviving dot may be missing from the clock. A context equal to the clock would then not supersede it.
         let dot = self.index.dot_of(slot).filter(|dot| state.clock().contains(*dot))?;
         Some(PlainKeyState { dot: Some(dot), leaf })
-    }
-
-    /// True if local puts can use the fast path: the local author has an alias or can be assigned one.
-    pub fn can_put_plain(&mut self) -> bool {
-        self.index.can_alias(Dot { actor: self.actor(), counter: self.generation().base() })
-    }
-
-    /// Writes a locally coordinated value with a new dot and the partition clock as its context. Returns the dot, the packed entry
-    /// to replicate, and the LSN that must be durable before the ack. Sets the dot in `dedup_entry`. Requires
-    /// [`Store::can_put_plain`], and `current` fresh from [`Store::plain_state`].
-    pub fn put_plain(
-        &mut self,
-        partition: PartitionId,
-        (key, current): (&Bytes, &PlainKeyState),
-        (kind, value): (Kind, &[u8]),
-        time: Timestamp,
-        mut dedup_entry: Option<&mut DedupEntry>,
-    ) -> (Dot, Bytes, Lsn) {
-        let dot = self.issue_dots(partition, 1);
-        if let Some(dedup_entry) = &mut dedup_entry {
-            dedup_entry.first = dot;
-        }
-        let mut packed = std::mem::take(&mut self.packed);
-        let plain = pack_plain((dot, time), kind, value, self.clock(partition), &mut packed);
-        let entry = match packed.len() {
-            0..=SINGLE_ALLOC_BYTES_MAX => shared_copy(&packed),
-            _ => std::mem::take(&mut packed).into(),
-        };
-        self.packed = packed;
-        let position = self.write_plain(partition, (key, current), (&entry, &plain), dedup_entry.as_deref());
-        (dot, entry, position)
     }
 
     fn apply_entry(
