@@ -64,7 +64,7 @@ impl Effects {
                     *earlier = Message::ApplyAll(all);
                     return;
                 }
-                Message::ApplyAll(_) if *earlier_to == to => break,
+                Message::ApplyAll(all) if *earlier_to == to || all.iter().any(|earlier| earlier.key == apply.key) => break,
                 Message::Apply(Apply { key, .. }) | Message::Fetch(Fetch { key, .. }) if *key == apply.key => break,
                 _ => {}
             }

@@ -122,7 +122,8 @@ impl Requests {
         }
         check_ttl(cx, write.ttl_ms, write.expiry_ms.is_some())?;
         let expiry_ms = expiry_of(cx.now, write)?;
-        let caller = Caller { to, deadline_ms: deadline(cx.now, write.deadline_ms), wants_context: write.wants_context };
+        let caller =
+            Caller { resumed: None, to, deadline_ms: deadline(cx.now, write.deadline_ms), wants_context: write.wants_context };
         let key = write.key.clone();
         let pending = PendingWrite { partition, key, intent, signed, concern, expiry_ms, id, has_caught_up: false, first_attempt };
         self.start_write(cx, replica, caller, pending, lookup);

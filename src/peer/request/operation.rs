@@ -45,6 +45,8 @@ pub(in crate::peer) struct Caller {
     pub to: ReplyTo,
     pub deadline_ms: u64,
     pub wants_context: bool,
+    /// The id under which the write was suspended. It keeps that id, which appears in logs, and its scheduled check.
+    pub resumed: Option<OperationId>,
 }
 
 impl Caller {
@@ -55,8 +57,8 @@ impl Caller {
 }
 
 impl Operation {
-    pub fn caller(&self) -> Caller {
-        Caller { to: self.to, deadline_ms: self.deadline_ms, wants_context: self.wants_context }
+    pub fn caller(&self, id: OperationId) -> Caller {
+        Caller { resumed: Some(id), to: self.to, deadline_ms: self.deadline_ms, wants_context: self.wants_context }
     }
 }
 
@@ -142,6 +144,12 @@ impl Requests {
         self.resend_budget.deposit();
         self.checks.push_back((now.monotonic_ms + CHECK_MS, id));
         self.operations.insert(id, operation);
+    }
+
+    /// Like [`Requests::begin`], for an operation that may have been in the table before.
+    #[inline]
+    pub(super) fn register(&mut self, now: Now, id: OperationId, is_resumed: bool, operation: Operation) {
+        if is_resumed { self.operations.insert(id, operation) } else { self.begin(now, id, operation) }
     }
 
     /// Ends an operation at its deadline. Otherwise resends its unanswered requests, if the retransmission budget allows.

@@ -97,8 +97,8 @@ impl Requests {
 
     /// Moves a write that has to wait into the operation table, which enforces its deadline.
     fn suspend(&mut self, cx: &mut Cx<'_>, caller: Caller, pending: PendingWrite) -> OperationId {
-        let id = cx.next_operation_id();
-        self.begin(cx.now, id, caller.operation(Machine::PendingWrite(Box::new(pending))));
+        let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
+        self.register(cx.now, id, caller.resumed.is_some(), caller.operation(Machine::PendingWrite(Box::new(pending))));
         id
     }
 
@@ -115,7 +115,7 @@ impl Requests {
     /// Continues a suspended write whose turn for its key has come. After an error it stays suspended.
     fn try_resume_write(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) -> Result<(), StoreError> {
         let Some(operation) = self.operations.get_mut(&id) else { return Ok(()) };
-        let caller = operation.caller();
+        let caller = operation.caller(id);
         let Machine::PendingWrite(pending) = &mut operation.machine else { return Ok(()) };
         if let (None, Some(write)) = (&pending.first_attempt, pending.id) {
             // Another attempt may have been prepared in the meantime.
@@ -150,7 +150,7 @@ impl Requests {
                 let removal = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
                 let write = Write::new(plan, cx.cluster.owners_of(pending.partition), pending.concern);
                 let operation = caller.operation(Machine::Write { write, removal });
-                self.replicate(cx, replica, operation, (pending.partition, lookup), dedup_entry.as_ref());
+                self.replicate(cx, replica, caller.resumed, operation, (pending.partition, lookup), dedup_entry.as_ref());
             }
             Err(NotPrepared::ReadFirst(r)) => self.read_first(cx, replica, caller, pending, r),
             Err(NotPrepared::WaitsForFirstAttempt) => {

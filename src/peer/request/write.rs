@@ -11,21 +11,21 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, LookupHint};
 
 impl Requests {
-    /// Starts a round of a write under a new operation id: queues it for the other replicas and applies it locally, together with
-    /// its dedup entry.
+    /// Starts a round of a write: queues it for the other replicas and applies it locally, together with its dedup entry.
     #[inline]
     pub(super) fn replicate(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
+        resumed: Option<OperationId>,
         mut operation: Operation,
         (partition, lookup): (PartitionId, LookupHint),
         dedup_entry: Option<&DedupEntry>,
     ) {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
-        let (me, id) = (cx.cluster.me(), cx.next_operation_id());
+        let (me, id) = (cx.cluster.me(), resumed.unwrap_or_else(|| cx.next_operation_id()));
         let local = write.start(me, id, &cx.cluster.preference_list(partition), cx.outgoing.effects());
-        self.begin(cx.now, id, operation);
+        self.register(cx.now, id, resumed.is_some(), operation);
         let Some(apply) = local else { return };
         mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Lsn(0)));
         match replica.apply_in_order(cx, me, (partition, lookup), &apply, dedup_entry) {
@@ -46,7 +46,7 @@ impl Requests {
             Outcome::Again => {
                 let partition = cx.cluster.partition_of(write.key());
                 let Some(operation) = self.operations.remove(&id) else { return };
-                self.replicate(cx, replica, operation, (partition, LookupHint::default()), None);
+                self.replicate(cx, replica, None, operation, (partition, LookupHint::default()), None);
             }
             Outcome::Done(written) => self.finish_write(cx, replica, id, written),
         }
