@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::coordinator::Effects;
-use crate::message::{Comparing, FencePromise};
+use crate::message::{ExchangeMessage, FencePromise};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::{Actor, DotSet, Generation};
@@ -22,15 +22,15 @@ pub type Figures = PullMetrics;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `PullAction`"]
-pub type Next = PullAction;
+pub use super::PullAction as Next;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `PulledItem`"]
-pub type Taking = PulledItem;
+pub use super::PulledItem as Taking;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `PullResult`"]
-pub type Ended = PullResult;
+pub use super::PullResult as Ended;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `PartnerStatus`"]
@@ -169,7 +169,7 @@ impl Pull {
 
     #[doc(hidden)]
     #[deprecated = "renamed to `on_response`"]
-    pub fn on_answer(&mut self, response: Comparing, store: &mut Store) -> Result<Vec<PulledItem>, String> {
+    pub fn on_answer(&mut self, response: ExchangeMessage, store: &mut Store) -> Result<Vec<PulledItem>, String> {
         self.on_response(response, store)
     }
 

@@ -2,12 +2,12 @@
 
 use super::{
     CounterCompaction, DedupTable, Draft, DraftError, Effects, FirstAttempt, Intent, LocalRead, Merged, Outcome, PreferenceList,
-    RankedOwners, Read, ReadFilter, ReadTargets, ReceiptContext, RecordedWrite, Responsiveness, Verdict, View, WhyQuery, WhyReport,
-    Write, WriteConcern,
+    RankedOwners, Read, ReadFilter, ReadTargets, ReceiptContext, RecordedWrite, Verdict, View, WhyQuery, WhyReport, Write,
+    WriteConcern,
 };
 use crate::message::{Agreed, Attempt, OperationId, Retry};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Dot, Entry, Sealed, Seen};
+use crate::vclock::{Actor, Dot, DotSet, Entry, SignedContext};
 
 #[doc(hidden)]
 #[deprecated = "renamed to `WriteConcern`"]
@@ -23,7 +23,7 @@ pub type Remembered = RecordedWrite;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `FirstAttempt`"]
-pub type FirstTry = FirstAttempt;
+pub use super::FirstAttempt as FirstTry;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `CounterCompaction`"]
@@ -63,12 +63,12 @@ pub type OwnerPaces = RankedOwners;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `Responsiveness`"]
-pub type Pace = Responsiveness;
+pub use super::Responsiveness as Pace;
 
 impl Intent {
     #[doc(hidden)]
     #[deprecated = "renamed to `draft`"]
-    pub fn draw_up(&self, view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, DraftError> {
+    pub fn draw_up(&self, view: View<'_>, sealed: Option<&SignedContext>) -> Result<Draft, DraftError> {
         self.draft(view, sealed)
     }
 }
@@ -76,19 +76,19 @@ impl Intent {
 impl Draft {
     #[doc(hidden)]
     #[deprecated = "renamed to `context`"]
-    pub fn covers(&self) -> &Seen {
+    pub fn covers(&self) -> &DotSet {
         self.context()
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `extend_context`"]
-    pub fn cover_too(&mut self, folded: &Seen) {
+    pub fn cover_too(&mut self, folded: &DotSet) {
         self.extend_context(folded)
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `supersede`"]
-    pub fn cover_again(&mut self, covered: &Seen) {
+    pub fn cover_again(&mut self, covered: &DotSet) {
         self.supersede(covered)
     }
 
@@ -108,7 +108,7 @@ impl CounterCompaction {
 
     #[doc(hidden)]
     #[deprecated = "renamed to `superseded_by`"]
-    pub fn below(&self, key: &[u8], folded: &[Dot]) -> Seen {
+    pub fn below(&self, key: &[u8], folded: &[Dot]) -> DotSet {
         self.superseded_by(key, folded)
     }
 }

@@ -1,17 +1,17 @@
 //! Deprecated aliases of renamed public items.
 
 use super::Token;
-use super::json::{ConflictJson, KeyJson, Names, ValueJson};
+use super::json::{ConflictJson, Names};
 use super::resp::framing::{Args, Bounds};
 use crate::message::RingTable;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `KeyJson`"]
-pub type KeyShown = KeyJson;
+pub use super::json::KeyJson as KeyShown;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ValueJson`"]
-pub type ValueShown = ValueJson;
+pub use super::json::ValueJson as ValueShown;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ConflictJson`"]

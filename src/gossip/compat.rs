@@ -1,11 +1,11 @@
 //! Deprecated aliases of renamed items.
 
 use super::*;
-use crate::message::{MemberRecord, Standing};
+use crate::message::{MemberRecord, MemberSummary};
 
 #[doc(hidden)]
 #[deprecated = "renamed to `GossipConfig`"]
-pub type Pace = GossipConfig;
+pub use super::GossipConfig as Pace;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ClockReading`"]
@@ -17,7 +17,7 @@ pub type Outcome = GossipOutput;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `Transition`"]
-pub type Change = Transition;
+pub use super::Transition as Change;
 
 impl Swim {
     #[doc(hidden)]
@@ -42,7 +42,7 @@ impl Swim {
 impl View {
     #[doc(hidden)]
     #[deprecated = "renamed to `summaries`"]
-    pub fn standings(&self) -> impl Iterator<Item = Standing> + '_ {
+    pub fn standings(&self) -> impl Iterator<Item = MemberSummary> + '_ {
         self.summaries()
     }
 }

@@ -1,10 +1,10 @@
 //! Deprecated aliases for renamed public items.
 
 use super::{
-    Apply, DotFilter, DotReport, ExchangeMessage, KeyContext, MemberRecord, MemberSummary, MemberUpdate, Message, OperationId,
-    OperationOwner, ReplicaDiagnostics, RetiredActor, Step, dot_set_approx_bytes,
+    Apply, DotFilter, ExchangeMessage, KeyContext, MemberRecord, Message, OperationId, OperationOwner, ReplicaDiagnostics,
+    RetiredActor, Step, dot_set_approx_bytes,
 };
-use crate::vclock::{Actor, Entry, Generation, Seen};
+use crate::vclock::{Actor, DotSet, Entry, Generation};
 use smallvec::SmallVec;
 
 #[doc(hidden)]
@@ -13,15 +13,15 @@ pub use super::Lsn as Position;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ExchangeMessage`"]
-pub type Comparing = ExchangeMessage;
+pub use super::ExchangeMessage as Comparing;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `MemberUpdate`"]
-pub type News = MemberUpdate;
+pub use super::MemberUpdate as News;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `MemberSummary`"]
-pub type Standing = MemberSummary;
+pub use super::MemberSummary as Standing;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `RetiredActor`"]
@@ -29,7 +29,7 @@ pub type EndedActor = RetiredActor;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `DotReport`"]
-pub type Naming = DotReport;
+pub use super::DotReport as Naming;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `DotFilter`"]
@@ -37,7 +37,7 @@ pub type Uncovered = DotFilter;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `OperationOwner`"]
-pub type Serves = OperationOwner;
+pub use super::OperationOwner as Serves;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ReplicaDiagnostics`"]
@@ -45,7 +45,7 @@ pub type Holding = ReplicaDiagnostics;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `dot_set_approx_bytes`"]
-pub fn seen_bytes_about(dots: &Seen) -> usize {
+pub fn seen_bytes_about(dots: &DotSet) -> usize {
     dot_set_approx_bytes(dots)
 }
 

@@ -3,7 +3,7 @@
 use super::{HandshakeVerdict, Input, LookupHints, NodeIdentity, Now, Output, Peer};
 use crate::message::Lsn;
 use crate::ring::{Founder, MemberId, PartitionId};
-use crate::storage::Whereabouts;
+use crate::storage::LookupHint;
 use crate::vclock::Generation;
 
 #[doc(hidden)]
@@ -12,7 +12,7 @@ pub type Introduction = NodeIdentity;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `HandshakeVerdict`"]
-pub type Verdict = HandshakeVerdict;
+pub use super::HandshakeVerdict as Verdict;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `LookupHints`"]
@@ -117,7 +117,7 @@ impl Peer {
 
     #[doc(hidden)]
     #[deprecated = "renamed to `handle`"]
-    pub fn take(&mut self, now: Now, input: &mut Input, found: &[Whereabouts], outbox: &mut Vec<Output>) {
+    pub fn take(&mut self, now: Now, input: &mut Input, found: &[LookupHint], outbox: &mut Vec<Output>) {
         self.handle(now, input, found, outbox)
     }
 
@@ -137,7 +137,7 @@ impl Peer {
 impl LookupHints {
     #[doc(hidden)]
     #[deprecated = "renamed to `next_for`"]
-    pub fn next_of(&mut self, input: &Input) -> &[Whereabouts] {
+    pub fn next_of(&mut self, input: &Input) -> &[LookupHint] {
         self.next_for(input)
     }
 }

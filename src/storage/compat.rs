@@ -5,7 +5,7 @@ use super::trie::{Descent, Nibbles, Summary, Trie};
 use super::*;
 use crate::message::{Lsn, MemberRecord};
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{Actor, Dot, Entry, Generation, Kind, Seen, Timestamp, Version, pack_plain};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Timestamp, Version, pack_plain};
 use bytes::Bytes;
 
 #[doc(hidden)]
@@ -74,11 +74,11 @@ pub type Scrubbed = ScrubMetrics;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ReplicaCompleteness`"]
-pub type Standing = ReplicaCompleteness;
+pub use super::ReplicaCompleteness as Standing;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `LateArrivals`"]
-pub type Late = LateArrivals;
+pub use super::LateArrivals as Late;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `HintBacklog`"]
@@ -90,7 +90,7 @@ pub type OwedHint = PendingHint;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ReadFailure`"]
-pub type Unread = ReadFailure;
+pub use super::ReadFailure as Unread;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `RecoverySummary`"]
@@ -102,7 +102,7 @@ pub type Whereabouts = LookupHint;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `KeyState`"]
-pub type Held = KeyState;
+pub use super::KeyState as Held;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ListedKey`"]
@@ -114,7 +114,7 @@ pub type Taken = ApplyOutcome;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `CompletenessProgress`"]
-pub type Completeness = CompletenessProgress;
+pub use super::CompletenessProgress as Completeness;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `try_read_inline`"]
@@ -189,14 +189,14 @@ impl Store {
     #[doc(hidden)]
     #[deprecated = "renamed to `read_relative_to`"]
     #[inline]
-    pub fn read_beside(&mut self, partition: PartitionId, key: &[u8], base_clock: &Seen) -> Result<Entry, StoreError> {
+    pub fn read_beside(&mut self, partition: PartitionId, key: &[u8], base_clock: &DotSet) -> Result<Entry, StoreError> {
         self.read_relative_to(partition, key, base_clock)
     }
 
     #[doc(hidden)]
     #[deprecated = "renamed to `merge_clock`"]
     #[inline]
-    pub fn take_clock(&mut self, partition: PartitionId, clock: &Seen) -> Lsn {
+    pub fn take_clock(&mut self, partition: PartitionId, clock: &DotSet) -> Lsn {
         self.merge_clock(partition, clock)
     }
 
@@ -224,7 +224,7 @@ impl Store {
     #[doc(hidden)]
     #[deprecated = "renamed to `has_seen_dots`"]
     #[inline]
-    pub fn has_seen_of(&self, partition: PartitionId, key: &[u8], dots: &Seen) -> bool {
+    pub fn has_seen_of(&self, partition: PartitionId, key: &[u8], dots: &DotSet) -> bool {
         self.has_seen_dots(partition, key, dots)
     }
 

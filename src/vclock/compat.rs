@@ -25,11 +25,11 @@ pub type SealKeys = SigningKeys;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `ContextError`"]
-pub type SealError = ContextError;
+pub use super::ContextError as SealError;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `DocumentEdit`"]
-pub type Change = DocumentEdit;
+pub use super::DocumentEdit as Change;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `PreparedEdit`"]

@@ -4,7 +4,7 @@
 //! ```text
 //! facts     root of the trie u32 · completeness: flags u8 (1: incomplete), slice as in a Standing record · clock slice
 //!           · authors varint, per author: actor u64, generation u32
-//! chunks    chunks of the trie, one after the other (`trie/image.rs`)
+//! chunks    chunks of the trie, one after the other (`trie/codec.rs`)
 //! contexts  per key: key slice · context slice
 //! expiries  per key: key slice · first varint · hidden varint
 //! hints     per key: key slice · segment u32 · offset u32 · class u8 · LSN varint · since varint · bytes varint · members slice

@@ -55,7 +55,7 @@ pub struct Store {
     identity: IdentityState,
     flush: FlushPolicy,
     log: Log,
-    index: Index,
+    pub(super) index: Index,
     cache: Cache,
     budget: Budget,
     dedup: Vec<DedupEntry>,
