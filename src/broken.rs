@@ -213,6 +213,24 @@ pub enum Rule {
     ForwardTwice = 121,
     /// A stopping peer closes its links without waiting for forwarded requests.
     DrainSkipped = 122,
+    /// During a ring change, writes need a quorum in one layout only.
+    SingleWrite = 140,
+    /// Reads and writes move to the target owners in the same phase.
+    SwitchSkipped = 141,
+    /// Former owners drop their replicas without a final pull.
+    FinalPullSkipped = 142,
+    /// An owner in both layouts does not pull from the other old owners.
+    RetainedOwnerIdle = 143,
+    /// A phase ends as soon as one voter has finished it.
+    BarrierSkipped = 144,
+    /// A peer reports a phase finished before all participants have its configuration.
+    ReportsEarly = 145,
+    /// A Paxos acceptor accepts a ballot below its promise.
+    PromiseIgnored = 146,
+    /// A Paxos proposer ignores values that were already accepted.
+    AcceptedIgnored = 147,
+    /// A peer that lost its disk votes at once.
+    AmnesiacVotes = 148,
 }
 
 impl Rule {
@@ -313,6 +331,15 @@ impl Rule {
         ("dots_wrap", "storage", Rule::DotsWrap),
         ("forward_twice", "peer", Rule::ForwardTwice),
         ("drain_skipped", "peer", Rule::DrainSkipped),
+        ("single_write", "membership", Rule::SingleWrite),
+        ("switch_skipped", "membership", Rule::SwitchSkipped),
+        ("final_pull_skipped", "membership", Rule::FinalPullSkipped),
+        ("retained_owner_idle", "membership", Rule::RetainedOwnerIdle),
+        ("barrier_skipped", "membership", Rule::BarrierSkipped),
+        ("reports_early", "membership", Rule::ReportsEarly),
+        ("promise_ignored", "membership", Rule::PromiseIgnored),
+        ("accepted_ignored", "membership", Rule::AcceptedIgnored),
+        ("amnesiac_votes", "membership", Rule::AmnesiacVotes),
     ];
 }
 

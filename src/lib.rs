@@ -37,6 +37,9 @@ pub mod vclock;
 #[cfg_attr(doc, doc(hidden))]
 pub mod ring;
 
+#[cfg_attr(doc, doc(hidden))]
+pub mod membership;
+
 pub mod message;
 
 #[cfg_attr(doc, doc(hidden))]

@@ -46,7 +46,7 @@ pub enum Change {
 }
 
 /// A founding member.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Founder {
     /// Its id.
     pub member: MemberId,

@@ -1,0 +1,112 @@
+//! Requests that inspect and change the membership, and their replies. They need protocol 2.
+
+use super::{Command, Consent, Progress, RingConfig};
+use crate::ring::{Change, Founder, MemberId};
+use serde::{Deserialize, Serialize};
+
+/// A request from an operator's tool, or from a peer that has no link.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum AdminRequest {
+    /// Returns [`AdminReply::Report`].
+    Inspect,
+    /// Runs a command. Returns `Committed`, `Conflict`, `Refused` or `Unknown`.
+    Propose(Proposal),
+    /// Offers the sender's snapshot, if any, and returns the recipient's. Peers do this when a link is refused, which is how a
+    /// joiner learns of its cluster and a removed peer of its removal.
+    Exchange(Option<Snapshot>),
+}
+
+/// A command, and the state for which it was planned.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Proposal {
+    /// The command applies only to this epoch, so one of two competing plans fails.
+    pub epoch: u64,
+    /// The command.
+    pub command: Command,
+    /// The risks accepted.
+    pub consent: Consent,
+}
+
+/// Everything that a peer needs to become a member. It includes the cluster's signing key.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// The cluster's formation.
+    pub formed: Change,
+    /// The newest known configuration.
+    pub config: RingConfig,
+}
+
+/// The reply to an [`AdminRequest`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum AdminReply {
+    /// The peer's view.
+    Report(Box<RingReport>),
+    /// The peer's snapshot; `None` if it belongs to no cluster.
+    Snapshot(Option<Snapshot>),
+    /// The command has taken effect, in this epoch.
+    Committed(u64),
+    /// The command had no effect, because the epoch differs or another command is being proposed. Plan again.
+    Conflict,
+    /// The command had no effect, for this reason.
+    Refused(String),
+    /// The command may still take effect. Carries the reason.
+    Unknown(String),
+}
+
+/// One peer's view of the membership, and its own capacity.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RingReport {
+    /// The peer, as it is configured.
+    pub me: Founder,
+    /// Its snapshot, with the signing key zeroed; `None` if it belongs to no cluster.
+    pub ring: Option<Snapshot>,
+    /// The participants, including the peer itself.
+    pub members: Vec<MemberReport>,
+    /// Its memory and disk.
+    pub resources: Resources,
+    /// The replicas that it holds.
+    pub partitions: Vec<PartitionUsage>,
+}
+
+/// A participant, as seen by the reporting peer.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MemberReport {
+    /// The member, with its current address.
+    pub member: Founder,
+    /// Whether it is reachable.
+    pub is_live: bool,
+    /// The protocol version of its link, if it has one.
+    pub protocol: Option<u16>,
+    /// Whether the current phase waits for it.
+    pub is_awaited: bool,
+    /// Its pulls in the current phase.
+    pub progress: Progress,
+}
+
+/// A peer's capacity, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Resources {
+    /// How much more its index may grow before it refuses new keys.
+    pub memory_free: u64,
+    /// How much more it may write before its disk counts as full, if known.
+    pub disk_free: Option<u64>,
+}
+
+/// The size of one replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PartitionUsage {
+    /// The partition.
+    pub partition: u16,
+    /// Live keys.
+    pub keys: u64,
+    /// Estimated bytes of live records.
+    pub disk_bytes: u64,
+    /// Estimated bytes of index.
+    pub memory_bytes: u64,
+    /// False if it may lack acknowledged writes.
+    pub is_complete: bool,
+}

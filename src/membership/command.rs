@@ -1,0 +1,167 @@
+//! Operator commands, and the configuration that each one proposes.
+
+use super::{PROTOCOL_RING_CHANGES, Phase, RingConfig, Topology, Transition};
+use crate::ring::{Change, Founder, MemberId, PlacementError};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A forced recovery skips this many epochs, so that it outranks whatever the lost members had agreed on.
+const RECOVERY_EPOCHS: u64 = 1_000_000;
+
+/// An operator's request.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Command {
+    /// Moves to this list of members: any combination of joins, leaves, weights and zones.
+    Reshape(Vec<Founder>),
+    /// Evicts dead members, also during a change, and rebuilds their replicas.
+    Remove(BTreeSet<MemberId>),
+    /// Returns to the old layout. Joiners are removed.
+    Cancel,
+    /// Like `Remove`, but agreed by all survivors instead of a majority. Unsafe if the lost members still run.
+    Recover(BTreeSet<MemberId>),
+    /// Raises [`RingConfig::protocol`].
+    Upgrade(u16),
+}
+
+/// Risks that the operator has accepted.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
+pub struct Consent {
+    /// The cluster may shrink below N members.
+    pub fewer_replicas: bool,
+    /// Acknowledged writes may be lost with the evicted members.
+    pub data_loss: bool,
+}
+
+/// Why a command or configuration is refused.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum PlanError {
+    #[error(transparent)]
+    Placement(#[from] PlacementError),
+    #[error("the ring configuration is malformed")]
+    Malformed,
+    #[error("no member that holds data would remain in the cluster")]
+    NoMemberLeft,
+    #[error("a ring change is already running (phase {}): wait for it, or run `henge cluster cancel`", .0.name())]
+    Busy(Phase),
+    #[error("the cluster is already as requested")]
+    Unchanged,
+    #[error("{0} is not a member of the cluster")]
+    NotAMember(MemberId),
+    #[error("no ring change is running")]
+    NothingToCancel,
+    #[error("it is too late to cancel (phase {}): let the change finish, then reverse it", .0.name())]
+    TooLateToCancel(Phase),
+    #[error("the removal of a member cannot be cancelled: let it finish, then join an empty peer")]
+    RemovalIsFinal,
+    #[error("the running change would move data to too few live owners: run `henge cluster cancel` first")]
+    CancelFirst,
+    #[error("each key would have only {members} of {replicas} replicas: join a peer first, or pass --allow-fewer-replicas")]
+    FewerReplicas { members: usize, replicas: u8 },
+    #[error(
+        "{0} partitions would lose a majority of their replicas, and may lose acknowledged writes: bring a member back, or pass --accept-loss"
+    )]
+    DataLoss(usize),
+}
+
+impl RingConfig {
+    /// The configuration that a command leads to, without the checks of [`Topology::plan`].
+    ///
+    /// # Errors
+    /// If the command does not apply in this state.
+    pub fn after(&self, command: &Command) -> Result<RingConfig, PlanError> {
+        let mut next = RingConfig { epoch: self.epoch + 1, protocol: self.protocol.max(PROTOCOL_RING_CHANGES), ..self.clone() };
+        match (command, self.phase()) {
+            (Command::Reshape(_) | Command::Upgrade(_), Some(phase)) => return Err(PlanError::Busy(phase)),
+            (Command::Reshape(target), None) => {
+                next.transition = Some(Transition::to(target.clone()));
+                if next.target() == self.members {
+                    return Err(PlanError::Unchanged);
+                }
+            }
+            (Command::Upgrade(protocol), None) if *protocol <= self.protocol => return Err(PlanError::Unchanged),
+            (Command::Upgrade(protocol), None) => next.protocol = *protocol,
+            (Command::Cancel, None) => return Err(PlanError::NothingToCancel),
+            (Command::Cancel, Some(phase)) if phase > Phase::Copy => return Err(PlanError::TooLateToCancel(phase)),
+            (Command::Cancel, Some(_)) if self.is_removal() => return Err(PlanError::RemovalIsFinal),
+            (Command::Cancel, Some(_)) => next.cancel(),
+            (Command::Remove(lost) | Command::Recover(lost), phase) => {
+                if let Some(unknown) = lost.iter().find(|member| !self.is_participant(**member)) {
+                    return Err(PlanError::NotAMember(*unknown));
+                }
+                if lost.is_empty() {
+                    return Err(PlanError::Unchanged);
+                }
+                next.evicted.extend(lost);
+                let is_forced = matches!(command, Command::Recover(_));
+                next.epoch += if is_forced { RECOVERY_EPOCHS } else { 0 };
+                match phase {
+                    None => next.settle_on(self.members.clone()),
+                    // Start over, so that no data is moved to the newly lost members.
+                    Some(phase) if phase <= Phase::Copy && (is_forced || self.is_removal()) => next.cancel(),
+                    Some(_) => {}
+                }
+            }
+        }
+        Ok(next)
+    }
+
+    /// True if the change in progress does nothing but drop evicted members.
+    fn is_removal(&self) -> bool {
+        self.target() == self.survivors(&self.members)
+    }
+
+    /// Until the switch, every write has a quorum of old owners. Joiners therefore hold nothing that is needed, and are evicted.
+    fn cancel(&mut self) {
+        if self.phase() == Some(Phase::Announce) {
+            return self.settle_on(self.members.clone());
+        }
+        let joiners: Vec<MemberId> = self.participants().filter(|member| self.is_joining(*member)).collect();
+        self.evicted.extend(joiners);
+        if let Some(transition) = &mut self.transition {
+            std::mem::swap(&mut self.members, &mut transition.target);
+            (transition.phase, transition.is_rollback) = (Phase::Release, true);
+        }
+    }
+}
+
+impl Topology {
+    /// The topology that a command leads to.
+    ///
+    /// # Errors
+    /// If the command does not apply in this state, is invalid, or has a risk that `consent` does not cover.
+    pub fn plan(&self, formed: &Change, command: &Command, consent: Consent) -> Result<Topology, PlanError> {
+        let config = self.config().after(command)?;
+        let size = |config: &RingConfig| config.survivors(config.target()).len();
+        let (members, replicas) = (size(&config), self.old().replicas_wanted());
+        if members == 0 {
+            return Err(PlanError::NoMemberLeft);
+        }
+        let next = Topology::new(formed, config, Some(self))?;
+        if *command == Command::Cancel {
+            return Ok(next);
+        }
+        let is_before_switch = next.config().phase() <= Some(Phase::Copy);
+        if is_before_switch && next.routes().iter().any(|route| next.has_lost_majority(route.target())) {
+            return Err(PlanError::CancelFirst);
+        }
+        if members < size(self.config()).min(usize::from(replicas)) && !consent.fewer_replicas {
+            return Err(PlanError::FewerReplicas { members, replicas });
+        }
+        match next.partitions_at_risk() {
+            at_risk if at_risk > 0 && !consent.data_loss => Err(PlanError::DataLoss(at_risk)),
+            _ => Ok(next),
+        }
+    }
+
+    /// The number of partitions in which a majority write may have reached evicted owners only.
+    pub fn partitions_at_risk(&self) -> usize {
+        self.routes().iter().filter(|route| self.has_lost_majority(route.owners())).count()
+    }
+
+    fn has_lost_majority(&self, owners: &[MemberId]) -> bool {
+        owners.iter().filter(|owner| self.config().evicted.contains(owner)).count() > owners.len() / 2
+    }
+}

@@ -1,0 +1,27 @@
+//! Ring changes: the agreed configuration, the phases of a change, and the consensus that orders them.
+//!
+//! The cluster agrees on one [`RingConfig`] per epoch, by single-decree Paxos. A change moves through [`Phase`]s, one per epoch. A
+//! phase ends when every participant has finished both its work and the requests that it began earlier. Peers are therefore at most
+//! one phase apart, and the quorums of adjacent phases intersect. Reads and writes carry no epoch and never wait for consensus.
+//!
+//! Writing to both layouts behind progress barriers follows Garage; ordering changes by consensus follows Cassandra's CEP-21.
+
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod admin;
+mod agent;
+mod command;
+mod config;
+pub mod paxos;
+mod route;
+
+pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, Snapshot};
+pub use agent::{Agent, Control, Progress, RingState, Status};
+pub use command::{Command, Consent, PlanError};
+pub use config::{Phase, RingConfig, Transition};
+pub use route::{Route, Topology};
+
+/// The newest protocol version that this build supports.
+pub const PROTOCOL: u16 = 2;
+/// The protocol version that introduced ring changes.
+pub const PROTOCOL_RING_CHANGES: u16 = 2;
