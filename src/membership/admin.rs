@@ -1,7 +1,7 @@
 //! Requests that inspect and change the membership, and their replies. They need protocol 2.
 
 use super::{Command, Consent, Progress, RingConfig};
-use crate::ring::{Change, Founder, MemberId};
+use crate::ring::{Change, Founder};
 use serde::{Deserialize, Serialize};
 
 /// A request from an operator's tool, or from a peer that has no link.
