@@ -153,8 +153,8 @@ impl Agent {
         std::mem::take(&mut self.outbox)
     }
 
-    /// False while a rebuilt store may have an outdated configuration, until another peer confirms it. The peer must then neither
-    /// coordinate requests nor drop replicas.
+    /// False while a rebuilt store may have an outdated configuration, until a majority of the other participants confirm it. The
+    /// peer must then neither coordinate requests nor drop replicas.
     pub fn is_current(&self) -> bool {
         self.is_current
     }
@@ -294,13 +294,19 @@ impl Agent {
         if link.status.as_ref().is_none_or(|known| rank(known) <= rank(&status)) {
             link.status = Some(status.clone());
         }
-        self.is_current |= status.is_current && status.epoch <= epoch;
+        self.is_current = self.is_current || self.is_confirmed();
         if status.epoch < epoch {
             self.send(from, Control::Chosen(self.config().clone()));
         } else if status.epoch == epoch {
             self.recover_votes();
             self.count_vote(from, &status);
         }
+    }
+
+    /// One confirmation is not enough: it may come from a member that has missed its own eviction, and every phase since.
+    fn is_confirmed(&self) -> bool {
+        let reports = self.others().filter_map(|member| self.link(member)?.status.as_ref());
+        reports.filter(|status| status.is_current && status.epoch <= self.config().epoch).count() > self.others().count() / 2
     }
 
     fn recover_votes(&mut self) {
