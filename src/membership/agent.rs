@@ -8,7 +8,7 @@
 //! them.
 
 use super::paxos::{Acceptor, Ballot, Round, Step};
-use super::{PROTOCOL_RING_CHANGES, RingConfig};
+use super::{PROTOCOL_RING_CHANGES, Phase, RingConfig};
 use crate::broken::mutant;
 use crate::ring::MemberId;
 use crate::vclock::Actor;
@@ -251,7 +251,14 @@ impl Agent {
     }
 
     /// Starts a round for the next configuration. With `is_forced`, all of its participants must agree instead of a majority.
+    ///
+    /// Has no effect on a new joiner without [`Agent::has_quorum`]. A voter could otherwise vote for it, lose its disk, and recover
+    /// in the previous epoch, whose participants know nothing of that vote.
     pub fn propose(&mut self, config: RingConfig, is_forced: bool) {
+        let is_new = self.config().phase() == Some(Phase::Announce) && self.config().is_joining(self.me);
+        if is_new && !is_forced && !self.has_quorum() {
+            return;
+        }
         let round = self.state.votes.promised().map_or(1, |highest| highest.round.saturating_add(1));
         let ballot = Ballot { round, actor: self.actor };
         self.survivors = is_forced.then(|| config.participants().collect());
