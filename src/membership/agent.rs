@@ -250,7 +250,8 @@ impl Agent {
         self.round.as_ref().is_some_and(|round| Some(round.ballot()) == self.state.votes.promised())
     }
 
-    /// Starts a round for the next configuration. With `is_forced`, all of its participants must agree instead of a majority.
+    /// Starts a round for the next configuration. With `is_forced`, all of its participants and all linked joiners must agree
+    /// instead of a majority.
     ///
     /// Has no effect on a new joiner without [`Agent::has_quorum`]. A voter could otherwise vote for it, lose its disk, and recover
     /// in the previous epoch, whose participants know nothing of that vote.
@@ -261,7 +262,10 @@ impl Agent {
         }
         let round = self.state.votes.promised().map_or(1, |highest| highest.round.saturating_add(1));
         let ballot = Ballot { round, actor: self.actor };
-        self.survivors = is_forced.then(|| config.participants().collect());
+        // A recovery may evict live joiners, and they may be the only peers that know what the lost majority chose.
+        let joiners = self.others().filter(|member| self.config().is_joining(*member) && self.link(*member).is_some());
+        let survivors = config.participants().chain(joiners).collect();
+        self.survivors = is_forced.then_some(survivors);
         self.round = Some(Round::new(ballot, config));
         self.state.votes.promise(ballot);
         self.request_votes();
