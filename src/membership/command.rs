@@ -144,7 +144,7 @@ impl Topology {
             return Ok(next);
         }
         let is_before_switch = next.config().phase() <= Some(Phase::Copy);
-        if is_before_switch && next.routes().iter().any(|route| next.has_lost_majority(route.target())) {
+        if is_before_switch && next.routes().iter().any(|route| !next.has_write_quorum(route.target())) {
             return Err(PlanError::CancelFirst);
         }
         if members < size(self.config()).min(usize::from(replicas)) && !consent.fewer_replicas {
@@ -159,6 +159,10 @@ impl Topology {
     /// The number of partitions in which a majority write may have reached evicted owners only.
     pub fn partitions_at_risk(&self) -> usize {
         self.routes().iter().filter(|route| self.has_lost_majority(route.owners())).count()
+    }
+
+    fn has_write_quorum(&self, owners: &[MemberId]) -> bool {
+        owners.iter().filter(|owner| !self.config().evicted.contains(owner)).count() > owners.len() / 2
     }
 
     fn has_lost_majority(&self, owners: &[MemberId]) -> bool {
