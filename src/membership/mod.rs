@@ -14,6 +14,8 @@ mod command;
 mod config;
 pub mod paxos;
 mod route;
+#[cfg(test)]
+mod tests;
 
 pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, Snapshot};
 pub use agent::{Agent, Control, Progress, RingState, Status};

@@ -1,0 +1,139 @@
+//! Commands, phases and votes. Interleavings between peers are covered by the model checker in `sim/src/model`.
+
+use super::paxos::{Acceptor, Ballot, Round, Step};
+use super::*;
+use crate::ring::{Change, ClusterId, Founder, MemberId};
+use crate::vclock::Actor;
+use rand::rngs::ChaCha8Rng;
+use rand::{Rng, SeedableRng};
+use std::collections::BTreeSet;
+
+const ANY_RISK: Consent = Consent { fewer_replicas: true, data_loss: true };
+
+fn ids<T: FromIterator<MemberId>>(letters: &str) -> T {
+    letters.bytes().map(|letter| MemberId(letter.into())).collect()
+}
+
+fn layout(letters: &str) -> Vec<Founder> {
+    let founder = |name: char| Founder {
+        member: MemberId(name.into()),
+        name: name.into(),
+        address: format!("{name}:1"),
+        zone: String::new(),
+        weight: 1,
+    };
+    letters.chars().map(founder).collect()
+}
+
+fn formed(letters: &str) -> Change {
+    let founders = layout(letters);
+    Change::Formed { cluster: ClusterId(1), secret: [0; 16], partitions: 4, replicas: 3, placement_rule: 1, founders }
+}
+
+fn stable(letters: &str) -> RingConfig {
+    RingConfig::initial(&formed(letters))
+}
+
+fn phases(config: RingConfig) -> impl Iterator<Item = RingConfig> {
+    std::iter::successors(Some(config), RingConfig::advanced).take(2 * Phase::ALL.len() + 1)
+}
+
+fn changing(old: &str, target: &str, phase: Phase) -> RingConfig {
+    phases(stable(old).after(&Command::Reshape(layout(target))).unwrap()).find(|config| config.phase() == Some(phase)).unwrap()
+}
+
+#[test]
+fn a_change_can_be_cancelled_until_the_switch() {
+    for phase in Phase::ALL {
+        let members = changing("ABC", "ABD", phase).after(&Command::Cancel).map(|config| phases(config).last().unwrap().members);
+        assert_eq!(members, if phase < Phase::Switch { Ok(layout("ABC")) } else { Err(PlanError::TooLateToCancel(phase)) });
+    }
+}
+
+#[test]
+fn joiners_vote_from_the_switch() {
+    assert_eq!(changing("A", "ABC", Phase::Copy).voters(), ids("A"));
+    assert_eq!(changing("A", "ABC", Phase::Switch).voters(), ids("ABC"));
+}
+
+#[test]
+fn bad_commands_are_refused() {
+    let remove = |letters| Command::Remove(ids(letters));
+    for (config, command, error) in [
+        (stable("ABC"), Command::Reshape(layout("CBA")), PlanError::Unchanged),
+        (stable("ABC"), Command::Cancel, PlanError::NothingToCancel),
+        (stable("ABC"), remove("D"), PlanError::NotAMember(MemberId(b'D'.into()))),
+        (stable("ABC"), remove("ABC"), PlanError::NoMemberLeft),
+        (stable("ABC"), remove("C"), PlanError::FewerReplicas { members: 2, replicas: 3 }),
+        (stable("ABC").after(&remove("C")).unwrap(), Command::Cancel, PlanError::RemovalIsFinal),
+        (changing("A", "AB", Phase::Copy), Command::Upgrade(3), PlanError::Busy(Phase::Copy)),
+        (changing("A", "AB", Phase::Prepare), remove("B"), PlanError::CancelFirst),
+        (changing("ABC", "CDE", Phase::Copy), remove("AB"), PlanError::DataLoss(4)),
+    ] {
+        let topology = Topology::new(&formed("A"), config, None).unwrap();
+        assert_eq!(topology.plan(&formed("A"), &command, Consent::default()).err(), Some(error), "{command:?}");
+    }
+}
+
+#[test]
+fn reordered_owners_move_no_data() {
+    assert!(!Route::new(Some(Phase::Copy), ids("ABC"), ids("CAB")).is_moving());
+}
+
+#[test]
+fn a_round_adopts_the_latest_accepted_value() {
+    let ballot = |round| Ballot { round, actor: Actor(1) };
+    let mut round = Round::new(ballot(3), 3);
+    let steps = [2, 2, 1].map(|value| {
+        let mut votes = Acceptor::default();
+        votes.accept(ballot(value), value);
+        votes.promise(ballot(3));
+        votes.accept(ballot(2), 0);
+        round.on_vote(MemberId(value.into()), &votes, |voters| voters.len() == 2)
+    });
+    assert_eq!(steps, [Step::Wait, Step::Wait, Step::Accept(2)]);
+}
+
+#[test]
+fn votes_survive_encoding_but_not_a_new_actor() {
+    let me = MemberId(b'A'.into());
+    let mut agent = Agent::new(me, Actor(1), RingState::new(stable("AB"), Some(Actor(1))));
+    agent.propose(changing("AB", "A", Phase::Announce), false);
+    let bytes = agent.state().encode();
+    assert_eq!(RingState::decode(&bytes).as_ref(), Some(agent.state()));
+    assert_eq!(RingState::decode(&bytes[..bytes.len() - 1]), None);
+    let rebuilt = Agent::new(me, Actor(2), agent.state().clone());
+    assert!(!rebuilt.is_current() && !rebuilt.status_of(me).unwrap().can_vote);
+}
+
+#[test]
+fn random_commands_keep_the_configuration_valid_and_end_stable() {
+    let (formed, mut accepted) = (formed("ABCD"), BTreeSet::new());
+    for seed in 0..60 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let mut topology = Topology::new(&formed, stable("ABCD"), None).unwrap();
+        for _ in 0..40 {
+            let kind = rng.next_u32() % 10;
+            let mut pick = |percent| "ABCDEF".chars().filter(|_| rng.next_u32() % 100 < percent).collect::<String>();
+            let plan = |command| topology.plan(&formed, &command, ANY_RISK).ok();
+            let next = match kind {
+                0 | 1 => plan(Command::Reshape(layout(&pick(60)))),
+                2 => plan(Command::Remove(ids(&pick(20)))),
+                3 => plan(Command::Recover(ids(&pick(30)))),
+                4 => plan(Command::Cancel),
+                _ => topology.config().advanced().map(|config| Topology::new(&formed, config, Some(&topology)).unwrap()),
+            };
+            let Some(next) = next else { continue };
+            assert!(next.config().epoch > topology.config().epoch, "seed {seed}");
+            for config in phases(next.config().clone()) {
+                assert!(!config.voters().is_empty(), "seed {seed}");
+                assert!(topology.config().evicted.iter().all(|member| !config.is_participant(*member)), "seed {seed}");
+            }
+            let last = phases(next.config().clone()).last().unwrap();
+            assert!(last.phase().is_none() && last.evicted.is_empty(), "seed {seed}: {last:?}");
+            accepted.insert(kind);
+            topology = next;
+        }
+    }
+    assert_eq!(accepted.len(), 10, "every kind of step must succeed at least once");
+}
