@@ -61,7 +61,8 @@ pub enum PlanError {
     #[error("each key would have only {members} of {replicas} replicas: join a peer first, or pass --allow-fewer-replicas")]
     FewerReplicas { members: usize, replicas: u8 },
     #[error(
-        "{0} partitions would lose a majority of their replicas, and may lose acknowledged writes: bring a member back, or pass --accept-loss"
+        "{0} partitions would lose a majority of their replicas, and may lose acknowledged writes: \
+         bring a member back, or pass --accept-loss"
     )]
     DataLoss(usize),
 }

@@ -234,7 +234,9 @@ impl Transfer {
             for target in peer.hints.iter() {
                 if peer.hint_acks.has(target) || !view.writers.has(target) {
                     actions.push(Action::SettleHint { at, target });
-                } else if self.reaches_replica(state, at, target) {
+                }
+                // A hint sent in an earlier epoch may arrive when its target is no longer a writer.
+                if !peer.hint_acks.has(target) && self.reaches_replica(state, at, target) {
                     actions.push(Action::DeliverHint { at, target });
                 }
             }
