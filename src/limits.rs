@@ -151,6 +151,8 @@ pub const INPUTS_PER_BATCH_MAX: usize = 64;
 pub const SMALL_BATCH_INPUTS: usize = 16;
 /// Maximum bytes per socket read, for fairness between connections.
 pub const SOCKET_READ_BYTES_MAX: usize = 128 << 10;
+/// Maximum body of a membership frame (bytes). The largest is a report that lists `MEMBERS_MAX` members five times.
+pub const MEMBERSHIP_BODY_BYTES_MAX: usize = 4 << 20;
 /// Maximum client frame size (bytes): the largest value, context and key, plus overhead.
 pub const REQUEST_FRAME_BYTES_MAX: usize = VALUE_BYTES_MAX + CONTEXT_BYTES_MAX + (64 << 10);
 /// Unwritten WAL bytes above which requests are rejected as `Overloaded`.

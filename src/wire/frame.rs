@@ -107,10 +107,23 @@ pub(super) fn write_frame(
     body: impl FnOnce(&mut BytesMut),
     payload: &[u8],
 ) -> Result<(), WireError> {
+    write_numbered_frame(out, kind as u8, id, body_bytes, body, payload)
+}
+
+/// Like `write_frame`, for any kind number.
+#[inline]
+pub(super) fn write_numbered_frame(
+    out: &mut BytesMut,
+    kind: u8,
+    id: u64,
+    body_bytes: usize,
+    body: impl FnOnce(&mut BytesMut),
+    payload: &[u8],
+) -> Result<(), WireError> {
     let start = out.len();
     out.reserve(HEADER_BYTES + body_bytes + payload.len());
     let mut header = [0; HEADER_BYTES];
-    header[LENGTH_BYTES] = kind as u8;
+    header[LENGTH_BYTES] = kind;
     header[LENGTH_BYTES + 1..HEADER_BYTES - 4].copy_from_slice(&id.to_be_bytes());
     out.put_slice(&header);
     body(out);

@@ -5,6 +5,7 @@ use super::frame::write_frame;
 use super::positional::{self, Bytes16};
 use super::{Frame, Kind, WireError};
 use crate::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
+use crate::membership::PROTOCOL;
 use crate::ring::{ClusterId, MemberId};
 use crate::vclock::{Actor, Generation};
 use bytes::{Bytes, BytesMut};
@@ -25,7 +26,7 @@ pub struct Versions {
 
 impl Versions {
     /// The versions this build supports.
-    pub const OURS: Versions = Versions { min: 1, max: 1 };
+    pub const OURS: Versions = Versions { min: 1, max: PROTOCOL };
 
     /// Negotiates the newest common version, if there is one.
     pub fn negotiate(self, theirs: Versions) -> Option<u16> {
@@ -108,6 +109,11 @@ struct HelloBody {
 }
 
 impl Hello {
+    /// The version negotiated with this hello's sender. [`decode_hello`] has checked that both sides support it.
+    pub(crate) fn protocol(&self) -> u16 {
+        self.versions.max.min(Versions::OURS.max)
+    }
+
     /// The encoded frame body, over which proofs are computed.
     pub fn body(&self) -> Bytes {
         let mut out = BytesMut::new();

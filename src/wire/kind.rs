@@ -1,4 +1,4 @@
-//! Frame kinds: one number for each variant of every request, response and peer message.
+//! The frame kinds of protocol version 1: one number for each variant of every request, response and peer message.
 
 /// Generates the enum, its list of variants, their names and the lookup by number from one declaration.
 macro_rules! kinds {

@@ -16,6 +16,7 @@ mod compat;
 mod contents;
 mod error;
 mod exchange;
+mod extension;
 mod fence;
 mod frame;
 mod front_coded;
@@ -34,6 +35,10 @@ mod status;
 
 pub use codec::FrameCodec;
 pub use error::WireError;
+pub use extension::{
+    ExtensionError, ExtensionKind, decode_admin_reply, decode_admin_request, decode_control, encode_admin_reply,
+    encode_admin_request, encode_control,
+};
 pub use frame::{Frame, take_frame};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};
 pub use kind::Kind;

@@ -22,18 +22,22 @@ pub(super) fn write(out: &mut BytesMut, body: &impl Serialize) {
 
 /// Decodes a struct from an array, ignoring extra trailing elements.
 pub(super) fn read<T: DeserializeOwned>(kind: Kind, body: &[u8]) -> Result<T, WireError> {
-    let malformed = |what: &str| WireError::Malformed { kind, what: what.into() };
+    parse(body).map_err(|what| WireError::Malformed { kind, what })
+}
+
+/// Like `read`. The error describes what is malformed.
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     match skip_values(body, 1) {
         Some([]) => {}
-        Some(_) => return Err(malformed("trailing bytes after the body's array")),
-        None => return Err(malformed("invalid or truncated")),
+        Some(_) => return Err("trailing bytes after the body's array".into()),
+        None => return Err("invalid or truncated".into()),
     }
     let mut rest = body;
-    let length = rmp::decode::read_array_len(&mut rest).map_err(|_| malformed("expected an array"))?;
+    let length = rmp::decode::read_array_len(&mut rest).map_err(|_| "expected an array")?;
     let mut values = rmp_serde::Deserializer::from_read_ref(rest);
     values.set_max_depth(BODY_DEPTH_MAX);
     let elements = Elements { values: &mut values, left: length };
-    T::deserialize(SeqAccessDeserializer::new(elements)).map_err(|error| malformed(&error.to_string()))
+    T::deserialize(SeqAccessDeserializer::new(elements)).map_err(|error| error.to_string())
 }
 
 /// The elements of the outermost array.

@@ -1,0 +1,113 @@
+//! Frames added after protocol version 1. Each may be sent only on a connection that negotiated its version or a newer one.
+
+use super::frame::write_numbered_frame;
+use super::{Frame, WireError, positional, printable};
+use crate::limits::MEMBERSHIP_BODY_BYTES_MAX;
+use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
+use bytes::BytesMut;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A frame type that protocol version 1 lacks. It shares its number space with [`Kind`](super::Kind).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+#[non_exhaustive]
+pub enum ExtensionKind {
+    /// An [`AdminRequest`], on a client connection.
+    AdminRequest = 27,
+    /// An [`AdminReply`], on a client connection.
+    AdminReply = 42,
+    /// A [`Control`] message, on a link.
+    Control = 96,
+}
+
+impl ExtensionKind {
+    /// Every kind, in numeric order.
+    pub const ALL: &[ExtensionKind] = &[ExtensionKind::AdminRequest, ExtensionKind::AdminReply, ExtensionKind::Control];
+
+    /// Whether a connection with this negotiated version may carry the kind.
+    #[inline]
+    pub fn is_in(self, protocol: u16) -> bool {
+        match self {
+            ExtensionKind::AdminRequest | ExtensionKind::AdminReply | ExtensionKind::Control => protocol >= PROTOCOL_RING_CHANGES,
+        }
+    }
+
+    /// Whether `frame` has this kind, and its connection may carry it.
+    #[inline]
+    pub fn matches(self, frame: &Frame, protocol: u16) -> bool {
+        frame.kind() == self as u8 && self.is_in(protocol)
+    }
+}
+
+/// A frame is not a valid one of the expected [`ExtensionKind`]. The stream remains usable.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("invalid {kind:?} frame: {what}")]
+pub struct ExtensionError {
+    kind: ExtensionKind,
+    what: String,
+}
+
+/// Appends a control message to a send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_control(message: &Control, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::Control, 0, message, out)
+}
+
+/// Decodes a control message. The configurations in it are not validated.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed. The caller must close the link.
+pub fn decode_control(frame: &Frame) -> Result<Control, ExtensionError> {
+    decode(ExtensionKind::Control, frame)
+}
+
+/// Appends an admin request to a send buffer. The reply echoes `id`.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_admin_request(id: u64, request: &AdminRequest, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::AdminRequest, id, request, out)
+}
+
+/// Decodes an admin request. Its command or snapshot is not validated.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed.
+pub fn decode_admin_request(frame: &Frame) -> Result<AdminRequest, ExtensionError> {
+    decode(ExtensionKind::AdminRequest, frame)
+}
+
+/// Appends the reply to admin request `id` to a send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_admin_reply(id: u64, reply: &AdminReply, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::AdminReply, id, reply, out)
+}
+
+/// Decodes an admin reply. Its snapshot is not validated.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed.
+pub fn decode_admin_reply(frame: &Frame) -> Result<AdminReply, ExtensionError> {
+    decode(ExtensionKind::AdminReply, frame)
+}
+
+/// The value is the first element of an array, so that the body can gain fields like any other.
+fn encode(kind: ExtensionKind, id: u64, value: &impl Serialize, out: &mut BytesMut) -> Result<(), WireError> {
+    write_numbered_frame(out, kind as u8, id, 0, |out| positional::write(out, &(value,)), &[])
+}
+
+fn decode<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {
+    let decoded = match frame.parts() {
+        _ if frame.kind() != kind as u8 => Err(format!("it has kind {}", frame.kind())),
+        (body, _) if body.len() > MEMBERSHIP_BODY_BYTES_MAX => Err(format!("its body exceeds {MEMBERSHIP_BODY_BYTES_MAX} bytes")),
+        (body, []) => positional::parse::<(T,)>(body).map(|(value,)| value),
+        _ => Err("unexpected payload".to_string()),
+    };
+    // Serde quotes unknown variant names in full.
+    decoded.map_err(|what| ExtensionError { kind, what: printable(&what) })
+}
