@@ -37,7 +37,7 @@ impl Connection {
     /// # Errors
     /// Fails if the address is unreachable within `options.connect_timeout`, refuses the handshake, or is not a henge peer.
     pub async fn open(address: &str, options: &Options) -> Result<Connection, ClientError> {
-        let Dialed { stream, read_buffer, attempt } = dial(address, options).await?;
+        let Dialed { stream, read_buffer, attempt, .. } = dial(address, options).await?;
         let (socket, writer) = stream.into_split();
         let reader = Reader { address: address.to_string(), socket, read_buffer };
         Ok(Connection { attempt, reader, writer, out: BytesMut::new(), next_id: 0 })

@@ -18,6 +18,8 @@ pub(super) struct Dialed {
     pub(super) read_buffer: BytesMut,
     /// The remote peer and its generation.
     pub(super) attempt: Attempt,
+    /// The negotiated protocol version.
+    pub(super) protocol: u16,
 }
 
 /// Connects and performs the handshake within `options.connect_timeout`.
@@ -27,8 +29,8 @@ pub(super) async fn dial(address: &str, options: &Options) -> Result<Dialed, Cli
         let stream = TcpStream::connect(address).await.map_err(|error| unreachable(error.to_string()))?;
         crate::tcp::configure(&stream);
         let mut handshake = Handshake { address, stream, read_buffer: BytesMut::new() };
-        let attempt = handshake.run(options.secret.as_ref()).await?;
-        Ok(Dialed { stream: handshake.stream, read_buffer: handshake.read_buffer, attempt })
+        let (attempt, protocol) = handshake.run(options.secret.as_ref()).await?;
+        Ok(Dialed { stream: handshake.stream, read_buffer: handshake.read_buffer, attempt, protocol })
     });
     opened.await.unwrap_or_else(|_| Err(unreachable(format!("no response within {} ms", options.connect_timeout.as_millis()))))
 }
@@ -40,14 +42,14 @@ struct Handshake<'a> {
 }
 
 impl Handshake<'_> {
-    async fn run(&mut self, secret: Option<&Secret>) -> Result<Attempt, ClientError> {
+    async fn run(&mut self, secret: Option<&Secret>) -> Result<(Attempt, u16), ClientError> {
         let ours = Hello { versions: Versions::OURS, has_secret: secret.is_some(), nonce: rand::random(), role: Role::Client };
         let mut out = BytesMut::new();
         encode_hello(&ours, &mut out).map_err(|error| self.protocol(error))?;
         self.write(&out).await?;
         let response = self.read_frame().await?;
         let theirs = decode_hello(&response).map_err(|error| self.protocol(error))?;
-        let Role::Peer(identity) = theirs.role else { return Err(self.protocol("the remote side is a client, not a peer")) };
+        let Role::Peer(identity) = &theirs.role else { return Err(self.protocol("the remote side is a client, not a peer")) };
         match secret {
             None if theirs.has_secret => return Err(self.refused("the peer requires the cluster's secret; use --secret-file")),
             Some(_) if !theirs.has_secret => {
@@ -56,7 +58,7 @@ impl Handshake<'_> {
             None => {}
             Some(secret) => self.prove(secret, Hellos { dialer: &ours.body(), acceptor: response.body() }).await?,
         }
-        Ok(Attempt { member: identity.member, start: identity.start })
+        Ok((Attempt { member: identity.member, start: identity.start }, theirs.protocol()))
     }
 
     async fn prove(&mut self, secret: &Secret, hellos: Hellos<'_>) -> Result<(), ClientError> {

@@ -3,6 +3,7 @@
 use super::channel::{CallError, Channel};
 use super::endpoint::Endpoint;
 use super::request::{failed, is_write, key, resolve_deadline, retry_mut, set_first_attempt};
+use super::ring::{RingCache, RingView};
 use super::{ClientError, Options};
 use crate::hedging::Budget;
 use crate::limits;
@@ -13,11 +14,13 @@ use crate::message::{
 use crate::ring::{Change, partition_of};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// A handle to a cluster. It is cheap to clone and supports any number of concurrent requests.
+///
+/// It follows ring changes while it is in use. After an idle period, one member that it knows or one seed must still be running.
 ///
 /// It must be used inside a tokio runtime and performs best on a single-threaded one.
 #[derive(Clone)]
@@ -37,13 +40,10 @@ pub enum Read {
 pub(super) struct Inner {
     pub(super) options: Options,
     /// The addresses passed to `connect`.
-    seeds: Vec<Arc<Endpoint>>,
+    pub(super) seeds: Vec<Arc<Endpoint>>,
     /// Peers addressed directly through `request_at`.
     by_address: Mutex<BTreeMap<String, Arc<Endpoint>>>,
-    /// The cached ring; `None` until the cluster is formed.
-    view: RwLock<Option<Arc<RingView>>>,
-    /// Locked during a background refresh of the ring; holds the earliest time for the next one.
-    next_refresh: Arc<tokio::sync::Mutex<Instant>>,
+    pub(super) ring: RingCache,
     session: u64,
     number: AtomicU64,
     /// Round-robin counter for choosing among non-owners.
@@ -52,18 +52,12 @@ pub(super) struct Inner {
     pub(super) budget: Mutex<Budget>,
 }
 
-/// The ring and one endpoint per member, in table order.
-pub(super) struct RingView {
-    table: Arc<RingTable>,
-    endpoints: Vec<Arc<Endpoint>>,
-}
-
 /// How long to redial a coordinator that was lost with a write in flight. If it restarts promptly, it can still deduplicate the
 /// retry.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Minimum time between ring refreshes while a member is unreachable.
-const RING_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often one request starts over with a new ring. Peers that are partitioned from each other may keep reporting different ones.
+const REROUTES_MAX: u32 = 2;
 
 /// Extra time for a response to arrive after the peer's own deadline.
 pub(super) const RESPONSE_GRACE: Duration = Duration::from_millis(1_000);
@@ -86,8 +80,7 @@ impl Client {
             options,
             seeds,
             by_address: Mutex::default(),
-            view: RwLock::new(None),
-            next_refresh: Arc::new(Instant::now().into()),
+            ring: RingCache::default(),
             session: rand::random(),
             number: AtomicU64::new(1),
             rotation: AtomicU64::new(0),
@@ -111,13 +104,16 @@ impl Client {
     ///   write.
     /// * `Overloaded` only once there is no time left to back off and retry.
     pub async fn request(&self, mut request: Request) -> Reply {
-        let deadline = Instant::now() + resolve_deadline(&mut request, self.inner.options.deadline);
+        let started = Instant::now();
+        let deadline = started + resolve_deadline(&mut request, self.inner.options.deadline);
         self.assign_retry_id(&mut request);
         let mut view = self.view();
         if view.is_none() && Box::pin(self.fetch_ring()).await {
             view = self.view();
+        } else if view.as_ref().is_some_and(|view| started >= view.expires) {
+            self.refresh_ring();
         }
-        let (mut candidate, mut tried, mut ring_refreshed) = (0, String::new(), false);
+        let (mut candidate, mut tried, mut ring_refreshed, mut reroutes) = (0, String::new(), false, 0);
         let mut first_rejection: Option<Failure> = None;
         let rotation = self.inner.rotation.fetch_add(1, Ordering::Relaxed) as usize;
         loop {
@@ -164,14 +160,17 @@ impl Client {
                     }
                     (view, ring_refreshed, candidate) = (self.view(), true, 0);
                 }
-                // The request had no effect, and the cause may be local to this peer (partitioned, shutting down, failing disk,
-                // less memory than the others), so try one more.
-                Outcome::Response(Reply::Failed(failure))
-                    if matches!(failure.kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
-                        && first_rejection.is_none()
-                        && Instant::now() < deadline =>
-                {
-                    first_rejection = Some(failure);
+                Outcome::Response(Reply::Failed(failure)) if may_be_local(failure.kind) && Instant::now() < deadline => {
+                    if failure.kind == FailureKind::Unavailable
+                        && reroutes < REROUTES_MAX
+                        && Box::pin(self.has_ring_changed(view.as_deref(), &endpoint, deadline)).await
+                    {
+                        (view, candidate, first_rejection, reroutes) = (self.view(), 0, None, reroutes + 1);
+                    } else if first_rejection.is_none() {
+                        first_rejection = Some(failure);
+                    } else {
+                        return Reply::Failed(failure);
+                    }
                 }
                 Outcome::Response(reply) => return reply,
                 Outcome::FailOver(reason) => {
@@ -288,66 +287,6 @@ impl Client {
         Err(refused.unwrap_or(ClientError::Unreachable { tried }))
     }
 
-    /// Fetches the ring from the first peer that has one. Returns whether it succeeded.
-    async fn fetch_ring(&self) -> bool {
-        let members = self.view().map(|view| view.endpoints.clone()).unwrap_or_default();
-        for endpoint in self.inner.seeds.iter().chain(&members) {
-            let Ok(channel) = endpoint.channel(&self.inner.options).await else { continue };
-            if let Ok(Reply::Ring(table)) = channel.call(&Request::Ring, self.inner.options.deadline).await {
-                self.install_ring(table);
-                return true;
-            }
-        }
-        false
-    }
-
-    /// Fetches the ring in the background, because an unreachable member may have moved. A long-lived client would otherwise lose
-    /// the members one by one as they restart at new addresses.
-    fn refresh_ring(&self) {
-        let Ok(mut next) = self.inner.next_refresh.clone().try_lock_owned() else { return };
-        let Some(view) = self.view().filter(|_| Instant::now() >= *next) else { return };
-        let client = self.clone();
-        tokio::spawn(async move {
-            let Inner { options, seeds, .. } = &*client.inner;
-            let mut sources: Vec<&Arc<Endpoint>> = view.endpoints.iter().chain(seeds).collect();
-            // Random among equals: one peer's view may be stale.
-            sources.sort_by_cached_key(|endpoint| (endpoint.is_avoided(), !endpoint.is_open(), rand::random::<u32>()));
-            for endpoint in sources {
-                // A seed's address may belong to another cluster by now.
-                if let Ok(channel) = endpoint.channel(options).await
-                    && let Ok(Reply::Ring(table)) =
-                        channel.call(&Request::Ring, options.deadline.saturating_add(RESPONSE_GRACE)).await
-                    && table.cluster == view.table.cluster
-                {
-                    client.install_ring(table);
-                    break;
-                }
-            }
-            *next = Instant::now() + RING_REFRESH_INTERVAL;
-        });
-    }
-
-    /// Installs a ring. A member whose ID and address are unchanged keeps its endpoint and connection.
-    fn install_ring(&self, table: RingTable) -> Arc<RingTable> {
-        let old = self.view();
-        let endpoint = |founder: &crate::ring::Founder| {
-            let existing = old.as_ref().and_then(|view| {
-                let same = |known: &crate::ring::Founder| known.member == founder.member && known.address == founder.address;
-                view.table.members.iter().position(same).map(|index| view.endpoints[index].clone())
-            });
-            existing.unwrap_or_else(|| Arc::new(Endpoint::new(&founder.address, Some(founder.member))))
-        };
-        let endpoints = table.members.iter().map(endpoint).collect();
-        let table = Arc::new(table);
-        let view = Arc::new(RingView { table: table.clone(), endpoints });
-        *self.inner.view.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(view);
-        table
-    }
-
-    fn view(&self) -> Option<Arc<RingView>> {
-        self.inner.view.read().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
-    }
-
     fn by_address(&self, address: &str) -> Arc<Endpoint> {
         let seed = self.inner.seeds.iter().find(|endpoint| endpoint.address() == address);
         if let Some(endpoint) = seed {
@@ -405,6 +344,11 @@ impl Client {
         if result.is_ok() {
             endpoint.on_response(started.elapsed());
         }
+        // An owner that forwards a write has probably lost the partition.
+        if result.is_err() || matches!(&result, Ok(Reply::Written(receipt)) if owner && receipt.coordinator.member != first.member)
+        {
+            self.refresh_ring();
+        }
         match result {
             Ok(reply) => Outcome::Response(reply),
             Err(CallError::TooLarge(error)) => Outcome::Response(failed(FailureKind::TooLarge, error.to_string())),
@@ -451,6 +395,12 @@ impl Client {
         }
         failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost))
     }
+}
+
+/// Whether a request that fails this way had no effect and may succeed at another peer. This one may be leaving, stopping or
+/// partitioned, or have a failing disk or less memory than the others.
+fn may_be_local(kind: FailureKind) -> bool {
+    matches!(kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
 }
 
 /// Whether a retry can fail this way even though the first attempt was applied: the coordinator may have restarted and lack a

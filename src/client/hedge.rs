@@ -2,7 +2,8 @@
 
 use super::channel::{CallError, Channel};
 use super::endpoint::Endpoint;
-use super::handle::{Client, Outcome, RESPONSE_GRACE, RingView, describe_call_error};
+use super::handle::{Client, Outcome, RESPONSE_GRACE, describe_call_error};
+use super::ring::RingView;
 use crate::hedging::Budget;
 use crate::message::Request;
 use std::sync::Arc;

@@ -2,8 +2,9 @@
 //!
 //! [`Client`] fetches the ring, keeps one connection to each member it uses, and sends each request directly to the first owner of
 //! its key. Concurrent requests are multiplexed, and those queued together are sent in one write. [`Connection`] is a single TCP
-//! connection with no background tasks, intended for load generators.
+//! connection with no background tasks, intended for load generators. [`Admin`] inspects and changes the membership.
 
+mod admin;
 mod channel;
 mod connection;
 pub(crate) mod db;
@@ -14,12 +15,14 @@ mod handle;
 mod hedge;
 mod options;
 mod request;
+mod ring;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod updates;
 
+pub use admin::Admin;
 pub use connection::Connection;
 pub use error::ClientError;
 pub use handle::{Client, Read};

@@ -1,0 +1,127 @@
+//! The client's copy of the ring, which follows membership and address changes.
+
+use super::endpoint::Endpoint;
+use super::handle::{Client, RESPONSE_GRACE};
+use crate::message::{Reply, Request, RingTable};
+use crate::ring::Founder;
+use std::sync::{Arc, RwLock};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+/// A request that finds an older ring refreshes it. Replies to reads do not reveal that they were forwarded.
+const RING_AGE_MAX: Duration = Duration::from_secs(5);
+/// Minimum time between background refreshes.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum time between the fetches for rejected requests, which are frequent during an outage.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long such a fetch may delay the rejection.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The cached ring, and the rate limits on fetching it. Each mutex is held during a fetch and has the earliest time for the next.
+#[derive(Default)]
+pub(super) struct RingCache {
+    /// `None` until the cluster is formed.
+    view: RwLock<Option<Arc<RingView>>>,
+    next_refresh: Arc<Mutex<Option<Instant>>>,
+    next_recheck: Mutex<Option<Instant>>,
+}
+
+/// The ring and one endpoint per member, in table order.
+pub(super) struct RingView {
+    pub(super) table: Arc<RingTable>,
+    pub(super) endpoints: Vec<Arc<Endpoint>>,
+    /// When it is due for a refresh. It remains usable, because any member forwards requests.
+    pub(super) expires: Instant,
+}
+
+impl Client {
+    /// Fetches the ring from the first peer that has one. Returns whether it succeeded.
+    pub(super) async fn fetch_ring(&self) -> bool {
+        let members = self.view().map(|view| view.endpoints.clone()).unwrap_or_default();
+        for endpoint in self.inner.seeds.iter().chain(&members) {
+            let Ok(channel) = endpoint.channel(&self.inner.options).await else { continue };
+            if let Ok(Reply::Ring(table)) = channel.call(&Request::Ring, self.inner.options.deadline).await {
+                self.install_ring(table);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Fetches the ring in the background, unless that was done recently.
+    pub(super) fn refresh_ring(&self) {
+        let Ok(mut next) = self.inner.ring.next_refresh.clone().try_lock_owned() else { return };
+        let Some(view) = self.view().filter(|_| Some(Instant::now()) >= *next) else { return };
+        let client = self.clone();
+        tokio::spawn(async move {
+            client.refetch_ring(&view).await;
+            *next = Some(Instant::now() + REFRESH_INTERVAL);
+        });
+    }
+
+    /// Whether the ring now differs from `used`, by which a request was routed to `rejecter`. That peer is responsive and, if it
+    /// is leaving, knows the new ring. Concurrent callers share one fetch.
+    pub(super) async fn has_ring_changed(&self, used: Option<&RingView>, rejecter: &Endpoint, deadline: Instant) -> bool {
+        let Some(used) = used else { return false };
+        let has_changed = || self.view().is_some_and(|view| view.table != used.table);
+        let recheck = async {
+            let mut next = self.inner.ring.next_recheck.lock().await;
+            if Some(Instant::now()) >= *next && !has_changed() {
+                if !self.fetch_ring_from(rejecter, used).await {
+                    self.refresh_ring();
+                }
+                *next = (!has_changed()).then(|| Instant::now() + RECHECK_INTERVAL);
+            }
+        };
+        // After a timeout, a background refresh may still have succeeded.
+        let _ = timeout_at(deadline.min(Instant::now() + RECHECK_TIMEOUT), recheck).await;
+        Instant::now() < deadline && has_changed()
+    }
+
+    async fn refetch_ring(&self, view: &RingView) {
+        let mut sources: Vec<&Arc<Endpoint>> = view.endpoints.iter().chain(&self.inner.seeds).collect();
+        // Random among equals: one peer's view may be stale.
+        sources.sort_by_cached_key(|endpoint| (endpoint.is_avoided(), !endpoint.is_open(), rand::random::<u32>()));
+        for endpoint in sources {
+            if self.fetch_ring_from(endpoint, view).await {
+                return;
+            }
+        }
+    }
+
+    async fn fetch_ring_from(&self, endpoint: &Endpoint, known: &RingView) -> bool {
+        let options = &self.inner.options;
+        // A seed's address may belong to another cluster by now.
+        if let Ok(channel) = endpoint.channel(options).await
+            && let Ok(Reply::Ring(table)) = channel.call(&Request::Ring, options.deadline.saturating_add(RESPONSE_GRACE)).await
+            && table.cluster == known.table.cluster
+        {
+            self.install_ring(table);
+            return true;
+        }
+        false
+    }
+
+    /// Installs a ring. A member whose ID and address are unchanged keeps its endpoint and connection. The other connections
+    /// close when the requests that use the previous ring have ended.
+    pub(super) fn install_ring(&self, table: RingTable) -> Arc<RingTable> {
+        let old = self.view();
+        let endpoint = |founder: &Founder| {
+            let existing = old.as_ref().and_then(|view| {
+                let same = |known: &Founder| known.member == founder.member && known.address == founder.address;
+                view.table.members.iter().position(same).map(|index| view.endpoints[index].clone())
+            });
+            existing.unwrap_or_else(|| Arc::new(Endpoint::new(&founder.address, Some(founder.member))))
+        };
+        let endpoints = table.members.iter().map(endpoint).collect();
+        let table = Arc::new(table);
+        let view = Arc::new(RingView { table: table.clone(), endpoints, expires: Instant::now() + RING_AGE_MAX });
+        *self.inner.ring.view.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(view);
+        table
+    }
+
+    pub(super) fn view(&self) -> Option<Arc<RingView>> {
+        self.inner.ring.view.read().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
+    }
+}
