@@ -64,7 +64,7 @@ pub use meta::dedup::DedupEntry;
 pub use meta::fences::Fence;
 pub use meta::identity::{Identity, IdentityError, load_identity, store_identity};
 pub use recovery::open_log::{OpenError, OpenOptions, Opened, open};
-pub use recovery::rebuild::{REFUSED_FILE, replace, store_refusal};
+pub use recovery::rebuild::{REFUSED_FILE, replace, replace_in, store_refusal};
 pub use recovery::scan::Recovered;
 pub use store::exchange::clock_digest;
 pub use store::hints::{HintBacklog, LostHint, PendingHint};

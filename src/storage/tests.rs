@@ -225,7 +225,14 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let range = CorruptRange { segment: 6, from: 5_000, to: 5_128, first: Lsn(30), next: Lsn(32) };
     let (mut fences, members) = (Fences::default(), Members::default());
     fences.insert(BOB, MEMBER, GENERATION, Lsn(0));
-    let view = GlobalState { membership: &[], fences: &fences, members: &members, repaired: &[range].into(), dedup: &dedup };
+    let view = GlobalState {
+        membership: &[],
+        ring_state: None,
+        fences: &fences,
+        members: &members,
+        repaired: &[range].into(),
+        dedup: &dedup,
+    };
     let file = encode_global(&file_header(FileKind::Global, 10), &view);
     blocks(examples, &file, &["image-fences", "image-retries", "image-gaps"]);
 

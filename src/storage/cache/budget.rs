@@ -57,8 +57,18 @@ impl Budget {
         self.usable_bytes().saturating_sub(self.pinned).min(self.cache_bytes_max).min(self.cache_bytes_fit)
     }
 
+    /// Non-evictable memory above which clients' new keys are rejected.
+    fn pinned_max(&self) -> usize {
+        self.usable_bytes() - self.bytes_max / REPAIR_SHARE
+    }
+
+    /// Memory left for new keys.
+    pub fn free_bytes(&self) -> usize {
+        self.pinned_max().saturating_sub(self.pinned)
+    }
+
     pub fn is_short(&self) -> bool {
-        self.pinned > self.usable_bytes() - self.bytes_max / REPAIR_SHARE || self.largest_partition > PARTITION_BYTES_MAX
+        self.pinned > self.pinned_max() || self.largest_partition > PARTITION_BYTES_MAX
     }
 
     pub fn is_exhausted(&self) -> bool {

@@ -8,6 +8,7 @@ mod segments;
 
 pub use segments::CheckedSegment;
 
+use crate::membership::Topology;
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::verify_files;
 use crate::storage::index::Index;
@@ -184,14 +185,26 @@ impl CheckReport {
             ..RecoveredState::default()
         };
         if let Some(index) = &replay.index {
-            state.members = index.founders();
+            state.members = index.member_count();
             state.partitions = index.partitions().len();
-            state.incomplete = index.partitions().iter().filter(|partition| !partition.is_complete()).count();
+            state.incomplete = self.count_incomplete(index);
             let segments = recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info));
             self.read_records(disk, (index, segments.collect()), &mut state)?;
         }
         self.holds = Some(state);
         Ok(())
+    }
+
+    /// Counts the incomplete replicas. A ring change also leaves the partitions that this member does not hold marked incomplete.
+    fn count_incomplete(&mut self, index: &Index) -> usize {
+        let config = index.ring_state().map(|state| state.config()).filter(|config| config.epoch > 0);
+        let topology = index.membership().first().zip(config).map(|(formed, config)| Topology::new(formed, config.clone(), None));
+        let topology = topology.transpose().unwrap_or_else(|error| {
+            self.add_finding("log", format!("startup would fail: {error}"), true);
+            None
+        });
+        let is_held = |at: usize| topology.as_ref().is_none_or(|topology| topology.routes()[at].is_holder(self.identity.member));
+        index.partitions().iter().enumerate().filter(|(at, partition)| !partition.is_complete() && is_held(*at)).count()
     }
 
     fn read_records<D: Disk>(

@@ -24,8 +24,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// Offset of the first block.
 pub(in crate::storage) const HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"HENGECHK";
-/// The version of the format that this program reads and writes.
-pub(super) const VERSION: u32 = 1;
+/// The format version of a file without a ring state.
+const VERSION: u32 = 1;
+/// The format version of a file with a ring state, which a format 1 reader must refuse instead of discarding it as corrupt.
+pub(super) const VERSION_RING_STATE: u32 = 2;
 
 /// The type of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +86,7 @@ pub(in crate::storage) enum BadFile {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version of henge.
-    #[error("format version {0}, but this program supports only version {VERSION}")]
+    #[error("format version {0}, but this program supports only versions up to {VERSION_RING_STATE}")]
     Version(u32),
     /// Corrupt or inconsistent contents.
     #[error("{0}")]
@@ -107,7 +109,11 @@ const BLOCK_BYTES: usize = 256 << 10;
 
 impl Writer {
     pub(in crate::storage) fn new(header: &Header) -> Writer {
-        Writer { bytes: BytesMut::from(&encode_header(header)[..]), salt: header.salt, blocks: 0 }
+        Writer::with_version(header, VERSION)
+    }
+
+    pub(super) fn with_version(header: &Header, version: u32) -> Writer {
+        Writer { bytes: BytesMut::from(&encode_header(header, version)[..]), salt: header.salt, blocks: 0 }
     }
 
     /// Appends a block.
@@ -146,7 +152,7 @@ impl Writer {
     }
 }
 
-fn encode_header(header: &Header) -> [u8; HEADER_BYTES] {
+fn encode_header(header: &Header, version: u32) -> [u8; HEADER_BYTES] {
     let (kind, partition) = match header.kind {
         FileKind::Partition(partition) => (1u32, partition),
         FileKind::Global => (2, 0),
@@ -154,7 +160,7 @@ fn encode_header(header: &Header) -> [u8; HEADER_BYTES] {
     };
     let mut out = Vec::with_capacity(HEADER_BYTES);
     out.put_slice(&MAGIC);
-    out.put_u32_le(VERSION);
+    out.put_u32_le(version);
     out.put_u32_le(kind);
     out.put_u64_le(header.number);
     out.put_u64_le(header.salt);
@@ -175,7 +181,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
     }
     let mut reader = Reader::new(&bytes[8..]);
     let version = reader.u32().ok_or_else(no_header)?;
-    if version != VERSION {
+    if !(VERSION..=VERSION_RING_STATE).contains(&version) {
         return Err(BadFile::Version(version));
     }
     let mut read = || {

@@ -5,6 +5,7 @@ use super::global::decode_global_block;
 use super::job::{StoreManifest, store_manifest};
 use super::manifest::{Manifest, ManifestCopies, ManifestEntry, Part, checkpoint_path, parse_checkpoint_name, spare_path};
 use super::{CHECKPOINT_DIR, MANIFEST_PATHS, PartitionDecoder};
+use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::log::record::Record;
@@ -45,12 +46,12 @@ pub(in crate::storage) fn verify_files<D: Disk>(disk: &D, actor: Actor) -> Resul
 }
 
 /// Salvages membership and fences from the checkpoint when the WAL is corrupt. Passes every readable record to `visit`.
-pub(in crate::storage) fn salvage_global<D: Disk>(disk: &D, mut visit: impl FnMut(&Record<'_>)) {
+pub(in crate::storage) fn salvage_global<D: Disk>(disk: &D, mut visit: impl FnMut(Lsn, &Record<'_>)) {
     let Some(manifest) = ManifestCopies::read(disk).manifest else { return };
     let global = manifest.entries.get(&Part::Global).copied().unwrap_or_default();
     let mut visit_block = |_: &Header, kind: u8, body: &[u8]| {
         decode_global_block((kind, body), &mut BTreeSet::new(), |record| {
-            visit(record);
+            visit(global.position, record);
             Ok(())
         })
     };

@@ -8,6 +8,7 @@ pub(super) mod usage;
 pub(super) mod watches;
 
 use crate::broken::mutant;
+use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::log::fields::decode_targets;
@@ -28,6 +29,7 @@ use usage::Usage;
 #[derive(Debug, Default)]
 pub(super) struct Index {
     membership: Vec<Change>,
+    ring_state: Option<RingState>,
     partitions: Vec<Partition>,
     /// Hints for owners that are down.
     hints: Hints,
@@ -91,8 +93,19 @@ impl Index {
         self.membership.push(change);
     }
 
-    /// How many members the cluster was formed with.
-    pub fn founders(&self) -> usize {
+    pub fn ring_state(&self) -> Option<&RingState> {
+        self.ring_state.as_ref()
+    }
+
+    pub fn set_ring_state(&mut self, state: RingState) {
+        self.ring_state = Some(state);
+    }
+
+    /// The number of members in the newest known configuration.
+    pub fn member_count(&self) -> usize {
+        if let Some(state) = &self.ring_state {
+            return state.config().participants().count();
+        }
         self.membership
             .iter()
             .map(|change| match change {
@@ -152,13 +165,14 @@ impl Index {
             Some(leaf) => Some(trie.replace(&leaf, moved)),
             None => trie.insert(key, moved),
         };
-        self.usage.add(to);
-        self.usage.remove(location_of(slot));
+        self.retain(partition, to);
+        self.release(partition, Some(slot));
         true
     }
 
     /// Installs a partition loaded from its checkpoint file. The existing partition must be empty.
     pub fn put_partition(&mut self, partition: PartitionId, mut state: Partition, usage: Usage) {
+        state.add_record_bytes(usage.bytes());
         self.usage.absorb(usage);
         self.expiry_key_bytes += state.expiries().keys().map(Bytes::len).sum::<usize>();
         self.by_expiry.extend(state.expiries().iter().map(|(key, expiry)| (expiry.first_ms, partition, key.clone())));
@@ -208,19 +222,27 @@ impl Index {
             self.partition_mut(partition).trie_mut().remove(key)
         } else {
             let slot = self.slot_of(entry, leaf_hash(key, entry, &self.hash_key), location);
-            self.usage.add(location);
+            self.retain(partition, location);
             self.partition_mut(partition).trie_mut().insert(key, slot)
         };
         self.partition_mut(partition).set_context(key, entry.context().clone());
         self.set_expiry(partition, key, Expiry::from_entry(entry));
-        self.release(old)
+        self.release(partition, old)
+    }
+
+    /// Adds a record to the live bytes.
+    #[inline(always)]
+    fn retain(&mut self, partition: PartitionId, location: Location) {
+        self.usage.add(location);
+        self.partition_mut(partition).add_record_bytes(location.bytes_max() as u64);
     }
 
     /// Subtracts a replaced slot's record from the live bytes and returns its location.
     #[inline]
-    fn release(&mut self, old: Option<Slot>) -> Option<Location> {
+    fn release(&mut self, partition: PartitionId, old: Option<Slot>) -> Option<Location> {
         let old = old.map(location_of)?;
         self.usage.remove(old);
+        self.partition_mut(partition).remove_record_bytes(old.bytes_max() as u64);
         Some(old)
     }
 
@@ -244,8 +266,8 @@ impl Index {
             Some(leaf) => Some(state.trie_mut().replace(leaf, slot)),
             None => state.trie_mut().insert(key, slot),
         };
-        self.usage.add(location);
-        let old = self.release(old);
+        self.retain(partition, location);
+        let old = self.release(partition, old);
         mutant!(ExpiryUnindexed, return Ok(old));
         self.set_expiry(partition, key, Expiry::from_plain(plain.expiry_ms));
         Ok(old)
@@ -287,6 +309,11 @@ impl Index {
         // An entry in the partition's map, one in `by_expiry`, and the key allocation they share.
         const OVERHEAD_BYTES: usize = 184;
         self.by_expiry.len() * OVERHEAD_BYTES + self.expiry_key_bytes
+    }
+
+    /// A partition's share of [`Index::expiry_bytes`].
+    pub fn expiry_bytes_of(&self, partition: PartitionId) -> usize {
+        self.expiry_bytes() / self.by_expiry.len().max(1) * self.partition(partition).expiries().len()
     }
 
     /// True if the author of this dot has an alias, or can be given one.

@@ -16,6 +16,8 @@ pub(in crate::storage) struct Partition {
     trie: Trie,
     /// While unloaded: the key count and Merkle hash, and the bytes of memory reserved for reloading.
     unloaded: Option<(Summary, usize)>,
+    /// Size of the live keys' records, by their size classes.
+    record_bytes: u64,
     /// True if its keys were accessed since the last unload check.
     is_used: bool,
     /// Every dot that has been seen here.
@@ -73,6 +75,21 @@ impl Partition {
     #[inline]
     pub fn is_complete(&self) -> bool {
         self.completeness == ReplicaCompleteness::Complete
+    }
+
+    /// Approximate size of the live keys' records, available even while unloaded.
+    pub fn record_bytes(&self) -> u64 {
+        self.record_bytes
+    }
+
+    #[inline]
+    pub fn add_record_bytes(&mut self, bytes: u64) {
+        self.record_bytes += bytes;
+    }
+
+    #[inline]
+    pub fn remove_record_bytes(&mut self, bytes: u64) {
+        self.record_bytes -= bytes;
     }
 
     /// Records an access, which postpones unloading.

@@ -29,7 +29,12 @@ pub(in crate::storage) mod kind {
     pub const MEMBER: u8 = 13;
     pub const REPAIRED: u8 = 14;
     pub const MOVED: u8 = 15;
+    /// Since format 2. A kind of its own makes a format 1 reader refuse the log as newer instead of invalid.
+    pub const RING_STATE: u8 = 16;
 }
+
+/// The index of the [`Record::Membership`] that holds the ring state.
+pub(in crate::storage) const RING_STATE_INDEX: u32 = 1;
 
 /// A log record. Decoding is zero-copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,11 +93,11 @@ pub enum Record<'a> {
         /// The key.
         key: &'a [u8],
     },
-    /// A change of the membership list.
+    /// The cluster's formation, or a ring state that replaces the previous one.
     Membership {
-        /// Zero-based index in the list.
+        /// 0 for the formation, 1 for a ring state.
         index: u32,
-        /// The encoded change.
+        /// The encoded formation or ring state.
         change: &'a [u8],
     },
     /// All earlier records of this partition and epoch are void.
@@ -272,6 +277,11 @@ pub(in crate::storage) const REPAIR_MARKER_BYTES: usize = FRAME_BYTES + 4 + 7 * 
 pub(in crate::storage) const ENDED_BYTES: usize = 12;
 
 impl<'a> Record<'a> {
+    /// The record for an encoded ring state.
+    pub(in crate::storage) fn ring_state(encoded: &'a [u8]) -> Record<'a> {
+        Record::Membership { index: RING_STATE_INDEX, change: encoded }
+    }
+
     fn kind(&self) -> u8 {
         match self {
             Record::Entry { .. } => kind::ENTRY,
@@ -279,6 +289,7 @@ impl<'a> Record<'a> {
             Record::Clock { .. } => kind::CLOCK,
             Record::Hint { .. } => kind::HINT,
             Record::HintPaid { .. } => kind::HINT_DELIVERED,
+            Record::Membership { index: RING_STATE_INDEX, .. } => kind::RING_STATE,
             Record::Membership { .. } => kind::MEMBERSHIP,
             Record::PartitionDropped { .. } => kind::PARTITION_DROPPED,
             Record::Mark { .. } => kind::MARK,
@@ -334,6 +345,7 @@ impl<'a> Record<'a> {
                 put_varint(out, position.0);
                 out.put_slice(key);
             }
+            Record::Membership { index: RING_STATE_INDEX, change } => out.put_slice(change),
             Record::Membership { index, change } => {
                 put_varint(out, index.into());
                 out.put_slice(change);
@@ -384,6 +396,7 @@ impl<'a> Record<'a> {
             kind::HINT => decode_hint(&mut reader),
             kind::HINT_DELIVERED => decode_hint_delivered(&mut reader),
             kind::MEMBERSHIP => reader.varint_u32().map(|index| Record::Membership { index, change: reader.rest() }),
+            kind::RING_STATE => Some(Record::Membership { index: RING_STATE_INDEX, change: body }),
             kind::PARTITION_DROPPED => reader
                 .partition_and_epoch()
                 .filter(|_| reader.is_empty())

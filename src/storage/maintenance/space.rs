@@ -20,6 +20,8 @@ use crate::storage::log::writer::Log;
 pub(in crate::storage) struct DiskSpace {
     /// True if only the reserve for deletes and compaction remains.
     is_low: bool,
+    /// Free bytes above the reserve at the last measurement, if the disk reports them.
+    available: Option<u64>,
     /// Forces a measurement.
     is_due: bool,
     is_measuring: bool,
@@ -31,7 +33,14 @@ pub(in crate::storage) struct DiskSpace {
 
 impl Default for DiskSpace {
     fn default() -> DiskSpace {
-        DiskSpace { is_low: false, is_due: true, is_measuring: false, next_ms: 0, waiting_bytes_max: LOG_PENDING_BYTES_FULL }
+        DiskSpace {
+            is_low: false,
+            available: None,
+            is_due: true,
+            is_measuring: false,
+            next_ms: 0,
+            waiting_bytes_max: LOG_PENDING_BYTES_FULL,
+        }
     }
 }
 
@@ -65,6 +74,12 @@ impl DiskSpace {
         let more = if self.is_low { segment_bytes } else { 0 };
         self.is_measuring = false;
         self.is_low = free < reserved + more;
+        self.available = (free != u64::MAX).then(|| free.saturating_sub(reserved));
+    }
+
+    /// Bytes that can be written before the disk counts as full, if known.
+    pub fn available(&self, log: &Log) -> Option<u64> {
+        if self.is_full(log) { Some(0) } else { self.available }
     }
 
     pub fn is_full(&self, log: &Log) -> bool {

@@ -51,13 +51,13 @@ impl ReplicaCompleteness {
         }
     }
 
-    /// Evaluates completeness, given the other owners.
-    pub(in crate::storage) fn evaluate(&self, others: &[MemberId]) -> CompletenessProgress {
+    /// Evaluates completeness, given the number of owners and the members to pull from. Pulls from others do not count.
+    pub(in crate::storage) fn evaluate(&self, owners: usize, sources: &[MemberId]) -> CompletenessProgress {
         let ReplicaCompleteness::Incomplete { compared: partners } = self else { return CompletenessProgress::Whole };
-        let (complete, needed) = self.exchange_progress(others.len() + 1);
-        if !others.is_empty() && complete >= needed {
+        let complete = partners.iter().filter(|(partner, is_complete)| **is_complete && sources.contains(partner)).count();
+        if complete >= needed(owners.max(1)) {
             CompletenessProgress::Restored
-        } else if others.iter().all(|other| partners.contains_key(other)) {
+        } else if sources.iter().all(|source| partners.contains_key(source)) {
             CompletenessProgress::Doubtful
         } else {
             CompletenessProgress::Pending
@@ -115,19 +115,19 @@ mod tests {
     #[test]
     fn restoring_one_of_three_owners_needs_both_others_complete() {
         let others = [MemberId(2), MemberId(3)];
-        let evaluate = |partners: &[(u128, bool)]| completeness(partners).evaluate(&others);
+        let evaluate = |partners: &[(u128, bool)]| completeness(partners).evaluate(3, &others);
         assert_eq!(evaluate(&[]), CompletenessProgress::Pending);
         assert_eq!(evaluate(&[(2, true)]), CompletenessProgress::Pending);
         assert_eq!(evaluate(&[(2, true), (3, true)]), CompletenessProgress::Restored);
         assert_eq!(evaluate(&[(2, true), (3, false)]), CompletenessProgress::Doubtful);
-        assert_eq!(ReplicaCompleteness::Complete.evaluate(&others), CompletenessProgress::Whole);
+        assert_eq!(ReplicaCompleteness::Complete.evaluate(3, &others), CompletenessProgress::Whole);
     }
 
     #[test]
     fn a_sole_owner_completes_immediately_and_reports_possible_loss() {
-        assert_eq!(ReplicaCompleteness::lost().evaluate(&[]), CompletenessProgress::Doubtful);
+        assert_eq!(ReplicaCompleteness::lost().evaluate(1, &[]), CompletenessProgress::Doubtful);
         assert_eq!(
-            completeness(&[(2, true)]).evaluate(&[MemberId(2)]),
+            completeness(&[(2, true)]).evaluate(2, &[MemberId(2)]),
             CompletenessProgress::Restored,
             "of two owners the other one has every write"
         );

@@ -8,8 +8,10 @@ use super::open_log::{OpenError, OpenOptions, newest_segment};
 use super::replay::replay_log;
 use super::salvage::{Salvaged, read_hint};
 use crate::broken::mutant;
+use crate::membership::{RingConfig, RingState, Snapshot, Topology};
 use crate::message::Lsn;
 use crate::ring::{self, Change, MemberId};
+use crate::storage::codec::{decode_change, encode_change};
 use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
 use crate::storage::io::quarantine::{QUARANTINE_DIR, exists, quarantine};
 use crate::storage::job::{DiskDone, DiskJob, execute};
@@ -54,9 +56,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
         }
     }
     let mut salvaged = Salvaged::find(disk)?;
-    if salvaged.changes.is_empty() {
-        return Err(OpenError::MembersLost(identity.member));
-    }
+    let (formed, ring_state) = salvaged_membership(&salvaged, identity.member)?;
     if refused {
         salvaged.entries.clear();
         salvaged.hints.clear();
@@ -65,7 +65,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     salvaged.fences.insert(identity.actor, (identity.member, Generation(u32::MAX)));
     let first = newest_segment(disk)?.max(identity.segment) + 1;
     let mut log = NewLog::begin(disk, options, rng, (first, identity.start))?;
-    log.append_metadata(&salvaged.changes, &salvaged.fences, &salvaged.members)?;
+    log.append_metadata(&formed, &ring_state, &salvaged.fences, &salvaged.members)?;
     for ((partition, key), (segment, at, _)) in &salvaged.entries {
         let Some(entry) = salvaged.read(disk, (*partition, key), (*segment, *at))?.filter(|entry| !entry.is_empty()) else {
             continue;
@@ -96,6 +96,23 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     Ok(store_identity(disk, Identity { actor, segment, first_segment: first, ..identity })?)
 }
 
+/// The formation and ring state for a rebuilt log. The state never names the new actor as its voter, since votes may have been lost.
+fn salvaged_membership(salvaged: &Salvaged, member: MemberId) -> Result<(Change, RingState), OpenError> {
+    if salvaged.changes.is_empty() {
+        return Err(OpenError::MembersLost(member));
+    }
+    let changes: Result<Vec<Change>, _> = salvaged.changes.values().map(|change| decode_change(change)).collect();
+    let changes = changes.map_err(OpenError::Members)?;
+    let formed = ring::validate_changes(&changes).map_err(|error| OpenError::Members(error.to_string()))?;
+    let initial = RingConfig::initial(formed);
+    match &salvaged.ring_state {
+        Some((state, _)) => Ok((formed.clone(), state.clone())),
+        None if initial.is_participant(member) => Ok((formed.clone(), RingState::new(initial, None))),
+        // A member that joined later would mistake the initial configuration for its removal.
+        None => Err(OpenError::MembersLost(member)),
+    }
+}
+
 /// Implements `serve --replace`: initialises a fresh data directory for a member that lost its own. The next generation exceeds
 /// `last` regardless of the wall clock, so that a retry addressed to the lost generation is not mistaken for a request that never
 /// arrived. Idempotent.
@@ -109,8 +126,24 @@ pub fn replace<D: Disk>(
     changes: &[Change],
 ) -> Result<(), OpenError> {
     let formed = ring::validate_changes(changes).map_err(|error| OpenError::NoMember(member, error.to_string()))?;
-    let Change::Formed { cluster, founders, .. } = formed;
-    if !founders.iter().any(|founder| founder.member == member) {
+    replace_in(disk, options, (member, last), &Snapshot { formed: formed.clone(), config: RingConfig::initial(formed) })
+}
+
+/// Like [`replace`], in a cluster whose ring may have changed since its formation.
+///
+/// # Errors
+/// The directory belongs to another member, the snapshot is invalid, or `member` is not one of its participants.
+pub fn replace_in<D: Disk>(
+    disk: &D,
+    options: &OpenOptions,
+    (member, last): (MemberId, Generation),
+    snapshot: &Snapshot,
+) -> Result<(), OpenError> {
+    let Snapshot { formed, config } = snapshot;
+    let Change::Formed { cluster, .. } =
+        ring::validate_changes(std::slice::from_ref(formed)).map_err(|error| OpenError::NoMember(member, error.to_string()))?;
+    Topology::new(formed, config.clone(), None).map_err(|error| OpenError::NoMember(member, error.to_string()))?;
+    if !config.is_participant(member) {
         return Err(OpenError::NoMember(member, "it is not in the list of members".to_string()));
     }
     for dir in [LOG_DIR, COLD_DIR, TMP_DIR, QUARANTINE_DIR] {
@@ -126,9 +159,7 @@ pub fn replace<D: Disk>(
     let mut rng = ChaCha8Rng::seed_from_u64(!options.seed);
     let first = newest_segment(disk)? + 1;
     let mut log = NewLog::begin(disk, options, &mut rng, (first, last))?;
-    let encoded = |change: &Change| rmp_serde::to_vec(change).expect("a membership change always serializes");
-    let changes = changes.iter().enumerate().map(|(index, change)| (index as u32, encoded(change))).collect();
-    log.append_metadata(&changes, &BTreeMap::new(), &Members::default())?;
+    log.append_metadata(formed, &RingState::new(config.clone(), None), &BTreeMap::new(), &Members::default())?;
     let segment = log.finish()?;
     let (actor, cluster) = (Actor(rng.next_u64()), Some(*cluster));
     store_identity(disk, Identity { start: last, cluster, segment, first_segment: first, ..Identity::new(member, actor) })?;
@@ -182,19 +213,18 @@ impl<'a, D: Disk> NewLog<'a, D> {
         Ok(NewLog { disk, files: OpenFiles::default(), log, wall_ms: options.wall_ms })
     }
 
-    /// Atomically appends the membership, fences and member records, and marks every partition incomplete.
+    /// Atomically appends the formation, ring state, fences and member records, and marks every partition incomplete.
     fn append_metadata(
         &mut self,
-        changes: &BTreeMap<u32, Vec<u8>>,
+        formed: &Change,
+        ring_state: &RingState,
         fences: &BTreeMap<Actor, (MemberId, Generation)>,
         members: &Members,
     ) -> Result<(), OpenError> {
-        let decoded: Result<Vec<Change>, _> = changes.values().map(|change| rmp_serde::from_slice(change)).collect();
-        let decoded = decoded.map_err(|error| OpenError::Members(error.to_string()))?;
-        let Change::Formed { partitions, .. } =
-            ring::validate_changes(&decoded).map_err(|error| OpenError::Members(error.to_string()))?;
+        let Change::Formed { partitions, .. } = formed;
         let mut batch = BytesMut::new();
-        changes.iter().for_each(|(index, change)| Batch::push(&mut batch, &Record::Membership { index: *index, change }));
+        Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
+        Batch::push(&mut batch, &Record::ring_state(&ring_state.encode()));
         for (actor, (member, below)) in fences {
             Batch::push(&mut batch, &Record::Fence { actor: *actor, member: *member, below: *below });
         }

@@ -71,7 +71,7 @@ fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<CorruptRange> {
     }
 }
 
-/// A digest of the state that replay must restore: entries, clocks, contexts, hints and fences.
+/// A digest of the state that replay must restore: entries, clocks, contexts, hints, fences and the ring state.
 ///
 /// Dots in the partition clock are excluded from contexts, because in-memory contexts are stripped lazily.
 pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
@@ -110,6 +110,9 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
     for (actor, fence) in fences.iter() {
         hasher.write(&actor.0.to_le_bytes());
         hasher.write(&fence.below.0.to_le_bytes());
+    }
+    if let Some(state) = index.ring_state() {
+        hasher.put(&mut state.encode());
     }
     hasher.finish()
 }

@@ -8,6 +8,7 @@ use super::partial::PartialPartition;
 use super::repair_marker::digest;
 use super::scan::{Recovered, ScanBounds, read_log};
 use crate::broken::mutant;
+use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
@@ -19,7 +20,7 @@ use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
-use crate::storage::log::record::{Batch, DedupRecord, Record};
+use crate::storage::log::record::{Batch, DedupRecord, RING_STATE_INDEX, Record};
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::meta::dedup::DedupEntry;
@@ -278,6 +279,11 @@ impl Replay {
             return Ok(());
         }
         match record {
+            Record::Membership { index: RING_STATE_INDEX, change } => {
+                let state = RingState::decode(change).ok_or("its ring state cannot be decoded")?;
+                self.index.as_mut().ok_or("it comes before the membership list")?.set_ring_state(state);
+                Ok(())
+            }
             Record::Membership { change, .. } => {
                 let change = decode_change(change)?;
                 ring::validate_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;

@@ -4,6 +4,7 @@
 //! used. The partition clock, and the deletions it implies, are discarded (mutants `hole_clock`, `hole_fill`).
 
 use crate::broken::mutant;
+use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::MemberId;
 use crate::storage::checkpoint::reader::salvage_global;
@@ -12,7 +13,7 @@ use crate::storage::io::window::Window;
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
-use crate::storage::log::record::{Malformed, Record};
+use crate::storage::log::record::{Malformed, RING_STATE_INDEX, Record};
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
 use crate::storage::meta::members::Members;
@@ -28,6 +29,8 @@ type SalvagedHint = (SegmentInfo, u64, Lsn, Vec<MemberId>);
 pub(in crate::storage) struct Salvaged {
     /// Encoded membership changes by index.
     pub changes: BTreeMap<u32, Vec<u8>>,
+    /// The newest readable ring state, and the LSN at which it was current.
+    pub ring_state: Option<(RingState, Lsn)>,
     /// The segment, offset and LSN of each key's latest readable record.
     pub entries: BTreeMap<(u16, Vec<u8>), (SegmentInfo, u64, Lsn)>,
     /// Each key's latest readable hint.
@@ -66,13 +69,14 @@ impl Salvaged {
             let limit = next.unwrap_or(Lsn(u64::MAX));
             last = salvaged.scan(disk, *info, (last, limit))?;
         }
-        salvage_global(disk, |record| salvaged.apply_from_checkpoint(record));
+        salvage_global(disk, |position, record| salvaged.apply_from_checkpoint(position, record));
         Ok(salvaged)
     }
 
     /// Merges metadata from the checkpoint that may be missing from the log.
-    fn apply_from_checkpoint(&mut self, record: &Record<'_>) {
+    fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) {
         match record {
+            Record::Membership { index: RING_STATE_INDEX, change } => self.offer_ring_state(position, change),
             Record::Membership { index, change } => drop(self.changes.entry(*index).or_insert_with(|| change.to_vec())),
             Record::Fence { actor, member, below } => {
                 let (_, known) = self.fences.entry(*actor).or_insert((*member, *below));
@@ -81,6 +85,12 @@ impl Salvaged {
             Record::Member(logged) => self.members.replay_or_warn(logged),
             _ => {}
         }
+    }
+
+    /// Keeps the newer ring state. The epoch ranks first, because a checkpoint may carry the LSNs of an abandoned log.
+    fn offer_ring_state(&mut self, position: Lsn, encoded: &[u8]) {
+        let offered = RingState::decode(encoded).map(|state| (state, position));
+        self.ring_state = self.ring_state.take().into_iter().chain(offered).max_by_key(|(state, lsn)| (state.config().epoch, *lsn));
     }
 
     /// Tries every aligned offset in a segment for records with an LSN between `last` and `limit`, exclusive. Returns the last LSN
@@ -118,6 +128,7 @@ impl Salvaged {
 
     fn apply(&mut self, record: &Record<'_>, location: (SegmentInfo, u64), position: Lsn) {
         match record {
+            Record::Membership { index: RING_STATE_INDEX, change } => self.offer_ring_state(position, change),
             Record::Membership { index, change } => drop(self.changes.insert(*index, change.to_vec())),
             Record::Entry { partition, key, entry, gone, .. } => {
                 mutant!(HoleClock, self.remember_clock(*partition, entry, gone));

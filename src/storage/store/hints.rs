@@ -157,6 +157,42 @@ impl Store {
         is_delivered
     }
 
+    /// Replaces the target `old` of a key's hint with `new`, in one record that is synced in every mode. Drops the hint if no
+    /// target remains, and does nothing if `old` is not a target. The limits on hint storage do not apply.
+    ///
+    /// # Errors
+    /// `Cold` and `Unreadable`, in which case nothing has changed.
+    pub fn readdress_hint(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        old: MemberId,
+        new: &[MemberId],
+    ) -> Result<(), StoreError> {
+        let hint_key = (partition, Bytes::copy_from_slice(key));
+        let Some(hint) = self.index.hints().get(&hint_key).filter(|hint| hint.targets.contains(&old)).cloned() else {
+            return Ok(());
+        };
+        if new.iter().all(|member| hint.targets.contains(member)) {
+            if !new.contains(&old) {
+                self.mark_hint_delivered(partition, key, old, hint.position);
+            }
+            return Ok(());
+        }
+        let mut targets: Vec<MemberId> = hint.targets.iter().filter(|member| **member != old).chain(new).copied().collect();
+        targets.sort_unstable();
+        targets.dedup();
+        let entry = self.entry_at(hint.location)?;
+        let position = self.write_hint(&hint_key, &entry, pack(&entry), targets, hint.since_ms);
+        self.want_sync(position);
+        Ok(())
+    }
+
+    /// True if any key of the partition has a pending hint.
+    pub fn has_hints_in(&self, partition: PartitionId) -> bool {
+        self.index.hints().in_partition(partition).next().is_some()
+    }
+
     /// A hint's in-memory metadata; `None` if the key has no hint.
     pub fn lost_hint(&self, partition: PartitionId, key: &Bytes) -> Option<LostHint> {
         let hint = self.index.hints().get(&(partition, key.clone()))?;

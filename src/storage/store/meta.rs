@@ -29,11 +29,42 @@ impl Store {
         partner: Option<(MemberId, bool)>,
         others: &[MemberId],
     ) -> (Lsn, CompletenessProgress) {
+        self.record_pull(partition, partner, others.len() + 1, others)
+    }
+
+    /// Like [`Store::record_exchange`], for a member that need not be one of the partition's `owners` yet. It becomes complete after
+    /// pulls from N − W + 1 complete members of the current `sources`, or doubtfully after pulls from all of them.
+    pub fn record_pull_from(
+        &mut self,
+        partition: PartitionId,
+        partner: Option<(MemberId, bool)>,
+        owners: usize,
+        sources: &[MemberId],
+    ) -> CompletenessProgress {
+        self.record_pull(partition, partner, owners, sources).1
+    }
+
+    /// Marks a partition incomplete and forgets its earlier pulls. Keeps its data and hints, and works while it is unloaded.
+    pub fn mark_incomplete(&mut self, partition: PartitionId) {
+        let lost = ReplicaCompleteness::lost();
+        if *self.completeness(partition) != lost {
+            self.append_completeness(partition, &lost);
+            self.index.partition_mut(partition).set_completeness(lost);
+        }
+    }
+
+    fn record_pull(
+        &mut self,
+        partition: PartitionId,
+        partner: Option<(MemberId, bool)>,
+        owners: usize,
+        sources: &[MemberId],
+    ) -> (Lsn, CompletenessProgress) {
         let mut completeness = self.completeness(partition).clone();
-        if let Some((partner, is_complete)) = partner.filter(|(partner, _)| others.contains(partner)) {
+        if let Some((partner, is_complete)) = partner.filter(|(partner, _)| sources.contains(partner)) {
             completeness.note(partner, is_complete);
         }
-        let progress = completeness.evaluate(others);
+        let progress = completeness.evaluate(owners, sources);
         if matches!(progress, CompletenessProgress::Restored | CompletenessProgress::Doubtful) {
             completeness = ReplicaCompleteness::Complete;
         }

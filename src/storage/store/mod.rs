@@ -10,6 +10,7 @@ mod meta;
 pub(super) mod open;
 pub(super) mod read;
 mod repair;
+mod ring;
 mod space;
 #[cfg(test)]
 mod testing;
@@ -18,7 +19,7 @@ mod unload;
 use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::message::{Lsn, SyncMode};
-use crate::ring::{Change, MemberId, PartitionId};
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::cache::Cache;
 use crate::storage::cache::budget::Budget;
 use crate::storage::checkpoint::schedule::Checkpoints;
@@ -203,26 +204,9 @@ impl Store {
         self.flush.mode()
     }
 
-    /// The membership list; empty until the cluster is formed.
-    pub fn membership(&self) -> &[Change] {
-        self.index.membership()
-    }
-
     /// Moves the recovered dedup records, oldest first, out of the store for the coordinator.
     pub fn take_dedup_entries(&mut self) -> Vec<DedupEntry> {
         std::mem::take(&mut self.dedup)
-    }
-
-    /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
-    pub fn append_membership(&mut self, change: &Change) -> Lsn {
-        assert!(self.index.membership().is_empty(), "a peer is formed once");
-        let bytes = rmp_serde::to_vec(change).expect("a membership change always serializes");
-        let (position, _) = self.append(&Record::Membership { index: 0, change: &bytes });
-        self.want_sync(position);
-        let Change::Formed { cluster, .. } = change;
-        self.identity.schedule_cluster(*cluster, position);
-        self.index.apply_membership(change.clone());
-        position
     }
 
     /// Every dot that has been seen in a partition.

@@ -1,6 +1,7 @@
 //! Rewrites unreadable records and logs repaired ranges.
 
 use super::Store;
+use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::log::corrupt_range::ScanSegment;
@@ -122,8 +123,11 @@ impl Store {
         digest(&self.index, &self.fences)
     }
 
-    /// Logs the current clocks, completeness states, fences and member records.
+    /// Logs the current ring state, clocks, completeness states, fences and member records.
     fn append_metadata(&mut self) {
+        if let Some(encoded) = self.ring_state().map(RingState::encode) {
+            self.append(&Record::ring_state(&encoded));
+        }
         for partition in (0..self.index.partitions().len()).map(|index| PartitionId(index as u16)) {
             let state = self.index.partition(partition);
             let (clock, completeness) = (encode_dots(state.clock()), state.completeness().clone());

@@ -1,0 +1,91 @@
+//! The cluster's formation, the ring state, and the sizes from which ring changes are planned.
+
+use super::Store;
+use crate::membership::{PartitionUsage, Resources, RingState};
+use crate::message::Lsn;
+use crate::ring::{Change, PartitionId};
+use crate::storage::codec::encode_change;
+use crate::storage::log::record::{Batch, Record};
+use crate::storage::meta::completeness::ReplicaCompleteness;
+use bytes::BytesMut;
+
+impl Store {
+    /// The membership list; empty until the cluster is formed.
+    pub fn membership(&self) -> &[Change] {
+        self.index.membership()
+    }
+
+    /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
+    pub fn append_membership(&mut self, change: &Change) -> Lsn {
+        self.form(change, &Record::Membership { index: 0, change: &encode_change(change) })
+    }
+
+    /// Atomically logs a running cluster's formation and ring state. Unless this member is a founder, the same record marks every
+    /// partition incomplete, so that no crash leaves an empty replica that counts towards reads. Panics if already formed.
+    pub fn join_cluster(&mut self, formed: &Change, state: &RingState) -> Lsn {
+        let Change::Formed { partitions, founders, .. } = formed;
+        let is_founder = founders.iter().any(|founder| founder.member == self.member());
+        let incomplete = if is_founder { 0 } else { *partitions };
+        let mut batch = BytesMut::new();
+        Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
+        Batch::push(&mut batch, &Record::ring_state(&state.encode()));
+        for partition in 0..incomplete {
+            Batch::push(&mut batch, &Record::Standing { partition, epoch: 0, incomplete: true, compared: &[] });
+        }
+        let position = self.form(formed, &Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
+        self.index.set_ring_state(state.clone());
+        for partition in 0..incomplete {
+            self.index.partition_mut(PartitionId(partition)).set_completeness(ReplicaCompleteness::lost());
+        }
+        position
+    }
+
+    /// Logs `record`, which contains the formation, and creates the partitions.
+    fn form(&mut self, formed: &Change, record: &Record<'_>) -> Lsn {
+        assert!(self.index.membership().is_empty(), "a peer is formed once");
+        let (position, _) = self.append(record);
+        self.want_sync(position);
+        let Change::Formed { cluster, .. } = formed;
+        self.identity.schedule_cluster(*cluster, position);
+        self.index.apply_membership(formed.clone());
+        position
+    }
+
+    /// The newest ring state. `None` until the store has voted, joined a running cluster, or been rebuilt.
+    pub fn ring_state(&self) -> Option<&RingState> {
+        self.index.ring_state()
+    }
+
+    /// Replaces the ring state, and requests a sync in every mode. The first call moves the data directory to format 2. Panics if
+    /// the store is not formed.
+    pub fn set_ring_state(&mut self, state: &RingState) -> Lsn {
+        assert!(!self.index.membership().is_empty(), "a ring state follows the formation");
+        let (position, _) = self.append(&Record::ring_state(&state.encode()));
+        self.want_sync(position);
+        self.index.set_ring_state(state.clone());
+        position
+    }
+
+    /// True if the partition has any key, context or clock here. Hints do not count.
+    pub fn has_replica(&self, partition: PartitionId) -> bool {
+        let state = self.index.partition(partition);
+        !state.clock().is_empty() || !state.contexts().is_empty() || state.summary().count > 0
+    }
+
+    /// The size of a replica, loaded or not. Hints do not count.
+    pub fn partition_usage(&self, partition: PartitionId) -> PartitionUsage {
+        let state = self.index.partition(partition);
+        PartitionUsage {
+            partition: partition.0,
+            keys: state.summary().count,
+            disk_bytes: state.record_bytes(),
+            memory_bytes: (state.bytes() + self.index.expiry_bytes_of(partition)) as u64,
+            is_complete: state.is_complete(),
+        }
+    }
+
+    /// The remaining capacity, as of the last memory accounting pass and disk measurement.
+    pub fn resources(&self) -> Resources {
+        Resources { memory_free: self.budget.free_bytes() as u64, disk_free: self.space.available(&self.log) }
+    }
+}
