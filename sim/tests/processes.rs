@@ -2,6 +2,7 @@
 
 mod chaos;
 mod partition;
+mod ring_changes;
 mod soak;
 
 use tokio::sync::Mutex;

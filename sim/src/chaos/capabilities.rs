@@ -24,6 +24,12 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
+    /// For a run whose faults need no host support.
+    pub(super) fn none() -> Capabilities {
+        let reason = || "not probed".to_string();
+        Capabilities { disks: Err(reason()), tracing: Err(reason()), faketime: Err(reason()), namespaces: Err(reason()) }
+    }
+
     /// Probes every capability. `dir` must exist and is used as scratch space.
     pub async fn probe(dir: &Path) -> Capabilities {
         let (disks, tracing, faketime) = (disks(dir).await, tracing().await, faketime().await);

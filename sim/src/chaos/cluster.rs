@@ -84,6 +84,11 @@ impl Cluster {
     /// # Errors
     /// Describes the step that failed.
     pub async fn form(program: &Program, config: ClusterConfig) -> Result<Cluster, String> {
+        Cluster::form_first(program, config, config.peers).await
+    }
+
+    /// Like `form`, but only the first `founders` peers become members. The others stand by.
+    pub(super) async fn form_first(program: &Program, config: ClusterConfig, founders: usize) -> Result<Cluster, String> {
         let dir = TempDir::new(&program.temp_root).map_err(|error| format!("cannot create the cluster directory: {error}"))?;
         let link_faults = LinkFaults::default();
         let network = if config.in_namespaces { Some(Namespaces::open(config.peers).await?) } else { None };
@@ -137,7 +142,7 @@ impl Cluster {
         let child = program
             .command()
             .arg("form")
-            .args(advertised.iter())
+            .args(&advertised[..founders])
             .args(["--replicas", &config.replicas.to_string(), "--partitions", &config.partitions.to_string()])
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -150,7 +155,7 @@ impl Cluster {
             let stderr = child.wait_with_output().map(|output| String::from_utf8_lossy(&output.stderr).into_owned());
             return Err(format!("henge form failed: {}", stderr.unwrap_or_default().trim()));
         }
-        cluster.wait_for_links().await?;
+        cluster.wait_for_links_of_first(founders).await?;
         Ok(cluster)
     }
 
@@ -371,6 +376,12 @@ impl Cluster {
         self.peers[index].process = None;
     }
 
+    /// Kills a peer and deletes its data directory.
+    pub(super) fn wipe(&mut self, index: usize) -> Result<(), String> {
+        self.kill(index);
+        std::fs::remove_dir_all(self.data(index)).map_err(|error| format!("cannot remove a data directory: {error}"))
+    }
+
     /// Pauses a peer with SIGSTOP.
     pub fn pause(&mut self, index: usize) {
         self.signal(index, Signal::STOP);
@@ -399,9 +410,13 @@ impl Cluster {
     /// # Errors
     /// The wait times out.
     pub async fn wait_for_links(&self) -> Result<(), String> {
-        let others = self.len() - 1;
+        self.wait_for_links_of_first(self.len()).await
+    }
+
+    async fn wait_for_links_of_first(&self, members: usize) -> Result<(), String> {
+        let others = members - 1;
         wait_until("links between all peers", async || {
-            for index in 0..self.len() {
+            for index in 0..members {
                 let status = self.status(index).await?;
                 (status.links.iter().filter(|link| link.up).count() == others).then_some(())?;
             }

@@ -1,4 +1,4 @@
-//! Counter workload: one client per peer increments a shared counter during a network partition.
+//! Counter workload: each client increments a shared counter during faults.
 //!
 //! Each client adds to its own bit field, so the total shows how many of each client's increments were applied. It must
 //! include all acknowledged increments, may include those with an unknown outcome, and must include no others.
@@ -15,6 +15,8 @@ pub(super) const KEY: Bytes = Bytes::from_static(b"counter");
 const IN_FLIGHT: u64 = 8;
 /// Bits per client; enough that no field overflows.
 const BITS_PER_CLIENT: u32 = 12;
+/// The most increments that a client may issue.
+pub(super) const INCREMENTS_MAX: usize = (1 << BITS_PER_CLIENT) - 1;
 
 /// Increment counts by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

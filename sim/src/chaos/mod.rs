@@ -11,6 +11,7 @@
 //! | `keeper` | process that holds a namespace open |
 //! | `disks`, `capabilities` | power-loss and disk-full faults; host capability probes |
 //! | `nemesis` | nemesis run: rounds of workload, faults, healing and checking |
+//! | `ring` | ring changes under faults |
 //! | `soak` | sustained load with rolling restarts, checked for resource leaks |
 //! | `partition` | network partition scenario with writes on both sides |
 //! | `partition_plan` | partition shapes and per-key operations for `partition` |
@@ -29,6 +30,7 @@ mod process;
 pub mod program;
 pub mod proxy;
 pub mod recorder;
+pub mod ring;
 pub mod soak;
 mod temp_dir;
 

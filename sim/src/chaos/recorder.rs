@@ -39,6 +39,8 @@ pub struct Recorded {
     pub fallback_writes: u64,
     /// A disk fault was injected, so storage errors are allowed.
     pub may_fail_storage: bool,
+    /// The ring is changing, so a key's owners are unknown and a peer may belong to no cluster.
+    pub is_ring_changing: bool,
     /// Reads issued, including failed ones.
     pub reads_issued: u64,
     next_value: u64,
@@ -90,6 +92,18 @@ pub struct Recorder {
     shared_history: SharedHistory,
 }
 
+impl Recorded {
+    /// Records a violation for a failure that the injected faults cannot explain.
+    fn check_failure(&mut self, failure: &Failure) {
+        match failure.kind {
+            FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Overloaded => {}
+            FailureKind::Storage if self.may_fail_storage => {}
+            FailureKind::NotFormed if self.is_ring_changing => {}
+            kind => self.violations.push(Violation::new("i", format!("refused as {kind:?}: {}", failure.message))),
+        }
+    }
+}
+
 impl SharedHistory {
     /// An empty history for a cluster with this ring.
     pub fn new(ring: Arc<RingTable>) -> SharedHistory {
@@ -103,6 +117,11 @@ impl SharedHistory {
         let next = Recorded { dots, next_value, ..Recorded::default() };
         drop(recorded);
         SharedHistory { inner: Arc::new(Mutex::new(next)), started_at: self.started_at, ring: self.ring.clone() }
+    }
+
+    /// A handle to the same history, after the ring has changed.
+    pub fn with_ring(&self, ring: Arc<RingTable>) -> SharedHistory {
+        SharedHistory { ring, ..self.clone() }
     }
 
     /// Formats the history with one operation per line, sorted by key.
@@ -195,10 +214,11 @@ impl SharedHistory {
     fn on_written(&self, id: WriteId, receipt: &Receipt, may_be_retried: bool) -> Context {
         let (now, owners, replicas) = (self.now(), self.owners(self.lock().history.write(id).key), self.replicas());
         let mut recorded = self.lock();
-        let Recorded { history, dots, violations, fallback_writes, .. } = &mut *recorded;
+        let Recorded { history, dots, violations, fallback_writes, is_ring_changing, .. } = &mut *recorded;
         let key = history.write(id).key;
         let partition = self.partition(key);
         let acked: BTreeSet<MemberId> = receipt.acks.iter().map(|ack| ack.member).collect();
+        let owners = if *is_ring_changing { claimed_owners(receipt) } else { owners };
         let ackers = Participants { owners: &owners, acked: &acked, stood_in: &receipt.stood_in };
         violations.extend(check_acks(history.write(id), replicas / 2 + 1, &ackers));
         *fallback_writes += u64::from(!receipt.stood_in.is_empty());
@@ -207,7 +227,11 @@ impl SharedHistory {
         let covered = dots.values(partition, &receipt.covered);
         let write = history.write_mut(id);
         // Only owners count towards quorum intersection.
-        let w = (replicas / 2 + 1).min(acked.intersection(&owners).count());
+        let w = match *is_ring_changing {
+            // The acks may span two layouts, and a fallback node may have counted in each.
+            true => (replicas / 2 + 1).saturating_sub(receipt.stood_in.len()),
+            false => (replicas / 2 + 1).min(acked.intersection(&owners).count()),
+        };
         write.outcome = Outcome::Acked { at: now, w };
         write.until = now;
         // The oracle cannot trace unknown dots, so the write is then allowed to have superseded any value present.
@@ -222,8 +246,7 @@ impl SharedHistory {
         let mut recorded = self.lock();
         let outcome = if failure.kind == FailureKind::Unknown { Outcome::Unknown } else { Outcome::Refused };
         recorded.history.write_mut(id).outcome = outcome;
-        let may_fail = recorded.may_fail_storage;
-        recorded.violations.extend(unexpected_failure(failure, may_fail));
+        recorded.check_failure(failure);
     }
 
     fn on_read(&self, mut read: Read, reply: Reply) -> Option<ReadResult> {
@@ -234,9 +257,7 @@ impl SharedHistory {
             }
             Reply::Missing(missing) => (Values::new(), missing.context, missing.answered, true, Default::default()),
             Reply::Failed(failure) => {
-                let mut recorded = self.lock();
-                let may_fail = recorded.may_fail_storage;
-                recorded.violations.extend(unexpected_failure(&failure, may_fail));
+                self.lock().check_failure(&failure);
                 return None;
             }
             other => {
@@ -417,11 +438,11 @@ fn record_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, 
     values.into_iter().zip(issued).filter_map(note).collect()
 }
 
-/// Reports a failure that the injected network or disk faults cannot explain.
-fn unexpected_failure(failure: &Failure, may_fail_storage: bool) -> Option<Violation> {
-    let is_expected = matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Overloaded)
-        || (may_fail_storage && failure.kind == FailureKind::Storage);
-    (!is_expected).then(|| Violation::new("i", format!("refused as {:?}: {}", failure.kind, failure.message)))
+/// The members that a receipt treats as owners.
+fn claimed_owners(receipt: &Receipt) -> BTreeSet<MemberId> {
+    let is_owner = |member: &MemberId| receipt.stood_in.iter().all(|fallback| fallback.member != *member);
+    let hint_targets = receipt.stood_in.iter().flat_map(|fallback| fallback.owed.iter().copied());
+    receipt.acks.iter().map(|ack| ack.member).filter(is_owner).chain(hint_targets).collect()
 }
 
 fn values_of(found: &Found) -> Values {

@@ -1,6 +1,6 @@
 //! The commands that test real processes: `chaos` and `soak`.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use henge::limits::SYNC_INTERVAL_MS_MAX;
 use henge::message::SyncMode;
 use sim::chaos::capabilities::{namespaces, reexec_in_user_namespace};
@@ -10,7 +10,7 @@ use sim::chaos::nemesis::{self, NETWORKS, Network, Summary};
 use sim::chaos::partition;
 use sim::chaos::partition_plan::Cut;
 use sim::chaos::program::Program;
-use sim::chaos::soak;
+use sim::chaos::{ring, soak};
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,17 +19,17 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// Arguments of `chaos`.
 #[derive(Args)]
 pub struct ChaosArguments {
-    /// Scenario: storm (a nemesis run: rounds of mixed faults under client load) or halves (two of five peers are partitioned away,
-    /// both sides keep serving, then the partition heals)
-    #[arg(long, value_parser = ["storm", "halves"], default_value = "storm")]
+    /// Scenario: storm (a nemesis run: rounds of mixed faults under client load), halves (two of five peers are partitioned away,
+    /// both sides keep serving, then the partition heals) or ring (peers join and leave under faults and client load)
+    #[arg(long, value_parser = ["storm", "halves", "ring"], default_value = "storm")]
     scenario: String,
-    /// storm: duration
+    /// storm, ring: duration
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
     /// storm: kinds of faults [default: all that the machine allows]
     #[arg(long, value_delimiter = ',', value_parser = Kind::named)]
     faults: Vec<Kind>,
-    /// storm: seed of the fault schedule [default: random]
+    /// storm, ring: seed of the fault schedule [default: random]
     #[arg(long)]
     seed: Option<u64>,
     /// storm: number of peers
@@ -38,7 +38,7 @@ pub struct ChaosArguments {
     /// storm: replicas of each key
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     replicas: u8,
-    /// storm: number of partitions
+    /// storm, ring: number of partitions
     #[arg(long, default_value_t = 32)]
     partitions: u16,
     /// storm: WAL sync mode: always, interval:MS, never
@@ -47,15 +47,18 @@ pub struct ChaosArguments {
     /// Network between the peers: namespaces (a cut drops packets), proxy (a cut stalls traffic), auto (namespaces if available)
     #[arg(long, default_value = "auto", value_parser = network)]
     network: Network,
-    /// storm: the last line on stdout is one JSON object
+    /// storm, ring: the last line on stdout is one JSON object
     #[arg(long)]
     json: bool,
-    /// storm: print the actions of each round
+    /// storm, ring: print the actions of each round
     #[arg(long)]
     verbose: bool,
-    /// storm: inject a bug that the run must detect: lying-sync (syncs are skipped), or a mutant from src/broken.rs
+    /// storm, ring: inject a bug that the run must detect: lying-sync (storm: syncs are skipped), or a mutant from src/broken.rs
     #[arg(long)]
     control: Option<String>,
+    /// ring: kinds of changes [default: all]
+    #[arg(long, value_delimiter = ',')]
+    changes: Vec<ring::Change>,
     /// halves: kinds of cuts: halves, one-way, partial
     #[arg(long, value_delimiter = ',', value_parser = cut, default_value = "halves,one-way,partial")]
     cut: Vec<Cut>,
@@ -102,6 +105,7 @@ pub fn chaos(arguments: ChaosArguments) -> ExitCode {
         }
         match arguments.scenario.as_str() {
             "halves" => run_partition(&arguments, &program),
+            "ring" => run_ring_changes(&arguments, &program),
             _ => run_nemesis(&arguments, program),
         }
     });
@@ -149,7 +153,24 @@ fn runtime() -> Result<tokio::runtime::Runtime, String> {
         .map_err(|error| format!("cannot start the async runtime: {error}"))
 }
 
-/// Returns true if there were no violations or, with `--control`, if the bug was detected.
+fn random_seed() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64 % 1_000_000)
+}
+
+fn run_ring_changes(arguments: &ChaosArguments, program: &Program) -> Result<bool, String> {
+    if arguments.network == Network::Namespaces {
+        return Err("the ring scenario cuts links in proxies only; omit --network".to_string());
+    }
+    let options = ring::Options {
+        changes: if arguments.changes.is_empty() { ring::Change::value_variants().to_vec() } else { arguments.changes.clone() },
+        partitions: arguments.partitions,
+        time: Duration::from_secs_f64(arguments.minutes.max(0.0) * 60.0),
+        seed: arguments.seed.unwrap_or_else(random_seed),
+    };
+    eprintln!("seed {}", options.seed);
+    run_and_report(arguments, ring::run(program, &options, |summary| show_progress(summary, arguments.verbose)))
+}
+
 fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, String> {
     let skips_syncs = arguments.control.as_deref() == Some("lying-sync");
     let program = if skips_syncs { program.with_noop_syncs() } else { program };
@@ -159,7 +180,6 @@ fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, Str
         [] => &all,
         some => some,
     };
-    let random_seed = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64 % 1_000_000);
     let (peers, replicas, partitions) = (usize::from(arguments.peers), arguments.replicas, arguments.partitions);
     let options = nemesis::Options {
         config: ClusterConfig { peers, replicas, partitions, sync: arguments.sync, ..ClusterConfig::default() },
@@ -170,10 +190,15 @@ fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, Str
         network: arguments.network,
     };
     eprintln!("seed {}", options.seed);
+    run_and_report(arguments, nemesis::run(&program, &options, |summary| show_progress(summary, arguments.verbose)))
+}
+
+/// Returns true if there were no violations or, with `--control`, if the bug was detected.
+fn run_and_report(arguments: &ChaosArguments, run: impl Future<Output = Summary>) -> Result<bool, String> {
     let summary = runtime()?.block_on(async {
         // In both branches, dropping the cluster stops everything that it started.
         tokio::select! {
-            summary = nemesis::run(&program, &options, |summary| show_progress(summary, arguments.verbose)) => Ok(summary),
+            summary = run => Ok(summary),
             _ = tokio::signal::ctrl_c() => Err("interrupted".to_string()),
         }
     })?;

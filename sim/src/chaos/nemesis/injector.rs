@@ -41,7 +41,12 @@ pub struct Injector<'a> {
 const INJECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Injector<'_> {
-    fn count(&mut self, fault: &'static str) {
+    /// The peers that are in the history's ring.
+    pub fn members(&self) -> Vec<usize> {
+        (0..self.cluster.len()).filter(|peer| self.shared_history.member(&name(*peer)).is_some()).collect()
+    }
+
+    pub(in crate::chaos) fn count(&mut self, fault: &'static str) {
         *self.counts.entry(fault).or_default() += 1;
     }
 
@@ -115,7 +120,7 @@ impl Injector<'_> {
             Kind::Fsync => self.fail_sync(peer).await,
             Kind::SlowDisk => self.slow_disks(peer).await,
             Kind::Full => self.fill(peer).await,
-            Kind::Wipe => self.wipe(peer).await,
+            Kind::Wipe => self.wipe(peer, (peer + 1) % self.cluster.len()).await,
             Kind::StaleRestore => self.restore_stale_copy(peer).await,
             Kind::Clock => self.change_clock(peer).await,
             // These have their own `Step` variants.
@@ -292,14 +297,13 @@ impl Injector<'_> {
         if self.cluster.is_running(peer) { Ok(()) } else { self.start(peer).await }
     }
 
-    /// Deletes a peer's data directory and replaces the member.
-    async fn wipe(&mut self, peer: usize) -> Result<(), String> {
+    /// Deletes a peer's data directory and replaces the member, with the membership known to peer `from`.
+    pub(in crate::chaos) async fn wipe(&mut self, peer: usize, from: usize) -> Result<(), String> {
         self.cluster.clear_faults().await?;
         self.allowances.disks_lost = true;
-        self.cluster.kill(peer);
-        std::fs::remove_dir_all(self.cluster.data(peer)).map_err(|error| format!("cannot remove a data directory: {error}"))?;
+        self.cluster.wipe(peer)?;
         self.count(Kind::Wipe.name());
-        let from = self.cluster.client_address((peer + 1) % self.cluster.len()).to_string();
+        let from = self.cluster.client_address(from).to_string();
         let replace = Launch::Replace { member: name(peer), from };
         let started = self.cluster.start_with(self.program, peer, &replace).await;
         started.map_err(|error| format!("cannot replace {}: {error}", name(peer)))

@@ -283,16 +283,7 @@ async fn run_round(
     // Heal before stopping the workload, so that requests overlap the recovery.
     let cleared = injector.cluster.clear_faults().await;
     running.stop().await;
-    {
-        let recorded = injector.shared_history.lock();
-        let issued = &recorded.history.writes()[writes..];
-        let count = |predicate: fn(&Write) -> bool| issued.iter().filter(|write| predicate(write)).count() as u64;
-        summary.issued += issued.len() as u64;
-        summary.acked += count(Write::is_acked);
-        summary.unknown += count(|write| write.outcome == Outcome::Unknown);
-        summary.reads_issued += recorded.reads_issued - reads_issued;
-        summary.reads_answered += (recorded.history.reads().len() - reads) as u64;
-    }
+    summary.count_requests(&injector.shared_history, (writes, reads, reads_issued));
     executed.and(cleared)?;
     let healed = Instant::now();
     let mut rng = SimRng::new(seed, 1_000 + round);
@@ -316,7 +307,7 @@ async fn run_round(
 }
 
 /// Truncates each oracle's violations, since one lost write shows up in many reads.
-fn truncate_violations(violations: &[Violation]) -> Vec<String> {
+pub(super) fn truncate_violations(violations: &[Violation]) -> Vec<String> {
     let oracles: BTreeSet<&str> = violations.iter().map(|violation| violation.oracle).collect();
     let mut lines = Vec::new();
     for oracle in oracles {
@@ -331,6 +322,18 @@ fn truncate_violations(violations: &[Violation]) -> Vec<String> {
 }
 
 impl Summary {
+    /// Adds a history's requests, except for the given numbers of earlier ones.
+    pub(super) fn count_requests(&mut self, shared_history: &SharedHistory, (writes, reads, reads_issued): (usize, usize, u64)) {
+        let recorded = shared_history.lock();
+        let issued = &recorded.history.writes()[writes..];
+        let count = |predicate: fn(&Write) -> bool| issued.iter().filter(|write| predicate(write)).count() as u64;
+        self.issued += issued.len() as u64;
+        self.acked += count(Write::is_acked);
+        self.unknown += count(|write| write.outcome == Outcome::Unknown);
+        self.reads_issued += recorded.reads_issued - reads_issued;
+        self.reads_answered += (recorded.history.reads().len() - reads) as u64;
+    }
+
     /// Fraction of the requests issued during faults that succeeded.
     pub fn success_rate(&self) -> f64 {
         (self.acked + self.reads_answered) as f64 / (self.issued + self.reads_issued).max(1) as f64

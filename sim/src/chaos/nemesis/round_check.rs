@@ -6,7 +6,7 @@ use crate::chaos::checker::{FinalState, check_history_with, check_listing};
 use crate::chaos::cluster::name;
 use crate::chaos::partition::{HEALTHY_DEADLINE_MS, convergence_blocker, for_each, with_retries};
 use crate::chaos::recorder::Recorder;
-use crate::chaos::wait_until;
+use crate::chaos::{counter, wait_until};
 use crate::history::{KeyId, Values};
 use crate::oracle::Violation;
 use crate::rng::SimRng;
@@ -61,7 +61,7 @@ pub async fn check_round(
             break;
         }
     }
-    let reader = &workload.recorders[rng.below(injector.cluster.len() as u64) as usize];
+    let reader = &workload.recorders[*rng.pick(&injector.members())];
     for (key, live) in read_all_copies(reader, keys).await? {
         final_state.record(format!("{} with R=All", name(reader.peer)), key, live);
     }
@@ -75,9 +75,10 @@ pub async fn check_round(
     violations.extend(injector.shared_history.lock().violations.iter().cloned());
     let live: FinalValues = final_state.states.iter().filter_map(|(key, states)| Some((*key, states.first()?.1.clone()))).collect();
     violations.extend(check_settled_keys(reader, settled, rng).await?);
-    let listing = with_retries(|| reader.list(HEALTHY_DEADLINE_MS))
+    let mut listing = with_retries(|| reader.list(HEALTHY_DEADLINE_MS))
         .await
         .ok_or_else(|| format!("cannot scan through {}", name(reader.peer)))?;
+    listing.retain(|key| *key != counter::KEY);
     let mut all = FinalState::default();
     for (key, live) in settled.iter().chain(&live) {
         all.record(String::new(), *key, live.clone());
@@ -93,7 +94,7 @@ async fn wait_for_convergence(injector: &Injector<'_>) -> Result<String, String>
     let mut blocker = String::new();
     let (mut next_reset, mut pause) = (healed + FIRST_RESET_DELAY, FIRST_RESET_DELAY);
     let converged = wait_until("all hints to be delivered and all peers to be in sync after healing", async || {
-        for peer in 0..count {
+        for peer in injector.members() {
             let Some(status) = injector.cluster.status(peer).await else {
                 blocker = format!("{} does not respond to status requests", name(peer));
                 return None;
