@@ -1,0 +1,178 @@
+"""A cluster of real processes on loopback, for the scripts in this directory. Needs Linux."""
+
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[2]
+# Long enough to catch only hangs.
+TIMEOUT_S = 600
+# Peers must not inherit settings from the shell.
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("HENGE_")}
+
+
+def require(condition: object, failure: str) -> None:
+    if not condition:
+        sys.exit(f"FAILED: {failure}")
+
+
+def wait_until(description: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        require(time.monotonic() < deadline, f"timed out waiting for {description}")
+        time.sleep(0.05)
+
+
+def from_environment(variable: str) -> Path | None:
+    """The program that an environment variable names, if it is set."""
+    if not (path := os.environ.get(variable)):
+        return None
+    require(os.path.isfile(path) and os.access(path, os.X_OK), f"{variable}: {path} is not a program")
+    return Path(path).resolve()
+
+
+def build(*target: str, source: Path = ROOT) -> Path:
+    """Builds one cargo target in release mode, and returns its executable."""
+    command = ["cargo", "build", "--release", "--locked", "--message-format", "json-render-diagnostics", *target]
+    output = subprocess.check_output(command, cwd=source, text=True)
+    return [Path(path) for line in output.splitlines() if (path := json.loads(line).get("executable"))][-1]
+
+
+def free_ports() -> Iterator[int]:
+    """Ports below the ephemeral range, where no outgoing connection can take one while its peer restarts."""
+    for port in range(10_000 + os.getpid() % 200 * 20, 15_000):
+        try:
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            continue
+        yield port
+
+
+class Peer:
+    def __init__(self, directory: Path, port: int, flags: Sequence[str]) -> None:
+        self.name = directory.name
+        self.directory = directory
+        self.log = directory.with_suffix(".log")
+        self.address = f"127.0.0.1:{port}"
+        self.flags = flags
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def try_start(self, program: Path) -> bool:
+        """Returns True once the peer listens, or False if it exits first."""
+        command = [str(program), "serve", "--stop-at-eof", "--dir", str(self.directory), "--listen", self.address, *self.flags]
+        with self.log.open("ab") as log:
+            offset = log.tell()
+            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=ENVIRONMENT)
+        wait_until(f"{self.name} to start", lambda: self.has_exited() or b" ready " in self.log.read_bytes()[offset:])
+        return not self.has_exited()
+
+    def start(self, program: Path) -> None:
+        require(self.try_start(program), f"{self.name} did not start: {self.last_log_line()}")
+
+    def stop(self) -> None:
+        if self.process:
+            self.process.terminate()
+            require(self.process.wait(TIMEOUT_S) == 0, f"{self.name} did not stop cleanly: {self.last_log_line()}")
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def has_exited(self) -> bool:
+        return self.process is None or self.process.poll() is not None
+
+    def last_log_line(self) -> str:
+        return self.log.read_text().strip().rpartition("\n")[2]
+
+    def peak_memory(self) -> int:
+        """The kernel's high-water mark of resident bytes; 0 after the process has exited."""
+        if self.process is None or self.has_exited():
+            return 0
+        lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
+        return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith("VmHWM:"))
+
+    def disk_bytes(self) -> int:
+        total = 0
+        for path in self.directory.rglob("*"):
+            # Compaction deletes files during the walk.
+            with suppress(FileNotFoundError):
+                total += path.stat().st_blocks * 512
+        return total
+
+
+class Cluster:
+    def __init__(self, program: Path, directory: Path, flags: Sequence[str]) -> None:
+        self.program = program
+        self.directory = directory
+        self.flags = flags
+        self.ports = free_ports()
+        self.started: list[Peer] = []
+        self.members: list[Peer] = []
+
+    def start_peers(self, count: int, program: Path | None = None) -> list[Peer]:
+        """Starts peers that stand by."""
+        for _ in range(count):
+            self.started.append(Peer(self.directory / f"peer-{len(self.started) + 1}", next(self.ports), self.flags))
+            self.started[-1].start(program or self.program)
+        return self.started[-count:]
+
+    def addresses(self) -> str:
+        return ",".join(peer.address for peer in self.members)
+
+    def attempt(self, *arguments: str, program: Path | None = None) -> subprocess.CompletedProcess[str]:
+        command = [str(program or self.program), "--json", "--peer", self.addresses(), *arguments]
+        return subprocess.run(command, input="", capture_output=True, text=True, env=ENVIRONMENT, timeout=TIMEOUT_S, check=False)
+
+    def run(self, *arguments: str, program: Path | None = None) -> list[Any]:
+        """Runs a command that must succeed, and returns its JSON lines."""
+        result = self.attempt(*arguments, program=program)
+        require(result.returncode == 0, f"henge {' '.join(arguments)}: {result.stderr}{result.stdout[-1000:]}")
+        return [json.loads(line) for line in result.stdout.splitlines()]
+
+    def statuses(self) -> list[Any]:
+        """The status of each member that responds."""
+        return [status for status in map(json.loads, self.attempt("status").stdout.splitlines()) if "links" in status]
+
+    def is_healthy(self) -> bool:
+        statuses = self.statuses()
+        return len(statuses) == len(self.members) and all(
+            sum(link["up"] and link.get("state") == "alive" for link in status["links"]) == len(statuses) - 1 for status in statuses
+        )
+
+    def form(self, count: int, program: Path | None = None) -> None:
+        self.members = self.start_peers(count, program)
+        self.run("form", *(peer.address for peer in self.members), program=program)
+        wait_until("links between all members", self.is_healthy)
+
+    def join(self, joiners: list[Peer]) -> None:
+        self.run("cluster", "join", *(peer.address for peer in joiners), "--yes", "--wait")
+        self.members = self.members + joiners
+
+    def leave(self, leavers: list[Peer]) -> None:
+        self.members = [peer for peer in self.members if peer not in leavers]
+        self.run("cluster", "leave", *(peer.name for peer in leavers), "--yes", "--wait")
+
+
+@contextmanager
+def temporary_cluster(program: Path, flags: Sequence[str] = ()) -> Iterator[Cluster]:
+    """An empty cluster under $TMPDIR. Its processes always end; its files are kept after an error."""
+    cluster = Cluster(program, Path(tempfile.mkdtemp(prefix="henge-ring-")), flags)
+    try:
+        yield cluster
+    except BaseException:
+        print(f"logs and data are kept in {cluster.directory}", file=sys.stderr)
+        raise
+    finally:
+        for peer in cluster.started:
+            peer.kill()
+    shutil.rmtree(cluster.directory)
