@@ -73,17 +73,23 @@ impl Identity {
     }
 }
 
-/// The identity of an open store, and its next update.
+/// The identity of an open store, and its pending updates.
+///
+/// Only one write is in flight at a time: two could tear both slots. Each builds on the result of the one before.
 #[derive(Debug)]
 pub(in crate::storage) struct IdentityState {
     current: Identity,
-    /// An identity to store once the log is durable up to this LSN.
-    pending: Option<(Lsn, Identity)>,
+    in_flight: Option<Identity>,
+    /// A cluster ID to store once the log is durable up to this LSN.
+    cluster: Option<(Lsn, ClusterId)>,
+    /// A newer segment to store.
+    segment: Option<u32>,
+    needs_rewrite: bool,
 }
 
 impl IdentityState {
     pub fn new(current: Identity) -> IdentityState {
-        IdentityState { current, pending: None }
+        IdentityState { current, in_flight: None, cluster: None, segment: None, needs_rewrite: false }
     }
 
     /// The identity as last stored.
@@ -94,27 +100,40 @@ impl IdentityState {
 
     /// Schedules storing the cluster ID once the membership record at `lsn` is durable.
     pub fn schedule_cluster(&mut self, cluster: ClusterId, lsn: Lsn) {
-        self.pending = Some((lsn, Identity { cluster: Some(cluster), ..self.current }));
+        self.cluster = Some((lsn, cluster));
     }
 
-    /// Schedules storing a newer segment, so that the recorded one can be dropped. Does nothing if an update is pending.
+    /// True if a slot names this segment or is about to, so that startup may require it.
+    pub fn names_segment(&self, id: u32) -> bool {
+        self.current.segment == id || self.segment == Some(id) || self.in_flight.is_some_and(|identity| identity.segment == id)
+    }
+
+    /// Schedules storing a newer segment, so that the recorded one can be dropped. Does nothing while a write is in flight.
     pub fn schedule_segment(&mut self, segment: u32) {
-        self.pending.get_or_insert((Lsn(0), Identity { segment, ..self.current }));
+        if self.in_flight.is_none() {
+            self.segment = Some(segment);
+        }
     }
 
     /// Schedules rewriting both slots, because one is corrupt.
     pub fn schedule_rewrite(&mut self) {
-        self.pending = Some((Lsn(0), self.current));
+        self.needs_rewrite = true;
     }
 
     /// The identity to store now, given the durable LSN.
     pub fn take_due(&mut self, durable: Lsn) -> Option<Identity> {
-        self.pending.take_if(|(lsn, _)| *lsn <= durable).map(|(_, identity)| identity)
+        if self.in_flight.is_some() {
+            return None;
+        }
+        let cluster = self.cluster.take_if(|(lsn, _)| *lsn <= durable).map(|(_, cluster)| cluster).or(self.current.cluster);
+        let next = Identity { cluster, segment: self.segment.take().unwrap_or(self.current.segment), ..self.current };
+        self.in_flight = (std::mem::take(&mut self.needs_rewrite) || next != self.current).then_some(next);
+        self.in_flight
     }
 
     /// Completes an update.
     pub fn on_stored(&mut self, identity: Identity) {
-        self.current = identity;
+        (self.current, self.in_flight) = (identity, None);
     }
 }
 
@@ -277,6 +296,25 @@ impl Reader<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn updates_are_written_one_at_a_time_and_build_on_each_other() {
+        let mut state = IdentityState::new(Identity { segment: 1, ..Identity::new(MemberId(1), Actor(2)) });
+        state.schedule_cluster(ClusterId(7), Lsn(9));
+        state.schedule_segment(4);
+        let first = state.take_due(Lsn(8)).unwrap();
+        assert_eq!((first.segment, first.cluster), (4, None));
+        state.schedule_segment(5);
+        state.schedule_rewrite();
+        assert_eq!(state.take_due(Lsn(9)), None);
+        assert_eq!([1, 4, 5].map(|id| state.names_segment(id)), [true, true, false]);
+
+        state.on_stored(Identity { sequence: 2, ..first });
+        let second = state.take_due(Lsn(9)).unwrap();
+        assert_eq!((second.segment, second.cluster, second.sequence), (4, Some(ClusterId(7)), 2));
+        state.on_stored(second);
+        assert_eq!((state.take_due(Lsn(9)), state.names_segment(1)), (None, false));
+    }
 
     #[test]
     fn generations_increase_and_are_at_least_the_wall_clock() {

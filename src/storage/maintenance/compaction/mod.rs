@@ -325,7 +325,7 @@ impl Compaction {
         let ready: Vec<u32> = self.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
         let mut job = DropSegments { segments: Vec::new(), aside: None };
         for id in ready {
-            if id == cx.identity.current().segment {
+            if cx.identity.names_segment(id) {
                 // Startup requires the segment recorded in the identity file, so update that first.
                 cx.identity.schedule_segment(cx.log.newest_ready());
                 continue;
