@@ -201,15 +201,16 @@ impl Replay {
         if self.invalid.is_some() {
             return;
         }
+        if let Err(reason) = self.try_record(location, position, record) {
+            self.invalid = Some(format!("record {} at {location:?} is invalid: {reason}", position.0));
+        }
+        // After applying it: a drop ends partial recovery, and the partition then needs a new checkpoint file.
         parts_of(record, &mut |part| {
             let is_lost = part.checked_sub(1).is_some_and(|partition| self.lost.contains_key(&PartitionId(partition as u16)));
             if lacks(&self.reflects, part, position) && !is_lost {
                 self.dirty.note(part, position);
             }
         });
-        if let Err(reason) = self.try_record(location, position, record) {
-            self.invalid = Some(format!("record {} at {location:?} is invalid: {reason}", position.0));
-        }
     }
 
     /// True if all records were valid and the state matched the digest in the last repair record.

@@ -158,6 +158,7 @@ impl Salvaged {
             }
             Record::PartitionDropped { partition, .. } => {
                 self.entries.retain(|(record_partition, _), (.., known)| record_partition != partition || *known > position);
+                self.hints.retain(|(record_partition, _), _| record_partition != partition);
             }
             Record::Fence { actor, member, below } => drop(self.fences.insert(*actor, (*member, *below))),
             Record::Member(logged) => self.members.replay_or_warn(logged),

@@ -61,6 +61,19 @@ fn keys(store: &Store, partition: u16) -> Vec<(Vec<u8>, LostRecord)> {
 }
 
 #[test]
+fn a_dropped_partition_stays_incomplete_although_its_old_checkpoint_file_is_corrupt() {
+    let (mut harness, _) = Harness::open(with_truncated_log().1, 901);
+    harness.store.reset_partition(PartitionId(1));
+    harness.write();
+    harness.disk.flip(&checkpoint_path_of(&harness.disk, 1), 300);
+    assert!(harness.restart().has_images);
+    harness.store.checkpoints_mut().expedite();
+    harness.run_until_idle();
+    harness.restart();
+    assert!(!harness.store.is_complete(PartitionId(1)));
+}
+
+#[test]
 fn a_corrupt_checkpoint_file_rebuilds_only_its_partition_from_the_remaining_log() {
     let (harness, disk) = with_truncated_log();
     let mut forgotten = 0;
