@@ -117,6 +117,22 @@ impl Cache {
         }
     }
 
+    /// Evicts the entries of all other segments and releases excess capacity.
+    pub fn retain_segments(&mut self, is_kept: impl Fn(u32) -> bool) {
+        for shard in &mut self.shards {
+            for bucket in 0..shard.buckets() {
+                // A removal may shift another entry into this bucket.
+                while shard.get(bucket).is_some_and(|(key, _)| !is_kept((key >> 32) as u32)) {
+                    self.bytes -= shard.remove(bucket).len() + OVERHEAD_BYTES;
+                    self.count -= 1;
+                }
+            }
+            if shard.buckets() > 4 * shard.len() {
+                shard.shrink();
+            }
+        }
+    }
+
     /// Rekeys an entry whose record has moved.
     pub fn rename(&mut self, from: Location, to: Location) {
         if let Some(entry) = self.remove(from) {

@@ -89,7 +89,9 @@ fn retire<D: Disk>(disk: &D, numbers: &[u64]) -> Result<(), DiskError> {
     };
     numbers.iter().try_for_each(|number| {
         let path = checkpoint_path(*number);
-        ignore_missing(disk.rename(&path, &temporary(&path)))?;
+        // Free its space now, since an idle store may never reuse it. Reuse truncates it again and reports any error.
+        let truncate = |()| drop(disk.open(&temporary(&path), Mode::Create));
+        ignore_missing(disk.rename(&path, &temporary(&path)).map(truncate))?;
         ignore_missing(disk.remove(&spare_path(*number)))
     })
 }

@@ -133,12 +133,12 @@ impl Index {
             self.by_expiry.remove(&(expiry.first_ms, partition, key.clone()));
             self.expiry_key_bytes -= key.len();
         }
-        let mut scan = state.trie().scan(&[], None);
-        while let Some((_, slot)) = scan.next_key() {
-            self.usage.remove(location_of(slot));
-        }
+        state.loaded_locations().for_each(|location| self.usage.remove(location));
+        self.usage.subtract(state.unloaded_usage());
         state.clear();
-        self.hints.clear_partitions(|other| other == partition);
+        if self.hints.in_partition(partition).next().is_some() {
+            self.hints.clear_partitions(|other| other == partition);
+        }
     }
 
     /// Live bytes in a segment.

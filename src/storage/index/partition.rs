@@ -1,8 +1,11 @@
 //! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
 
 use super::expiry::Expiry;
+use super::location_of;
+use super::usage::Usage;
 use crate::broken::mutant;
 use crate::message::Lsn;
+use crate::storage::log::location::Location;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Summary, Trie};
 use crate::vclock::{Actor, Dot, DotSet, Generation, Interval};
@@ -16,6 +19,8 @@ pub(in crate::storage) struct Partition {
     trie: Trie,
     /// While unloaded: the key count and Merkle hash, and the bytes of memory reserved for reloading.
     unloaded: Option<(Summary, usize)>,
+    /// While unloaded: its live bytes per segment, so that it can be dropped without its keys.
+    unloaded_usage: Usage,
     /// Size of the live keys' records, by their size classes.
     record_bytes: u64,
     /// True if its keys were accessed since the last unload check.
@@ -140,8 +145,22 @@ impl Partition {
         self.unloaded.map_or_else(|| Summary { count: self.trie.len(), sum: self.trie.root_hash() }, |(summary, _)| summary)
     }
 
+    /// The locations of the live keys' records; none while unloaded.
+    pub fn loaded_locations(&self) -> impl Iterator<Item = Location> {
+        let mut scan = self.trie.scan(&[], None);
+        std::iter::from_fn(move || scan.next_key().map(|(_, slot)| location_of(slot)))
+    }
+
+    /// The live bytes per segment; empty while loaded.
+    pub fn unloaded_usage(&self) -> &Usage {
+        &self.unloaded_usage
+    }
+
     /// Frees the trie. The checkpoint file must be up to date.
     pub fn unload(&mut self) {
+        let mut usage = Usage::default();
+        self.loaded_locations().for_each(|location| usage.add(location));
+        self.unloaded_usage = usage;
         self.unloaded = Some((self.summary(), self.trie.bytes()));
         self.replace_trie(Trie::new());
     }
@@ -150,7 +169,7 @@ impl Partition {
     pub fn load(&mut self, trie: Trie) -> bool {
         let is_same = self.unloaded.is_some() && self.summary() == trie.summary(&[]);
         if is_same {
-            self.unloaded = None;
+            (self.unloaded, self.unloaded_usage) = (None, Usage::default());
             self.replace_trie(trie);
         }
         is_same

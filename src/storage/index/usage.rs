@@ -44,8 +44,17 @@ impl Usage {
     /// Stops counting a record as live.
     #[inline(always)]
     pub fn remove(&mut self, location: Location) {
-        let bytes = location.bytes_max() as u64;
-        let at = self.search(location.segment).expect("released usage was added earlier");
+        self.remove_bytes(location.segment, location.bytes_max() as u64);
+    }
+
+    /// Subtracts all counts of `part`, which must be included in these.
+    pub fn subtract(&mut self, part: &Usage) {
+        part.segments.iter().for_each(|(segment, bytes)| self.remove_bytes(*segment, *bytes));
+    }
+
+    #[inline(always)]
+    fn remove_bytes(&mut self, segment: u32, bytes: u64) {
+        let at = self.search(segment).expect("released usage was added earlier");
         let used = &mut self.segments[at].1;
         *used -= bytes;
         self.bytes -= bytes;

@@ -35,6 +35,8 @@ pub(super) struct SegmentPool {
     ready: u32,
     /// The number and size of the next segment to plan. A large record can increase the size.
     next: (u32, u64),
+    /// The size from which segments start.
+    bytes_min: u64,
     /// Segment sizes double up to this limit.
     bytes_max: u64,
     rng: ChaCha8Rng,
@@ -63,6 +65,7 @@ impl SegmentPool {
             preparing: None,
             issued_ms: 0,
             next: (resume.newest + 1, next_size),
+            bytes_min: resume.segment_bytes_min,
             bytes_max: resume.segment_bytes_max,
             rng: ChaCha8Rng::seed_from_u64(resume.seed),
         };
@@ -111,6 +114,19 @@ impl SegmentPool {
     /// True if the segment after the active one is ready.
     pub fn is_next_ready(&self) -> bool {
         self.upcoming.front().is_some_and(|next| next.id <= self.ready)
+    }
+
+    /// Plans a segment of the minimum size, from which sizes double again. Returns its ID.
+    pub fn plan_smallest(&mut self) -> u32 {
+        let id = self.next.0;
+        self.next.1 = self.bytes_min;
+        self.plan(0);
+        id
+    }
+
+    /// Gives up the segments kept for recycling. The caller must delete their files.
+    pub fn take_spares(&mut self) -> impl Iterator<Item = u32> {
+        self.spare.drain(..).map(|segment| segment.id)
     }
 
     /// Allocates a number for a cold segment.

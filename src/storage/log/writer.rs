@@ -313,6 +313,20 @@ impl Log {
         self.pool.release(id, may_recycle)
     }
 
+    /// Gives up the segments kept for recycling. The caller must delete their files.
+    pub(in crate::storage) fn take_spare_segments(&mut self) -> impl Iterator<Item = u32> {
+        self.pool.take_spares()
+    }
+
+    /// Continues in a segment of the minimum size, so that the active and preallocated ones can be reclaimed. Returns its first LSN.
+    pub(in crate::storage) fn rotate(&mut self) -> Lsn {
+        let smallest = self.pool.plan_smallest();
+        while self.current.id < smallest {
+            self.seal(0);
+        }
+        self.open_chunk().first
+    }
+
     /// The tail cache's bytes from `location` to the end of its batch.
     #[inline]
     pub(in crate::storage) fn tail_at(&self, location: Location) -> Option<&[u8]> {

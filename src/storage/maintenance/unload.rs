@@ -86,6 +86,10 @@ impl Unloader {
     /// Installs a loaded partition and returns its ID, or an error message.
     pub fn on_loaded(&mut self, index: &mut Index, done: PartitionLoaded) -> Result<PartitionId, String> {
         self.pending.remove(&done.partition);
+        if index.partition(done.partition).is_loaded() {
+            // It was dropped during the load, and its file may already be gone.
+            return Ok(done.partition);
+        }
         let trie = done.result?.take_trie(index);
         match index.partition_mut(done.partition).load(trie) {
             true => Ok(done.partition),
@@ -124,7 +128,7 @@ impl Unloader {
         let index = self.next % partitions.len();
         self.next = index + 1;
         let partition = &mut partitions[index];
-        let was_used = partition.take_used();
+        let was_used = partition.take_used() || self.pending.contains_key(&PartitionId(index as u16));
         // Anti-entropy needs the keys to exchange explicit contexts.
         if was_used || !partition.is_loaded() || partition.trie_bytes() < self.bytes_min || !partition.contexts().is_empty() {
             return None;

@@ -72,6 +72,7 @@ impl Store {
             .next_measurement(&self.log)
             .into_iter()
             .chain(compaction)
+            .chain(self.compaction.next_cleanup(quiet_from).filter(|_| self.log.is_running()))
             .chain(self.scrub.next_wake(&self.log, &self.repair));
         self.log.next_try().into_iter().chain(self.flush.next_write(&self.log)).chain(rest).min()
     }
@@ -94,6 +95,7 @@ impl Store {
     }
 
     fn find_background_job(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
+        self.advance_cleanup(monotonic_ms);
         if let Some(identity) = self.identity.take_due(self.log.progress().durable) {
             return Some(DiskJob::StoreIdentity(identity));
         }

@@ -69,6 +69,17 @@ impl Store {
         }
     }
 
+    /// Advances the cleanup after dropped partitions. When it ends, evicts their remaining records from the caches.
+    pub(super) fn advance_cleanup(&mut self, monotonic_ms: u64) {
+        let (mut cx, compaction, _) = self.maintenance();
+        if compaction.advance_cleanup(&mut cx, monotonic_ms) {
+            self.cache.retain_segments(|segment| self.index.bytes_of(segment) > 0);
+            self.log.set_tail_bytes_max(0);
+            self.resize_caches();
+            self.space.invalidate();
+        }
+    }
+
     /// Completes a compaction scan. Returns the keys whose records are corrupt.
     pub(super) fn on_gathered(&mut self, done: Gathered) -> CorruptKeys {
         let (cx, compaction, _) = self.maintenance();

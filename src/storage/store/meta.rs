@@ -83,16 +83,20 @@ impl Store {
         position
     }
 
-    /// Drops a partition's data and marks it incomplete, as for a peer that regains ownership. Both changes are in one record, so
-    /// that an emptied replica can never appear complete. The dot counter is kept (mutant `drop_counter`). The partition must be
-    /// loaded.
+    /// Drops a partition's data and hints, whether or not it is loaded, and marks it incomplete. Both changes are in one record, so
+    /// that an emptied replica can never appear complete. The dot counter is kept (mutant `drop_counter`). The caller must first
+    /// stop its pulls of the partition. Disk space is reclaimed in the background.
     pub fn reset_partition(&mut self, partition: PartitionId) -> Lsn {
         let mut batch = BytesMut::new();
         let partners = ReplicaCompleteness::lost().encoded();
         Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
         Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &partners });
         let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
+        let state = self.index.partition(partition);
+        let dropped_bytes = state.record_bytes();
+        state.loaded_locations().for_each(|location| drop(self.cache.remove(location)));
         self.index.clear(partition);
+        self.compaction.note_dropped(&self.index, dropped_bytes);
         self.index.partition_mut(partition).set_completeness(ReplicaCompleteness::lost());
         self.unsynced.forget_removed(partition);
         self.want_sync(position);

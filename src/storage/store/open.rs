@@ -170,6 +170,11 @@ impl Store {
             store.checkpoints.rewrite(usize::from(partition.0) + 1, Lsn(store.appended().0 + 1));
             store.restore_partial(partition, partial);
         }
+        let garbage = store.garbage();
+        if store.ring_state().is_some_and(|state| state.config().epoch > 0) && garbage > store.index.live_bytes() {
+            // The restart may have interrupted the cleanup after a ring change.
+            store.compaction.note_dropped(&store.index, garbage);
+        }
         store.on_space_changed(false);
         let (records, cut_bytes) = (opened.recovered.records, opened.recovered.cut_bytes);
         let was_clean = opened.stopped_cleanly;

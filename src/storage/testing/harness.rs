@@ -1,6 +1,7 @@
 //! Test harness: a store on an in-memory disk with a synchronous driver, and generated steps that exercise its operations.
 
 use super::memory_disk::MemoryDisk;
+use crate::membership::{RingConfig, RingState};
 use crate::message::{MemberRecord, SyncMode};
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::storage::checkpoint::manifest::{Manifest, ManifestCopies};
@@ -84,6 +85,14 @@ impl Harness {
     pub fn compact_from(&mut self, bytes: u64) {
         (self.bounds.compaction_bytes_min, self.bounds.compaction_piece_bytes) = (bytes, 1_000);
         self.store.set_bounds(self.bounds);
+    }
+
+    /// Stores and returns a ring state with the founders as members.
+    pub fn set_epoch(&mut self, epoch: u64) -> RingState {
+        let state =
+            RingState::new(RingConfig { epoch, ..RingConfig::initial(&self.store.membership()[0]) }, Some(self.store.actor()));
+        self.store.set_ring_state(&state);
+        state
     }
 
     /// Sets the log bytes per checkpoint round.
@@ -279,6 +288,7 @@ impl Harness {
             }
             14 => drop(self.with_reads(|store| store.expire(partition, &key, WALL_MS + u64::from(number)))),
             15 => self.store.strip_contexts(),
+            16 if number.is_multiple_of(4) => drop(self.set_epoch(self.store.appended().0)),
             _ => self.work(usize::from(number % 4)),
         }
     }
@@ -286,7 +296,7 @@ impl Harness {
 
 /// A dump of the store's state that does not depend on which parts were loaded from a checkpoint.
 pub fn state(store: &Store) -> String {
-    let mut text = format!("{:?}\n", store.index().membership());
+    let mut text = format!("{:?} {:?}\n", store.membership(), store.ring_state());
     for (index, partition) in store.index().partitions().iter().enumerate() {
         partition.trie().check().expect("the trie is valid");
         let contexts: Vec<_> = partition

@@ -25,6 +25,7 @@
 //! segment with the fewest live bytes goes first, as it needs the least space and frees some for the next. It is copied in a single
 //! job, so a copy that runs out of space leaves nothing behind.
 
+mod cleanup;
 pub(in crate::storage) mod cold;
 mod job;
 mod picker;
@@ -48,6 +49,7 @@ use crate::storage::log::record::Record;
 use crate::storage::log::segment::{self, SegmentInfo, is_cold};
 use crate::storage::trie::LOOKUP_BATCH;
 use bytes::{Bytes, BytesMut};
+use cleanup::Cleanup;
 use picker::Evaluation;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
@@ -84,6 +86,7 @@ pub(in crate::storage) struct Compaction {
     /// The last copy failed because the disk was full.
     is_full: bool,
     evaluation: Option<Evaluation>,
+    cleanup: Cleanup,
     copied_bytes: u64,
     rng: ChaCha8Rng,
 }
@@ -180,6 +183,7 @@ impl Compaction {
             next: Due::default(),
             is_full: false,
             evaluation: None,
+            cleanup: Cleanup::default(),
             copied_bytes: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
         }
@@ -346,6 +350,9 @@ impl Compaction {
                 job.segments.push(id);
                 job.aside = is_corrupt.then_some(cx.identity.current().start);
             }
+        }
+        if job.aside.is_none() && self.cleanup.is_running() && self.was_quiet() {
+            job.segments.extend(cx.log.take_spare_segments());
         }
         (!job.segments.is_empty()).then_some(job)
     }

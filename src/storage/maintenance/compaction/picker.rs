@@ -58,8 +58,22 @@ impl Compaction {
         } else {
             COMPACTION_GARBAGE_DIVISOR
         };
-        let times = if is_quiet { 1 } else { UNDER_LOAD_FACTOR };
-        (cx.index.live_bytes() / share).max(self.bytes_min.saturating_mul(times))
+        let floor = match is_quiet {
+            true if self.cleanup.is_running() => self.cleanup_bytes_min(),
+            true => self.bytes_min,
+            false => self.bytes_min.saturating_mul(UNDER_LOAD_FACTOR),
+        };
+        (cx.index.live_bytes() / share).max(floor)
+    }
+
+    /// True if the store was idle at the last evaluation, and no victim has been finished since.
+    pub(super) fn was_quiet(&self) -> bool {
+        self.evaluation.is_some_and(|evaluation| evaluation.is_quiet)
+    }
+
+    /// True if an evaluation of the idle store, with the checkpoint at `lsn` or later, has left nothing to do.
+    pub(super) fn has_caught_up(&self, lsn: Lsn) -> bool {
+        self.is_idle() && self.empty.is_empty() && self.evaluation.is_some_and(|last| last.is_quiet && last.reflected >= lsn)
     }
 
     /// True if checkpoints and compaction have written little enough, relative to the WAL, to allow optional work when idle.
@@ -69,7 +83,7 @@ impl Compaction {
     }
 
     /// True if there have been no recent writes.
-    fn is_quiet(&self, cx: &Cx<'_>, monotonic_ms: u64) -> bool {
+    pub(super) fn is_quiet(&self, cx: &Cx<'_>, monotonic_ms: u64) -> bool {
         monotonic_ms >= self.quiet_from(cx.log, cx.checkpoints, cx.flush)
     }
 

@@ -26,6 +26,8 @@ fn usage(store: &Store) -> Usage {
 fn assert_counted(store: &Store) {
     let counted = usage(store);
     assert_eq!(store.index().live_bytes(), counted.bytes());
+    let by_partition: u64 = store.index().partitions().iter().map(|partition| partition.record_bytes()).sum();
+    assert_eq!(by_partition + store.index().hints().usage().bytes(), counted.bytes());
     let ids = store.log().full_segments().map(|(segment, _)| segment.id).chain(store.compaction().cold.keys().copied());
     ids.for_each(|id| assert_eq!(store.index().bytes_of(id), counted.segment_bytes(id), "segment {id:x}"));
 }
