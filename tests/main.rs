@@ -12,6 +12,7 @@ mod corruption;
 mod deployment;
 mod documents;
 mod errors;
+mod format2;
 mod gossip;
 mod handoff;
 mod http;

@@ -3,6 +3,7 @@
 //! An example is a block that opens with ```` ```hex NAME ````. Each line has hex bytes, two spaces, and an explanation. The page
 //! and this file must have the same set of examples.
 
+use crate::membership::{RingConfig, RingState};
 use crate::message::Lsn;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::storage::checkpoint::{
@@ -140,6 +141,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let (old, new) = (Location { segment: 6, offset: 512, class: 1 }, Location { segment: 9, offset: 2_048, class: 1 });
     let mut moves = BytesMut::new();
     Moves::push(&mut moves, (PartitionId(PARTITION), b"user7"), old, new);
+    let ring_state = RingState::new(RingConfig::initial(&change()), Some(ADA)).encode();
     let change = rmp_serde::to_vec(&change()).expect("a membership change always serializes");
     for (name, record) in [
         ("record-entry", plain),
@@ -159,6 +161,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
             Record::HintPaid { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Lsn(41), key: b"user7" },
         ),
         ("record-membership", Record::Membership { index: 0, change: &change }),
+        ("record-ring-state", Record::ring_state(&ring_state)),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
         ("record-mark", Record::Mark { durable: Lsn(41), start: GENERATION, clean: true }),
         ("record-seal", Record::Seal { durable: Lsn(41), next: 8 }),

@@ -318,7 +318,7 @@ impl Log {
         self.pool.take_spares()
     }
 
-    /// Continues in a segment of the minimum size, so that the active and preallocated ones can be reclaimed. Returns its first LSN.
+    /// Continues in a minimum-size segment, so that the active and preallocated ones can be reclaimed. Returns its first LSN.
     pub(in crate::storage) fn rotate(&mut self) -> Lsn {
         let smallest = self.pool.plan_smallest();
         while self.current.id < smallest {

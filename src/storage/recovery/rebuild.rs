@@ -96,7 +96,7 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     Ok(store_identity(disk, Identity { actor, segment, first_segment: first, ..identity })?)
 }
 
-/// The formation and ring state for a rebuilt log. The state never names the new actor as its voter, since votes may have been lost.
+/// The formation and ring state for a rebuilt log. The state never names the new actor as its voter, since votes may be lost.
 fn salvaged_membership(salvaged: &Salvaged, member: MemberId) -> Result<(Change, RingState), OpenError> {
     if salvaged.changes.is_empty() {
         return Err(OpenError::MembersLost(member));

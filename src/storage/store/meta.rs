@@ -32,7 +32,7 @@ impl Store {
         self.record_pull(partition, partner, others.len() + 1, others)
     }
 
-    /// Like [`Store::record_exchange`], for a member that need not be one of the partition's `owners` yet. It becomes complete after
+    /// Like [`Store::record_exchange`], for a member that need not be one of the partition's `owners` yet. It is complete after
     /// pulls from N − W + 1 complete members of the current `sources`, or doubtfully after pulls from all of them.
     pub fn record_pull_from(
         &mut self,

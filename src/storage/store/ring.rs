@@ -89,3 +89,6 @@ impl Store {
         Resources { memory_free: self.budget.free_bytes() as u64, disk_free: self.space.available(&self.log) }
     }
 }
+
+#[cfg(test)]
+mod tests;

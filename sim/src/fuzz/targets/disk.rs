@@ -1,8 +1,9 @@
-//! Disk format targets: records and batches, segment headers, the node identity, member records and membership changes.
+//! Disk format targets: records and batches, segment headers, the node identity, member records, formations and ring states.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, msgpack, no_structure};
 use crate::rng::SimRng;
+use henge::membership::RingState;
 use henge::message::Lsn;
 use henge::ring::{Change, Placement};
 use henge::storage::codec::{
@@ -49,7 +50,7 @@ pub(super) fn targets() -> Vec<Target> {
         target("members", member_records, fix_up_record, mutate_record, check_member, |bytes| 512 + 4 * bytes),
         target(
             "changes",
-            changes,
+            || membership_bodies("record-membership"),
             |_| {},
             msgpack::mutate_structure,
             check_change,
@@ -58,6 +59,15 @@ pub(super) fn targets() -> Vec<Target> {
                 // from the local disk; network input is validated first (see the `requests` target).
                 (1 << 20) + 4_096 + 64 * bytes
             },
+        ),
+        // As for `changes`, but two configurations hold up to four member lists.
+        target(
+            "ring-states",
+            || membership_bodies("record-ring-state"),
+            |_| {},
+            msgpack::mutate_structure,
+            check_ring_state,
+            |bytes| (4 << 20) + 64 * bytes,
         ),
         target("segments", segments, |header| fix_up_header(header), no_structure, check_segment, |_| 256),
         target("identity", || examples("node"), |slot| fix_up_slot(slot), no_structure, check_identity, |_| 0),
@@ -73,8 +83,8 @@ fn member_records() -> Vec<Vec<u8>> {
     examples("record-member").into_iter().filter(|record| record[FRAME_BYTES - 1] == MEMBER).collect()
 }
 
-fn changes() -> Vec<Vec<u8>> {
-    let framed = examples("record-membership");
+fn membership_bodies(example: &str) -> Vec<Vec<u8>> {
+    let framed = examples(example);
     let change = framed.iter().filter_map(|bytes| match decode_record(bytes, SEGMENT, OFFSET) {
         Some(Ok((_, Record::Membership { change, .. }))) => Some(change.to_vec()),
         _ => None,
@@ -131,7 +141,7 @@ fn mutate_record(record: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
         encoded
     };
     let changed = match rng.below(4) {
-        0 => [&[rng.below(16) as u8], &mine[1..]].concat(),
+        0 => [&[rng.below(17) as u8], &mine[1..]].concat(),
         1 => [&[2][..], &length_prefixed(mine), &length_prefixed(theirs)].concat(),
         2 if mine[0] == 2 => [mine, &length_prefixed(theirs)].concat(),
         2 => [&[2][..], &length_prefixed(mine)].concat(),
@@ -215,6 +225,14 @@ fn check_change(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         Placement::from_changes(std::slice::from_ref(&change)).map_or_else(|error| error.to_string(), |_| "placed".into())
     };
     Ok(Outcome::Accepted(outcome_class(&placed, &[founders.len()])))
+}
+
+fn check_ring_state(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    match probe.decode(|| RingState::decode(input)) {
+        None => Ok(Outcome::Rejected(outcome_class("no ring state", &[input.len()]))),
+        Some(state) if RingState::decode(&state.encode()).as_ref() != Some(&state) => Err(format!("{state:?} does not round-trip")),
+        Some(state) => Ok(Outcome::Accepted(outcome_class("ring state", &[state.config().participants().count(), input.len()]))),
+    }
 }
 
 fn check_segment(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

@@ -1,8 +1,8 @@
 //! Returns the space of dropped partitions to the file system.
 //!
-//! Ordinary compaction tolerates a fixed amount of garbage and keeps segments for recycling, because it expects further writes. After
-//! a large drop, an idle store instead closes its open segments, checkpoints past them, compacts to a lower threshold and deletes its
-//! spare segments. Under write load the ordinary policy applies, and the cleanup waits for a pause.
+//! Ordinary compaction tolerates a fixed amount of garbage and keeps segments for recycling, because it expects more writes. After
+//! a large drop, an idle store instead closes its open segments, checkpoints past them, compacts to a lower threshold and deletes
+//! its spare segments. Under write load the ordinary policy applies, and the cleanup waits for a pause.
 
 use super::Compaction;
 use crate::limits::COMPACTION_GARBAGE_DIVISOR_IDLE;
