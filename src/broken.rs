@@ -231,6 +231,24 @@ pub enum Rule {
     AcceptedIgnored = 147,
     /// A peer that lost its disk votes at once.
     AmnesiacVotes = 148,
+    /// A peer finishes a phase with requests of earlier epochs in flight.
+    OldRequestsIgnored = 150,
+    /// A peer finishes a phase without its pulls.
+    CopySkipped = 151,
+    /// A hint for a former owner is dropped instead of being readdressed.
+    HintAbandoned = 152,
+    /// A former owner acknowledges a hint, stores it in its replica, and then drops that.
+    HolderTakesHints = 153,
+    /// A leaver or future owner finishes a phase with undelivered hints.
+    LeaverKeepsHints = 154,
+    /// Clock gaps are sealed during a ring change.
+    SealsDuringChange = 155,
+    /// A non-owner does not record where it forwarded a write, and coordinates the retry once it is an owner.
+    ForwardUnrecorded = 156,
+    /// Messages of an evicted member are accepted.
+    EvictedHeard = 157,
+    /// A newly gained, empty replica counts as complete.
+    GainedComplete = 158,
 }
 
 impl Rule {
@@ -340,6 +358,15 @@ impl Rule {
         ("promise_ignored", "membership", Rule::PromiseIgnored),
         ("accepted_ignored", "membership", Rule::AcceptedIgnored),
         ("amnesiac_votes", "membership", Rule::AmnesiacVotes),
+        ("old_requests_ignored", "peer", Rule::OldRequestsIgnored),
+        ("copy_skipped", "peer", Rule::CopySkipped),
+        ("hint_abandoned", "peer", Rule::HintAbandoned),
+        ("holder_takes_hints", "peer", Rule::HolderTakesHints),
+        ("leaver_keeps_hints", "peer", Rule::LeaverKeepsHints),
+        ("seals_during_change", "peer", Rule::SealsDuringChange),
+        ("forward_unrecorded", "peer", Rule::ForwardUnrecorded),
+        ("evicted_heard", "peer", Rule::EvictedHeard),
+        ("gained_complete", "peer", Rule::GainedComplete),
     ];
 }
 

@@ -242,6 +242,11 @@ impl GapSealer {
         }
     }
 
+    /// Abandons the current round.
+    pub(crate) fn cancel(&mut self) {
+        self.round = None;
+    }
+
     /// Number of times a partition's gaps have been sealed since startup.
     pub fn sealed_count(&self) -> u64 {
         self.sealed

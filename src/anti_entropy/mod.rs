@@ -12,27 +12,29 @@
 //! | `throttle` | Rate limiting under client load |
 //! | `clock_gaps` | Clock gap sealing |
 //! | `orphans` | Detection of orphaned actors |
+//! | `transfer` | The pulls that a ring change requires |
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod clock_gaps;
 mod compat;
+mod gap_detection;
 mod orphans;
 mod pull;
+mod pull_table;
 mod responder;
 mod scheduler;
 mod throttle;
+mod transfer;
 mod walk;
 
 pub use clock_gaps::{ClockGap, GapSealer};
 pub use compat::*;
+pub(crate) use gap_detection::find_open_gaps;
 pub use orphans::OrphanDetector;
 pub use pull::{Pull, PullAction, PullMetrics, PulledItem};
+pub(crate) use pull_table::Pulls;
 pub use responder::PullResponder;
 pub use scheduler::{PartnerStatus, PullResult, PullScheduler};
 pub(crate) use throttle::Throttle;
-
-mod gap_detection;
-mod pull_table;
-pub(crate) use gap_detection::find_open_gaps;
-pub(crate) use pull_table::Pulls;
+pub(crate) use transfer::Transfer;

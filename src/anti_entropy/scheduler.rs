@@ -104,6 +104,16 @@ impl PullScheduler {
         self.burst_ms = now_ms + EXCHANGE_BURST_MS;
     }
 
+    /// Adds a pair until the next [`PullScheduler::set_pairs`].
+    pub(crate) fn add_pair(&mut self, partition: PartitionId, partner: MemberId) {
+        self.pairs.entry((partition, partner)).or_default();
+    }
+
+    /// Discards the transfer totals of former members.
+    pub(crate) fn retain_totals(&mut self, is_member: impl Fn(MemberId) -> bool) {
+        self.totals.retain(|member, _| is_member(*member));
+    }
+
     /// Sets the duration of a round (milliseconds). `None` disables rounds, but on-demand pulls still run.
     pub fn set_round(&mut self, round_ms: Option<u64>) {
         self.round_ms = round_ms.map(|ms| ms.max(1));

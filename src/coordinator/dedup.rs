@@ -72,7 +72,8 @@ pub struct DedupTable {
     /// Eviction queue of (monotonic time, session, request number), oldest first.
     order: VecDeque<(u64, u64, u64)>,
     /// Forwarded writes by session and request number. A retry must reach the same coordinator as the first attempt.
-    forwarded: BTreeMap<(u64, u64), Attempt>,
+    /// The flag is set once a retry has followed, after which the entry must not change.
+    forwarded: BTreeMap<(u64, u64), (Attempt, bool)>,
     /// Eviction queue for `forwarded`, laid out like `order`.
     forward_order: VecDeque<(u64, u64, u64)>,
     /// When the most recently evicted write began (monotonic milliseconds).
@@ -128,7 +129,7 @@ impl DedupTable {
 
     /// Records that a write was forwarded to another owner to coordinate.
     pub fn record_forward(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
-        self.forwarded.insert((retry.session, retry.number), to);
+        self.forwarded.insert((retry.session, retry.number), (to, false));
         self.forward_order.push_back((monotonic_ms, retry.session, retry.number));
         while self.forward_order.len() > DEDUP_ENTRIES_MAX
             || self.forward_order.front().is_some_and(|first| first.0.saturating_add(DEDUP_TTL_MS) < monotonic_ms)
@@ -141,13 +142,27 @@ impl DedupTable {
 
     /// Removes a forwarded write that the other owner rejected without applying it.
     pub fn cancel_forward(&mut self, session: u64, number: u64) {
-        self.forwarded.remove(&(session, number));
+        if matches!(self.forwarded.get(&(session, number)), Some((_, false))) {
+            self.forwarded.remove(&(session, number));
+        }
+    }
+
+    /// Records that a retry has followed a forwarded write. The retry may take effect there even if the first attempt is rejected.
+    pub(crate) fn pin_forward(&mut self, session: u64, number: u64) {
+        self.forwarded.entry((session, number)).and_modify(|(_, is_pinned)| *is_pinned = true);
+    }
+
+    /// Moves a rejected write to another owner. Returns false if that is no longer safe.
+    pub(crate) fn redirect_forward(&mut self, session: u64, number: u64, to: Attempt) -> bool {
+        let Some((target, false)) = self.forwarded.get_mut(&(session, number)) else { return false };
+        *target = to;
+        true
     }
 
     /// The owner to which a write was forwarded.
     pub fn forwarded_to(&self, session: u64, number: u64) -> Option<Attempt> {
         mutant!(HandedOnForgotten, return None);
-        self.forwarded.get(&(session, number)).copied()
+        self.forwarded.get(&(session, number)).map(|(to, _)| *to)
     }
 
     fn evict_oldest(&mut self) {

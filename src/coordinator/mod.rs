@@ -28,6 +28,7 @@ pub(crate) use prepare::PrepareError;
 pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, ReadTargets, Responsiveness, Verdict, repair};
 pub use reply::{found_or_missing, plain_found, receipt};
 pub use scan::{Scan, ScanStep};
+pub(crate) use tally::capped_quorum_size;
 pub use tally::{Tally, quorum_size};
 pub use why::{WhyQuery, WhyReport};
 pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};

@@ -77,9 +77,11 @@ pub struct Write {
     slow_path: Option<Box<SlowPath>>,
 }
 
-/// State for the uncommon cases: fallback nodes, reported siblings and rejections.
+/// State for the uncommon cases: ring changes, fallback nodes, reported siblings and rejections.
 #[derive(Default, Debug)]
 struct SlowPath {
+    /// During a ring change, the owners and W of both layouts. The one that serves reads is first.
+    joint: Option<[(Recipients, usize); 2]>,
     fallbacks: Fallbacks,
     reported: Dots,
     refusals: Vec<String>,
@@ -109,6 +111,20 @@ impl Write {
         Write { plan, concern, tally, complete: 0, acks, is_second_round: false, slow_path: None }
     }
 
+    /// Also requires `w` acks from the owners of a second layout. Call this before sending.
+    #[cold]
+    pub(crate) fn require_joint_quorum(&mut self, owners: &[MemberId], w: usize) {
+        let first = Recipients::from_slice(self.tally.group());
+        let all: Vec<MemberId> = first.iter().chain(owners.iter().filter(|owner| !first.contains(owner))).copied().collect();
+        self.tally = Tally::new(&all, self.concern.w);
+        self.slow_path.get_or_insert_default().joint = Some([(first, self.concern.w), (Recipients::from_slice(owners), w)]);
+    }
+
+    #[inline]
+    fn joint(&self) -> Option<&[(Recipients, usize); 2]> {
+        self.slow_path.as_ref()?.joint.as_ref()
+    }
+
     /// The key being written.
     pub fn key(&self) -> &Bytes {
         &self.plan.key
@@ -129,17 +145,18 @@ impl Write {
     }
 
     /// Starts a round: sends the entry to the owners and fallback nodes. If `me` is one of them, its copy is returned instead, for
-    /// the coordinator to apply before it prepares another write.
+    /// the coordinator to apply before it prepares another write. A coordinator that holds a replica always gets a copy, even if
+    /// it has just ceased to be an owner.
     #[inline]
     pub(crate) fn start(
         &mut self,
-        me: MemberId,
+        (me, is_holder): (MemberId, bool),
         id: OperationId,
         preference_list: &PreferenceList,
         effects: &mut Effects,
     ) -> Option<Apply> {
         self.send_to_others(me, id, effects);
-        let mut local = self.tally.missing().any(|owner| owner == me).then(|| self.apply(id, &[]));
+        let mut local = (is_holder && !self.tally.has_answered(me)).then(|| self.apply(id, &[]));
         self.assign_fallbacks(id, preference_list, false, |member, apply| match member == me {
             true => local = Some(apply),
             false => effects.send(member, Message::Apply(apply)),
@@ -184,7 +201,7 @@ impl Write {
             return;
         }
         let mut slow_path = self.slow_path.take().unwrap_or_default();
-        slow_path.fallbacks.assign(preference_list, |owner| self.tally.has_answered(owner));
+        slow_path.fallbacks.assign(preference_list, |owner| self.tally.has_answered(owner) || !self.tally.group().contains(&owner));
         for (member, hint_targets) in slow_path.fallbacks.due(only_new) {
             send(member, self.apply(id, hint_targets));
         }
@@ -242,7 +259,7 @@ impl Write {
     /// Counts an ack; `complete` is true for an owner that has lost no data. Returns false for a duplicate or an unexpected sender.
     pub fn count(&mut self, from: MemberId, sync: SyncMode, complete: bool) -> bool {
         if self.tally.count(from) {
-            self.complete += usize::from(complete);
+            self.complete += usize::from(complete && self.joint().is_none_or(|[(serving, _), _]| serving.contains(&from)));
         } else if !self.slow_path.as_mut().is_some_and(|slow_path| slow_path.fallbacks.count(from)) {
             return false;
         }
@@ -252,14 +269,22 @@ impl Write {
 
     fn is_met(&self) -> bool {
         let WriteConcern { w, needs_owners, .. } = self.concern;
-        mutant!(StandInRemoval, return self.answers() >= w);
-        self.answers() >= w && (!needs_owners || self.complete >= w)
+        let (answers, needed) = self.weakest_quorum();
+        mutant!(StandInRemoval, return answers >= needed);
+        answers >= needed && (!needs_owners || self.complete >= w)
     }
 
-    /// Number of copies that remain after hint delivery: a fallback node and its hint target count as one.
-    fn answers(&self) -> usize {
-        let fallback_acks = |slow_path: &SlowPath| slow_path.fallbacks.additional_acks(|owner| self.tally.has_answered(owner));
-        self.tally.answers() + self.slow_path.as_deref().map_or(0, fallback_acks)
+    /// The acks that count and the acks required, in the layout that lacks more of them.
+    #[inline]
+    fn weakest_quorum(&self) -> (usize, usize) {
+        let Some(slow_path) = &self.slow_path else { return (self.tally.answers(), self.concern.w) };
+        // Count the copies that remain after hint delivery: a fallback node and its hint target are one.
+        let copies = |owners: &[MemberId]| {
+            let hinted = slow_path.fallbacks.additional_acks(|owner| self.tally.has_answered(owner) || !owners.contains(&owner));
+            owners.iter().filter(|owner| self.tally.has_answered(**owner)).count() + hinted
+        };
+        let joint = slow_path.joint.iter().flatten().map(|(owners, w)| (copies(owners), *w));
+        joint.max_by_key(|(answers, w)| w.saturating_sub(*answers)).unwrap_or_else(|| (copies(self.tally.group()), self.concern.w))
     }
 
     fn reported(&self) -> &[Dot] {
@@ -268,14 +293,17 @@ impl Write {
 
     /// True if too many owners have rejected the write for it to reach W.
     pub fn is_quorum_impossible(&self) -> bool {
-        let refusing = self.slow_path.as_ref().map_or(0, |slow_path| slow_path.refusing.len());
-        self.tally.group().len() - refusing < self.concern.w
+        let Some(slow_path) = &self.slow_path else { return false };
+        let falls_short = |owners: &[MemberId], w| owners.iter().filter(|owner| !slow_path.refusing.contains(owner)).count() < w;
+        falls_short(self.tally.group(), self.concern.w)
+            || slow_path.joint.iter().flatten().any(|(owners, w)| falls_short(owners, *w))
     }
 
     /// Returns the acks that count, the acks required, and the reasons for rejections.
     pub fn progress(&self) -> (usize, usize, &[String]) {
-        let answers = if self.concern.needs_owners { self.complete } else { self.answers() };
-        (answers, self.concern.w, self.slow_path.as_ref().map_or(&[], |slow_path| &slow_path.refusals))
+        let WriteConcern { w, needs_owners, .. } = self.concern;
+        let (answers, needed) = if needs_owners && self.complete < w { (self.complete, w) } else { self.weakest_quorum() };
+        (answers, needed, self.slow_path.as_ref().map_or(&[], |slow_path| &slow_path.refusals))
     }
 
     fn start_second_round(&mut self) {

@@ -15,6 +15,10 @@ pub(super) struct ClockSkew {
 }
 
 impl ClockSkew {
+    pub(super) fn remove(&mut self, member: MemberId) {
+        self.remote.remove(&member);
+    }
+
     /// Records the remote wall clock from the ack of a probe sent at `sent_ms` (monotonic).
     pub(super) fn record(&mut self, member: MemberId, now: ClockReading, sent_ms: u64, wall_ms: u64) {
         let round_trip_ms = now.monotonic_ms.saturating_sub(sent_ms);

@@ -97,6 +97,15 @@ impl Swim {
         self.wake_ms = self.earliest_timer();
     }
 
+    /// Removes former members from the view. Their links must be down.
+    pub(crate) fn retain_members(&mut self, is_member: impl Fn(MemberId) -> bool) {
+        for member in self.view.members().filter(|member| !is_member(*member)).collect::<Vec<_>>() {
+            self.view.remove(member);
+            self.clock_skew.remove(member);
+        }
+        self.wake_ms = self.earliest_timer();
+    }
+
     /// Handles a new link, with the actor and generation from the member's handshake.
     pub fn on_link_up(
         &mut self,

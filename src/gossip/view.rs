@@ -86,6 +86,13 @@ impl View {
         self.entries.entry(member).or_insert_with(fresh);
     }
 
+    pub(super) fn remove(&mut self, member: MemberId) {
+        if let Some(entry) = self.entries.remove(&member) {
+            self.digest = self.digest.wrapping_sub(contribution(member, &entry));
+            self.suspected.remove(&member);
+        }
+    }
+
     /// Merges a member's record. Returns `None` if the record is not newer or the member is unknown.
     pub fn merge_record(&mut self, record: &MemberRecord, now_ms: u64) -> Option<Transition> {
         let entry = self.entries.get_mut(&record.member)?;

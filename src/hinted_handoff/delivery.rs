@@ -130,6 +130,13 @@ impl Handoff {
         }
     }
 
+    /// Drops all state of former members.
+    pub(crate) fn retain_members(&mut self, is_member: impl Fn(MemberId) -> bool) {
+        let former: Vec<MemberId> = self.targets.keys().copied().filter(|member| !is_member(*member)).collect();
+        former.into_iter().for_each(|member| self.forget(member));
+        self.delivered.retain(|member, _| is_member(*member));
+    }
+
     /// Times out overdue deliveries and ends elapsed backoffs.
     pub fn on_wake(&mut self, now_ms: u64) {
         // Pending hints are sent in this step. If there are none, the elapsed backoff must not cause another wake-up.

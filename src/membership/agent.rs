@@ -65,6 +65,17 @@ pub enum Control {
     Chosen(RingConfig),
 }
 
+impl Control {
+    /// The configuration that the message carries, which the recipient must validate.
+    pub fn config(&self) -> Option<&RingConfig> {
+        match self {
+            Control::Status(status) | Control::Probe(status) => status.votes.value(),
+            Control::Accept(_, _, config) | Control::Chosen(config) => Some(config),
+            Control::Prepare(..) => None,
+        }
+    }
+}
+
 /// A participant's durable state, as reported to another.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -245,6 +256,11 @@ impl Agent {
         voters.iter().filter(|voter| self.status_of(**voter).is_some_and(|status| status.can_vote)).count() > voters.len() / 2
     }
 
+    /// The highest Paxos round seen in this epoch, or 0.
+    pub fn rounds_seen(&self) -> u64 {
+        self.state.votes.promised().map_or(0, |ballot| ballot.round)
+    }
+
     /// True while this peer's round has neither ended nor been preempted.
     pub fn is_proposing(&self) -> bool {
         self.round.as_ref().is_some_and(|round| Some(round.ballot()) == self.state.votes.promised())
@@ -260,7 +276,7 @@ impl Agent {
         if is_new && !is_forced && !self.has_quorum() {
             return;
         }
-        let round = self.state.votes.promised().map_or(1, |highest| highest.round.saturating_add(1));
+        let round = self.rounds_seen().saturating_add(1);
         let ballot = Ballot { round, actor: self.actor };
         // A recovery may evict live joiners, and they may be the only peers that know what the lost majority chose.
         let joiners = self.others().filter(|member| self.config().is_joining(*member) && self.link(*member).is_some());

@@ -63,6 +63,11 @@ impl Route {
         self.owners().iter().chain(others).copied()
     }
 
+    /// The owners in either layout.
+    pub fn all(&self) -> impl Iterator<Item = MemberId> {
+        self.old.iter().chain(self.target.iter().filter(|member| !self.old.contains(member))).copied()
+    }
+
     /// True if the member keeps a replica. It does from one phase before it is sent writes until the change has ended.
     pub fn is_holder(&self, member: MemberId) -> bool {
         self.old.contains(&member) || (self.phase >= Some(Phase::Prepare) && self.target.contains(&member))

@@ -50,9 +50,7 @@ impl Peer {
             ));
         }
         let lsn = self.replica.store_mut().append_membership(&change);
-        self.env.cluster.set_placement(placement);
-        self.repair.anti_entropy.set_pairs(&self.env.cluster, now.monotonic_ms);
-        self.env.cluster.init_gossip(now, self.replica.store());
+        self.start_ring(now, lsn, outbox);
         outbox.push(Output::Members);
         Ok(lsn)
     }

@@ -49,7 +49,7 @@ impl Peer {
             Message::Applied(applied) => {
                 cx.latency.on_applied(from);
                 for id in &applied.operations {
-                    if !self.repair.hints.on_hint_applied(now, &mut self.replica, from, *id, &applied) {
+                    if !self.repair.hints.on_hint_applied(cx, &mut self.replica, from, *id, &applied) {
                         self.requests.on_write_applied(cx, &mut self.replica, from, *id, &applied);
                     }
                 }
@@ -73,7 +73,7 @@ impl Peer {
             Message::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
             // Only loopback messages could get here, and a peer never pulls from itself.
             Message::Comparing(_) => {}
-            Message::Gossip(outcomes) => self.on_gossip(now, from, *outcomes, outbox),
+            Message::Gossip(gossip) => self.on_gossip(now, from, *gossip, outbox),
         }
     }
 

@@ -72,6 +72,6 @@ impl Cx<'_> {
     /// Classifies each owner as quick, slow or down, in preference order.
     #[inline]
     pub fn classify_owners(&self, partition: PartitionId) -> RankedOwners {
-        self.latency.classify_owners(self.cluster, partition, self.now.monotonic_ms)
+        self.latency.classify_owners(self.cluster, self.cluster.owners_of(partition), self.now.monotonic_ms)
     }
 }

@@ -80,7 +80,13 @@ impl Peer {
     }
 
     pub(super) fn on_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Output>) {
+        if self.topology().is_some() && !self.env.cluster.is_member(member) {
+            return;
+        }
         self.env.cluster.add_link(member, link);
+        if let (Some(agent), Some(protocol)) = (self.ring.agent_mut(now), self.env.cluster.protocol_of(member)) {
+            agent.on_link_up(member, link.actor, protocol);
+        }
         self.gossip_link_up(now, member, link, outbox);
         self.requests.on_new_link(&mut self.env.cx(now, outbox));
     }
@@ -88,6 +94,7 @@ impl Peer {
     pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         if self.env.cluster.remove_link(member) {
             self.env.latency.on_link_down(member);
+            self.ring.agent_mut(now).into_iter().for_each(|agent| agent.on_link_down(member));
             self.gossip_link_down(now, member, outbox);
         }
     }

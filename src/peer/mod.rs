@@ -8,8 +8,8 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `request`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only routes: `dispatch` routes
-//! messages and resumed tasks, and `members` routes link and gossip events.
+//! `repair`, `request`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only routes: `dispatch`
+//! routes messages and resumed tasks, `members` link and gossip events, and `reconfigure` ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -23,9 +23,11 @@ mod members;
 mod outgoing;
 mod pause;
 mod prefetch;
+mod reconfigure;
 mod repair;
 mod replica;
 mod request;
+mod ring;
 mod sequence;
 mod stats;
 mod status;
@@ -39,6 +41,7 @@ pub use cluster::membership::NodeIdentity;
 pub use compat::*;
 pub use interface::{Input, Now, Origin, Output};
 pub use prefetch::LookupHints;
+pub use ring::RingOutput;
 pub use status::Load;
 
 use crate::gossip::View;
@@ -51,6 +54,7 @@ use repair::Repair;
 use replica::Replica;
 use request::Requests;
 use request::operation::ReplyTo;
+use ring::RingControl;
 
 /// The configuration of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -74,6 +78,7 @@ pub struct Peer {
     replica: Replica,
     repair: Repair,
     requests: Requests,
+    ring: RingControl,
     state: State,
 }
 
@@ -93,14 +98,13 @@ const CHECK_MS: u64 = 250;
 impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
-        let mut env = Env::new(&store, config, seed, now);
+        let env = Env::new(&store, config, seed, now);
         let requests = Requests::new(store.take_dedup_entries(), seed, now);
-        let (mut replica, mut repair) = (Replica::new(store, now), Repair::new(now));
-        repair.anti_entropy.set_pairs(&env.cluster, now.monotonic_ms);
-        env.cluster.init_gossip(now, replica.store());
-        // This produces no outputs.
-        repair.anti_entropy.resolve_unshared_partitions(&mut env.cx(now, &mut Vec::new()), &mut replica);
-        Peer { env, replica, repair, requests, state: State::Running }
+        let (replica, repair, ring) = (Replica::new(store, now), Repair::new(now), RingControl::new(seed));
+        let mut peer = Peer { env, replica, repair, requests, ring, state: State::Running };
+        // Without links and requests, this produces no outputs.
+        peer.start_ring(now, Lsn(0), &mut Vec::new());
+        peer
     }
 
     /// Handles one input and appends the resulting outputs to `outbox`.
@@ -157,6 +161,10 @@ impl Peer {
             return;
         }
         self.state = State::Running;
+        if self.ring.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms) {
+            self.poll_ring(now, outbox);
+        }
+        self.ring.announce_members(self.replica.store().durable(), outbox);
         self.requests.draw_batch_salt();
         self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
@@ -195,6 +203,7 @@ impl Peer {
         }
         let timers = [
             self.requests.next_wake(),
+            self.ring.next_wake(),
             self.env.latency.next_wake(),
             store.next_wake(),
             store.next_unload(),

@@ -3,8 +3,9 @@
 use super::repair::completeness::incomplete;
 use super::{Now, Peer};
 use crate::anti_entropy::PartnerStatus;
+use crate::membership::{Agent, MemberReport, RingReport, Snapshot};
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
-use crate::ring::{Founder, Placement};
+use crate::ring::{Change, Founder, Placement};
 
 /// A peer's in-flight work and temporary state. `limits` defines the bounds.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -134,6 +135,34 @@ impl Peer {
             .filter_map(|founder| Some((founder.member, self.env.cluster.newest_generation(founder.member)?)))
             .collect();
         Description { founder, changes: self.replica.store().membership().to_vec(), starts }
+    }
+
+    /// This peer's view of the membership, and its own capacity.
+    pub fn ring_report(&self) -> RingReport {
+        let (cluster, store) = (&self.env.cluster, self.replica.store());
+        // No member can finish while another lacks the configuration, so only the latter count as awaited then.
+        let can_finish = self.ring.agent().is_some_and(Agent::is_known_to_all);
+        let report = |member: &Founder| {
+            let status = self.ring.agent().and_then(|agent| agent.status_of(member.member));
+            MemberReport {
+                member: self.with_current_address(member),
+                is_live: cluster.is_live(member.member),
+                protocol: cluster.protocol_of(member.member),
+                is_awaited: cluster.phase().is_some() && status.as_ref().is_none_or(|status| can_finish && !status.is_finished),
+                progress: status.map(|status| status.progress).unwrap_or_default(),
+            }
+        };
+        let mut ring = self.ring_snapshot();
+        if let Some(Snapshot { formed: Change::Formed { secret, .. }, .. }) = &mut ring {
+            *secret = [0; 16];
+        }
+        RingReport {
+            me: self.description().founder,
+            ring,
+            members: cluster.members().iter().map(report).collect(),
+            resources: store.resources(),
+            partitions: cluster.partitions().filter(|id| cluster.is_holder(*id)).map(|id| store.partition_usage(id)).collect(),
+        }
     }
 
     /// A member's bootstrap entry with its current address.

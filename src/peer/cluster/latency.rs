@@ -6,7 +6,7 @@ use crate::hedging::{Budget, Latency};
 use crate::limits::{SLOW_MS_MAX, SLOW_MS_MIN, SLOW_PROBE_INTERVAL_MS};
 use crate::message::OperationId;
 use crate::peer::CHECK_MS;
-use crate::ring::{MemberId, PartitionId};
+use crate::ring::MemberId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -156,8 +156,7 @@ impl LatencyTracker {
     }
 
     /// Classifies each owner as quick, slow or down, in preference order.
-    pub fn classify_owners(&self, cluster: &Cluster, partition: PartitionId, now_ms: u64) -> RankedOwners {
-        let owners = cluster.owners_of(partition);
+    pub fn classify_owners(&self, cluster: &Cluster, owners: &[MemberId], now_ms: u64) -> RankedOwners {
         let known = |owner: &MemberId| if self.is_on { self.members.get(owner) } else { None };
         let mut ranked = RankedOwners::with_capacity(owners.len());
         let (mut quickest, mut slowest) = (u64::MAX, 0);

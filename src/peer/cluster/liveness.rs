@@ -136,11 +136,13 @@ impl Cluster {
         self.clock_skew_warning(now).is_none() && (is_alone || self.gossip.swim.is_clock_in_sync(moment(now)))
     }
 
-    /// Initializes gossip with the member list and the persisted member records.
-    pub fn init_gossip(&mut self, now: Now, store: &Store) {
-        let members: Vec<MemberId> = self.members().iter().map(|founder| founder.member).collect();
+    /// Gives gossip the member list, and the persisted records of the members that are new to it.
+    pub(super) fn update_gossip_members(&mut self, now: Now, store: &Store) {
+        let members: BTreeSet<MemberId> = self.members().iter().map(|founder| founder.member).collect();
+        let known: BTreeSet<MemberId> = self.gossip.view().members().chain([self.me]).collect();
+        self.gossip.swim.retain_members(|member| members.contains(&member));
         self.gossip.swim.set_members(moment(now), members);
-        for record in store.members().filter(|record| record.member != self.me) {
+        for record in store.members().filter(|record| !known.contains(&record.member)) {
             self.gossip.swim.restore_record(moment(now), record);
         }
     }

@@ -2,6 +2,7 @@
 
 use super::handshake::KnownGeneration;
 use super::{Cluster, Link};
+use crate::broken::mutant;
 use crate::ring::{ClusterId, Founder, MemberId, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation, SigningKey, SigningKeys};
@@ -53,7 +54,7 @@ impl Cluster {
             previous: past.next().unwrap_or(Generation(0)),
             earlier: past.collect(),
             nonce: self.gossip.nonce(),
-            cluster: self.placement.as_ref().map(Placement::cluster),
+            cluster: self.placement().map(Placement::cluster),
             address: self.config.address.clone(),
             name: self.config.name.clone(),
         }
@@ -128,22 +129,40 @@ impl Cluster {
 
     /// See [`Peer::members`](crate::peer::Peer::members).
     pub fn members(&self) -> &[Founder] {
-        self.placement.as_ref().map_or(&[], Placement::members)
+        &self.members
     }
 
-    /// False if the member is linked with a newer generation.
+    /// True for a participant of the configuration in force.
+    pub fn is_member(&self, member: MemberId) -> bool {
+        self.members.binary_search_by_key(&member, |known| known.member).is_ok()
+    }
+
+    pub fn set_protocol(&mut self, member: MemberId, protocol: u16) {
+        self.protocols.insert(member, protocol);
+    }
+
+    /// The protocol version of this peer, or of a member's link.
+    pub fn protocol_of(&self, member: MemberId) -> Option<u16> {
+        match member == self.me {
+            true => Some(crate::membership::PROTOCOL),
+            false => self.links.contains_key(&member).then(|| self.protocols.get(&member).copied().unwrap_or(1)),
+        }
+    }
+
+    /// False if the member is linked with a newer generation, or is no longer a member.
     pub fn is_current(&self, from: MemberId, generation: Generation) -> bool {
-        self.links.get(&from).is_none_or(|known| generation >= known.start)
+        mutant!(EvictedHeard, return self.links.get(&from).is_none_or(|known| generation >= known.start));
+        self.links.get(&from).map_or_else(|| self.topology.is_none() || self.is_member(from), |known| generation >= known.start)
     }
 
     pub fn name_of(&self, member: MemberId) -> String {
-        let founder = self.members().iter().find(|founder| founder.member == member);
-        let address = self.address_of(member).unwrap_or_default();
+        let founder = self.topology().and_then(|topology| topology.config().all_members().find(|founder| founder.member == member));
+        let address = self.address_of(member).or(founder.map(|founder| founder.address.as_str())).unwrap_or_default();
         founder.map_or_else(|| format!("member {member:?}"), |founder| format!("{} at {address}", founder.name))
     }
 
     pub fn seal_keys(&self) -> SigningKeys {
-        let secret = self.placement.as_ref().map(|placement| *placement.secret()).unwrap_or_default();
+        let secret = self.placement().map(|placement| *placement.secret()).unwrap_or_default();
         SigningKeys { newest: SigningKey { number: 0, secret }, previous: None }
     }
 
@@ -167,6 +186,7 @@ impl Cluster {
 
     /// Returns false if the member had no link.
     pub fn remove_link(&mut self, member: MemberId) -> bool {
+        self.protocols.remove(&member);
         self.links.remove(&member).is_some()
     }
 }

@@ -8,13 +8,14 @@ pub(super) mod ownership;
 #[cfg(test)]
 mod tests;
 
-use super::PeerConfig;
-use crate::ring::{MemberId, Placement};
+use super::{Now, PeerConfig};
+use crate::membership::{Phase, Topology};
+use crate::ring::{Founder, MemberId, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation};
 use handshake::KnownGeneration;
 use liveness::Liveness;
-use ownership::Owners;
+use ownership::Role;
 use std::collections::BTreeMap;
 
 /// The actor and generation at the remote end of a link.
@@ -29,9 +30,18 @@ pub(super) struct Link {
 pub(super) struct Cluster {
     config: PeerConfig,
     me: MemberId,
-    /// The owners of each partition, in order of preference.
-    owners: Owners,
-    placement: Option<Placement>,
+    /// `None` until this peer belongs to a cluster.
+    topology: Option<Topology>,
+    /// The participants, sorted by id. Empty once this peer has been removed.
+    members: Vec<Founder>,
+    /// This peer's role in each partition.
+    roles: Vec<Role>,
+    /// False while this peer's store has been rebuilt and its configuration may be outdated.
+    is_confirmed: bool,
+    /// True from the last phase of this peer's departure on.
+    is_departing: bool,
+    /// The protocol versions of the links, where the driver has set them.
+    protocols: BTreeMap<MemberId, u16>,
     /// The links that are up.
     links: BTreeMap<MemberId, Link>,
     /// The newest generation of each member seen on a link.
@@ -41,17 +51,17 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub fn new(store: &Store, config: PeerConfig, seed: u64) -> Cluster {
-        let placement = match store.membership() {
-            [] => None,
-            changes => Some(Placement::from_changes(changes).expect("the membership was validated before it was stored")),
-        };
         let gossip = Liveness::new(store, &config, seed);
         let me = store.member();
         Cluster {
             config,
             me,
-            owners: placement.as_ref().map(|placement| Owners::new(placement, me)).unwrap_or_default(),
-            placement,
+            topology: None,
+            members: Vec::new(),
+            roles: Vec::new(),
+            is_confirmed: true,
+            is_departing: false,
+            protocols: BTreeMap::new(),
             links: BTreeMap::new(),
             generations: BTreeMap::new(),
             gossip,
@@ -67,10 +77,46 @@ impl Cluster {
         self.me
     }
 
-    /// `None` until the cluster is formed.
+    /// The placement that serves reads. `None` until the cluster is formed.
     #[inline]
     pub fn placement(&self) -> Option<&Placement> {
-        self.placement.as_ref()
+        self.topology.as_ref().map(|topology| &**topology.serving())
+    }
+
+    #[inline]
+    pub fn topology(&self) -> Option<&Topology> {
+        self.topology.as_ref()
+    }
+
+    pub fn phase(&self) -> Option<Phase> {
+        self.topology.as_ref()?.config().phase()
+    }
+
+    #[inline]
+    pub fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
+    pub fn set_confirmed(&mut self, is_confirmed: bool) {
+        self.is_confirmed = is_confirmed;
+    }
+
+    #[inline]
+    pub fn is_departing(&self) -> bool {
+        self.is_departing
+    }
+
+    /// Puts a configuration into force. The links to former members must be down.
+    pub fn set_topology(&mut self, now: Now, topology: Topology, store: &Store) {
+        let config = topology.config();
+        let is_removed = !config.is_participant(self.me);
+        self.members = config.all_members().filter(|member| config.is_participant(member.member) && !is_removed).cloned().collect();
+        self.members.sort_unstable_by_key(|member| member.member);
+        self.generations.retain(|member, _| config.is_participant(*member));
+        self.is_departing = is_removed || (config.is_leaving(self.me) && config.phase() == Some(Phase::Drain));
+        self.roles = topology.routes().iter().map(|route| Role::of(route, self.me)).collect();
+        self.topology = Some(topology);
+        self.update_gossip_members(now, store);
     }
 
     /// The links that are up.
@@ -90,6 +136,7 @@ impl Cluster {
     /// True if all members are live, the common case, which needs no per-member lookup. A count suffices because only members have
     /// links.
     pub fn are_all_live(&self) -> bool {
-        self.gossip.reachable() + 1 == self.members().len()
+        self.gossip.reachable() + 1 == self.members.len()
+            && self.topology.as_ref().is_some_and(|topology| topology.config().evicted.is_empty())
     }
 }

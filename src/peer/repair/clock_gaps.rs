@@ -40,7 +40,7 @@ impl AntiEntropy {
     /// Starts sealing the open gaps that this peer is responsible for. Nothing can be sealed while a member is down.
     fn find_gaps(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
         let members: BTreeSet<MemberId> = cx.cluster.members().iter().map(|founder| founder.member).collect();
-        if members.is_empty() || !members.iter().all(|member| cx.cluster.is_live(*member)) {
+        if members.is_empty() || !self.is_ring_settled || !members.iter().all(|member| cx.cluster.is_live(*member)) {
             return;
         }
         let reported = reported_ended_actors(cx.cluster, replica);

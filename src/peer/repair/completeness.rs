@@ -34,28 +34,18 @@ impl AntiEntropy {
         self.seal_pulled_gaps(cx, replica);
     }
 
-    /// Resolves the completeness of partitions that have no other owner to pull from.
-    pub fn resolve_unshared_partitions(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
-        for partition in cx.cluster.partitions() {
-            if cx.cluster.owners_of(partition) == [cx.cluster.me()] {
-                self.record_exchange(cx, replica, partition, None);
-            }
-        }
-    }
-
-    fn record_exchange(
+    pub(super) fn record_exchange(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         partition: PartitionId,
         partner: Option<(MemberId, bool)>,
     ) {
-        if !cx.cluster.owners_of(partition).contains(&cx.cluster.me()) {
+        if !cx.cluster.is_writer(partition) || !cx.cluster.is_member(cx.cluster.me()) {
             return;
         }
-        let others: Vec<MemberId> =
-            cx.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != cx.cluster.me()).collect();
-        let (_, progress) = replica.store_mut().record_exchange(partition, partner, &others);
+        let sources: Vec<MemberId> = cx.cluster.other_owners(partition).collect();
+        let progress = replica.store_mut().record_pull_from(partition, partner, cx.cluster.owners_of(partition).len(), &sources);
         match progress {
             CompletenessProgress::Restored => self.gap_sealing.on_cluster_change(cx.now.monotonic_ms),
             CompletenessProgress::Doubtful => {

@@ -168,7 +168,7 @@ impl RecordRepairs {
             repair.resend_ms = cx.now.monotonic_ms + RESEND_MS;
             let fetch = Fetch { operation: repair.operation, key: key_id.1.clone(), mode: FetchMode::Full, hash: 0 };
             // Non-owners may hold a hint for the key.
-            let others = cx.cluster.placement().into_iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
+            let others = cx.cluster.members().iter().map(|founder| founder.member);
             for member in others.filter(|member| *member != cx.cluster.me()) {
                 cx.outgoing.effects().send(member, Message::Fetch(fetch.clone()));
             }
@@ -254,7 +254,7 @@ impl RecordRepairs {
 /// The in-memory metadata of a key's record.
 fn corrupt_record(cluster: &Cluster, replica: &Replica, (partition, key): &(PartitionId, Bytes)) -> Option<Corrupt> {
     let store = replica.store();
-    match cluster.is_owner(*partition) {
+    match cluster.is_holder(*partition) {
         true => store.lost_record(*partition, key).map(Corrupt::Record),
         false => store.lost_hint(*partition, key).map(Corrupt::Hint),
     }
@@ -328,7 +328,7 @@ fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair,
 
 /// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.
 fn have_all_answered(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair) -> bool {
-    let may_be_silent = |member: MemberId| repair.is_old(cx.now) && !cx.cluster.owners_of(partition).contains(&member);
+    let may_be_silent = |member: MemberId| repair.is_old(cx.now) && !cx.cluster.route(partition).is_holder(member);
     let is_answered =
         |member: MemberId| member == cx.cluster.me() || repair.responses.contains_key(&member) || may_be_silent(member);
     cx.cluster.members().iter().all(|founder| is_answered(founder.member))

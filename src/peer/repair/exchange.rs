@@ -4,7 +4,6 @@ use super::AntiEntropy;
 use crate::anti_entropy::{Pull, PullAction, PullResponder, PulledItem};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::{Declined, ExchangeMessage, Lsn, Message, OperationId};
-use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
 use crate::peer::{Now, Output};
@@ -19,16 +18,6 @@ impl AntiEntropy {
     /// See [`Peer::set_anti_entropy_interval`](crate::peer::Peer::set_anti_entropy_interval).
     pub fn set_round(&mut self, round_ms: Option<u64>) {
         self.rounds.set_round(round_ms);
-    }
-
-    /// Schedules anti-entropy for each (owned partition, other owner) pair, once the placement is known.
-    pub fn set_pairs(&mut self, cluster: &Cluster, now_ms: u64) {
-        let pairs = cluster.owners().iter().zip(0u16..).filter(|(owners, _)| owners.contains(&cluster.me())).flat_map(
-            |(owners, partition)| {
-                owners.iter().filter(|owner| **owner != cluster.me()).map(move |owner| (PartitionId(partition), *owner))
-            },
-        );
-        self.rounds.set_pairs(now_ms, pairs);
     }
 
     /// Handles an anti-entropy message sent in generation `generation`.
@@ -53,22 +42,21 @@ impl AntiEntropy {
         let pull = request.pull();
         let partition = PartitionId(match &request {
             ExchangeMessage::Compare(compare) => compare.partition,
-            ExchangeMessage::Walk(preference_list) => preference_list.partition,
+            ExchangeMessage::Walk(walk) => walk.partition,
             ExchangeMessage::FetchEntries(fetch) => fetch.partition,
             _ => return,
         });
-        let owners = cx.cluster.owners_of(partition);
-        if !owners.contains(&cx.cluster.me()) || !owners.contains(&from) {
+        if !cx.cluster.is_holder(partition) || !cx.cluster.route(partition).is_holder(from) {
             let reason = format!("{} and the requesting peer do not both own partition {}", cx.cluster.config().name, partition.0);
             return respond_to_exchange(cx, replica, from, ExchangeMessage::Declined(Declined { pull, reason }));
         }
-        let complete = replica.store().is_complete(partition);
+        let complete = cx.cluster.is_writer(partition) && replica.store().is_complete(partition);
         let response = match request {
             ExchangeMessage::Compare(compare) => {
                 let store = replica.store_mut();
                 self.serving.compare(cx.now.monotonic_ms, from, &compare, complete, store)
             }
-            ExchangeMessage::Walk(preference_list) => PullResponder::walk(&preference_list, replica.store()),
+            ExchangeMessage::Walk(walk) => PullResponder::walk(&walk, replica.store()),
             ExchangeMessage::FetchEntries(fetch) => match self.serving.begin_entries(from, fetch, replica.store()) {
                 Ok((response, keys)) => {
                     for (key, slot) in keys.into_iter().zip(0u16..) {
@@ -265,7 +253,7 @@ impl AntiEntropy {
                 PullAction::Wait | PullAction::Finish => {}
             }
         }
-        if self.rounds.next_wake().is_some_and(|index| index <= cx.now.monotonic_ms) {
+        if self.rounds.next_wake().is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {
             self.begin_pulls(cx);
         }
     }
@@ -273,9 +261,14 @@ impl AntiEntropy {
     /// Completes the pulls whose results have become durable.
     pub fn settle_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         let durable = replica.store().durable();
+        let mut has_advanced = false;
         while let Some(pull) = self.pulls.pop_durable(durable) {
             self.rounds.on_durable(cx.now.monotonic_ms, pull.partition, pull.partner, pull.began);
             self.on_pull_finished(cx, replica, pull.partition, pull.partner, pull.partner_is_complete);
+            has_advanced |= self.transfer.advance(&mut self.rounds, pull.partition);
+        }
+        if has_advanced {
+            self.begin_pulls(cx);
         }
     }
 
@@ -323,7 +316,7 @@ impl AntiEntropy {
         message: ExchangeMessage,
     ) -> Option<ExchangeMessage> {
         let partition = match &message {
-            ExchangeMessage::Walk(preference_list) => Some(PartitionId(preference_list.partition)),
+            ExchangeMessage::Walk(walk) => Some(PartitionId(walk.partition)),
             ExchangeMessage::Walked(_) => self.pulls.partition_of(message.pull()),
             ExchangeMessage::Compared(compared) if !compared.contexts.is_empty() => self.pulls.partition_of(message.pull()),
             _ => None,

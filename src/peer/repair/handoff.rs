@@ -1,7 +1,7 @@
 //! Hinted handoff: delivers stored hints to their targets.
 
 use crate::broken::mutant;
-use crate::hinted_handoff::{Handoff, delivery_message};
+use crate::hinted_handoff::{Delivery, Handoff, delivery_message};
 use crate::message::{Applied, DebtStatus, Lsn, Message, OperationId};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -11,6 +11,9 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Store, StoreError};
 use bytes::Bytes;
 use smallvec::smallvec;
+
+/// Readdressing does not fill the send window, so it needs its own bound.
+const HINTS_PER_BATCH_MAX: usize = 1_024;
 
 /// Connects the hint delivery schedule to the store and the links.
 #[derive(Debug, Default)]
@@ -37,7 +40,7 @@ impl HintSender {
         }
         let targets: Vec<MemberId> = store.hint_targets().collect();
         for member in targets {
-            if cx.cluster.is_live(member) {
+            if cx.cluster.is_live(member) || !cx.cluster.is_member(member) {
                 self.deliver_hints_to(cx, replica, member);
             } else {
                 self.handoff.forget(member);
@@ -46,7 +49,8 @@ impl HintSender {
     }
 
     fn deliver_hints_to(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
-        while let Some(after) = self.handoff.next_cursor(cx.now.monotonic_ms, member) {
+        for _ in 0..HINTS_PER_BATCH_MAX {
+            let Some(after) = self.handoff.next_cursor(cx.now.monotonic_ms, member) else { return };
             let Some(hint) = replica.store().next_hint_for(member, after) else {
                 if replica.store().next_hint_for(member, Lsn(0)).is_some() {
                     self.handoff.end_round(cx.now.monotonic_ms, member);
@@ -73,6 +77,9 @@ impl HintSender {
     /// Sends a hint, provided that its record is in memory.
     fn try_deliver_hint(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) -> Result<(), StoreError> {
         let Some(delivery) = self.handoff.delivery(id).cloned() else { return Ok(()) };
+        if !keeps_hints(cx.cluster, delivery.partition, delivery.member) {
+            return self.readdress(cx, replica, id, &delivery);
+        }
         // Drop expired versions only if the wall clock is trusted.
         let wall_ms = cx.cluster.is_clock_trusted(cx.now).then_some(cx.now.wall_ms);
         match delivery_message(replica.store_mut(), id, &delivery, wall_ms)? {
@@ -86,15 +93,42 @@ impl HintSender {
         Ok(())
     }
 
-    /// Handles the response to a hint delivery. Returns false if `id` is not a delivery.
-    pub fn on_hint_applied(&mut self, now: Now, replica: &mut Replica, from: MemberId, id: OperationId, applied: &Applied) -> bool {
-        if self.handoff.delivery(id).is_none() {
-            return false;
+    /// Replaces a target that has been evicted, or no longer gets writes, with all members that do.
+    fn readdress(&mut self, cx: &Cx<'_>, replica: &mut Replica, id: OperationId, delivery: &Delivery) -> Result<(), StoreError> {
+        let (cluster, partition) = (cx.cluster, delivery.partition);
+        let mut targets: Vec<MemberId> =
+            cluster.route(partition).writers().filter(|writer| cluster.is_member(*writer) && *writer != cluster.me()).collect();
+        // With every owner evicted, the operator has accepted the partition's loss. The hint waits for new owners unless it would
+        // hold up the change that appoints them.
+        if !cluster.is_confirmed() || !cluster.is_member(cluster.me()) || (targets.is_empty() && cluster.is_fallback(partition)) {
+            self.handoff.cancel(id);
+            return Ok(());
         }
+        mutant!(HintAbandoned, targets.clear());
+        replica.store_mut().readdress_hint(partition, &delivery.key, delivery.member, &targets)?;
+        self.handoff.cancel(id);
+        Ok(())
+    }
+
+    pub fn forget_former_members(&mut self, cluster: &Cluster) {
+        self.handoff.retain_members(|member| cluster.is_member(member));
+    }
+
+    /// Handles the response to a hint delivery. Returns false if `id` is not a delivery.
+    pub fn on_hint_applied(
+        &mut self,
+        cx: &Cx<'_>,
+        replica: &mut Replica,
+        from: MemberId,
+        id: OperationId,
+        applied: &Applied,
+    ) -> bool {
+        let Some(delivery) = self.handoff.delivery(id) else { return false };
         match &applied.refused {
+            None if !keeps_hints(cx.cluster, delivery.partition, from) => self.handoff.cancel(id),
             None => self.on_hint_delivered(replica, from, id),
             Some(reason) => {
-                if self.handoff.on_refused(now.monotonic_ms, id, from) {
+                if self.handoff.on_refused(cx.now.monotonic_ms, id, from) {
                     tracing::debug!(from = ?from, reason, "the hint target rejected a hint");
                 }
             }
@@ -133,4 +167,12 @@ impl HintSender {
         };
         replica.store().hint_backlogs().map(status).collect()
     }
+}
+
+/// True if a hint that this member acknowledges now survives the ring change, if any. A former owner's final pull may already have
+/// begun once it is no longer sent writes.
+fn keeps_hints(cluster: &Cluster, partition: PartitionId, member: MemberId) -> bool {
+    let route = cluster.route(partition);
+    cluster.is_member(member)
+        && (route.writers().any(|writer| writer == member) || (route.is_holder(member) && route.target().contains(&member)))
 }

@@ -5,20 +5,21 @@ pub(super) mod completeness;
 pub(super) mod corruption;
 mod exchange;
 mod handoff;
+mod transfer;
 
 #[cfg(test)]
 mod tests;
 
 use super::Now;
 use super::cluster::Cluster;
-use crate::anti_entropy::{GapSealer, OrphanDetector, PullResponder, PullScheduler, Pulls};
+use crate::anti_entropy::{GapSealer, OrphanDetector, PullResponder, PullScheduler, Pulls, Transfer};
 use crate::message::ExchangeMessage;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
 use corruption::RecordRepairs;
 use handoff::HintSender;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 /// The state of all repair mechanisms.
 #[derive(Debug)]
@@ -39,7 +40,7 @@ impl Repair {
     }
 }
 
-/// Anti-entropy exchanges, and the two mechanisms that wait for their results: clock-gap sealing and completeness.
+/// Anti-entropy exchanges, and the mechanisms that wait for their results: clock-gap sealing, completeness and ring changes.
 #[derive(Debug)]
 pub(super) struct AntiEntropy {
     /// Anti-entropy schedule.
@@ -52,6 +53,10 @@ pub(super) struct AntiEntropy {
     deferred: Vec<(MemberId, Generation, ExchangeMessage)>,
     /// Partitions that count as complete though acknowledged writes may be missing.
     doubtful: BTreeSet<PartitionId>,
+    transfer: Transfer,
+    /// Replicas of partitions that this peer no longer holds.
+    to_drop: VecDeque<PartitionId>,
+    is_ring_settled: bool,
 }
 
 impl AntiEntropy {
@@ -64,6 +69,9 @@ impl AntiEntropy {
             serving: PullResponder::default(),
             deferred: Vec::new(),
             doubtful: BTreeSet::new(),
+            transfer: Transfer::default(),
+            to_drop: VecDeque::new(),
+            is_ring_settled: true,
         }
     }
 

@@ -1,7 +1,8 @@
 //! Applies replicated writes to the store and acknowledges them.
 
 use super::{Replica, Task};
-use crate::limits::CLOCK_AHEAD_MS_MAX;
+use crate::broken::mutant;
+use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -38,7 +39,9 @@ impl Replica {
 
     #[inline]
     fn validate_apply(&self, cluster: &Cluster, from: MemberId, partition: PartitionId, apply: &Apply) -> Result<(), String> {
-        cluster.check_may_store(partition, &apply.key, &apply.owed)?;
+        if cluster.topology().is_none() || !(1..=KEY_BYTES_MAX).contains(&apply.key.len()) {
+            cluster.partition_to_serve(&apply.key)?;
+        }
         // This peer's own writes were checked for space on admission.
         if from == cluster.me() { Ok(()) } else { self.check_space(cluster, partition, &apply.key, &apply.entry) }
     }
@@ -53,6 +56,16 @@ impl Replica {
         apply: &Apply,
         dedup_entry: Option<&DedupEntry>,
     ) -> Option<WriteAck> {
+        // Checked again when a queued write resumes, because the ring may have changed.
+        if (!cx.cluster.is_holder(partition) || !apply.owed.is_empty()) && !self.accepts_hint(cx.cluster, partition, &apply.owed) {
+            self.reject_write(
+                cx,
+                from,
+                apply.operation,
+                format!("{} does not own partition {}", cx.cluster.config().name, partition.0),
+            );
+            return None;
+        }
         let ready = self.check_ready(partition, &apply.key);
         match ready.and_then(|()| Ok(self.try_apply(cx, from, (partition, lookup), apply, dedup_entry)?)) {
             Ok(ack) => Some(ack),
@@ -64,6 +77,18 @@ impl Replica {
                 None
             }
         }
+    }
+
+    /// True if a hint for these targets is safe here until it is delivered.
+    #[cold]
+    fn accepts_hint(&self, cluster: &Cluster, partition: PartitionId, targets: &[MemberId]) -> bool {
+        let mut is_fallback = cluster.is_fallback(partition);
+        mutant!(HolderTakesHints, is_fallback |= cluster.is_holder(partition));
+        let awaits_drop = !cluster.is_holder(partition) && self.store.has_replica(partition);
+        is_fallback
+            && !awaits_drop
+            && !targets.is_empty()
+            && targets.iter().all(|target| cluster.route(partition).involves(*target))
     }
 
     /// Rejects an entry from another peer if the disk is full, or if the key is new and memory is exhausted. Deletes free space, so
@@ -91,8 +116,8 @@ impl Replica {
         apply: &Apply,
         dedup_entry: Option<&DedupEntry>,
     ) -> Result<WriteAck, StoreError> {
-        let (store, is_owner) = (&mut self.store, cx.cluster.is_owner(partition));
-        let taken = match is_owner {
+        let (store, is_holder) = (&mut self.store, cx.cluster.is_holder(partition));
+        let taken = match is_holder {
             true => store.apply_at(partition, (&apply.key, lookup), &apply.entry, dedup_entry)?,
             false => store.store_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
         };
@@ -106,7 +131,7 @@ impl Replica {
             sync: self.store().sync_mode(),
             uncovered: uncovered(apply, &taken),
             refused: None,
-            complete: is_owner && self.counts_as_complete(partition),
+            complete: is_holder && self.counts_as_complete(partition),
         };
         Ok(WriteAck { applied, after: self.ack_barrier(apply, &taken) })
     }

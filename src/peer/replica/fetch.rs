@@ -62,8 +62,9 @@ impl Replica {
         let (items, more) = store.scan_page(request, cx.now.wall_ms);
         let item = |ListedKey { key, hash, hidden_ms }: ListedKey| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
+        let counts = |partition| cx.cluster.is_writer(partition) && self.counts_as_complete(partition);
         let incomplete: Vec<u16> =
-            request.partitions.iter().copied().filter(|partition| !self.counts_as_complete(PartitionId(*partition))).collect();
+            request.partitions.iter().copied().filter(|partition| !counts(PartitionId(*partition))).collect();
         let page = ScanPage { operation: request.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.ack_barrier(store.appended());
         self.respond(cx, from, Message::ScanPage(page), after);
@@ -81,24 +82,24 @@ impl Replica {
     }
 
     fn try_fetch(&mut self, cx: &mut Cx<'_>, partition: PartitionId, from: MemberId, fetch: &Fetch) -> Result<(), StoreError> {
-        let is_owner = cx.cluster.is_owner(partition);
-        let complete = is_owner && self.counts_as_complete(partition);
-        if is_owner && let Some(lsn) = self.store.match_digest(partition, &fetch.key, fetch.hash) {
+        let is_holder = cx.cluster.is_holder(partition);
+        let complete = cx.cluster.is_writer(partition) && self.counts_as_complete(partition);
+        if is_holder && let Some(lsn) = self.store.match_digest(partition, &fetch.key, fetch.hash) {
             let agreed = Agreed { operation: fetch.operation, complete };
             self.respond(cx, from, Message::Agreed(agreed), self.read_barrier(lsn));
             return Ok(());
         }
         let (mut entry, lsn) = match fetch.mode {
             // A fallback node serves its hint with the explicit context only, because it keeps no trace of delivered hints.
-            _ if !is_owner => self.store.read_hint(partition, &fetch.key)?.unwrap_or_default(),
+            _ if !is_holder => self.store.read_hint(partition, &fetch.key)?.unwrap_or_default(),
             FetchMode::Full | FetchMode::Explain => self.store.read(partition, &fetch.key)?,
             FetchMode::Dots => self.store.read_dots(partition, &fetch.key)?,
         };
         let holding = (fetch.mode == FetchMode::Explain).then(|| {
-            let hint_targets = if is_owner { Vec::new() } else { self.store.targets_of_hint(partition, &fetch.key) };
+            let hint_targets = if is_holder { Vec::new() } else { self.store.targets_of_hint(partition, &fetch.key) };
             Box::new(ReplicaDiagnostics { context_intervals: entry.context().interval_count() as u32, owed: hint_targets })
         });
-        if is_owner {
+        if is_holder {
             entry.fill(self.store.clock(partition));
         }
         let after = self.read_barrier(lsn);

@@ -134,6 +134,11 @@ impl Replica {
         !self.waiting.is_empty()
     }
 
+    /// True if a key of this partition has queued tasks.
+    pub fn has_waiting_in(&self, partition: PartitionId) -> bool {
+        self.waiting.range((partition, Bytes::new())..).next().is_some_and(|(key_id, _)| key_id.0 == partition)
+    }
+
     /// Dequeues the tasks that were waiting for a partition to load, preserving per-key order.
     pub fn release_loaded(&mut self, partition: PartitionId) -> Vec<Task> {
         let in_partition = self.waiting.range((partition, Bytes::new())..).take_while(|(key_id, _)| key_id.0 == partition);

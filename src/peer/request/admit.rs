@@ -5,7 +5,7 @@ use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, Rep
 use super::prepare::rejection;
 use super::retry::WriteId;
 use super::write_request::WriteRequest;
-use crate::coordinator::{Intent, Scan, WriteConcern, quorum_size};
+use crate::coordinator::{Intent, Scan, WriteConcern, capped_quorum_size, quorum_size};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, TTL_MS_MAX,
@@ -15,7 +15,7 @@ use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::ring::{PartitionId, routing_key};
+use crate::ring::{MemberId, PartitionId, routing_key};
 use crate::storage::LookupHint;
 use crate::vclock::{Path, SignedContext};
 
@@ -48,11 +48,12 @@ impl Requests {
         }
     }
 
-    /// Rejects data requests before the cluster is formed, and under overload.
+    /// Rejects data requests before the cluster is formed, when this peer leaves it, and under overload.
     #[inline]
     fn check_serving(&self, cluster: &Cluster, replica: &Replica) -> Result<(), Rejection> {
-        match cluster.placement() {
+        match cluster.topology() {
             None => Err(not_formed(cluster)),
+            Some(_) if cluster.is_departing() => Err(departing(cluster)),
             Some(_) if self.is_overloaded(replica) => Err(self.overloaded(cluster)),
             Some(_) => Ok(()),
         }
@@ -104,9 +105,14 @@ impl Requests {
         let w = quorum(cx.cluster, write.w, partition, "W")?;
         let needs_owners = write.context.is_empty() && intent.removes();
         let concern = WriteConcern { w, strict: write.strict, needs_owners };
-        check_write_quorum(cx.cluster, partition, concern)?;
+        let route = cx.cluster.route(partition);
+        check_write_quorum(cx.cluster, partition, route.owners(), concern)?;
+        if let Some(owners) = route.joint_owners() {
+            let concern = WriteConcern { w: capped_quorum_size(write.w, owners.len()), needs_owners: false, ..concern };
+            check_write_quorum(cx.cluster, partition, owners, concern)?;
+        }
         let is_expiry = matches!(intent, Intent::Expire { .. });
-        if !cx.cluster.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
+        if !cx.cluster.is_holder(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
             return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_AFTER_MS));
@@ -125,7 +131,18 @@ impl Requests {
         let caller =
             Caller { resumed: None, to, deadline_ms: deadline(cx.now, write.deadline_ms), wants_context: write.wants_context };
         let key = write.key.clone();
-        let pending = PendingWrite { partition, key, intent, signed, concern, expiry_ms, id, has_caught_up: false, first_attempt };
+        let pending = PendingWrite {
+            partition,
+            key,
+            intent,
+            signed,
+            quorum: write.w,
+            concern,
+            expiry_ms,
+            id,
+            has_caught_up: false,
+            first_attempt,
+        };
         self.start_write(cx, replica, caller, pending, lookup);
         Ok(())
     }
@@ -140,7 +157,7 @@ impl Requests {
         lookup: LookupHint,
     ) -> Result<(), Rejection> {
         let partition = self.admit_key(cx.cluster, replica, &get.key, lookup)?;
-        if !cx.cluster.is_owner(partition)
+        if !(cx.cluster.is_owner(partition) && cx.cluster.is_confirmed())
             && let Some(target) = self.forward_to(cx, replica, to, partition, None)?
         {
             self.forward(cx, replica, to, target, Request::Get(get.clone()));
@@ -170,6 +187,9 @@ impl Requests {
     fn start_scan(&mut self, cx: &mut Cx<'_>, to: ReplyTo, list: &List) -> Result<(), Rejection> {
         cx.stats.counts_mut().lists += 1;
         let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
+        if !cx.cluster.is_confirmed() {
+            return Err(unconfirmed(cx.cluster));
+        }
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
             return Err(Rejection(FailureKind::BadRequest, message, 0));
@@ -189,8 +209,9 @@ impl Requests {
             (partition, owners.filter(|owner| cx.cluster.is_live(*owner)).collect::<Vec<_>>())
         });
         let bounds = (list.prefix.clone(), list.after.clone(), list.limit as usize);
-        let scan = Scan::new(bounds, live_owners, r, cx.cluster.me())
-            .map_err(|(partition, live)| too_few_replicas(cx.cluster, live, r, "owner", PartitionId(partition)))?;
+        let scan = Scan::new(bounds, live_owners, r, cx.cluster.me()).map_err(|(partition, live)| {
+            too_few_replicas(cx.cluster, live, r, "owner", cx.cluster.owners_of(PartitionId(partition)))
+        })?;
         let id = cx.next_operation_id();
         scan.send(id, cx.outgoing.effects());
         let operation = Operation {
@@ -269,24 +290,30 @@ fn quorum(cluster: &Cluster, quorum: Quorum, partition: PartitionId, name: &str)
 
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
 fn check_read_quorum(cluster: &Cluster, partition: PartitionId, r: usize) -> Result<(), Rejection> {
-    let owners = cluster.live_owners(partition);
+    let owners = cluster.count_live(cluster.owners_of(partition));
     if owners >= r || owners + cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).count() >= r {
         Ok(())
     } else {
-        Err(too_few_replicas(cluster, owners, r, "R", partition))
+        Err(too_few_replicas(cluster, owners, r, "R", cluster.owners_of(partition)))
     }
 }
 
 /// Rejects a write if fewer than W eligible replicas are reachable.
-fn check_write_quorum(cluster: &Cluster, partition: PartitionId, concern: WriteConcern) -> Result<(), Rejection> {
+#[inline]
+fn check_write_quorum(
+    cluster: &Cluster,
+    partition: PartitionId,
+    owners: &[MemberId],
+    concern: WriteConcern,
+) -> Result<(), Rejection> {
     let WriteConcern { w, strict, needs_owners } = concern;
-    let live = cluster.live_owners(partition);
+    let live = cluster.count_live(owners);
     if live >= w {
         return Ok(());
     }
     let preference_list = cluster.preference_list(partition);
     // A fallback node counts once, even if it holds hints for several owners.
-    let eligible = live + preference_list.stand_ins.len().min(preference_list.down.len());
+    let eligible = live + preference_list.stand_ins.len().min(owners.len() - live);
     if eligible >= w && !strict && !needs_owners {
         return Ok(());
     }
@@ -298,11 +325,10 @@ fn check_write_quorum(cluster: &Cluster, partition: PartitionId, concern: WriteC
         );
         return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
     }
-    Err(too_few_replicas(cluster, live, w, "W", partition))
+    Err(too_few_replicas(cluster, live, w, "W", owners))
 }
 
-pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, name: &str, partition: PartitionId) -> Rejection {
-    let owners = cluster.owners_of(partition);
+pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, name: &str, owners: &[MemberId]) -> Rejection {
     let down = owners.iter().filter(|owner| !cluster.is_live(**owner)).map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>();
     let message = format!(
         "{live} of the key's {} owners can be reached, and {name}={needed} are needed (down: {}): nothing was done; bring them \
@@ -363,4 +389,20 @@ pub(super) fn deadline_of(request: &Request) -> u32 {
 pub(super) fn deadline(now: Now, requested_ms: u32) -> u64 {
     let wait = if requested_ms == 0 { REQUEST_DEADLINE_MS } else { u64::from(requested_ms).min(REQUEST_DEADLINE_MS_MAX) };
     now.monotonic_ms + wait
+}
+
+/// A leaver's links close when the change ends, so it must have no request in flight by then.
+#[cold]
+fn departing(cluster: &Cluster) -> Rejection {
+    let message = format!("{} is leaving or has left the cluster; nothing was done; try another peer", cluster.config().name);
+    Rejection(FailureKind::Unavailable, message, 0)
+}
+
+#[cold]
+pub(super) fn unconfirmed(cluster: &Cluster) -> Rejection {
+    let message = format!(
+        "{} was rebuilt, and too few members have confirmed its ring; nothing was done; try another peer",
+        cluster.config().name
+    );
+    Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS)
 }

@@ -131,7 +131,7 @@ impl Requests {
         if cx.now.monotonic_ms < since_ms + DIGEST_READ_IDLE_MS {
             return None;
         }
-        let owners = &cx.cluster.owners()[usize::from(partition.0)];
+        let owners = cx.cluster.owners_of(partition);
         let is_compatible =
             |round: &Round| round.waits_for.len() == params.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
         if let Some(index) = self.digest_reads.unsent.iter().position(is_compatible) {
@@ -149,7 +149,7 @@ impl Requests {
         let changed_at = store.changed_at(partition);
         let hashes = &mut self.digest_reads.hashes;
         if hashes.is_empty() {
-            hashes.resize(cx.cluster.owners().len(), CachedHash { changed_at: Lsn(u64::MAX), hash: 0, since_ms: now_ms });
+            hashes.resize(cx.cluster.partition_count(), CachedHash { changed_at: Lsn(u64::MAX), hash: 0, since_ms: now_ms });
         }
         let cached = &mut hashes[usize::from(partition.0)];
         if cached.changed_at != changed_at {
@@ -206,8 +206,7 @@ impl Requests {
 
     /// True if this peer owns a complete copy of the partition whose hash is `hash` and whose last change is durable.
     fn digest_matches(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId, hash: u64) -> bool {
-        let is_known = usize::from(partition.0) < cx.cluster.owners().len();
-        if !is_known || !cx.cluster.is_owner(partition) || !replica.counts_as_complete(partition) {
+        if !cx.cluster.is_writer(partition) || !replica.counts_as_complete(partition) {
             return false;
         }
         let cached = self.cached_hash(cx, replica, partition);
@@ -271,6 +270,14 @@ impl Requests {
             } else {
                 self.digest_reads.sent[index].due_ms = cx.now.monotonic_ms + HEDGE_RETRY_MS;
             }
+        }
+    }
+
+    /// Turns all waiting reads into quorum reads, which fixes their owners.
+    pub(super) fn end_digest_rounds(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        self.send_digest_requests(cx);
+        while !self.digest_reads.sent.is_empty() {
+            self.end_round(cx, replica, 0);
         }
     }
 

@@ -6,7 +6,7 @@
 //! written.
 
 use super::Requests;
-use super::admit::{Rejection, deadline, deadline_of, too_few_replicas};
+use super::admit::{Rejection, deadline, deadline_of, too_few_replicas, unconfirmed};
 use super::drain::DRAIN_NOTICE;
 use super::hedge::probe_slow_owners;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
@@ -27,7 +27,7 @@ pub(in crate::peer) struct Forwarding {
     targets: Vec<(MemberId, Option<u64>)>,
     /// The request, kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
     request: Option<Box<Request>>,
-    /// The session and sequence number, if this is the first attempt of a write and this peer owns the key.
+    /// The session and sequence number, if this is the first attempt of a write.
     write_id: Option<(u64, u64)>,
 }
 
@@ -68,7 +68,7 @@ impl Requests {
             Request::Get(get) => &get.key,
             write => WriteRequest::from_request(write)?.key,
         };
-        let is_new = |owner| forwarding.targets.iter().all(|(target, _)| *target != owner);
+        let is_new = |owner| owner != cx.cluster.me() && forwarding.targets.iter().all(|(target, _)| *target != owner);
         self.best_owner(cx, cx.cluster.partition_of(key), is_new)
     }
 
@@ -107,12 +107,18 @@ impl Requests {
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
+        if !cx.cluster.is_confirmed() {
+            // Its quorums may be those of an outdated ring.
+            let other = self.best_owner(cx, partition, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
+            return other.map(Some).ok_or_else(|| unconfirmed(cx.cluster));
+        }
         if retry.is_some_and(|retry| self.dedup.get(retry.session, retry.number).is_some()) {
             // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
             // it. This also applies to a first attempt that arrives after its retry.
             return Ok(None);
         }
-        if cx.cluster.is_owner(partition) {
+        // The forwarding peer may be on the other side of the switch from one layout to the next.
+        if cx.cluster.is_owner(partition) || (was_forwarded && cx.cluster.is_writer(partition)) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
             return match has_space_for(replica, write) {
                 true => Ok(None),
@@ -135,7 +141,7 @@ impl Requests {
             Some(owner) => Ok(Some(owner)),
             // Any peer can coordinate a read from fallback nodes.
             None if !is_write => Ok(None),
-            None => Err(too_few_replicas(cx.cluster, 0, 1, "owner", partition)),
+            None => Err(too_few_replicas(cx.cluster, 0, 1, "owner", cx.cluster.owners_of(partition))),
         }
     }
 
@@ -152,8 +158,8 @@ impl Requests {
         }
     }
 
-    /// Tracks a write that an owner forwards. For a first attempt, records the target and returns the session and sequence number.
-    /// For a retry, rewrites the request to name the original coordinator and its generation.
+    /// Tracks a forwarded write: its client may retry here, and this peer may be an owner by then. For a first attempt, records the
+    /// target and returns the session and sequence number. For a retry, rewrites the request to name the original coordinator.
     fn track_forwarded_write(
         &mut self,
         cx: &Cx<'_>,
@@ -168,12 +174,12 @@ impl Requests {
             Request::Expire(expire) => (&expire.key, &mut expire.retry),
             _ => return None,
         };
-        if !cx.cluster.is_owner(cx.cluster.partition_of(key)) {
-            return None;
-        }
-        let retry = retry.as_mut()?;
+        let mut retry = retry.as_mut();
+        mutant!(ForwardUnrecorded, retry = retry.filter(|_| cx.cluster.is_owner(cx.cluster.partition_of(key))));
+        let retry = retry?;
         match (self.first_coordinator(cx.cluster, replica, retry), cx.cluster.links().get(&target)) {
             (Some(first), _) => {
+                self.dedup.pin_forward(retry.session, retry.number);
                 retry.first = Some(first);
                 None
             }
@@ -198,7 +204,7 @@ impl Requests {
         let id = cx.next_operation_id();
         let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
         let deadline_ms = deadline(cx.now, deadline_of(&request));
-        // A retry belongs to the coordinator of its first attempt, and an owner that forwards has recorded the target for retries.
+        // A retry belongs to the coordinator of its first attempt, and an owner forwards only as a last resort.
         let is_tied = WriteRequest::from_request(&request).is_some_and(|write| {
             write.retry.is_some_and(|retry| retry.first.is_some()) || cx.cluster.is_owner(cx.cluster.partition_of(write.key))
         });
@@ -226,6 +232,11 @@ impl Requests {
             return false;
         };
         let Some(request) = forwarding.request.as_deref().cloned() else { return false };
+        if let (Some((session, number)), Some(link)) = (forwarding.write_id, cx.cluster.links().get(&another))
+            && !self.dedup.redirect_forward(session, number, Attempt { member: another, start: link.start })
+        {
+            return false;
+        }
         forwarding.targets.push((another, Some(cx.now.monotonic_ms)));
         cx.outgoing.effects().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
         true

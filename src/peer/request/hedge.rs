@@ -90,8 +90,8 @@ impl Requests {
 
 /// The replicas that a read can query, and their responsiveness. While all owners are live, fallback nodes are needed only for
 /// versions that a session has seen.
-pub(super) fn read_targets(cx: &Cx<'_>, partition: PartitionId, has_session: bool) -> ReadTargets {
-    let owners = cx.classify_owners(partition);
+pub(super) fn read_targets(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], has_session: bool) -> ReadTargets {
+    let owners = cx.latency.classify_owners(cx.cluster, owners, cx.now.monotonic_ms);
     let is_owner_down = owners.iter().any(|(_, responsiveness)| *responsiveness == Responsiveness::Down);
     let fallbacks = match is_owner_down || has_session {
         true => cx.cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).collect(),

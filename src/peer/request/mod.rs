@@ -20,6 +20,7 @@ mod write;
 mod write_request;
 
 use super::Now;
+use super::env::Cx;
 use super::replica::Replica;
 use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::fetch::{fetch, fetch_bytes};
@@ -33,7 +34,7 @@ use operation::Machine;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use retry::recorded_write;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use table::OperationTable;
 
 /// The requests that this peer coordinates or has forwarded.
@@ -51,6 +52,8 @@ pub(super) struct Requests {
     batch_salt: u128,
     rng: ChaCha8Rng,
     drain: Drain,
+    /// Operations that were in flight when the current epoch began, and may use the owners of an earlier one.
+    earlier_epochs: BTreeSet<OperationId>,
 }
 
 impl Requests {
@@ -70,6 +73,7 @@ impl Requests {
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
+            earlier_epochs: BTreeSet::new(),
         }
     }
 
@@ -94,6 +98,26 @@ impl Requests {
     /// The next operation check or digest read timeout (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         self.checks.front().map(|check| check.0).into_iter().chain(self.digest_reads.next_wake()).min()
+    }
+
+    /// Called before a new configuration takes effect. Operations keep the owners that they have, and hold up the next phase.
+    pub fn end_epoch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        self.end_digest_rounds(cx, replica);
+        self.earlier_epochs = self.operations.iter().map(|(id, _)| id).collect();
+    }
+
+    pub fn has_requests_of_earlier_epochs(&mut self) -> bool {
+        self.earlier_epochs.retain(|id| self.operations.contains_key(id));
+        !self.earlier_epochs.is_empty()
+    }
+
+    /// A new id for an operation's next round, so that late responses to the last one are ignored.
+    fn renumber(&mut self, cx: &mut Cx<'_>, id: OperationId) -> OperationId {
+        let next = cx.next_operation_id();
+        if self.earlier_epochs.remove(&id) {
+            self.earlier_epochs.insert(next);
+        }
+        next
     }
 
     pub fn draw_batch_salt(&mut self) {

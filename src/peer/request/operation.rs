@@ -7,7 +7,7 @@ use super::read::read_failure;
 use super::retry::WriteId;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Reply};
+use crate::message::{Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Quorum, Reply};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::{CHECK_MS, Now, Origin, Output};
@@ -87,6 +87,7 @@ pub(in crate::peer) struct PendingWrite {
     pub key: Bytes,
     pub intent: Intent,
     pub signed: Option<Box<SignedContext>>,
+    pub quorum: Quorum,
     pub concern: WriteConcern,
     /// The expiry time (Unix milliseconds), or 0 for none.
     pub expiry_ms: u64,

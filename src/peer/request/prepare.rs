@@ -7,7 +7,9 @@ use super::admit::Rejection;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::retry::plan_retry;
 use crate::broken::mutant;
-use crate::coordinator::{Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write};
+use crate::coordinator::{
+    Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write, WriteConcern, capped_quorum_size,
+};
 use crate::limits::RETRY_AFTER_MS;
 use crate::message::{FailureKind, Lsn, Missing, OperationId, Reply};
 use crate::peer::cluster::Cluster;
@@ -50,13 +52,13 @@ impl From<Rejection> for NotPrepared {
 
 impl PendingWrite {
     #[inline]
-    fn read_state(&self, store: &mut Store, is_owner: bool, lookup: LookupHint) -> Result<LocalState, StoreError> {
+    fn read_state(&self, store: &mut Store, is_holder: bool, lookup: LookupHint) -> Result<LocalState, StoreError> {
         let (partition, key) = (self.partition, &self.key);
-        let is_plain = is_owner && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
+        let is_plain = is_holder && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
         if is_plain && let Some(current) = store.plain_state(partition, key, lookup) {
             return Ok(LocalState::Plain(current.dot));
         }
-        let (entry, _) = match is_owner {
+        let (entry, _) = match is_holder {
             // A patch needs the document's paths, and a retry replicates the values.
             true if self.first_attempt.is_some() || self.intent.needs_values() => store.read(partition, key)?,
             true => store.read_dots(partition, key)?,
@@ -84,7 +86,7 @@ impl Requests {
             return self.read_first(cx, replica, caller, pending, cx.cluster.owners_of(partition).len() / 2 + 1);
         }
         let ready = replica.check_ready(partition, &pending.key);
-        match ready.and_then(|()| Ok(pending.read_state(replica.store_mut(), cx.cluster.is_owner(partition), lookup)?)) {
+        match ready.and_then(|()| Ok(pending.read_state(replica.store_mut(), cx.cluster.is_holder(partition), lookup)?)) {
             Ok(state) => self.continue_write(cx, replica, caller, pending, (state, lookup)),
             Err(blocked) => {
                 let (key, id) = (pending.key.clone(), self.suspend(cx, caller, pending));
@@ -123,7 +125,7 @@ impl Requests {
             pending.first_attempt = first.filter(|first| first.digest == write.digest).cloned().map(Box::new);
         }
         let lookup = LookupHint::default();
-        let state = pending.read_state(replica.store_mut(), cx.cluster.is_owner(pending.partition), lookup)?;
+        let state = pending.read_state(replica.store_mut(), cx.cluster.is_holder(pending.partition), lookup)?;
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
             self.continue_write(cx, replica, caller, *pending, (state, lookup));
         }
@@ -148,9 +150,21 @@ impl Requests {
                     pending.id.zip(first_dot).map(|(id, first)| self.record_attempt(cx.now, id, &plan, first, caller.deadline_ms));
                 let is_blind_delete = pending.signed.is_none() && plan.dots.is_empty();
                 let removal = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
-                let write = Write::new(plan, cx.cluster.owners_of(pending.partition), pending.concern);
+                // The ring may have changed since the write was admitted.
+                let route = cx.cluster.route(pending.partition);
+                let w = |owners: &[_]| capped_quorum_size(pending.quorum, owners.len());
+                let mut write = Write::new(plan, route.owners(), WriteConcern { w: w(route.owners()), ..pending.concern });
+                route.joint_owners().into_iter().for_each(|owners| write.require_joint_quorum(owners, w(owners)));
+                let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
                 let operation = caller.operation(Machine::Write { write, removal });
-                self.replicate(cx, replica, caller.resumed, operation, (pending.partition, lookup), dedup_entry.as_ref());
+                self.replicate(
+                    cx,
+                    replica,
+                    (id, caller.resumed.is_some()),
+                    operation,
+                    (pending.partition, lookup),
+                    dedup_entry.as_ref(),
+                );
             }
             Err(NotPrepared::ReadFirst(r)) => self.read_first(cx, replica, caller, pending, r),
             Err(NotPrepared::WaitsForFirstAttempt) => {
@@ -197,7 +211,7 @@ impl Requests {
         is_repeated: bool,
     ) -> Result<Draft, NotPrepared> {
         let PendingWrite { partition, key, intent, .. } = pending;
-        let may_read = cx.cluster.is_owner(*partition) && !pending.has_caught_up;
+        let may_read = cx.cluster.is_holder(*partition) && !pending.has_caught_up;
         let mut must_read = may_read && intent.may_index() && !is_repeated;
         mutant!(StaleArrayEdit, must_read = false);
         if must_read {
@@ -237,7 +251,7 @@ impl Requests {
     /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
     fn compaction_bound(&mut self, cluster: &Cluster, replica: &Replica, key: &Bytes, entry: &Entry) -> Option<Dot> {
         let partition = cluster.partition_of(key);
-        if !cluster.is_owner(partition) {
+        if !cluster.is_holder(partition) {
             return None;
         }
         let store = replica.store();
@@ -302,7 +316,7 @@ fn live_majority(cluster: &Cluster, partition: PartitionId) -> usize {
 
 /// The partition clock to prepare a write with. It is empty on a fallback node (mutant `standin_clock`).
 pub(super) fn clock_for<'a>(cluster: &Cluster, replica: &'a Replica, partition: PartitionId) -> &'a DotSet {
-    if cluster.is_owner(partition) { replica.store().clock(partition) } else { const { &DotSet::new() } }
+    if cluster.is_holder(partition) { replica.store().clock(partition) } else { const { &DotSet::new() } }
 }
 
 /// The local state against which a write is prepared.

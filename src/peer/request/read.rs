@@ -15,7 +15,7 @@ impl Requests {
     /// Starts a read.
     pub(super) fn begin_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams) {
         let ReadParams { id, to, deadline_ms, partition, key, r, must_see, path, last_writer_wins, wants_context } = params;
-        let mut targets = read_targets(cx, partition, must_see.is_some());
+        let mut targets = read_targets(cx, partition, cx.cluster.owners_of(partition), must_see.is_some());
         probe_slow_owners(cx, &key, &targets.owners);
         self.shuffle(&mut targets.owners);
         let local = replica.read_local(cx.cluster, partition, &key);
@@ -149,7 +149,7 @@ impl Requests {
             Outcome::Pending => {}
             Outcome::Again => {
                 let Some(operation) = self.operations.remove(&id) else { return };
-                let new_id = cx.next_operation_id();
+                let new_id = self.renumber(cx, id);
                 if let Machine::Scan(scan) = &operation.machine {
                     scan.send(new_id, cx.outgoing.effects());
                 }
@@ -191,7 +191,10 @@ impl Requests {
         let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else {
             return;
         };
-        let targets = read_targets(cx, cx.cluster.partition_of(read.key()), read.has_session());
+        // The read keeps the owners that it began with, which may be those of either layout.
+        let partition = cx.cluster.partition_of(read.key());
+        let owners: Vec<MemberId> = cx.cluster.route(partition).all().collect();
+        let targets = read_targets(cx, partition, &owners, read.has_session());
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.set_wall_time(cx.now.wall_ms);

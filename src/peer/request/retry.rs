@@ -110,7 +110,7 @@ pub(super) fn plan_retry(
     first_attempt: &RecordedWrite,
 ) -> Result<Plan, Rejection> {
     let (partition, key) = (pending.partition, pending.key.clone());
-    if !cx.cluster.is_owner(partition) && !still_holds(entry, first_attempt, pending.signed.as_deref()) {
+    if !cx.cluster.is_holder(partition) && !still_holds(entry, first_attempt, pending.signed.as_deref()) {
         let message =
             "this peer accepted the write as a fallback node and has since delivered it to the owners: read the key to check"
                 .to_string();

@@ -77,7 +77,7 @@ impl Requests {
             group: Bytes::copy_from_slice(routing_key(key)),
             hash: routing_hash(key),
             partition: cx.cluster.partition_of(key).0,
-            partitions: cx.cluster.owners().len() as u16,
+            partitions: cx.cluster.partition_count() as u16,
             replicas: members.zip(report.held).map(describe).collect(),
             versions: report.versions,
             more: report.more,

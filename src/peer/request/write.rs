@@ -17,15 +17,16 @@ impl Requests {
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
-        resumed: Option<OperationId>,
+        (id, is_resumed): (OperationId, bool),
         mut operation: Operation,
         (partition, lookup): (PartitionId, LookupHint),
         dedup_entry: Option<&DedupEntry>,
     ) {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
-        let (me, id) = (cx.cluster.me(), resumed.unwrap_or_else(|| cx.next_operation_id()));
-        let local = write.start(me, id, &cx.cluster.preference_list(partition), cx.outgoing.effects());
-        self.register(cx.now, id, resumed.is_some(), operation);
+        let me = cx.cluster.me();
+        let local =
+            write.start((me, cx.cluster.is_holder(partition)), id, &cx.cluster.preference_list(partition), cx.outgoing.effects());
+        self.register(cx.now, id, is_resumed, operation);
         let Some(apply) = local else { return };
         mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Lsn(0)));
         match replica.apply_in_order(cx, me, (partition, lookup), &apply, dedup_entry) {
@@ -46,7 +47,8 @@ impl Requests {
             Outcome::Again => {
                 let partition = cx.cluster.partition_of(write.key());
                 let Some(operation) = self.operations.remove(&id) else { return };
-                self.replicate(cx, replica, None, operation, (partition, LookupHint::default()), None);
+                let next = self.renumber(cx, id);
+                self.replicate(cx, replica, (next, false), operation, (partition, LookupHint::default()), None);
             }
             Outcome::Done(written) => self.finish_write(cx, replica, id, written),
         }

@@ -1,0 +1,182 @@
+//! The driver's interface to ring changes, and the dispatch of a new configuration to the other subsystems.
+
+use super::ring::RingOutput;
+use super::{Now, Origin, Output, Peer, State};
+use crate::broken::mutant;
+use crate::membership::{AdminReply, AdminRequest, Control, Phase, RingConfig, RingState, Snapshot, Topology};
+use crate::message::Lsn;
+use crate::ring::{Change, MemberId};
+use crate::vclock::Generation;
+
+impl Peer {
+    /// Sets the negotiated protocol version of a link that is about to come up. It is 1 otherwise.
+    pub fn set_link_protocol(&mut self, member: MemberId, protocol: u16) {
+        self.env.cluster.set_protocol(member, protocol);
+    }
+
+    /// Handles a control message as one step.
+    pub fn on_control(&mut self, now: Now, from: MemberId, generation: Generation, message: Control, outbox: &mut Vec<Output>) {
+        // Vote recovery relies on hearing nothing more from a store that has been replaced.
+        let is_linked = self.env.cluster.links().get(&from).is_some_and(|link| link.start == generation);
+        if self.begin_ring_step(now, outbox).is_ok()
+            && is_linked
+            && message.config().is_none_or(|config| self.is_valid(config))
+            && let Some(agent) = self.ring.agent_mut(now)
+        {
+            agent.on_message(from, message);
+        }
+        self.flush(now, outbox);
+    }
+
+    /// Handles an admin request as one step. Exactly one [`RingOutput::Reply`] follows.
+    pub fn on_admin(&mut self, now: Now, from: Origin, request: AdminRequest, outbox: &mut Vec<Output>) {
+        let ready = self.begin_ring_step(now, outbox);
+        match request {
+            AdminRequest::Inspect => self.ring.reply(from, AdminReply::Report(Box::new(self.ring_report()))),
+            AdminRequest::Exchange(offered) => {
+                if let (Ok(()), Some(snapshot)) = (ready, offered) {
+                    self.on_snapshot(now, snapshot, outbox);
+                }
+                self.ring.reply(from, AdminReply::Snapshot(self.ring_snapshot()));
+            }
+            AdminRequest::Propose(proposal) => {
+                match ready.and(self.replica.store().membership().first().ok_or("belongs to no cluster yet")) {
+                    Ok(formed) => self.ring.on_proposal(now, &self.env.cluster, formed, from, &proposal),
+                    Err(reason) => self
+                        .ring
+                        .reply(from, AdminReply::Refused(format!("{} {reason}: use another peer", self.env.cluster.config().name))),
+                }
+            }
+        }
+        self.flush(now, outbox);
+    }
+
+    /// The outputs whose state has become durable. Call this after every step or batch, before acting on [`Output::Members`].
+    #[inline]
+    pub fn take_ring_outputs(&mut self) -> Vec<RingOutput> {
+        self.ring.take_outputs(self.replica.store().durable())
+    }
+
+    /// The cluster's formation and its newest known configuration.
+    pub fn ring_snapshot(&self) -> Option<Snapshot> {
+        Some(Snapshot { formed: self.formed()?.clone(), config: self.topology()?.config().clone() })
+    }
+
+    /// The configuration in force, with its placements. `None` until the peer belongs to a cluster.
+    pub fn topology(&self) -> Option<&Topology> {
+        self.env.cluster.topology()
+    }
+
+    /// True if this peer has left its cluster or has been removed from it.
+    pub fn is_removed(&self) -> bool {
+        self.topology().is_some_and(|topology| !topology.config().is_participant(self.env.cluster.me()))
+    }
+
+    fn formed(&self) -> Option<&Change> {
+        self.replica.store().membership().first()
+    }
+
+    fn is_valid(&self, config: &RingConfig) -> bool {
+        self.formed().is_some_and(|formed| Topology::new(formed, config.clone(), self.topology()).is_ok())
+    }
+
+    /// Advances the time, and fails if the ring state must not change now.
+    fn begin_ring_step(&mut self, now: Now, outbox: &mut Vec<Output>) -> Result<(), &'static str> {
+        if self.state == State::Stopping {
+            Err("is stopping")
+        } else if self.detect_pause(now, outbox) {
+            Err("was paused")
+        } else if self.is_removed() {
+            Err("is no longer a member")
+        } else if !self.replica.store().accepts_deletes() {
+            Err("has a full disk")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Adopts a newer configuration of this cluster, or joins the cluster that invites this peer.
+    fn on_snapshot(&mut self, now: Now, Snapshot { formed, config }: Snapshot, outbox: &mut Vec<Output>) {
+        let me = self.env.cluster.me();
+        if self.formed() == Some(&formed) && self.is_valid(&config) {
+            self.ring.agent_mut(now).expect("a member has an agent").adopt(config);
+            return self.poll_ring(now, outbox);
+        }
+        let is_invited = config.phase() == Some(Phase::Announce) && config.is_joining(me) && config.is_participant(me);
+        let is_valid = || {
+            crate::ring::Placement::from_changes(std::slice::from_ref(&formed)).is_ok()
+                && Topology::new(&formed, config.clone(), None).is_ok()
+        };
+        if self.formed().is_none() && is_invited && is_valid() {
+            let store = self.replica.store_mut();
+            let lsn = store.join_cluster(&formed, &RingState::new(config, Some(store.actor())));
+            tracing::info!("joining the cluster");
+            self.start_ring(now, lsn, outbox);
+            outbox.push(Output::Members);
+        }
+    }
+
+    /// Puts the stored configuration, which is durable at `lsn`, into force.
+    pub(super) fn start_ring(&mut self, now: Now, lsn: Lsn, outbox: &mut Vec<Output>) {
+        self.ring.start(now, self.replica.store(), lsn);
+        self.follow_agent(now, outbox);
+    }
+
+    /// Does this peer's share of the current phase, and collects the agent's effects.
+    #[cold]
+    pub(super) fn poll_ring(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        self.follow_agent(now, outbox);
+        let cx = &mut self.env.cx(now, outbox);
+        let progress = self.repair.anti_entropy.transfer_progress();
+        let mut has_old_requests = self.requests.has_requests_of_earlier_epochs();
+        mutant!(OldRequestsIgnored, has_old_requests = false);
+        let is_finished =
+            cx.cluster.phase().is_some() && !has_old_requests && self.repair.is_phase_finished(cx.cluster, &self.replica);
+        if let Some(agent) = self.ring.agent_mut(now).filter(|_| self.replica.store().accepts_deletes()) {
+            agent.set_progress(progress);
+            if is_finished {
+                agent.finish();
+            }
+            self.ring.propose_if_due(now, cx.cluster);
+        }
+        // A sole voter decides at once.
+        self.follow_agent(now, outbox);
+        self.ring.persist(now, self.replica.store_mut(), self.repair.anti_entropy.has_replicas_to_drop());
+        // The drop must follow its configuration in the WAL.
+        self.repair.anti_entropy.drop_former_replicas(now, &self.env.cluster, &mut self.replica);
+    }
+
+    /// Brings the other subsystems up to date with the agent.
+    fn follow_agent(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        let (Some(agent), Some(formed)) = (self.ring.agent(), self.formed()) else { return };
+        let (config, is_current, is_finished) = (agent.config(), agent.is_current(), agent.is_finished());
+        let is_settled = is_current && config.phase().is_none() && (config.epoch == 0 || agent.is_known_to_all());
+        if self.topology().is_none_or(|topology| topology.config().epoch != config.epoch) {
+            let topology = Topology::new(formed, config.clone(), self.topology()).expect("it was validated before it was adopted");
+            self.install(now, topology, is_finished, outbox);
+        }
+        self.env.cluster.set_confirmed(is_current);
+        self.repair.anti_entropy.set_ring_settled(now, is_settled);
+    }
+
+    fn install(&mut self, now: Now, topology: Topology, is_finished: bool, outbox: &mut Vec<Output>) {
+        let (me, config) = (self.env.cluster.me(), topology.config());
+        if config.epoch > 0 {
+            tracing::info!(epoch = config.epoch, phase = config.phase().map_or("stable", Phase::name), "ring configuration");
+        }
+        self.requests.end_epoch(&mut self.env.cx(now, outbox), &mut self.replica);
+        let is_gone = |member: &MemberId| !config.is_participant(*member) || !config.is_participant(me);
+        let gone: Vec<MemberId> = self.env.cluster.links().keys().copied().filter(is_gone).collect();
+        gone.into_iter().for_each(|member| self.on_link_down(now, member, outbox));
+        // These records precede the configuration in the WAL, so an empty replica never appears complete.
+        for (partition, route) in self.env.cluster.partitions().zip(topology.routes()) {
+            if route.is_holder(me) && !self.env.cluster.is_holder(partition) {
+                mutant!(GainedComplete, continue);
+                self.replica.store_mut().mark_incomplete(partition);
+            }
+        }
+        self.env.cluster.set_topology(now, topology, self.replica.store());
+        self.repair.hints.forget_former_members(&self.env.cluster);
+        self.repair.anti_entropy.on_new_epoch(&mut self.env.cx(now, outbox), &mut self.replica, is_finished);
+    }
+}

@@ -1,0 +1,98 @@
+//! Data movement in a ring change: pulls the partitions that this peer gains, and drops those that it loses.
+
+use super::{AntiEntropy, Repair};
+use crate::anti_entropy::{OrphanDetector, Pull, Transfer};
+use crate::broken::mutant;
+use crate::membership::{Phase, Progress};
+use crate::peer::Now;
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::ring::{MemberId, PartitionId};
+use std::collections::BTreeSet;
+
+/// Dropping a replica walks its index, so only a few are dropped between batches of requests.
+const DROPS_PER_POLL: usize = 4;
+
+impl Repair {
+    /// True if this peer has moved all the data that the current phase requires.
+    pub fn is_phase_finished(&self, cluster: &Cluster, replica: &Replica) -> bool {
+        let Progress { done, total } = self.anti_entropy.transfer_progress();
+        let is_stranded = |partition| !cluster.is_fallback(partition) && replica.store().has_hints_in(partition);
+        let mut has_stranded_hints = cluster.partitions().any(is_stranded);
+        mutant!(LeaverKeepsHints, has_stranded_hints = false);
+        done == total && !has_stranded_hints && !self.anti_entropy.has_replicas_to_drop()
+    }
+}
+
+impl AntiEntropy {
+    /// Reschedules everything for a new configuration. `is_finished` means that its pulls were completed before a restart.
+    pub fn on_new_epoch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, is_finished: bool) {
+        let (cluster, now_ms) = (cx.cluster, cx.now.monotonic_ms);
+        let owned = cluster.partitions().filter(|partition| cluster.is_owner(*partition));
+        let pairs: BTreeSet<(PartitionId, MemberId)> =
+            owned.flat_map(|partition| cluster.other_owners(partition).map(move |other| (partition, other))).collect();
+        let is_obsolete = |pull: &&Pull| !pairs.contains(&(pull.partition(), pull.partner()));
+        self.pulls.abandon_all(now_ms, replica.store_mut(), &mut self.rounds, is_obsolete, "the ring has changed");
+        self.rounds.set_pairs(now_ms, pairs.iter().copied());
+        self.rounds.retain_totals(|member| cluster.is_member(member));
+        for (partition, other) in pairs.into_iter().filter(|(partition, _)| !replica.store().is_complete(*partition)) {
+            self.rounds.request(partition, other);
+        }
+        (self.transfer, self.orphans) = (Transfer::default(), OrphanDetector::default());
+        for partition in cluster.partitions().filter(|_| !is_finished) {
+            mutant!(CopySkipped, break);
+            let sources = cluster.route(partition).sources(cluster.me()).filter(|source| cluster.is_member(*source));
+            self.transfer.require(&mut self.rounds, partition, sources.collect());
+        }
+        for partition in cluster.partitions() {
+            // A replica has nothing more to wait for if its remaining sources have been evicted, or it never had any.
+            if cluster.is_owner(partition) || (cluster.is_holder(partition) && cluster.phase() == Some(Phase::Copy)) {
+                self.record_exchange(cx, replica, partition, None);
+            }
+        }
+        self.to_drop = cluster.partitions().filter(|id| !cluster.is_holder(*id) && replica.store().has_replica(*id)).collect();
+        self.begin_pulls(cx);
+        mutant!(SealsDuringChange, return);
+        self.gap_sealing.cancel();
+    }
+
+    /// Allows clock gaps to be sealed only while all members are known to be in the same stable epoch. Otherwise a dot held only
+    /// by a former owner could be marked as seen, which would delete it.
+    pub fn set_ring_settled(&mut self, now: Now, mut is_settled: bool) {
+        mutant!(SealsDuringChange, is_settled = true);
+        if is_settled && !self.is_ring_settled {
+            self.gap_sealing.on_cluster_change(now.monotonic_ms);
+        }
+        self.is_ring_settled = is_settled;
+    }
+
+    pub fn transfer_progress(&self) -> Progress {
+        let (done, total) = self.transfer.progress();
+        Progress { done, total }
+    }
+
+    pub fn has_replicas_to_drop(&self) -> bool {
+        !self.to_drop.is_empty()
+    }
+
+    /// Drops some of the replicas that this peer no longer holds. A removed peer keeps its data, for the operator to delete.
+    pub fn drop_former_replicas(&mut self, now: Now, cluster: &Cluster, replica: &mut Replica) {
+        if !cluster.is_confirmed() || !cluster.is_member(cluster.me()) || !replica.store().accepts_deletes() {
+            return;
+        }
+        for _ in 0..DROPS_PER_POLL.min(self.to_drop.len()) {
+            let Some(partition) = self.to_drop.pop_front() else { return };
+            // A queued task may be serving a pull, which would take the missing keys for deleted.
+            let is_in_use = replica.has_waiting_in(partition) || replica.store().has_hints_in(partition);
+            if is_in_use {
+                self.to_drop.push_back(partition);
+            } else if replica.store_mut().ensure_loaded(partition) {
+                self.drop_partition(now, replica, partition);
+                self.doubtful.remove(&partition);
+            } else {
+                return self.to_drop.push_front(partition);
+            }
+        }
+    }
+}

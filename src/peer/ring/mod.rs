@@ -1,0 +1,147 @@
+//! Runs the membership agent: stores its state, holds its messages until that is durable, and times its proposals.
+
+mod proposal;
+#[cfg(test)]
+mod tests;
+
+use super::{Now, Origin, Output};
+use crate::membership::{AdminReply, Agent, Control, RingConfig, RingState};
+use crate::message::Lsn;
+use crate::ring::MemberId;
+use crate::storage::Store;
+use proposal::PendingCommand;
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
+use std::collections::VecDeque;
+
+/// How often a peer checks whether it has finished a phase.
+const POLL_MS: u64 = 50;
+/// Interval between retransmissions, which also refresh the other members' progress.
+const RETRANSMIT_MS: u64 = 500;
+
+/// An action for the driver that protocol 1 does not have. The state that it depends on is already durable.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum RingOutput {
+    /// Send a control message, if the member is linked at protocol 2 or later.
+    Send {
+        /// The recipient.
+        to: MemberId,
+        /// The message.
+        message: Control,
+    },
+    /// Respond to an admin request.
+    Reply {
+        /// The client.
+        to: Origin,
+        /// The response.
+        reply: AdminReply,
+    },
+    /// This peer is no longer a member. Stop gracefully.
+    Removed,
+}
+
+/// The membership agent and its timers and outputs.
+#[derive(Debug)]
+pub(super) struct RingControl {
+    /// `None` until the peer belongs to a cluster.
+    agent: Option<Agent>,
+    /// The state that a restart would begin with, once `stored_at` is durable.
+    stored: Option<RingState>,
+    stored_at: Lsn,
+    /// Outputs, each with the LSN that must be durable first.
+    held: VecDeque<(Lsn, RingOutput)>,
+    /// When to announce a new member list. The driver then closes links, over which held messages may still have to leave.
+    members_at: Option<Lsn>,
+    command: Option<PendingCommand>,
+    /// Timers, in monotonic milliseconds.
+    poll_ms: Option<u64>,
+    propose_ms: Option<u64>,
+    retransmit_ms: u64,
+    rng: ChaCha8Rng,
+}
+
+impl RingControl {
+    pub fn new(seed: u64) -> RingControl {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        // Requests and gossip use streams 0 and 1 of the same seed.
+        rng.set_stream(2);
+        RingControl {
+            agent: None,
+            stored: None,
+            stored_at: Lsn(0),
+            held: VecDeque::new(),
+            members_at: None,
+            command: None,
+            poll_ms: None,
+            propose_ms: None,
+            retransmit_ms: 0,
+            rng,
+        }
+    }
+
+    /// Starts the agent if the store belongs to a cluster, which is durable at `stored_at`. A peer that has never voted stores no
+    /// state, so that it can still be rolled back to a release without ring changes.
+    pub fn start(&mut self, now: Now, store: &Store, stored_at: Lsn) {
+        let Some(formed) = store.membership().first() else { return };
+        let state = store.ring_state().cloned().unwrap_or_else(|| RingState::new(RingConfig::initial(formed), Some(store.actor())));
+        self.agent = Some(Agent::new(store.member(), store.actor(), state.clone()));
+        (self.stored, self.stored_at, self.poll_ms) = (Some(state), stored_at, Some(now.monotonic_ms));
+    }
+
+    pub fn agent(&self) -> Option<&Agent> {
+        self.agent.as_ref()
+    }
+
+    /// The agent, for an input. Its effects are collected at the end of the batch.
+    pub fn agent_mut(&mut self, now: Now) -> Option<&mut Agent> {
+        self.poll_ms = self.agent.is_some().then_some(now.monotonic_ms);
+        self.agent.as_mut()
+    }
+
+    /// When the agent next needs attention (monotonic milliseconds).
+    #[inline]
+    pub fn next_wake(&self) -> Option<u64> {
+        self.poll_ms
+    }
+
+    /// Ends a poll: logs the agent's state if it has changed, and queues its messages behind that.
+    pub fn persist(&mut self, now: Now, store: &mut Store, has_other_work: bool) {
+        let Some(agent) = &mut self.agent else { return };
+        if now.monotonic_ms >= self.retransmit_ms {
+            self.retransmit_ms = now.monotonic_ms + RETRANSMIT_MS;
+            agent.retransmit();
+        }
+        let is_new_epoch = self.stored.as_ref().is_some_and(|stored| stored.config().epoch != agent.config().epoch);
+        if self.stored.as_ref() != Some(agent.state()) {
+            (self.stored, self.stored_at) = (Some(agent.state().clone()), store.set_ring_state(agent.state()));
+        }
+        self.held.extend(agent.take_messages().into_iter().map(|(to, message)| (self.stored_at, RingOutput::Send { to, message })));
+        let is_removed = !agent.config().is_participant(store.member());
+        let is_busy = has_other_work || self.command.is_some() || !agent.is_idle();
+        self.poll_ms = (is_busy && !is_removed).then_some(now.monotonic_ms + POLL_MS);
+        self.settle_command(now);
+        if is_new_epoch {
+            (self.members_at, self.propose_ms) = (Some(self.stored_at), None);
+            self.held.extend(is_removed.then_some((self.stored_at, RingOutput::Removed)));
+        }
+    }
+
+    /// Queues a reply behind the stored state.
+    pub fn reply(&mut self, to: Origin, reply: AdminReply) {
+        self.held.push_back((self.stored_at, RingOutput::Reply { to, reply }));
+    }
+
+    /// Tells the driver of a new member list once it is durable.
+    #[inline]
+    pub fn announce_members(&mut self, durable: Lsn, outbox: &mut Vec<Output>) {
+        if self.members_at.take_if(|lsn| *lsn <= durable).is_some() {
+            outbox.push(Output::Members);
+        }
+    }
+
+    #[inline]
+    pub fn take_outputs(&mut self, durable: Lsn) -> Vec<RingOutput> {
+        std::iter::from_fn(|| self.held.pop_front_if(|(lsn, _)| *lsn <= durable)).map(|(_, output)| output).collect()
+    }
+}

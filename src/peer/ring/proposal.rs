@@ -1,0 +1,116 @@
+//! Decides when to propose: for an operator's command, and to end a phase.
+
+use super::RingControl;
+use crate::membership::{AdminReply, Agent, Command, PROTOCOL_RING_CHANGES, Proposal, RingConfig};
+use crate::peer::cluster::Cluster;
+use crate::peer::{Now, Origin};
+use crate::ring::Change;
+use rand::RngExt;
+
+/// After this long without a decision, a command's outcome is unknown.
+const COMMAND_TIMEOUT_MS: u64 = 8_000;
+/// Voters take turns at this interval, so that they rarely preempt each other.
+const TURN_MS: u64 = 400;
+
+/// An operator's command that is being proposed.
+#[derive(Debug)]
+pub(super) struct PendingCommand {
+    client: Origin,
+    /// The epoch for which it was planned.
+    epoch: u64,
+    config: RingConfig,
+    is_forced: bool,
+    deadline_ms: u64,
+}
+
+impl RingControl {
+    /// Validates a command and starts its proposal, or replies at once.
+    pub fn on_proposal(&mut self, now: Now, cluster: &Cluster, formed: &Change, client: Origin, proposal: &Proposal) {
+        let (Some(agent), Some(topology)) = (&mut self.agent, cluster.topology()) else { return };
+        if proposal.epoch != agent.config().epoch || self.command.is_some() {
+            return self.reply(client, AdminReply::Conflict);
+        }
+        let planned = topology.plan(formed, &proposal.command, proposal.consent).map_err(|error| error.to_string());
+        match planned
+            .and_then(|next| check_members(agent, cluster, &proposal.command, next.config()).map(|()| next.config().clone()))
+        {
+            Ok(config) => {
+                let (is_forced, deadline_ms) =
+                    (matches!(proposal.command, Command::Recover(_)), now.monotonic_ms + COMMAND_TIMEOUT_MS);
+                agent.propose(config.clone(), is_forced);
+                self.command = Some(PendingCommand { client, epoch: proposal.epoch, config, is_forced, deadline_ms });
+                self.poll_ms = Some(now.monotonic_ms);
+            }
+            Err(reason) => self.reply(client, AdminReply::Refused(reason)),
+        }
+    }
+
+    /// Starts a round if one is needed and it is this peer's turn.
+    pub fn propose_if_due(&mut self, now: Now, cluster: &Cluster) {
+        let Some(agent) = &mut self.agent else { return };
+        let due = match &self.command {
+            _ if agent.is_proposing() => None,
+            Some(command) => (command.epoch == agent.config().epoch).then(|| (command.config.clone(), command.is_forced)),
+            None => agent.due_proposal().filter(|_| agent.has_quorum()).map(|config| (config, false)),
+        };
+        let Some((config, is_forced)) = due else { return self.propose_ms = None };
+        let propose_ms = *self.propose_ms.get_or_insert_with(|| {
+            let rank = agent.config().voters().range(..cluster.me()).filter(|voter| cluster.is_live(**voter)).count() as u64;
+            // Back off further with each contested round, in case a round takes longer than a turn.
+            let backoff_ms = TURN_MS * agent.rounds_seen().min(16);
+            now.monotonic_ms + rank.min(4) * TURN_MS + self.rng.random_range(backoff_ms / 2..=backoff_ms)
+        });
+        if now.monotonic_ms >= propose_ms {
+            self.propose_ms = None;
+            agent.propose(config, is_forced);
+        }
+    }
+
+    /// Replies to the pending command once its epoch has ended or its time is up.
+    pub(super) fn settle_command(&mut self, now: Now) {
+        let Some(agent) = &mut self.agent else { return };
+        let epoch = agent.config().epoch;
+        let Some(command) = self.command.take_if(|command| command.epoch != epoch || now.monotonic_ms >= command.deadline_ms)
+        else {
+            return;
+        };
+        let reply = match epoch - command.epoch {
+            _ if *agent.config() == command.config => AdminReply::Committed(epoch),
+            1 => AdminReply::Conflict,
+            _ => AdminReply::Unknown(
+                "the command was not confirmed in time and may still take effect: see `henge cluster status`".into(),
+            ),
+        };
+        agent.withdraw();
+        self.reply(command.client, reply);
+    }
+}
+
+/// Refuses a command that the members' reachability or versions rule out.
+fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &RingConfig) -> Result<(), String> {
+    let needs_all = !matches!(command, Command::Remove(_) | Command::Cancel);
+    for member in agent.config().participants() {
+        let (name, is_live) = (cluster.name_of(member), cluster.is_live(member));
+        if is_live && matches!(command, Command::Remove(lost) | Command::Recover(lost) if lost.contains(&member)) {
+            return Err(format!("{name} is up: use `henge cluster leave`, or stop it first"));
+        }
+        if !is_live && needs_all && next.is_participant(member) {
+            return Err(format!("{name} is down, and this needs every remaining member: start it, or remove it"));
+        }
+        if is_live && cluster.protocol_of(member) < Some(next.protocol.max(PROTOCOL_RING_CHANGES)) {
+            return Err(format!("{name} runs a version without protocol {}: upgrade every peer first", next.protocol));
+        }
+    }
+    let voters = agent.config().voters();
+    // A voter that has not reported in this epoch yet is about to.
+    let may_vote = |voter| cluster.is_live(voter) && agent.status_of(voter).is_none_or(|status| status.can_vote);
+    match (command, voters.iter().filter(|voter| may_vote(**voter)).count() > voters.len() / 2) {
+        (Command::Recover(_), true) => Err("a majority of the members is up: use `henge cluster remove`".into()),
+        (Command::Recover(_), false) | (_, true) => Ok(()),
+        (_, false) => {
+            Err("no majority of the members can vote: start more of them or, if they are lost for good, run `henge cluster \
+             recover --force`"
+                .into())
+        }
+    }
+}

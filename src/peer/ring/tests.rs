@@ -1,0 +1,231 @@
+//! Ring changes between whole peers. The simulator adds faults, and `sim/src/model` explores the interleavings.
+
+use crate::membership::{AdminReply, AdminRequest, Command, Consent, PROTOCOL, Phase, Proposal, RingConfig};
+use crate::message::FailureKind;
+use crate::peer::RingOutput;
+use crate::peer::testing::*;
+
+const KEYS: usize = 40;
+
+/// A test cluster whose links also carry control messages.
+struct Ring {
+    cluster: TestCluster,
+    replies: BTreeMap<usize, AdminReply>,
+    removed: Vec<usize>,
+}
+
+impl Ring {
+    /// Forms a cluster with some data, and starts further peers that belong to none.
+    fn new(members: usize, spare: usize) -> Ring {
+        let mut cluster = TestCluster::new(members);
+        for node in members..members + spare {
+            cluster.machines.push(Machine {
+                disk: MemoryDisk::default(),
+                files: OpenFiles::default(),
+                peer: None,
+                held: Vec::new(),
+            });
+            cluster.start(node);
+        }
+        let mut ring = Ring { cluster, replies: BTreeMap::new(), removed: Vec::new() };
+        ring.tick();
+        ring.write_all(0, 0);
+        ring
+    }
+
+    fn running(&self) -> Vec<usize> {
+        (0..self.cluster.machines.len()).filter(|node| self.cluster.machines[*node].peer.is_some()).collect()
+    }
+
+    fn config(&self, node: usize) -> &RingConfig {
+        self.cluster.peer(node).topology().unwrap().config()
+    }
+
+    fn call(&mut self, node: usize, input: impl FnOnce(&mut Peer, Now, &mut Vec<Output>)) {
+        let machine = &mut self.cluster.machines[node];
+        input(machine.peer.as_mut().unwrap(), self.cluster.now, &mut machine.held);
+        self.cluster.flush(node);
+    }
+
+    fn admin(&mut self, node: usize, request: AdminRequest) {
+        self.call(node, |peer, now, out| peer.on_admin(now, Origin { client: 9, request: 0 }, request, out));
+    }
+
+    fn dial(&mut self, from: usize, to: usize) {
+        let (view, member) = (&self.cluster.peer(from).env.cluster, self.cluster.id(to));
+        if !view.is_member(member) || view.protocol_of(member) == Some(PROTOCOL) {
+            return;
+        }
+        let is_accepted = self.cluster.peer(to).check_identity(&self.cluster.peer(from).identity()).is_ok();
+        for (node, other) in [(to, from), (from, to)] {
+            let identity = self.cluster.peer(other).identity();
+            if is_accepted {
+                self.cluster.peer_mut(node).set_link_protocol(identity.member, PROTOCOL);
+                self.cluster.step(node, Input::LinkUp { member: identity.member, actor: identity.actor, start: identity.start });
+            } else {
+                self.admin(node, AdminRequest::Exchange(self.cluster.peer(other).ring_snapshot()));
+            }
+        }
+    }
+
+    /// Dials missing links, and delivers each peer's pending control messages.
+    fn tick(&mut self) {
+        for from in self.running() {
+            self.running().into_iter().for_each(|to| self.dial(from, to));
+            let sender = self.cluster.peer(from).identity();
+            for output in self.cluster.peer_mut(from).take_ring_outputs() {
+                match output {
+                    RingOutput::Send { to, message } => {
+                        if let Some(to) = self.running().into_iter().find(|node| self.cluster.id(*node) == to) {
+                            self.call(to, |peer, now, out| peer.on_control(now, sender.member, sender.start, message, out));
+                        }
+                    }
+                    RingOutput::Reply { reply: AdminReply::Snapshot(_), .. } => {}
+                    RingOutput::Reply { reply, .. } => drop(self.replies.insert(from, reply)),
+                    RingOutput::Removed => self.removed.push(from),
+                }
+            }
+        }
+        self.cluster.wait(50);
+    }
+
+    fn until(&mut self, mut is_done: impl FnMut(&mut Ring) -> bool) {
+        for _ in 0..1_000 {
+            if is_done(self) {
+                return;
+            }
+            self.tick();
+        }
+        panic!("stuck at {:?}", self.cluster.peer(self.running()[0]).ring_report());
+    }
+
+    fn propose(&mut self, node: usize, command: Command) {
+        let consent = Consent { fewer_replicas: true, data_loss: true };
+        self.admin(node, AdminRequest::Propose(Proposal { epoch: self.config(node).epoch, command, consent }));
+    }
+
+    fn reply(&mut self, node: usize) -> AdminReply {
+        self.until(|ring| ring.replies.contains_key(&node));
+        self.replies.remove(&node).unwrap()
+    }
+
+    fn commit(&mut self, node: usize, command: Command) {
+        self.propose(node, command);
+        let reply = self.reply(node);
+        assert!(matches!(reply, AdminReply::Committed(_)), "{reply:?}");
+    }
+
+    fn reshape(&self, nodes: &[usize]) -> Command {
+        Command::Reshape(nodes.iter().map(|node| self.cluster.founder(*node)).collect())
+    }
+
+    fn write_all(&mut self, node: usize, value: usize) {
+        (0..KEYS).for_each(|key| drop(self.cluster.put(node, &format!("k{key}"), &value.to_string(), &NONE)));
+    }
+
+    fn check_all(&mut self, node: usize, value: usize) {
+        (0..KEYS).for_each(|key| assert_eq!(self.cluster.found(node, &format!("k{key}")).value, json(&value.to_string())));
+    }
+
+    /// Waits until exactly these members remain, and hold nothing but one replica per owner.
+    fn settle_on(&mut self, nodes: &[usize]) {
+        self.until(|ring| {
+            let stores = || nodes.iter().map(|node| ring.cluster.peer(*node).store());
+            let is_stable =
+                |node: &usize| ring.cluster.peer(*node).topology().is_some_and(|topology| topology.config().phase().is_none());
+            nodes.iter().all(is_stable)
+                && stores().all(|store| store.hints() == 0)
+                && stores().map(Store::keys).sum::<u64>() == (KEYS * nodes.len().min(3)) as u64
+        });
+        assert_eq!(self.config(nodes[0]).members.len(), nodes.len());
+    }
+}
+
+#[test]
+fn reads_see_every_write_while_the_ring_grows_and_shrinks() {
+    let (mut ring, mut value) = (Ring::new(1, 5), 0);
+    for nodes in [&[0, 1, 2][..], &[0, 1, 2, 3, 4, 5], &[0, 4, 5], &[0]] {
+        ring.commit(0, ring.reshape(nodes));
+        ring.until(|ring| {
+            let reader = nodes[value % nodes.len()];
+            ring.check_all(if ring.config(0).phase() > Some(Phase::Announce) { reader } else { 0 }, value);
+            value += 1;
+            ring.write_all(0, value);
+            ring.config(0).phase().is_none()
+        });
+        ring.settle_on(nodes);
+    }
+    ring.until(|ring| ring.removed.len() == 5);
+}
+
+#[test]
+fn all_members_can_be_replaced_at_once() {
+    let mut ring = Ring::new(3, 3);
+    ring.commit(0, ring.reshape(&[3, 4, 5]));
+    ring.settle_on(&[3, 4, 5]);
+    ring.check_all(4, 0);
+    assert!(ring.cluster.peer(4).status(ring.cluster.now).member.alarms.is_empty());
+}
+
+#[test]
+fn a_removed_member_is_rebuilt_and_serves_nothing_when_it_returns() {
+    let mut ring = Ring::new(4, 0);
+    let remove = Command::Remove([ring.cluster.id(3)].into());
+    ring.propose(0, remove.clone());
+    assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("is up")));
+    ring.cluster.kill(3);
+    ring.write_all(0, 1);
+    ring.commit(0, remove);
+    ring.settle_on(&[0, 1, 2]);
+    ring.check_all(1, 1);
+    ring.cluster.start(3);
+    ring.until(|ring| ring.removed == [3]);
+    assert_eq!(failed(ring.cluster.get(3, "k0")).kind, FailureKind::Unavailable);
+}
+
+#[test]
+fn a_sole_member_can_cancel_after_its_joiners_die() {
+    let mut ring = Ring::new(1, 2);
+    ring.commit(0, ring.reshape(&[0, 1, 2]));
+    ring.until(|ring| ring.config(0).phase() == Some(Phase::DualWrite));
+    [1, 2].into_iter().for_each(|node| ring.cluster.kill(node));
+    assert_eq!(failed(ring.cluster.request(0, put("k0", "9", &NONE))).kind, FailureKind::Unavailable);
+    ring.commit(0, Command::Cancel);
+    ring.write_all(0, 1);
+    ring.settle_on(&[0]);
+    ring.check_all(0, 1);
+}
+
+#[test]
+fn one_of_two_competing_commands_takes_effect() {
+    let mut ring = Ring::new(3, 2);
+    ring.propose(0, ring.reshape(&[0, 1, 2, 3]));
+    ring.propose(1, ring.reshape(&[0, 1, 2, 4]));
+    match [ring.reply(0), ring.reply(1)] {
+        [AdminReply::Committed(1), AdminReply::Conflict] => ring.settle_on(&[0, 1, 2, 3]),
+        [AdminReply::Conflict, AdminReply::Committed(1)] => ring.settle_on(&[0, 1, 2, 4]),
+        replies => panic!("{replies:?}"),
+    }
+}
+
+#[test]
+fn a_minority_continues_only_by_force() {
+    let mut ring = Ring::new(3, 0);
+    let lost = [1, 2].map(|node| ring.cluster.id(node));
+    [1, 2].into_iter().for_each(|node| ring.cluster.kill(node));
+    ring.propose(0, Command::Remove(lost.into()));
+    assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("no majority")));
+    ring.commit(0, Command::Recover(lost.into()));
+    ring.settle_on(&[0]);
+    ring.check_all(0, 0);
+}
+
+#[test]
+fn nothing_is_stored_while_a_member_runs_protocol_1() {
+    let mut ring = Ring::new(3, 1);
+    let old = ring.cluster.id(2);
+    ring.cluster.peer_mut(0).set_link_protocol(old, 1);
+    ring.propose(0, ring.reshape(&[0, 1, 2, 3]));
+    assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("upgrade every peer")));
+    assert!((0..3).all(|node| ring.cluster.peer(node).store().ring_state().is_none()));
+}
