@@ -5,9 +5,9 @@ use crate::limits::{RESEND_BURST, RESEND_PERCENT};
 
 const REQUESTS: usize = 3_000;
 
-/// The number of `Apply` messages sent since the last call.
+/// The number of replicated writes sent since the last call.
 fn sent(cluster: &mut TestCluster) -> usize {
-    cluster.take_sent().iter().filter(|(_, message)| matches!(message, Message::Apply(_))).count()
+    cluster.take_sent().iter().map(|(_, message)| message.applies().len()).sum()
 }
 
 #[test]
@@ -15,7 +15,7 @@ fn retransmissions_stay_within_budget_until_a_link_reconnects() {
     let mut cluster = TestCluster::new(3);
     cluster.sent_log = Some(Vec::new());
     // Simulates messages stuck in long queues.
-    cluster.filter = Box::new(|to, message| to == 0 || !matches!(message, Message::Apply(_)));
+    cluster.filter = Box::new(|to, message| to == 0 || message.applies().is_empty());
     let ids: Vec<u64> = (0..REQUESTS).map(|n| cluster.begin(0, put(&format!("k{n}"), "1", &NONE))).collect();
     assert_eq!(sent(&mut cluster), 2 * REQUESTS);
     cluster.wait(1_000);

@@ -409,31 +409,13 @@ fn siblings_that_would_get_too_large_together_are_refused_and_the_key_still_work
 }
 
 #[test]
-fn fast_and_general_put_paths_give_the_same_result() {
-    let request = |value: &str, wants_context| {
-        let Request::Put(usual) = put("k", value, &NONE) else { unreachable!("it is a put") };
-        Request::Put(Put { body: Body::Bytes(bytes(value)), wants_context, ..usual })
-    };
-    for sync in [SyncMode::Always, SyncMode::Interval(1_000)] {
-        // Requesting a context forces the general path.
-        let [at_once, in_steps] = [false, true].map(|wants_context| {
-            let mut cluster = TestCluster::with_sync(3, sync);
-            let receipts = ["1", "2", "3"].map(|value| written(cluster.request(0, request(value, wants_context))));
-            let reported = receipts.map(|receipt| (receipt.dots, receipt.covered, receipt.acks.len(), receipt.context.is_empty()));
-            let held: Vec<_> = (0..3).flat_map(|node| (0..8).map(move |n| (node, PartitionId(n)))).collect();
-            let held: Vec<_> = held.into_iter().map(|(node, partition)| cluster.peer(node).store().summary(partition)).collect();
-            // Only the fast path appends its record before `settle`.
-            let (now, peer) = (cluster.now, cluster.machines[0].peer.as_mut().expect("the peer is up"));
-            let mut input = Input::Request { from: Origin { client: 1, request: 99 }, request: request("4", wants_context) };
-            let before = peer.store().appended();
-            peer.handle(now, &mut input, &[], &mut Vec::new());
-            assert_eq!(peer.store().appended() == before, wants_context);
-            (reported, held)
-        });
-        assert_eq!(at_once.1, in_steps.1);
-        for (at_once, in_steps) in at_once.0.iter().zip(&in_steps.0) {
-            assert_eq!((&at_once.0, &at_once.1, at_once.2), (&in_steps.0, &in_steps.1, in_steps.2));
-            assert!(at_once.3 && !in_steps.3);
-        }
+fn every_kind_of_write_is_applied_locally_before_its_batch_ends() {
+    let mut cluster = TestCluster::new(3);
+    let context = cluster.put(0, "k", "1", &NONE).context;
+    let (now, peer) = (cluster.now, cluster.peer_mut(0));
+    for request in [put("k", "2", &context), put_for("k", "{}", 9_000), set("k", "a", "3", &NONE), remove("k", "", &NONE)] {
+        let before = peer.store().appended();
+        peer.handle(now, &mut Input::Request { from: Origin { client: 1, request: 99 }, request }, &[], &mut Vec::new());
+        assert!(peer.store().appended() > before);
     }
 }
