@@ -102,7 +102,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
             .map_or(Duration::from_millis(limits::UNLOAD_AFTER_MS), |seconds| Duration::from_secs(seconds.into())),
         stop_at_eof: false,
     };
-    Ok((config, ServeOptions { seeds: seeds(options)? }, gateways(options)?))
+    Ok((config, ServeOptions { seeds: seeds(options)?, ..ServeOptions::default() }, gateways(options)?))
 }
 
 /// The items of a list option. Blank ones are dropped: templates produce empty variables and trailing commas.

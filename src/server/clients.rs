@@ -5,17 +5,18 @@ use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Established};
 use super::reader::FrameReader;
 use crate::limits;
-use crate::wire::{Frame, RefusalCode, Refused, WireError, decode_request};
+use crate::message::{Failure, FailureKind};
+use crate::wire::{ExtensionKind, Frame, RefusalCode, Refused, WireError, decode_admin_request, decode_request};
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Serves one client until its connection ends.
 pub(super) async fn serve_client(driver: SharedDriver, established: Established) {
-    let Established { mut reader, connection } = established;
+    let Established { mut reader, connection, protocol } = established;
     let client = driver.borrow_mut().add_client(connection.clone());
     let refused = match client {
         Some(client) => {
-            let refused = serve_requests(&driver, &mut reader, &connection, client).await;
+            let refused = serve_requests(&driver, &mut reader, &connection, client, protocol).await;
             driver.borrow_mut().remove_client(client);
             refused
         }
@@ -30,10 +31,16 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established)
 }
 
 /// Serves requests until the connection ends. Returns the refusal to send if the server must close it.
-async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connection: &Connection, client: u64) -> Option<Refused> {
+async fn serve_requests(
+    driver: &SharedDriver,
+    reader: &mut FrameReader,
+    connection: &Connection,
+    client: u64,
+    protocol: u16,
+) -> Option<Refused> {
     let mut has_waited = false;
     while !connection.is_closed() {
-        match submit_frames(driver, reader, client, std::mem::take(&mut has_waited)) {
+        match submit_frames(driver, reader, client, protocol, std::mem::take(&mut has_waited)) {
             NextAction::Read => {
                 if !reader.read(connection).await {
                     break;
@@ -67,7 +74,7 @@ enum NextAction {
 
 /// Submits buffered requests, up to one connection's share of a batch. After an overload pause (`has_waited`), submits one request
 /// even if the peer is still overloaded.
-fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: u64, has_waited: bool) -> NextAction {
+fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: u64, protocol: u16, has_waited: bool) -> NextAction {
     let mut driver = driver.borrow_mut();
     for index in 0..limits::FRAMES_PER_BATCH_MAX {
         if !driver.may_read(client) {
@@ -78,7 +85,7 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: u64, h
         }
         match reader.next_frame() {
             Ok(Some(frame)) => {
-                if let Err(error) = submit_request(&mut driver, &frame, client) {
+                if let Err(error) = submit_request(&mut driver, &frame, client, protocol) {
                     return NextAction::Close(error);
                 }
             }
@@ -90,9 +97,19 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: u64, h
 }
 
 /// Fails only if the stream is unusable after this frame.
-fn submit_request(driver: &mut Driver, frame: &Frame, client: u64) -> Result<(), WireError> {
+fn submit_request(driver: &mut Driver, frame: &Frame, client: u64, protocol: u16) -> Result<(), WireError> {
+    if ExtensionKind::AdminRequest.matches(frame, protocol) {
+        match decode_admin_request(frame) {
+            Ok(request) => driver.on_admin(client, frame.id(), request),
+            Err(error) => {
+                let failure = Failure { kind: FailureKind::BadRequest, message: error.to_string(), retry_after_ms: 0 };
+                driver.fail_request(client, frame.id(), failure);
+            }
+        }
+        return Ok(());
+    }
     match decode_request(frame) {
-        Ok(request) => driver.on_request(client, frame.id(), request),
+        Ok(request) => driver.on_request(client, protocol, frame.id(), request),
         Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?),
     }
     Ok(())

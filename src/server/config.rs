@@ -1,5 +1,6 @@
 //! Server configuration and errors.
 
+use crate::membership::Snapshot;
 use crate::message::SyncMode;
 use crate::ring::{Change, MemberId};
 use crate::vclock::Generation;
@@ -52,6 +53,15 @@ pub struct Config {
 pub struct ServeOptions {
     /// Extra `HOST:PORT` addresses to dial while a member is unreachable at its known addresses. May include this peer's own.
     pub seeds: Vec<String>,
+    pub(crate) replace_in: Option<Snapshot>,
+}
+
+impl ServeOptions {
+    /// Makes [`Config::replace`] use a running peer's snapshot instead of [`Replacement::changes`], which lacks ring changes. Take
+    /// it from the reply to `AdminRequest::Exchange(None)`; the one in a report has no signing key.
+    pub fn replace_in(&mut self, snapshot: Snapshot) {
+        self.replace_in = Some(snapshot);
+    }
 }
 
 /// The member that a new data directory replaces.

@@ -35,12 +35,16 @@ pub(super) enum Caller {
 pub(super) struct Established {
     pub(super) reader: FrameReader,
     pub(super) connection: Rc<Connection>,
+    /// The negotiated protocol version.
+    pub(super) protocol: u16,
 }
 
 /// Why a dial did not establish a link.
 pub(super) enum DialError {
     /// The reason is logged and the dial retried.
     Failed(String),
+    /// Like `Failed`, but one side refused the other. They may disagree about the membership.
+    Refused(String),
     /// The remote peer has seen a newer generation of this member, or another process with the same one. This process must stop.
     StaleDataDir(String),
 }
@@ -111,22 +115,30 @@ pub(super) async fn dial(
     credentials: &Credentials,
 ) -> Result<(NodeIdentity, Established), DialError> {
     let (handshake, remote) = connect(address, &hello(driver, credentials), credentials).await.map_err(DialError::Failed)?;
-    match remote.and_then(|remote| validate_peer(driver, &remote).map(|()| remote).map_err(HandshakeError::Refuse)) {
+    match remote
+        .and_then(|remote| validate_peer(driver, &remote, handshake.protocol).map(|()| remote).map_err(HandshakeError::Refuse))
+    {
         Ok(remote) => Ok((remote, handshake.into_link(address.to_string()))),
         Err(HandshakeError::Refused(refused)) if refused.code == RefusalCode::OldStart => {
             Err(DialError::StaleDataDir(describe_refusal(address, &refused)))
         }
-        Err(error) => Err(DialError::Failed(handshake.fail(error).await)),
+        Err(error @ HandshakeError::Broken(_)) => Err(DialError::Failed(handshake.fail(error).await)),
+        Err(error) => Err(DialError::Refused(handshake.fail(error).await)),
     }
 }
 
 /// Learns which peer listens at `address`, by a client's handshake. Dialling it as a peer would replace an existing link to that
 /// member and fail the requests in flight on it.
 pub(super) async fn identify(address: &str, credentials: &Credentials) -> Result<NodeIdentity, String> {
+    dial_as_client(address, credentials).await.map(|(remote, _)| remote)
+}
+
+/// Opens a client connection, which a peer accepts whatever its membership.
+pub(super) async fn dial_as_client(address: &str, credentials: &Credentials) -> Result<(NodeIdentity, Established), String> {
     let ours =
         Hello { versions: Versions::OURS, has_secret: credentials.secret.is_some(), nonce: rand::random(), role: Role::Client };
     match connect(address, &ours, credentials).await? {
-        (_, Ok(remote)) => Ok(remote),
+        (handshake, Ok(remote)) => Ok((remote, handshake.finish(address.to_string(), BufferBudget::default()))),
         (handshake, Err(error)) => Err(handshake.fail(error).await),
     }
 }
@@ -165,12 +177,20 @@ struct Handshake {
     before_refusal: BytesMut,
     /// The other side has proved the secret, or there is none (which confines this peer to loopback).
     is_trusted: bool,
+    /// The negotiated version, once the other side's hello has arrived.
+    protocol: u16,
 }
 
 impl Handshake {
     fn new(stream: TcpStream, credentials: &Credentials) -> Handshake {
         tcp::configure(&stream);
-        Handshake { stream, inbox: BytesMut::new(), before_refusal: BytesMut::new(), is_trusted: credentials.secret.is_none() }
+        Handshake {
+            stream,
+            inbox: BytesMut::new(),
+            before_refusal: BytesMut::new(),
+            is_trusted: credentials.secret.is_none(),
+            protocol: Versions::OURS.min,
+        }
     }
 
     /// The acceptor's side. An unauthenticated caller gets our identity, but must prove the secret before it learns whether it is
@@ -179,10 +199,11 @@ impl Handshake {
         let first = self.frame().await?;
         let theirs = decode_hello(&first).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
         check_secrets(credentials, &theirs)?;
+        self.protocol = theirs.protocol();
         let caller = caller(&theirs);
         let admit = || match &caller {
             Caller::Client => Ok(()),
-            Caller::Peer(remote) => validate_peer(driver, remote),
+            Caller::Peer(remote) => validate_peer(driver, remote, theirs.protocol()),
         };
         if credentials.secret.is_none() {
             admit().map_err(HandshakeError::Refuse)?;
@@ -212,6 +233,7 @@ impl Handshake {
         let response = self.frame().await?;
         let theirs = decode_hello(&response).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
         check_secrets(credentials, &theirs)?;
+        self.protocol = theirs.protocol();
         if let Some(secret) = &credentials.secret {
             let body = ours.body();
             let hellos = Hellos { dialer: &body, acceptor: response.body() };
@@ -290,7 +312,11 @@ impl Handshake {
 
     fn finish(self, address: String, budget: BufferBudget) -> Established {
         let (socket, writer) = self.stream.into_split();
-        Established { reader: FrameReader::new(socket, self.inbox), connection: Connection::new(address, writer, budget) }
+        Established {
+            reader: FrameReader::new(socket, self.inbox),
+            connection: Connection::new(address, writer, budget),
+            protocol: self.protocol,
+        }
     }
 }
 
@@ -337,10 +363,14 @@ fn check_secrets(credentials: &Credentials, theirs: &Hello) -> Result<(), Handsh
     if theirs.has_secret == ours { Ok(()) } else { Err(HandshakeError::Refuse(Refused::secret_missing(ours))) }
 }
 
-/// Validates a remote peer's identity.
-fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity) -> Result<(), Refused> {
+/// Validates a remote peer's identity and the negotiated version.
+fn validate_peer(driver: &SharedDriver, remote: &NodeIdentity, protocol: u16) -> Result<(), Refused> {
     let driver = driver.borrow();
     let (code, message) = match driver.peer.validate_handshake(remote) {
+        HandshakeVerdict::Welcome if protocol < driver.cluster_protocol() => {
+            let (name, needed) = (&remote.name, driver.cluster_protocol());
+            (RefusalCode::Version, format!("{name} supports protocol {protocol}, but its cluster requires {needed}; upgrade it"))
+        }
         HandshakeVerdict::Welcome => return Ok(()),
         HandshakeVerdict::Copy(message) => (RefusalCode::OldStart, message),
         HandshakeVerdict::Refused(message) if driver.peer.identity().cluster != remote.cluster => {

@@ -5,22 +5,25 @@ use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError, Established};
 use super::reader::FrameReader;
+use super::snapshots;
 use crate::limits;
 use crate::peer::NodeIdentity;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use crate::wire::{RefusalCode, decode_message};
+use crate::wire::{ExtensionKind, RefusalCode, decode_control, decode_message};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// Serves a link until it closes or is replaced.
 pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, established: Established) {
-    let Established { mut reader, connection } = established;
+    let Established { mut reader, connection, protocol } = established;
     let (member, generation) = (other.member, other.start);
-    let Some(link_id) = driver.borrow_mut().add_link(&other, connection.clone()) else { return connection.close() };
+    let Some(link_id) = driver.borrow_mut().add_link(&other, protocol, connection.clone()) else { return connection.close() };
     while !connection.is_closed() {
-        match submit_frames(&driver, &mut reader, &connection, (member, generation), link_id) {
+        match submit_frames(&driver, &mut reader, &connection, (member, generation), link_id, protocol) {
             Ok(true) => tokio::task::yield_now().await,
             Ok(false) => {
                 if !reader.read(&connection).await {
@@ -44,11 +47,15 @@ fn submit_frames(
     connection: &Connection,
     (member, generation): (MemberId, Generation),
     link_id: u64,
+    protocol: u16,
 ) -> Result<bool, String> {
     let mut driver = driver.borrow_mut();
     for _ in 0..limits::FRAMES_PER_BATCH_MAX {
         if !driver.is_current_link(member, link_id) {
             return Err("replaced by another link to the same member".to_string());
+        }
+        if connection.is_closed() {
+            return Ok(false);
         }
         let Some(frame) = reader.next_frame().map_err(|error| error.to_string())? else { return Ok(false) };
         if let Some(refused) = handshake::refusal(&frame) {
@@ -57,38 +64,53 @@ fn submit_frames(
             }
             return Err(refused.message);
         }
-        let message = decode_message(&frame).map_err(|error| error.to_string())?;
-        driver.on_message(member, generation, message);
+        if ExtensionKind::Control.matches(&frame, protocol) {
+            driver.on_control(member, generation, decode_control(&frame).map_err(|error| error.to_string())?);
+        } else {
+            driver.on_message(member, generation, decode_message(&frame).map_err(|error| error.to_string())?);
+        }
     }
     Ok(true)
 }
 
 /// Spawns a task to maintain the link to each other member. Never returns.
 pub(super) async fn maintain_links(driver: SharedDriver, credentials: Credentials) {
-    let mut spawned = BTreeSet::new();
+    let maintained = Rc::new(RefCell::new(BTreeSet::new()));
     let signals = driver.borrow().signals.clone();
     loop {
         let members: Vec<MemberId> = driver.borrow().peer.members().iter().map(|founder| founder.member).collect();
-        let me = driver.borrow().peer.identity().member;
-        for member in members.into_iter().filter(|member| *member != me) {
-            if spawned.insert(member) {
-                tokio::task::spawn_local(maintain_link(driver.clone(), me, member, credentials.clone()));
+        for member in members {
+            if driver.borrow().wants_link(member) && maintained.borrow_mut().insert(member) {
+                let (driver, credentials, maintained) = (driver.clone(), credentials.clone(), maintained.clone());
+                tokio::task::spawn_local(async move {
+                    maintain_link(driver, member, credentials).await;
+                    maintained.borrow_mut().remove(&member);
+                });
             }
         }
         signals.members.notified().await;
     }
 }
 
-/// Redials a member with exponential backoff whenever it has no link.
-async fn maintain_link(driver: SharedDriver, me: MemberId, member: MemberId, credentials: Credentials) {
+/// Redials a member with exponential backoff whenever it has no link, until it or this peer leaves the cluster.
+async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Credentials) {
+    let me = driver.borrow().peer.store().member();
+    let mut is_first_round = true;
     let mut backoff_ms = limits::REDIAL_MS_MIN;
     let mut dialer = Dialer { member, last_errors: BTreeMap::new(), occupants: BTreeMap::new(), rounds: 0 };
-    loop {
+    while driver.borrow().wants_link(member) {
         let started = Instant::now();
         wait_for_no_link(&driver, member).await;
-        if me > member {
-            // Let the other member dial first: simultaneous dials would replace each other's link.
-            tokio::time::sleep(Duration::from_millis(limits::REVERSE_DIAL_DELAY_MS)).await;
+        // Let the member with the smaller ID dial first: simultaneous dials would replace each other's link.
+        let defers = me > member;
+        let delay = tokio::time::sleep(Duration::from_millis(limits::REVERSE_DIAL_DELAY_MS));
+        // A joiner cannot link before it is introduced, and nobody dials a peer that was removed while it was down.
+        let is_changing = driver.borrow().peer.topology().is_some_and(|topology| topology.config().phase().is_some());
+        if (std::mem::take(&mut is_first_round) && defers) || is_changing {
+            introduce(&driver, member, &credentials).await;
+        }
+        if defers {
+            delay.await;
         }
         if !driver.borrow().has_link(member) {
             dialer.dial_round(&driver, &credentials).await;
@@ -101,6 +123,16 @@ async fn maintain_link(driver: SharedDriver, me: MemberId, member: MemberId, cre
         tokio::time::sleep(Duration::from_millis(backoff_ms + jitter)).await;
         backoff_ms = (backoff_ms * 2).min(limits::REDIAL_MS_MAX);
     }
+}
+
+/// Exchanges ring snapshots with a member at its likeliest address.
+async fn introduce(driver: &SharedDriver, member: MemberId, credentials: &Credentials) {
+    let address = {
+        let driver = driver.borrow();
+        let Some(recorded) = driver.peer.address_of(member).filter(|_| driver.wants_link(member)) else { return };
+        with_default_port(recorded, &driver.peer.identity().address)
+    };
+    snapshots::exchange(driver, &address, credentials).await;
 }
 
 /// Dial state for one member.
@@ -118,7 +150,7 @@ impl Dialer {
     /// Dials the member's candidate addresses in order until it is linked, then serves that link until it closes.
     async fn dial_round(&mut self, driver: &SharedDriver, credentials: &Credentials) {
         for (index, candidate) in self.candidates(driver).into_iter().enumerate() {
-            if driver.borrow().has_link(self.member) {
+            if driver.borrow().has_link(self.member) || !driver.borrow().wants_link(self.member) {
                 return;
             }
             if let Some(occupant) = self.occupant_name(&driver.borrow(), &candidate) {
@@ -160,6 +192,12 @@ impl Dialer {
                     tokio::task::spawn_local(serve_link(driver.clone(), other, established));
                 }
                 Err(DialError::StaleDataDir(reason)) => return driver.borrow().signals.halt_stale(reason),
+                Err(DialError::Refused(reason)) => {
+                    snapshots::exchange(driver, &address, credentials).await;
+                    if driver.borrow().wants_link(self.member) {
+                        self.log_failure(index, &candidate, reason);
+                    }
+                }
                 Err(DialError::Failed(reason)) => self.log_failure(index, &candidate, reason),
             }
         }

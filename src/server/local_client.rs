@@ -5,6 +5,7 @@
 
 use super::driver::{Driver, SharedDriver};
 use crate::limits;
+use crate::membership::RingReport;
 use crate::message::{Failure, FailureKind, Reply, Request};
 use std::collections::HashMap;
 use std::future::Future;
@@ -53,6 +54,8 @@ pub(super) enum Call {
     Metrics(oneshot::Sender<String>),
     /// This peer's memory use and key counts.
     Usage(oneshot::Sender<Usage>),
+    /// This peer's view of the membership.
+    RingReport(oneshot::Sender<RingReport>),
 }
 
 /// Memory use and key counts of one peer.
@@ -110,6 +113,13 @@ impl LocalClient {
         let (responder, usage) = oneshot::channel();
         self.calls.send(Call::Usage(responder)).await.ok()?;
         usage.await.ok()
+    }
+
+    /// This peer's view of the membership. `None` once it has stopped.
+    pub async fn ring_report(&self) -> Option<RingReport> {
+        let (responder, report) = oneshot::channel();
+        self.calls.send(Call::RingReport(responder)).await.ok()?;
+        report.await.ok()
     }
 
     /// Memory limit for all of this frontend's connections together, in bytes.
@@ -226,5 +236,6 @@ fn dispatch(driver: &mut Driver, call: Call) {
         // The caller may have stopped waiting.
         Call::Metrics(responder) => drop(responder.send(driver.metrics())),
         Call::Usage(responder) => drop(responder.send(driver.usage())),
+        Call::RingReport(responder) => drop(responder.send(driver.peer.ring_report())),
     }
 }

@@ -29,6 +29,7 @@ mod reader;
 pub(crate) mod refusal;
 mod run;
 mod seeds;
+mod snapshots;
 
 pub use address::check_dial_address;
 #[allow(deprecated)]

@@ -18,7 +18,7 @@ use crate::message::{Form, Request};
 use crate::peer::{Input, Origin, Peer, PeerConfig};
 use crate::ring::{Change, ClusterId, Founder};
 use crate::storage::{
-    DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace,
+    DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace, replace_in,
 };
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -30,8 +30,8 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Runs a peer and the given frontends until SIGTERM, SIGINT or, if configured, the end of standard input. Calls `ready` once the
-/// WAL is replayed and connections are accepted.
+/// Runs a peer and the given frontends until SIGTERM, SIGINT, its removal from the cluster or, if configured, the end of standard
+/// input. Calls `ready` once the WAL is replayed and connections are accepted.
 ///
 /// Requires a tokio runtime on the current thread with time, I/O and signals enabled.
 ///
@@ -67,7 +67,7 @@ async fn serve_local(
         reserved_frontends.push((reserve_frontend(&gateway).await?, gateway));
     }
     let address = reserved.address.clone();
-    let (peer, disk, clock) = open_peer(&config, address.clone())?;
+    let (peer, disk, clock) = open_peer(&config, &options, address.clone())?;
     let listener = reserved.listen()?;
     let marker_disk = disk.clone();
     let (threads, results) = DiskThreads::start(disk).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
@@ -100,6 +100,11 @@ async fn serve_local(
         tracing::error!(%error, "cannot record that the other peers refused this data directory");
     }
     drop(marker_disk);
+    let is_removed = driver.borrow().peer.is_removed();
+    if is_removed {
+        // Idle clients never disconnect, so a timeout is normal.
+        let _ = timeout(REDIRECT_TIMEOUT, wait_until(|| !driver.borrow().has_clients() || signals.halted().is_some())).await;
+    }
     accepting.abort();
     let mut stopped = stop(&driver).await;
     let final_responses = async {
@@ -114,6 +119,7 @@ async fn serve_local(
     driver.borrow_mut().release();
     if let (Ok(()), Some(reason)) = (&stopped, signals.restart_reason())
         && !shutdown_requested
+        && !is_removed
         && !shutdown.is_pending().await
     {
         stopped = Err(ServeError::StartAnew { reason });
@@ -140,7 +146,7 @@ fn start_frontends(
 }
 
 /// Opens the data directory. Blocking is fine, because nothing is served yet.
-fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, Clock), ServeError> {
+fn open_peer(config: &Config, options: &ServeOptions, address: String) -> Result<(Peer, Arc<FileDisk>, Clock), ServeError> {
     let disk = Arc::new(FileDisk::open(&config.dir).map_err(|error| match error {
         FileDiskError::Io { error, .. } if is_full(&error) => disk_full(&error),
         error => ServeError::Store { reason: error.to_string() },
@@ -149,7 +155,10 @@ fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, C
     refusal::discard_if_stale(&disk).map_err(OpenError::from).map_err(open_error)?;
     let log = OpenOptions { quarantine: config.quarantine, ..OpenOptions::new(wall_ms(), rand::random()) };
     if let Some(Replacement { member, last, changes }) = &config.replace {
-        replace(&*disk, &log, (*member, *last), changes).map_err(open_error)?;
+        match &options.replace_in {
+            Some(snapshot) => replace_in(&*disk, &log, (*member, *last), snapshot).map_err(open_error)?,
+            None => replace(&*disk, &log, (*member, *last), changes).map_err(open_error)?,
+        }
     }
     let options = StoreOptions { sync: config.sync, cache_bytes: config.memory_bytes, log };
     let (mut store, recovery) = Store::open(&*disk, &options).map_err(open_error)?;
@@ -168,6 +177,14 @@ fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, C
     let (name, zone, weight) = (config.name.clone(), config.zone.clone(), config.weight);
     let clock = Clock::start();
     let peer = Peer::new(store, PeerConfig { name, address, zone, weight, hedges: config.hedges }, rand::random(), clock.now());
+    if peer.is_removed() {
+        let reason = format!(
+            "the peer in {} has left or was removed from its cluster, and serves nothing; to add it again, start it with an empty \
+             directory and --join",
+            config.dir.display()
+        );
+        return Err(ServeError::Store { reason });
+    }
     Ok((peer, disk, clock))
 }
 
@@ -322,6 +339,8 @@ fn watch_stdin() -> oneshot::Receiver<()> {
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for in-flight requests to finish before the WAL is closed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a removed peer keeps redirecting its clients, so that they have no write in flight when it exits.
+const REDIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Polling interval during shutdown.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 

@@ -4,6 +4,7 @@
 use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError};
 use super::links::serve_link;
+use super::snapshots;
 use crate::limits::REDIAL_MS_MAX;
 use crate::ring::MemberId;
 use std::time::Duration;
@@ -51,7 +52,7 @@ async fn dial_seed(driver: &SharedDriver, credentials: &Credentials, seed: &str)
         match result {
             Ok(()) => {}
             Err(DialError::StaleDataDir(reason)) => driver.borrow().signals.halt_stale(reason),
-            Err(DialError::Failed(reason)) => errors.push(format!("{address}: {reason}")),
+            Err(DialError::Failed(reason) | DialError::Refused(reason)) => errors.push(format!("{address}: {reason}")),
         }
     }
     errors
@@ -60,12 +61,16 @@ async fn dial_seed(driver: &SharedDriver, credentials: &Credentials, seed: &str)
 async fn link_if_needed(driver: &SharedDriver, credentials: &Credentials, address: &str) -> Result<(), DialError> {
     let identity = handshake::identify(address, credentials).await.map_err(DialError::Failed)?;
     if needs_link(&driver.borrow(), identity.member) {
-        let (remote, established) = handshake::dial(driver, address, credentials).await?;
+        let dialled = handshake::dial(driver, address, credentials).await;
+        if matches!(dialled, Err(DialError::Refused(_))) {
+            snapshots::exchange(driver, address, credentials).await;
+        }
+        let (remote, established) = dialled?;
         spawn_local(serve_link(driver.clone(), remote, established));
     }
     Ok(())
 }
 
 fn needs_link(driver: &Driver, member: MemberId) -> bool {
-    member != driver.peer.store().member() && !driver.has_link(member)
+    member != driver.peer.store().member() && !driver.has_link(member) && !driver.peer.is_removed()
 }

@@ -4,6 +4,7 @@
 //! Names follow Prometheus conventions: base units (seconds, bytes), `_total` for counters, and one label per dimension.
 
 use super::requests::{Labels, LatencyHistogram, OutcomeLabels, RequestMetrics, Series};
+use crate::membership::{MemberReport, Phase, RingReport};
 use crate::message::{Status, ViewState};
 use crate::peer::{Load, Now, Peer};
 use crate::ring::MemberId;
@@ -103,13 +104,15 @@ pub(in crate::server) fn render(
     let mut scrape = Scrape { registry: Registry::with_prefix("henge") };
     let mut status = peer.status(now);
     // Members with one name would overwrite each other's series.
-    DisplayNames::new(peer.members()).apply(&mut status);
+    let names = DisplayNames::new(peer.members());
+    names.apply(&mut status);
     requests(&mut scrape, request_metrics);
     queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
     contents(&mut scrape, &status);
     on_disk(&mut scrape, peer.store());
     repair(&mut scrape, &status);
     membership(&mut scrape, &status, queues);
+    ring(&mut scrape, &peer.ring_report(), &names);
     if let Some(disk) = disk {
         scrape.registry.register_with_unit("log_write", "Time to write and sync a WAL batch", Unit::Seconds, disk.log.clone());
         let help = "Duration of other disk jobs, such as cold reads and segment preparation";
@@ -311,6 +314,25 @@ fn membership(scrape: &mut Scrape, status: &Status, queues: &Queues) {
     let offsets = gossip.others.iter().filter_map(|view| Some((name(view.member), view.wall_offset_ms? as f64 / 1e3)));
     scrape.seconds_by_label("clock_offset", "How far a member's clock is ahead of this one's", "member", offsets);
     scrape.gauge("clock_trouble", "1 while this peer does not trust its own clock", u64::from(gossip.clock_trouble.is_some()));
+}
+
+fn ring(scrape: &mut Scrape, report: &RingReport, names: &DisplayNames) {
+    let Some(config) = report.ring.as_ref().map(|ring| &ring.config) else { return };
+    scrape.gauge("ring_epoch", "Epoch of the ring configuration", config.epoch);
+    scrape.gauge("cluster_protocol", "Protocol version that every member must support", config.protocol);
+    let phases = std::iter::once(None).chain(Phase::ALL.map(Some));
+    let phases = phases.map(|phase| (phase.map_or("stable", Phase::name).to_string(), i64::from(phase == config.phase())));
+    scrape.gauges("ring_phase", "1 for the current phase of a ring change, or for stable", "phase", phases);
+    let mut per_member = |name: &str, help: &str, value: fn(&MemberReport) -> i64| {
+        let values = report.members.iter().map(|report| (names.name_of(report.member.member), value(report)));
+        scrape.gauges(name, help, "member", values);
+    };
+    per_member("ring_awaited", "1 while the current phase waits for the member", |report| report.is_awaited.into());
+    per_member("ring_pulls_done", "Pulls that the member has finished in this phase", |report| report.progress.done.into());
+    per_member("ring_pulls_required", "Pulls that this phase requires of the member", |report| report.progress.total.into());
+    per_member("link_protocol", "Protocol version of the member's link; 0 without one", |report| {
+        report.protocol.unwrap_or(0).into()
+    });
 }
 
 /// Process metrics, on systems with `/proc`.

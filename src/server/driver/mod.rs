@@ -1,5 +1,7 @@
 //! The driver's state: the peer and the destinations of its outputs. One thread owns it, and the socket tasks borrow it.
 
+mod ring;
+
 use super::clock::Clock;
 use super::connection::{BufferBudget, Connection, queue_for_all};
 use super::disk::DiskThreads;
@@ -7,18 +9,20 @@ use super::local_client::{Frontends, Usage};
 use super::metrics::{self, Queues, RequestId, RequestMetrics, slot_key};
 use super::pending_outputs::PendingOutputs;
 use crate::limits;
+use crate::membership::{AdminReply, PROTOCOL};
 use crate::message::{Failure, FailureKind, Lsn, Message, OperationOwner, Recipients, Reply, Request};
 use crate::peer::{HandshakeVerdict, Input, LookupHints, NodeIdentity, Origin, Output, Peer};
 use crate::ring::MemberId;
 use crate::storage::DiskDone;
 use crate::vclock::Generation;
-use crate::wire;
+use crate::wire::{self, WireError};
+use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 /// The driver, shared by the tasks of one thread. Never borrow it across an await.
 pub(super) type SharedDriver = Rc<RefCell<Driver>>;
@@ -39,6 +43,12 @@ pub(super) struct Driver {
     pub(super) request_metrics: RequestMetrics,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
+    /// An `Output::Members` awaits the end of its batch.
+    have_members_changed: bool,
+    /// Caches `ring::is_departing` for the request path.
+    is_departing: bool,
+    /// Pending admin requests of the server's own tasks.
+    local_admins: SlotMap<DefaultKey, oneshot::Sender<AdminReply>>,
     held_replies: PendingOutputs<(Origin, Reply)>,
     held_messages: PendingOutputs<(Recipients, Message)>,
     /// The LSN up to which held outputs have been released.
@@ -96,6 +106,8 @@ struct LinkState {
     connection: Rc<Connection>,
     link_id: u64,
     generation: Generation,
+    /// The negotiated protocol version.
+    protocol: u16,
 }
 
 impl Signals {
@@ -153,6 +165,7 @@ impl Driver {
         let limit = buffer_limit(peer.store().memory().bytes_max);
         Driver {
             me: peer.identity().member,
+            is_departing: ring::is_departing(&peer),
             peer,
             clock,
             signals,
@@ -164,6 +177,8 @@ impl Driver {
             request_metrics,
             links: BTreeMap::new(),
             next_link: 0,
+            have_members_changed: false,
+            local_admins: SlotMap::new(),
             held_replies: PendingOutputs::new(),
             held_messages: PendingOutputs::new(),
             released: Lsn::default(),
@@ -290,6 +305,7 @@ impl Driver {
                 self.reply(to, &mut reply);
             }
         }
+        self.execute_ring_outputs();
         self.signals.request_flush();
     }
 
@@ -307,7 +323,7 @@ impl Driver {
                 }
             }
             Output::HangUp => self.disconnect_all(),
-            Output::Members => self.signals.members.notify_one(),
+            Output::Members => self.have_members_changed = true,
             Output::StartAnew { reason } => self.signals.request_restart(reason),
             Output::Halt { reason } => self.signals.halt(reason),
             Output::Refused { reason } => self.signals.halt_stale(reason),
@@ -358,10 +374,17 @@ impl Driver {
         }
     }
 
-    /// Queues a request from a native client.
-    pub(super) fn on_request(&mut self, client: u64, id: u64, request: Request) {
+    pub(super) fn has_clients(&self) -> bool {
+        !self.clients.is_empty()
+    }
+
+    /// Queues a request from a native client that has negotiated `protocol`.
+    pub(super) fn on_request(&mut self, client: u64, protocol: u16, id: u64, request: Request) {
         if self.phase != Phase::Serving {
             return self.fail_request(client, id, shutdown_failure());
+        }
+        if let Some(failure) = self.redirection(&request, protocol) {
+            return self.fail_request(client, id, failure);
         }
         if let Some(state) = self.clients.get_mut(slot_key(client)) {
             state.in_flight += 1;
@@ -373,6 +396,9 @@ impl Driver {
     pub(super) fn on_frontend_request(&mut self, id: u64, frontend: &'static str, request: Request) {
         if self.phase != Phase::Serving {
             return self.frontends.reply(id, Reply::Failed(shutdown_failure()));
+        }
+        if let Some(failure) = self.redirection(&request, PROTOCOL) {
+            return self.frontends.reply(id, Reply::Failed(failure));
         }
         self.enqueue(Input::Request { from: Origin { client: FRONTEND_CLIENT_ID, request: id }, request }, frontend);
     }
@@ -416,9 +442,10 @@ impl Driver {
     }
 
     /// Registers a link, replacing any existing one to that member, and returns its number for `remove_link`. Returns `None` if
-    /// another generation of the member has connected since the handshake was validated.
-    pub(super) fn add_link(&mut self, remote: &NodeIdentity, connection: Rc<Connection>) -> Option<u64> {
-        if self.peer.validate_handshake(remote) != HandshakeVerdict::Welcome {
+    /// another generation of the member has connected, or the configuration has ruled the link out, since the handshake.
+    pub(super) fn add_link(&mut self, remote: &NodeIdentity, protocol: u16, connection: Rc<Connection>) -> Option<u64> {
+        let is_allowed = !self.peer.is_removed() && protocol >= self.cluster_protocol();
+        if !is_allowed || self.peer.validate_handshake(remote) != HandshakeVerdict::Welcome {
             return None;
         }
         if let Some(old) = self.links.remove(&remote.member) {
@@ -427,8 +454,9 @@ impl Driver {
         }
         self.peer.accept_handshake(remote);
         self.next_link += 1;
-        self.links.insert(remote.member, LinkState { connection, link_id: self.next_link, generation: remote.start });
-        tracing::info!(member = %remote.member, name = %remote.name, "link up");
+        self.links.insert(remote.member, LinkState { connection, link_id: self.next_link, generation: remote.start, protocol });
+        tracing::info!(member = %remote.member, name = %remote.name, protocol, "link up");
+        self.peer.set_link_protocol(remote.member, protocol);
         self.step(Input::LinkUp { member: remote.member, actor: remote.actor, start: remote.start });
         Some(self.next_link)
     }
@@ -518,13 +546,17 @@ impl Driver {
         self.unflushed.clear();
     }
 
-    /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
     fn send(&mut self, to: &[MemberId], message: &Message) {
+        self.send_frame(to, |out| wire::encode_message(message, out));
+    }
+
+    /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
+    fn send_frame(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
         let links = to.iter().filter_map(|member| Some((member, &self.links.get(member)?.connection)));
         queue_for_all(
             links.clone().map(|(_, connection)| connection),
             |out| {
-                if let Err(error) = wire::encode_message(message, out) {
+                if let Err(error) = encode(out) {
                     tracing::error!(%error, ?to, "dropped a message that exceeds the frame size limit");
                 }
             },
@@ -547,11 +579,16 @@ impl Driver {
         if to.client == FRONTEND_CLIENT_ID {
             return self.frontends.reply(to.request, std::mem::replace(reply, Reply::Formed));
         }
-        let Some(state) = self.clients.get_mut(slot_key(to.client)) else { return };
+        self.queue_reply(to.client, |out| encode_reply(to.request, reply, out));
+    }
+
+    /// Ends one of a native client's requests with the frame that `encode` writes.
+    fn queue_reply(&mut self, client: u64, encode: impl FnOnce(&mut BytesMut)) {
+        let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
         let paused = state.in_flight >= limits::CLIENT_IN_FLIGHT_MAX;
         state.in_flight = state.in_flight.saturating_sub(1);
         let connection = &state.connection;
-        if connection.queue(|out| encode_reply(to.request, reply, out)) {
+        if connection.queue(encode) {
             self.unflushed.push(connection.clone());
         }
         if paused {
@@ -586,7 +623,7 @@ fn shutdown_failure() -> Failure {
 const LOGGED_REFUSALS_MAX: usize = 256;
 
 /// Replaces a response that exceeds the frame limit with a `TooLarge` failure.
-fn encode_reply(id: u64, reply: &Reply, out: &mut bytes::BytesMut) {
+fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) {
     if let Err(error) = wire::encode_reply(id, reply, out) {
         let message = format!("cannot send the response: {error}; read a path of the document, or a smaller page");
         let failed = Reply::Failed(Failure { kind: FailureKind::TooLarge, message, retry_after_ms: 0 });

@@ -1,0 +1,65 @@
+//! Exchanges ring snapshots with a peer that has no link. A joiner learns of its cluster this way, a removed peer of its removal,
+//! and a member that was down of new members.
+
+use super::driver::SharedDriver;
+use super::handshake::{self, Credentials, Established};
+use crate::limits::CONNECT_TIMEOUT_MS;
+use crate::membership::{AdminReply, AdminRequest, Snapshot};
+use crate::peer::NodeIdentity;
+use crate::ring::Change;
+use crate::wire::{ExtensionKind, decode_admin_reply, encode_admin_request};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Brings this peer and the one at `address` to the newer of their configurations. Best effort: the next dial tries again.
+pub(super) async fn exchange(driver: &SharedDriver, address: &str, credentials: &Credentials) {
+    if let Err(reason) = try_exchange(driver, address, credentials).await {
+        tracing::debug!(%address, %reason, "no exchange of ring snapshots");
+    }
+}
+
+async fn try_exchange(driver: &SharedDriver, address: &str, credentials: &Credentials) -> Result<(), String> {
+    let (remote, established) = handshake::dial_as_client(address, credentials).await?;
+    if !ExtensionKind::AdminRequest.is_in(established.protocol) {
+        return Err("it supports only protocol 1".into());
+    }
+    // Unlike `Peer::ring_snapshot`, this waits for the disk. A sole voter's decision could otherwise be undone by a crash.
+    let ours = exchange_locally(driver, None).await.filter(|ours| may_receive(&remote, ours)).ok_or("it is not in this cluster")?;
+    let call = call(established, AdminRequest::Exchange(Some(ours)));
+    if let AdminReply::Snapshot(theirs) =
+        timeout(Duration::from_millis(CONNECT_TIMEOUT_MS), call).await.map_err(|_| "timed out")??
+    {
+        exchange_locally(driver, theirs).await;
+    }
+    Ok(())
+}
+
+/// A snapshot includes the signing key, so a peer without a cluster gets it only if it is the expected joiner.
+fn may_receive(remote: &NodeIdentity, snapshot: &Snapshot) -> bool {
+    let Snapshot { formed: Change::Formed { cluster, .. }, config } = snapshot;
+    match remote.cluster {
+        Some(theirs) => theirs == *cluster,
+        None => config.is_joining(remote.member) && config.is_participant(remote.member),
+    }
+}
+
+async fn exchange_locally(driver: &SharedDriver, offered: Option<Snapshot>) -> Option<Snapshot> {
+    let reply = driver.borrow_mut().local_admin(AdminRequest::Exchange(offered));
+    if let Ok(AdminReply::Snapshot(snapshot)) = reply.await { snapshot } else { None }
+}
+
+async fn call(established: Established, request: AdminRequest) -> Result<AdminReply, String> {
+    let Established { mut reader, connection, .. } = established;
+    let mut encoded = Ok(());
+    connection.queue(|out| encoded = encode_admin_request(0, &request, out));
+    encoded.map_err(|error| error.to_string())?;
+    connection.flush();
+    loop {
+        if let Some(frame) = reader.next_frame().map_err(|error| error.to_string())? {
+            return decode_admin_reply(&frame).map_err(|error| error.to_string());
+        }
+        if !reader.read(&connection).await {
+            return Err("it closed the connection".into());
+        }
+    }
+}
