@@ -19,6 +19,7 @@ mod http;
 mod kill;
 mod layers;
 mod links;
+mod negotiation;
 mod pause;
 mod protocol;
 mod resp;

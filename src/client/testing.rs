@@ -24,7 +24,7 @@ pub(super) enum Action {
     Crash,
 }
 
-/// A mock peer. Consumes one scripted action per request other than `Ring`, and responds normally once the script is empty.
+/// A mock peer of protocol 1. Consumes one scripted action per request other than `Ring`, and then responds normally.
 #[derive(Clone)]
 pub(super) struct MockPeer {
     pub(super) founder: Founder,
@@ -102,7 +102,7 @@ impl MockPeer {
             address,
             name,
         };
-        let hello = Hello { versions: Versions::OURS, has_secret: false, nonce: [0; 16], role: Role::Peer(identity) };
+        let hello = Hello { versions: Versions { min: 1, max: 1 }, has_secret: false, nonce: [0; 16], role: Role::Peer(identity) };
         encode_hello(&hello, out).unwrap();
     }
 

@@ -360,3 +360,63 @@ async fn a_pipeline_larger_than_the_socket_buffers_completes() {
         assert_eq!(tokio::time::timeout(LONG, connection.recv()).await.expect("no deadlock").unwrap().0, id);
     }
 }
+
+/// Makes every peer report a ring of the third alone. Returns a client that has the old ring.
+async fn connect_and_shrink(peers: &[MockPeer]) -> Client {
+    // A mock serves one connection at a time, so the seed gets a listener of its own.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let seeds = [listener.local_addr().unwrap().to_string()];
+    tokio::spawn(peers[2].clone().serve(listener));
+    let client = Client::connect(&seeds, Options { hedges: false, ..Options::default() }).await.unwrap();
+    let table =
+        RingTable { members: vec![peers[2].founder.clone()], owners: vec![vec![0]; 4], ..(*client.known_ring().unwrap()).clone() };
+    peers.iter().for_each(|peer| *peer.table.lock().unwrap() = Some(table.clone()));
+    client
+}
+
+#[tokio::test]
+async fn a_write_succeeds_when_all_its_owners_leave_and_their_connections_close() {
+    let peers = three_peers().await;
+    let client = connect_and_shrink(&peers).await;
+    peers[..2].iter().for_each(|peer| peer.script([Action::Reply(failed(FailureKind::Unavailable, 0))]));
+    assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[2].attempt());
+    assert_eq!(peers[0].take_received(), peers[2].take_received(), "a rejected write is resent unchanged");
+    let options = Options { connect_timeout: LONG, ..Options::default() };
+    Connection::open(&peers[0].founder.address, &options).await.expect("the mock's only connection is free");
+}
+
+#[tokio::test]
+async fn a_forwarded_write_refreshes_the_ring() {
+    let peers = three_peers().await;
+    let client = connect_and_shrink(&peers).await;
+    let receipt = Receipt { coordinator: peers[2].attempt(), ..client.put(put(0)).await.unwrap() };
+    peers[0].script([Action::Reply(Reply::Written(receipt))]);
+    client.put(put(0)).await.unwrap();
+    let refreshed = async {
+        while client.known_ring().unwrap().members.len() > 1 {
+            tokio::time::sleep(SHORT).await;
+        }
+    };
+    tokio::time::timeout(LONG, refreshed).await.expect("the new ring arrives without another request");
+}
+
+#[tokio::test]
+async fn a_client_that_only_reads_follows_the_ring() {
+    let peers = three_peers().await;
+    let client = connect_and_shrink(&peers).await;
+    let followed = async {
+        while peers[2].take_received().is_empty() {
+            client.get(get()).await.unwrap();
+            tokio::time::sleep(20 * SHORT).await;
+        }
+    };
+    tokio::time::timeout(LONG, followed).await.expect("reads reach the new owner");
+}
+
+#[tokio::test]
+async fn an_admin_request_to_a_protocol_1_peer_asks_for_an_upgrade() {
+    let admin = Admin::connect(&three_peers().await[0].founder.address, &Options::default()).await.unwrap();
+    assert_eq!(admin.protocol(), 1);
+    let error = admin.request(crate::membership::AdminRequest::Inspect).await.unwrap_err();
+    assert!(matches!(&error, ClientError::Protocol { reason, .. } if reason.contains("upgrade")), "{error}");
+}

@@ -111,3 +111,6 @@ fn decode<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, 
     // Serde quotes unknown variant names in full.
     decoded.map_err(|what| ExtensionError { kind, what: printable(&what) })
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,10 +7,11 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::Message;
 use henge::wire::{
-    Frame, WireError, decode_hello, decode_message, decode_proof, decode_refused, decode_reply, decode_request, encode_hello,
+    Frame, WireError, decode_admin_reply, decode_admin_request, decode_control, decode_hello, decode_message, decode_proof,
+    decode_refused, decode_reply, decode_request, encode_admin_reply, encode_admin_request, encode_control, encode_hello,
     encode_message, encode_proof, encode_refused, encode_reply, encode_request, take_frame,
 };
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
 
 const HEADER_BYTES: usize = 17;
@@ -21,7 +22,7 @@ const GOSSIP: RangeInclusive<u8> = 72..=78;
 const ANTI_ENTROPY: RangeInclusive<u8> = 80..=91;
 
 /// Huge length prefixes and common MessagePack values.
-const DICTIONARY: &[&[u8]] = &[
+pub(super) const DICTIONARY: &[&[u8]] = &[
     b"\xdd\xff\xff\xff\xff",
     b"\xdd\x00\x00\x10\x00",
     b"\xdc\xff\xff",
@@ -67,6 +68,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("hellos", || frames_of_kinds(1..=3), check_hello, |bytes| 2_048 + 16 * bytes),
         body("requests", || frames_of_kinds(16..=26), check_request, list_memory_max),
         body("replies", || frames_of_kinds(32..=41), check_reply, list_memory_max),
+        body("membership", || [27..=27, 42..=42, 96..=96].map(frames_of_kinds).concat(), check_membership, list_memory_max),
         body("messages", || frames_of_kinds(MESSAGES), |input, probe| check_message(MESSAGES, input, probe), list_memory_max),
         body("gossip", || frames_of_kinds(GOSSIP), |input, probe| check_message(GOSSIP, input, probe), |bytes| 2_048 + 16 * bytes),
         body(
@@ -80,7 +82,7 @@ pub(super) fn targets() -> Vec<Target> {
 
 /// A list element takes at least one byte on the wire and up to about 100 in memory. The list is allocated before an invalid
 /// one-byte element is rejected.
-fn list_memory_max(bytes: usize) -> usize {
+pub(super) fn list_memory_max(bytes: usize) -> usize {
     2_048 + 128 * bytes
 }
 
@@ -190,10 +192,10 @@ fn check_stream(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 }
 
 /// Decodes the first frame and checks that it round-trips.
-fn check_frame<T: PartialEq + Debug>(
+fn check_frame<T: PartialEq + Debug, E: Display>(
     input: &[u8],
     probe: &mut Probe,
-    decode: impl Fn(&Frame) -> Result<T, WireError>,
+    decode: impl Fn(&Frame) -> Result<T, E>,
     encode: impl Fn(u64, &T, &mut BytesMut) -> Result<(), WireError>,
 ) -> Result<Outcome, String> {
     let frame = match take_frame(&mut BytesMut::from(input), FRAME_BYTES_MAX) {
@@ -243,6 +245,14 @@ fn check_message(kinds: RangeInclusive<u8>, input: &[u8], probe: &mut Probe) -> 
     match input.get(4) {
         Some(kind) if !kinds.contains(kind) => Ok(Outcome::Rejected(outcome_class("of another target", &[]))),
         _ => check_frame(input, probe, decode_message, |_, message: &Message, out: &mut BytesMut| encode_message(message, out)),
+    }
+}
+
+fn check_membership(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    match input.get(4) {
+        Some(27) => check_frame(input, probe, decode_admin_request, encode_admin_request),
+        Some(42) => check_frame(input, probe, decode_admin_reply, encode_admin_reply),
+        _ => check_frame(input, probe, decode_control, |_, message, out: &mut BytesMut| encode_control(message, out)),
     }
 }
 

@@ -6,6 +6,7 @@ mod frames;
 mod hosts;
 mod msgpack;
 mod resp;
+mod ring_state;
 mod texts;
 mod values;
 
@@ -16,8 +17,17 @@ use std::sync::LazyLock;
 
 /// All targets.
 pub fn all() -> Vec<Target> {
-    [frames::targets(), values::targets(), texts::targets(), disk::targets(), address::targets(), hosts::targets(), resp::targets()]
-        .concat()
+    [
+        frames::targets(),
+        values::targets(),
+        texts::targets(),
+        disk::targets(),
+        address::targets(),
+        hosts::targets(),
+        resp::targets(),
+        ring_state::targets(),
+    ]
+    .concat()
 }
 
 /// The target of this name.
@@ -46,7 +56,8 @@ fn examples(prefix: &str) -> Vec<Vec<u8>> {
 /// The golden frames, one of each kind, plus some edge cases.
 fn sample_frames() -> &'static [Vec<u8>] {
     static FRAMES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
-        let golden = include_str!("../../../../tests/golden/frames.txt").lines().filter(|line| !line.starts_with('#'));
+        let files = [include_str!("../../../../tests/golden/frames.txt"), include_str!("../../../../tests/golden/frames-2.txt")];
+        let golden = files.into_iter().flat_map(str::lines).filter(|line| !line.starts_with('#'));
         let golden = golden.filter_map(|line| line.split_whitespace().nth(2));
         golden.chain(include_str!("../../../corpus/frames.hex").lines()).map(from_hex).collect()
     });

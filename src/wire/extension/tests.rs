@@ -1,0 +1,137 @@
+//! Golden bytes and malformed input.
+
+use super::*;
+use crate::limits::FRAME_BYTES_MAX;
+use crate::membership::paxos::{Acceptor, Ballot};
+use crate::membership::{
+    Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
+};
+use crate::ring::{Change, ClusterId, Founder, MemberId};
+use crate::vclock::Actor;
+use crate::wire::{Kind, take_frame};
+use std::fmt::Debug;
+
+fn founder(id: u128) -> Founder {
+    Founder { member: MemberId(id), name: format!("p{id}"), address: format!("h:{id}"), zone: "z".into(), weight: 1 }
+}
+
+fn snapshot() -> Snapshot {
+    let founders = vec![founder(1), founder(2)];
+    let formed = Change::Formed { cluster: ClusterId(9), secret: [5; 16], partitions: 4, replicas: 3, placement_rule: 1, founders };
+    Snapshot { config: RingConfig::initial(&formed).after(&Command::Remove([MemberId(2)].into())).unwrap(), formed }
+}
+
+fn frame(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Frame {
+    let mut out = BytesMut::new();
+    encode(&mut out).unwrap();
+    take_frame(&mut out, FRAME_BYTES_MAX).unwrap().unwrap()
+}
+
+fn assert_golden<T: PartialEq + Debug>(
+    kind: ExtensionKind,
+    samples: &[T],
+    encode: fn(&T, &mut BytesMut) -> Result<(), WireError>,
+    decode: fn(&Frame) -> Result<T, ExtensionError>,
+) {
+    let prefix = format!("{} {kind:?} ", kind as u8);
+    let golden: Vec<&str> =
+        include_str!("../../../tests/golden/frames-2.txt").lines().filter_map(|line| line.strip_prefix(&prefix)).collect();
+    assert_eq!(golden.len(), samples.len());
+    for (sample, golden) in samples.iter().zip(golden) {
+        let frame = frame(|out| encode(sample, out));
+        assert_eq!(format!("{:x}", frame.bytes()), golden, "a changed encoding needs a new protocol version: {sample:?}");
+        assert_eq!(decode(&frame).as_ref(), Ok(sample));
+    }
+}
+
+#[test]
+fn admin_requests_match_the_golden_file() {
+    let propose = |command| {
+        AdminRequest::Propose(Proposal { epoch: 8, command, consent: Consent { fewer_replicas: true, data_loss: false } })
+    };
+    let samples = [
+        AdminRequest::Inspect,
+        propose(Command::Reshape(vec![founder(1)])),
+        propose(Command::Remove([MemberId(2)].into())),
+        propose(Command::Cancel),
+        propose(Command::Recover([MemberId(2)].into())),
+        propose(Command::Upgrade(2)),
+        AdminRequest::Exchange(None),
+        AdminRequest::Exchange(Some(snapshot())),
+    ];
+    assert_golden(
+        ExtensionKind::AdminRequest,
+        &samples,
+        |request, out| encode_admin_request(7, request, out),
+        decode_admin_request,
+    );
+}
+
+#[test]
+fn admin_replies_match_the_golden_file() {
+    let progress = Progress { done: 3, total: 4 };
+    let report = RingReport {
+        me: founder(1),
+        ring: Some(snapshot()),
+        members: vec![MemberReport { member: founder(1), is_live: true, protocol: Some(2), is_awaited: false, progress }],
+        resources: Resources { memory_free: 10, disk_free: Some(11) },
+        partitions: vec![PartitionUsage { partition: 3, keys: 12, disk_bytes: 13, memory_bytes: 14, is_complete: true }],
+    };
+    let samples = [
+        AdminReply::Report(Box::new(report)),
+        AdminReply::Snapshot(Some(snapshot())),
+        AdminReply::Committed(9),
+        AdminReply::Conflict,
+        AdminReply::Refused("no".into()),
+        AdminReply::Unknown("late".into()),
+    ];
+    assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
+}
+
+#[test]
+fn control_messages_match_the_golden_file() {
+    let (ballot, config, progress) = (Ballot { round: 2, actor: Actor(6) }, snapshot().config, Progress { done: 3, total: 4 });
+    let probe = Status {
+        recipient: Actor(5),
+        epoch: 0,
+        is_finished: false,
+        is_current: true,
+        can_vote: false,
+        votes: Acceptor::default(),
+        progress,
+    };
+    let mut status = Status { can_vote: true, ..probe.clone() };
+    status.votes.accept(ballot, config.clone());
+    let mut samples = vec![
+        Control::Status(status),
+        Control::Probe(probe),
+        Control::Prepare(0, ballot),
+        Control::Accept(0, ballot, config.clone()),
+    ];
+    samples.extend(std::iter::successors(Some(config), RingConfig::advanced).map(Control::Chosen));
+    assert_golden(ExtensionKind::Control, &samples, encode_control, decode_control);
+}
+
+#[test]
+fn extension_kinds_are_documented_and_absent_from_version_1() {
+    for &kind in ExtensionKind::ALL {
+        assert!(Kind::from_number(kind as u8).is_none() && !kind.is_in(1), "{kind:?}");
+        assert!(include_str!("../../../docs/protocol.md").contains(&format!("| {} | {kind:?} |", kind as u8)), "{kind:?}");
+    }
+}
+
+#[test]
+fn appended_fields_are_ignored_and_malformed_frames_rejected() {
+    let decode = |kind, body: &[u8], payload: &[u8]| {
+        decode_admin_request(&frame(|out| write_numbered_frame(out, kind, 0, 0, |out| out.extend_from_slice(body), payload)))
+    };
+    assert_eq!(decode(27, b"\x92\xa7Inspect\xc0", b""), Ok(AdminRequest::Inspect));
+    assert!(decode(96, b"\x91\xa7Inspect", b"").is_err(), "another kind");
+    assert!(decode(27, b"\x91\xa7Inspect", b"payload").is_err());
+    let nested = |prefix: &[u8], depth| [prefix, &b"\x91".repeat(depth), b"\xc0"].concat();
+    let deep = nested(b"\x91\x81\xa7Propose\x81\xa1x", 100_000);
+    let oversized = nested(b"\x92\xa7Inspect", MEMBERSHIP_BODY_BYTES_MAX);
+    for body in [&b"\x90"[..], b"\x91\xa5Other", b"\x91\xa7Inspect\xc0", b"\x91\xdd\xff\xff\xff\xff", &deep, &oversized] {
+        assert!(decode(27, body, b"").is_err(), "a body of {} bytes", body.len());
+    }
+}

@@ -1,0 +1,108 @@
+//! What connections of protocol versions 1 and 2 get from a real peer.
+
+use crate::errors::RawConnection;
+use crate::harness::{Cluster, Peer, assert_contains, get, until};
+use bytes::BytesMut;
+use henge::client::{Admin, Options};
+use henge::membership::{AdminReply, AdminRequest, Command, Consent, Proposal, RingReport};
+use henge::message::{FailureKind, Forward, Message, OperationId, Reply, Request};
+use henge::wire::{self, Hello, RefusalCode, Role, Versions, WireError};
+
+fn frame(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> BytesMut {
+    let mut out = BytesMut::new();
+    encode(&mut out).unwrap();
+    out
+}
+
+async fn dial(peer: &Peer, hello: &Hello, max: u16) -> RawConnection {
+    let mut raw = RawConnection::open(&peer.address).await;
+    raw.send(&frame(|out| wire::encode_hello(&Hello { versions: Versions { min: 1, max }, ..hello.clone() }, out))).await;
+    raw
+}
+
+/// A client connection of the given version, and the peer's hello.
+async fn client(peer: &Peer, protocol: u16) -> (RawConnection, Hello) {
+    let mut raw =
+        dial(peer, &Hello { versions: Versions::OURS, has_secret: false, nonce: [7; 16], role: Role::Client }, protocol).await;
+    let hello = wire::decode_hello(&raw.frame().await.unwrap()).unwrap();
+    (raw, hello)
+}
+
+async fn call(raw: &mut RawConnection, frame: &[u8]) -> Reply {
+    raw.send(frame).await;
+    wire::decode_reply(&raw.frame().await.expect("a response")).unwrap()
+}
+
+async fn admin(peer: &Peer, request: AdminRequest) -> AdminReply {
+    Admin::connect(&peer.address, &Options::default()).await.unwrap().request(request).await.unwrap()
+}
+
+async fn inspect(peer: &Peer) -> RingReport {
+    let AdminReply::Report(report) = admin(peer, AdminRequest::Inspect).await else { panic!("expected a report") };
+    *report
+}
+
+async fn commit(peer: &Peer, command: Command) {
+    let proposal = Proposal { epoch: 0, command, consent: Consent::default() };
+    assert_eq!(admin(peer, AdminRequest::Propose(proposal)).await, AdminReply::Committed(1));
+}
+
+#[tokio::test]
+async fn an_admin_request_needs_protocol_2_and_a_valid_body() {
+    let cluster = Cluster::formed("negotiation-admin", 1).await;
+    let valid = frame(|out| wire::encode_admin_request(1, &AdminRequest::Inspect, out));
+    let invalid = [&valid[..valid.len() - 1], b"?"].concat();
+    for (protocol, request) in [(1, &valid[..]), (2, &invalid)] {
+        let (mut raw, _) = client(&cluster.peers[0], protocol).await;
+        assert!(matches!(call(&mut raw, request).await, Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
+        assert!(matches!(call(&mut raw, &frame(|out| wire::encode_request(2, &Request::Ring, out))).await, Reply::Ring(_)));
+    }
+}
+
+#[tokio::test]
+async fn a_protocol_1_link_carries_only_its_own_kinds_and_is_refused_after_an_upgrade() {
+    let mut cluster = Cluster::formed("negotiation-link", 2).await;
+    let (_, hello) = client(&cluster.peers[1], 1).await;
+    cluster.peers[1].kill().await;
+    let mut link = dial(&cluster.peers[0], &hello, 1).await;
+    wire::decode_hello(&link.frame().await.unwrap()).unwrap();
+    // The response follows whatever the peer sends on a new link.
+    let forward = Message::Forward(Box::new(Forward { operation: OperationId(1), request: Request::Ring }));
+    link.send(&frame(|out| wire::encode_message(&forward, out))).await;
+    while !matches!(wire::decode_message(&link.frame().await.unwrap()).expect("a protocol 1 message"), Message::Forwarded(_)) {}
+    assert!(inspect(&cluster.peers[0]).await.members.iter().any(|member| member.protocol == Some(1)));
+    drop(link);
+
+    cluster.peers[1].start().await;
+    cluster.linked().await;
+    commit(&cluster.peers[0], Command::Upgrade(2)).await;
+    let (_, hello) = client(&cluster.peers[1], 1).await;
+    assert_eq!(dial(&cluster.peers[0], &hello, 1).await.refused().await.code, RefusalCode::Version);
+}
+
+#[tokio::test]
+async fn a_leaver_redirects_clients_of_both_versions_and_stays_stopped() {
+    let mut cluster = Cluster::formed("negotiation-leaver", 1).await;
+    let (leaver, mut joiner) = (&mut cluster.peers[0], Peer::new(cluster.folder.path(), "joiner"));
+    joiner.start().await;
+    let clients = [(client(leaver, 1).await.0, FailureKind::NotFormed), (client(leaver, 2).await.0, FailureKind::Unavailable)];
+    let members = vec![inspect(&joiner).await.me];
+    commit(leaver, Command::Reshape(members.clone())).await;
+    let read = frame(|out| wire::encode_request(1, &Request::Get(get("key")), out));
+    for (mut raw, kind) in clients {
+        let failure = until("a redirection", async || match call(&mut raw, &read).await {
+            Reply::Failed(failure) => Some(failure),
+            _ => None,
+        });
+        let failure = failure.await;
+        assert!(failure.kind == kind && failure.message.contains("leaving"), "{failure:?}");
+        let ring = call(&mut raw, &frame(|out| wire::encode_request(2, &Request::Ring, out))).await;
+        assert!(matches!(&ring, Reply::Ring(table) if table.members == members), "{ring:?}");
+    }
+    assert!(leaver.wait().await.success());
+    assert_contains(&leaver.stderr(), &["no longer a member"]);
+    assert!(!joiner.stderr().contains("belongs to no cluster"), "{}", joiner.stderr());
+    let (code, log) = leaver.run_until_exit().await;
+    assert_ne!(code, Some(0));
+    assert_contains(&log, &["removed from its cluster"]);
+}
