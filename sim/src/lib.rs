@@ -18,6 +18,7 @@
 //! | [`scenarios`] | scripted runs |
 //! | [`runner`] | batches of seeds, shrinking, regression seeds and the ledger |
 //! | [`gossip`] | gossip alone, with hundreds of peers |
+//! | [`model`] | exhaustive model checking of ring changes |
 //! | [`crash`] | exhaustive crash testing of storage |
 //! | [`fuzz`] | decoder fuzzing |
 //! | [`chaos`] | fault injection against real processes |
@@ -49,6 +50,8 @@ pub mod scenarios;
 pub mod runner;
 
 pub mod gossip;
+
+pub mod model;
 
 pub mod crash;
 

@@ -4,7 +4,7 @@ mod cli;
 
 use clap::{Args, Parser, Subcommand};
 use cli::seeds::{self, SeedCommand};
-use cli::{chaos, fuzz, suites};
+use cli::{chaos, fuzz, model, mutants, suites};
 use sim::crash::{CrashConfig, detects_noop_syncs, run_all};
 use sim::gossip::print_table;
 use sim::runner::ledger::LedgerEntry;
@@ -39,6 +39,8 @@ enum Command {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// Checks every state of small models of ring changes.
+    Model(model::ModelArguments),
     /// Fuzzes every decoder of external input.
     Fuzz(fuzz::FuzzArguments),
     /// Injects faults into real processes and checks them with the simulator's oracles.
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
         Command::Seeds(command) => seeds::execute(command),
         Command::Crash(arguments) => crash(&arguments),
         Command::Night(arguments) => suites::night(&arguments),
+        Command::Model(arguments) => mutants::with_mutant(arguments.mutant.as_deref(), || model::execute(&arguments)),
         Command::Gate => suites::gate(),
         Command::Fuzz(arguments) => fuzz::execute(arguments),
         Command::Chaos(arguments) => chaos::chaos(arguments),

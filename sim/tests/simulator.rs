@@ -6,6 +6,7 @@ mod directed;
 mod fuzz;
 mod gossip;
 mod log;
+mod model;
 mod regressions;
 mod seeds;
 mod shrink;

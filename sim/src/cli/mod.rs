@@ -2,6 +2,7 @@
 
 pub mod chaos;
 pub mod fuzz;
+pub mod model;
 mod mutants;
 mod replay;
 pub mod seeds;

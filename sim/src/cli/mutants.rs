@@ -1,5 +1,5 @@
 //! `cargo sim mutants`: mutation testing. Each mutant in `henge::broken` breaks one rule of the store and must be detected by a
-//! random seed or a directed run; the report states which.
+//! random seed, a directed run or a model; the report states which.
 //!
 //! Mutants exist only in builds with `--cfg henge_broken`. Any other build compiles that one (`sim::tooling::build`) and forwards
 //! the command to it. Each mutant runs in its own process, so that a failed assertion also counts as detection.
@@ -68,6 +68,7 @@ mod enabled {
     use super::{ExitCode, MutantOptions};
     use crate::cli::seeds::{cores, finish};
     use henge::broken::{Rule, break_rule};
+    use sim::model::{self, Failure};
     use sim::plan::EnvBug;
     use sim::runner::batch::{install_panic_hook, run_seeds};
     use sim::runner::case::run;
@@ -245,6 +246,9 @@ mod enabled {
         break_rule(rule);
         install_panic_hook(EnvBug::None);
         let Some(rule) = rule else { return run_control(seeds.min(CLEAN_SEEDS)) };
+        if let Some((_, case)) = model::MUTANTS.iter().find(|(known, _)| *known == rule) {
+            return run_model(name, case);
+        }
         let module = module_of(name);
         let started = Instant::now();
         let found = first_detection(rule, seeds);
@@ -277,6 +281,18 @@ mod enabled {
             println!("| {name} | {module} | NOT FOUND | none of {seeds} | {seconds:.1} | |");
         }
         if is_found { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+
+    fn run_model(name: &str, case: &str) -> ExitCode {
+        let started = Instant::now();
+        let result = model::cases().iter().find(|known| known.name == case).map(model::Case::run);
+        let (module, seconds) = (module_of(name), started.elapsed().as_secs_f64());
+        let Some(Err(Failure::Counterexample(property, _))) = result else {
+            println!("| {name} | {module} | NOT by the model {case} | | {seconds:.1} | |");
+            return ExitCode::FAILURE;
+        };
+        println!("| {name} | {module} | model {case} | | {seconds:.1} | {property} |");
+        ExitCode::SUCCESS
     }
 
     /// The first seed that detects the mutant, and its violation. Skips seeds that also fail without the mutant.

@@ -5,6 +5,7 @@ use super::replay::{ReplayArguments, ShrinkArguments, replay, shrink_and_print, 
 use clap::{Args, Subcommand};
 use sim::oracle::Violation;
 use sim::plan::EnvBug;
+use sim::plan::ring::RING_SEEDS;
 use sim::runner::batch::{Batch, install_panic_hook, replay_line, run_batch, run_seeds};
 use sim::runner::case::{Case, run};
 use sim::runner::ledger::{self, LedgerEntry};
@@ -89,6 +90,9 @@ pub struct RunArguments {
     /// Seed range `A..B`, excluding B.
     #[arg(long, value_parser = seeds, default_value = "0..1000")]
     seeds: Range<u64>,
+    /// Runs only seeds with ring changes, by adding 1,000,000,000 to the range.
+    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    ring: bool,
     /// Number of threads; defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
@@ -155,7 +159,10 @@ pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-fn run_many(arguments: RunArguments) -> ExitCode {
+fn run_many(mut arguments: RunArguments) -> ExitCode {
+    if arguments.ring && arguments.seeds.start < RING_SEEDS {
+        arguments.seeds = arguments.seeds.start + RING_SEEDS..arguments.seeds.end.saturating_add(RING_SEEDS);
+    }
     let (env_bug, started) = (arguments.env_bug.unwrap_or_default(), Instant::now());
     install_panic_hook(env_bug);
     if let Some(peers) = arguments.peers {

@@ -26,12 +26,13 @@ pub struct Link {
 pub struct Network {
     peers: usize,
     links: Vec<Link>,
+    is_isolated: Vec<bool>,
 }
 
 impl Network {
     /// A network with all links down.
     pub fn new(peers: usize) -> Network {
-        Network { peers, links: vec![Link::default(); peers * peers] }
+        Network { peers, links: vec![Link::default(); peers * peers], is_isolated: vec![false; peers] }
     }
 
     /// The link of two peers, in any order.
@@ -56,7 +57,17 @@ impl Network {
 
     /// Whether messages from `from` to `to` are being dropped.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
-        self.link(from, to).cut[usize::from(from > to)]
+        self.link(from, to).cut[usize::from(from > to)] || self.is_isolated(from) || self.is_isolated(to)
+    }
+
+    /// Whether a peer is cut off from all others, regardless of [`Network::heal`].
+    pub fn is_isolated(&self, peer: usize) -> bool {
+        self.is_isolated[peer]
+    }
+
+    /// Begins or ends a peer's isolation.
+    pub fn set_isolated(&mut self, peer: usize, is_isolated: bool) {
+        self.is_isolated[peer] = is_isolated;
     }
 
     /// Cuts or restores one direction.

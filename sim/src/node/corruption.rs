@@ -5,10 +5,11 @@ use crate::disk::{Faults, SimDisk, WriteFate};
 use crate::oracle::durability::Shadow;
 use crate::rng::SimRng;
 use bytes::Bytes;
+use henge::membership::Snapshot;
 use henge::message::{Lsn, SyncMode};
-use henge::ring::{Change, PartitionId};
+use henge::ring::PartitionId;
 use henge::storage::{
-    DiskDone, DiskJob, Location, OpenFiles, OpenOptions, Store, StoreOptions, execute, replace, segment_path, store_refusal,
+    DiskDone, DiskJob, Location, OpenFiles, OpenOptions, Store, StoreOptions, execute, replace_in, segment_path, store_refusal,
 };
 use henge::vclock::{Actor, Generation};
 use std::ops::Range;
@@ -30,13 +31,13 @@ impl Node {
     pub fn replace(
         &mut self,
         time: u64,
-        (change, last): (&Change, Generation),
+        (snapshot, last): (&Snapshot, Generation),
         crash_at: Option<u64>,
         rng: &mut SimRng,
     ) -> Result<(), String> {
         let options = self.open_options(time, rng);
         self.disk.set_faults(Faults { crash: crash_at, ..Default::default() });
-        let replaced = replace(&self.disk, &options, (self.member, last), std::slice::from_ref(change));
+        let replaced = replace_in(&self.disk, &options, (self.member, last), snapshot);
         self.disk.set_faults(Faults::default());
         if crash_at.is_some() {
             self.lose_power(rng);

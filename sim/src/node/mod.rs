@@ -13,7 +13,7 @@ use clock::MachineClock;
 use henge::broken::{Rule, is_broken};
 use henge::message::{Lsn, SyncMode};
 use henge::peer::{Input, Now, Output, Peer, PeerConfig};
-use henge::ring::MemberId;
+use henge::ring::{Founder, MemberId};
 use henge::storage::{
     CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
 };
@@ -132,6 +132,18 @@ pub struct Node {
     pub(crate) was_corrupted: bool,
     /// Whether the last startup loaded a checkpoint.
     pub(crate) loaded_checkpoint: bool,
+    /// Whether it is a participant of the newest ring configuration.
+    pub(crate) is_member: bool,
+    /// It has never been a member.
+    pub(crate) is_spare: bool,
+    /// It is dead or cut off, and an operator evicts it.
+    pub(crate) is_lost: bool,
+    /// It accepts no connections and never starts again.
+    pub(crate) is_retired: bool,
+    /// The epoch in which it was last observed.
+    pub(crate) epoch: Option<u64>,
+    /// Its actor, if it last reported that it can vote.
+    pub(crate) voter: Option<Actor>,
     zone: String,
     tuning: Tuning,
     pub(crate) disk: SimDisk,
@@ -145,7 +157,7 @@ impl Node {
     }
 
     /// A peer that was never started, with an empty disk.
-    pub fn new(index: usize, zones: u64, tuning: Tuning) -> Node {
+    pub fn new(index: usize, zones: u64, tuning: Tuning, is_founder: bool) -> Node {
         Node {
             name: match index {
                 0..26 => char::from(b'A' + index as u8).to_string(),
@@ -182,6 +194,12 @@ impl Node {
             cut_after_start: None,
             was_corrupted: false,
             loaded_checkpoint: false,
+            is_member: is_founder,
+            is_spare: !is_founder,
+            is_lost: false,
+            is_retired: false,
+            epoch: None,
+            voter: None,
             zone: format!("zone {}", index as u64 % zones),
             tuning,
             disk: SimDisk::new(),
@@ -199,9 +217,14 @@ impl Node {
         format!("{}:7400", self.name)
     }
 
-    /// Its failure zone.
-    pub fn zone(&self) -> &str {
-        &self.zone
+    /// Its entry in a member list.
+    pub fn founder(&self) -> Founder {
+        Founder { member: self.member, name: self.name.clone(), address: self.address(), zone: self.zone.clone(), weight: 1 }
+    }
+
+    /// Whether it is running and keeps a link to `member`.
+    pub fn dials(&self, member: MemberId) -> bool {
+        self.peer.as_ref().is_some_and(|peer| peer.members().iter().any(|known| known.member == member))
     }
 
     /// Turns the disk's syncs into no-ops.

@@ -133,6 +133,11 @@ impl Shadow {
         as_owner || self.hints.iter().any(|((hint_key, _), hint)| hint_key == key && hint.acked.contains(&dot))
     }
 
+    /// The dots of a key that the peer has acknowledged as an owner.
+    pub fn seen(&self, key: &Bytes) -> BTreeSet<Dot> {
+        self.keys.get(key).map(|acked| acked.seen.clone()).unwrap_or_default()
+    }
+
     /// Number of tracked dots, excluding hints.
     pub fn len(&self) -> usize {
         self.keys.values().map(|acked| acked.seen.len()).sum()

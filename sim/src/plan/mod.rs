@@ -5,6 +5,7 @@
 //! acknowledged writes, so those seeds have no crashes.
 
 pub mod disk_faults;
+pub mod ring;
 pub mod schedule;
 pub mod tuning;
 
@@ -12,6 +13,7 @@ use crate::network::CutShape;
 use crate::rng::SimRng;
 use disk_faults::DiskFaultPlan;
 use henge::message::SyncMode;
+use ring::RingPlan;
 use tuning::Tuning;
 
 /// An environment bug, injected to test the oracles. Unlike a mutant, it lives in the simulator and leaves the peers unmodified.
@@ -61,7 +63,7 @@ pub struct Plan {
     pub seed: u64,
     /// The injected environment bug.
     pub env_bug: EnvBug,
-    /// Number of peers.
+    /// Number of peers, including spares.
     pub peers: usize,
     /// Replication factor (N).
     pub replicas: u8,
@@ -95,6 +97,8 @@ pub struct Plan {
     pub triggers: TriggerPlan,
     /// Whether extra clients exercise counters and sets.
     pub crdts: bool,
+    /// Ring changes, if any.
+    pub ring: Option<RingPlan>,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -282,7 +286,7 @@ const CRDT_STREAM: u64 = 23;
 impl Plan {
     /// A plan without random faults, for scripted scenarios.
     pub fn fault_free(seed: u64, peers: usize) -> Plan {
-        let plan = Plan::draw(seed, EnvBug::None);
+        let plan = Plan::with_fixed_ring(seed, EnvBug::None);
         Plan {
             peers,
             replicas: 3,
@@ -313,6 +317,12 @@ impl Plan {
 
     /// The plan of a seed.
     pub fn draw(seed: u64, env_bug: EnvBug) -> Plan {
+        let plan = Plan::with_fixed_ring(seed, env_bug);
+        if env_bug == EnvBug::None && ring::changes_ring(seed) { plan.with_ring_changes() } else { plan }
+    }
+
+    /// The plan of a seed, without ring changes.
+    pub fn with_fixed_ring(seed: u64, env_bug: EnvBug) -> Plan {
         let rng = &mut SimRng::new(seed, 0);
         let peers = rng.between(3, 7) as usize;
         let replicas = *rng.pick(&[3, 3, 3, 3, 3, 3, 2, 5, 1]);
@@ -385,6 +395,7 @@ impl Plan {
             expiry,
             triggers,
             crdts: env_bug == EnvBug::None && SimRng::new(seed, CRDT_STREAM).chance(CRDT_FRACTION),
+            ring: None,
         }
     }
 }

@@ -63,11 +63,13 @@ pub enum Kind {
     FullDisk,
     /// A peer's counters approach their limits.
     Uptime,
+    /// An operator changes the ring, or members are lost for good.
+    RingChange,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 26] = [
+    pub const ALL: [(&'static str, Kind); 27] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -94,6 +96,7 @@ impl Kind {
         ("failed-start", Kind::FailedStart),
         ("full-disk", Kind::FullDisk),
         ("uptime", Kind::Uptime),
+        ("ring-change", Kind::RingChange),
     ];
 
     /// The command-line name.

@@ -197,6 +197,7 @@ impl Summary {
         row("writes", format!("{} acknowledged, {} unknown", stats.acked, stats.unknown));
         row("writes with a TTL", format!("{}; {} of their values were purged by the end", stats.expiring, stats.dropped));
         row("writes with fallback nodes", stats.fallback_writes.to_string());
+        row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
         row(
             "reads checked",
@@ -224,6 +225,7 @@ impl Stats {
         self.conflicts += other.conflicts;
         self.versions_max = self.versions_max.max(other.versions_max);
         self.retries += other.retries;
+        self.ring_changes += other.ring_changes;
         self.retried += other.retried;
         self.fallback_writes += other.fallback_writes;
         for (fault, count) in &other.faults {

@@ -1,6 +1,6 @@
 //! Runs a single seed.
 
-use crate::plan::schedule::Selection;
+use crate::plan::schedule::{Kind, Numbers, Selection};
 use crate::plan::{EnvBug, Plan};
 use crate::trace::Trace;
 use crate::trace::filter::TraceFilter;
@@ -25,7 +25,10 @@ impl Case {
 
     /// Runs the case and prints the events selected by `filter` to standard output.
     pub fn run(&self, filter: TraceFilter) -> Report {
-        let plan = Plan::draw(self.seed, self.env_bug);
+        let plan = match self.selection.without.get(&Kind::RingChange) {
+            Some(Numbers::All) => Plan::with_fixed_ring(self.seed, self.env_bug),
+            _ => Plan::draw(self.seed, self.env_bug),
+        };
         let mut world = World::with_selection(plan, self.selection.clone(), Trace::with_filter(filter));
         world.schedule.records_descriptions = true;
         world.report()

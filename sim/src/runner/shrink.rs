@@ -107,15 +107,24 @@ impl Search<'_> {
             return None;
         }
         self.runs += 1;
-        let selection = selection_of(names);
+        let selection = self.selection_of(names);
         let report = Case { selection: selection.clone(), ..self.case.clone() }.run(TraceFilter::Nothing);
         if !report.violations.iter().any(|violation| violation.oracle == self.oracle) {
             return None;
         }
         let happened = names_of(&report);
         // Occurrences that never fired do not affect the run.
-        self.best = (selection_of(&happened), report);
+        self.best = (self.selection_of(&happened), report);
         Some(happened)
+    }
+
+    /// Keeps `--without ring-change`, which selects the plan.
+    fn selection_of(&self, names: &[OccurrenceId]) -> Selection {
+        let mut selection = selection_of(names);
+        selection
+            .without
+            .extend(self.case.selection.without.get(&Kind::RingChange).map(|numbers| (Kind::RingChange, numbers.clone())));
+        selection
     }
 
     fn best_names(&self) -> Vec<OccurrenceId> {

@@ -13,7 +13,7 @@ const LARGE_CLUSTER_MIN: usize = 16;
 
 /// A seed's plan resized to `peers`, with clients and keys scaled to match.
 pub fn resized_plan(seed: u64, peers: usize) -> Plan {
-    let mut plan = Plan::draw(seed, EnvBug::None);
+    let mut plan = Plan::with_fixed_ring(seed, EnvBug::None);
     plan.peers = peers;
     plan.replicas = plan.replicas.max(3).min(peers as u8);
     plan.clients.count = plan.clients.count.max(peers as u64);

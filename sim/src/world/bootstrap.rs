@@ -24,7 +24,7 @@ impl World {
         let placement = self.placement.as_ref().expect("the plan's membership is valid");
         self.violations.extend(placement::check(placement));
         self.change = Some(change);
-        for node in 0..self.nodes.len() {
+        for node in 0..self.plan.founders() {
             self.after(node as u64 * 100, Event::Form { node });
         }
     }
@@ -62,13 +62,6 @@ impl World {
 
     /// Change 0, from the peers' own descriptions.
     fn bootstrap_change(&self) -> Change {
-        let founder = |node: &Node| henge::ring::Founder {
-            member: node.member,
-            name: node.name.clone(),
-            address: node.address(),
-            zone: node.zone().to_string(),
-            weight: 1,
-        };
         let mut rng = SimRng::new(self.plan.seed, 3);
         Change::Formed {
             cluster: henge::ring::ClusterId((u128::from(rng.next_u64()) << 64) | u128::from(rng.next_u64())),
@@ -76,7 +69,7 @@ impl World {
             partitions: self.plan.partitions,
             replicas: self.plan.replicas,
             placement_rule: 1,
-            founders: self.nodes.iter().map(founder).collect(),
+            founders: self.members().map(Node::founder).collect(),
         }
     }
 }

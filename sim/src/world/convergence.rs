@@ -81,7 +81,7 @@ impl World {
 
     /// The base counter of the actor's current generation; `u64::MAX` for a retired actor.
     fn base_of(&self, actor: Actor) -> u64 {
-        self.nodes.iter().find(|node| node.actor == actor).map_or(u64::MAX, |node| node.start.base())
+        self.members().find(|node| node.actor == actor).map_or(u64::MAX, |node| node.start.base())
     }
 
     /// Oracle c: all owners have equal Merkle roots, which cross-checks the per-entry comparison. Oracle f: deleted keys take no
@@ -118,7 +118,7 @@ impl World {
     /// Whether all peers are up with no operations, pulls or hints.
     pub(crate) fn is_idle(&self) -> bool {
         let is_idle = |load: Load| (load.operations, load.pulls, load.settling, load.hints, load.hint_bytes) == (0, 0, 0, 0, 0);
-        self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| is_idle(peer.load())))
+        self.members().all(|node| node.peer.as_ref().is_some_and(|peer| is_idle(peer.load())))
     }
 
     /// Oracle m: a peer's membership view never goes backwards.

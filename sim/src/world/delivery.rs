@@ -1,5 +1,6 @@
 //! Delivery of messages, requests and responses, as frames passed through the real codec.
 
+use super::frames::Payload;
 use super::{Event, World, frames};
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
@@ -13,16 +14,18 @@ use henge::ring::MemberId;
 use henge::vclock::{DotSet, Dots, Entry, Generation, pack, unpack};
 
 impl World {
-    pub(super) fn send(&mut self, from: usize, to: MemberId, message: Message) {
+    pub(super) fn send(&mut self, from: usize, to: MemberId, payload: &Payload) {
         let Some(to) = self.index_of(to) else {
             self.violations.push(Violation::new("i", format!("{} sends to {to:?}, which is not a member", self.nodes[from].name)));
             return;
         };
-        let frame = match frames::of_message(&message) {
+        let frame = match frames::of_payload(payload) {
             Ok(frame) => frame,
-            Err(error) => return self.report_codec_error(&error, &format!("{message:?}")),
+            Err(error) => return self.report_codec_error(&error, &format!("{payload:?}")),
         };
-        if !self.passes_interceptor(from, to, &message, &frame) {
+        if let Payload::Data(message) = payload
+            && !self.passes_interceptor(from, to, message, &frame)
+        {
             return;
         }
         let start = self.nodes[from].start;
@@ -30,11 +33,11 @@ impl World {
         let base_delay = network.base_delay(self.link_rngs.link(from, to));
         let duplicate_delay = network.base_delay(self.link_rngs.link(from, to));
         // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
-        let may_repeat = !matches!(message, Message::Forward(_));
+        let may_repeat = !matches!(payload, Payload::Data(Message::Forward(_)));
         let is_open = self.network.considers_up(from, to) && self.network.link(from, to).is_up && !self.network.is_cut(from, to);
         let (loss, duplicates, late_duplicates) = (network.loss, network.duplicates, network.late_duplicates);
         let describe = |world: &World, what: &str| {
-            format!("{what}: {} → {}: {}", world.nodes[from].name, world.nodes[to].name, trace::message(&message))
+            format!("{what}: {} → {}: {}", world.nodes[from].name, world.nodes[to].name, payload.describe())
         };
         let lost = self.message_fault(Kind::Loss, loss).filter(|_| is_open);
         if let Some(injection) = &lost {
@@ -52,8 +55,8 @@ impl World {
         });
         let delay = self.delay(base_delay, |world| describe(world, "slow"));
         let suffix = if is_sent { "" } else { " (lost)" };
-        self.trace.frame(&Category::Message(&message), self.time, format_args!("send {from} {to} {is_sent}"), &frame, || {
-            format!("{} → {}: {}{suffix}", self.nodes[from].name, self.nodes[to].name, trace::message(&message))
+        self.trace.frame(&payload.category(), self.time, format_args!("send {from} {to} {is_sent}"), &frame, || {
+            format!("{} → {}: {}{suffix}", self.nodes[from].name, self.nodes[to].name, payload.describe())
         });
         if let Some(late) = late {
             self.stats.count_fault("late duplicate");
@@ -64,7 +67,11 @@ impl World {
             return;
         }
         let session = Some(self.network.link(from, to).session);
-        if self.plan.env_bug == EnvBug::FalseAck && !message.applies().is_empty() && self.env_bug_rng.chance(0.05) {
+        if self.plan.env_bug == EnvBug::FalseAck
+            && let Payload::Data(message) = payload
+            && !message.applies().is_empty()
+            && self.env_bug_rng.chance(0.05)
+        {
             let sync = self.plan.sync;
             let ack = Message::Applied(Applied {
                 operations: message.applies().iter().map(|apply| apply.operation).collect(),
@@ -73,7 +80,7 @@ impl World {
                 refused: None,
                 complete: true,
             });
-            let frame = frames::of_message(&ack).expect("an acknowledgement is small");
+            let frame = frames::of_payload(&Payload::Data(ack)).expect("an acknowledgement is small");
             let event = Event::Deliver { from: to, start: self.nodes[to].start, to: from, session, frame };
             return self.after(2 * delay, event);
         }
@@ -108,20 +115,26 @@ impl World {
         if !is_current || self.nodes[to].peer.is_none() || self.nodes[to].stopping {
             return;
         }
-        let mut message = match frames::message(frame.clone()) {
-            Ok(message) => message,
+        let payload = match frames::payload(frame.clone()) {
+            Ok(payload) => payload,
             Err(error) => return self.report_codec_error(&error, &format!("the message {frame:?}")),
+        };
+        let names = (&self.nodes[from].name, &self.nodes[to].name);
+        self.trace.event_in(&payload.category(), self.time, format_args!("deliver {from} {to} {session:?}"), || {
+            let late = if session.is_none() { " (late duplicate)" } else { "" };
+            format!("{} ⇢ {}{late}: {}", names.0, names.1, payload.describe())
+        });
+        let member = self.nodes[from].member;
+        let mut message = match payload {
+            Payload::Data(message) => message,
+            Payload::Control(control) => {
+                return self.step_with(to, |peer, now, outbox| peer.on_control(now, member, start, control, outbox));
+            }
         };
         if self.plan.env_bug == EnvBug::LostContext {
             message.applies_mut().iter_mut().for_each(|apply| strip_context(apply, |_| true));
         }
         self.tamper_with_expiry(&mut message);
-        let names = (&self.nodes[from].name, &self.nodes[to].name);
-        self.trace.event_in(&Category::Message(&message), self.time, format_args!("deliver {from} {to} {session:?}"), || {
-            let late = if session.is_none() { " (late duplicate)" } else { "" };
-            format!("{} ⇢ {}{late}: {}", names.0, names.1, trace::message(&message))
-        });
-        let member = self.nodes[from].member;
         self.nodes[to].requests.record(member, &message);
         self.enqueue(to, Input::Message { from: member, start, message });
     }

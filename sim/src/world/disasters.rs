@@ -20,15 +20,14 @@ const WAIT: u64 = 250_000;
 
 impl World {
     /// True if a disk may be lost.
-    fn is_ready_for_disaster(&self) -> bool {
+    pub(super) fn is_ready_for_disaster(&self) -> bool {
         self.all_owners_complete()
             && self.no_hints_pending()
             && self
-                .nodes
-                .iter()
+                .members()
                 .all(|node| node.is_bootstrapped && !node.stopping && node.disk_damage.is_none() && node.peer.is_some())
             && self.roots_are_equal()
-            && !self.nodes.iter().any(Node::has_bad_records)
+            && !self.members().any(Node::has_bad_records)
     }
 
     /// True if every owner is complete.
@@ -98,6 +97,12 @@ impl World {
     pub(super) fn on_disaster_at(&mut self, n: usize, kind: Disaster, mut injection: Box<Injection>) {
         if !self.faults_active {
             return;
+        }
+        // The ring may have changed, or lost a member, since this disaster was scheduled.
+        let is_tolerable =
+            || self.nodes[n].is_member && self.is_ready_for_disaster() && self.ring_survives(&[self.nodes[n].member]);
+        if self.plan.ring.is_some() && !is_tolerable() {
+            return self.after(WAIT, Event::Fault(Fault::Disaster));
         }
         match kind {
             Disaster::Old => {
@@ -184,7 +189,7 @@ impl World {
     /// Initializes an empty replacement disk. The peer must be down.
     fn replace_disk(&mut self, n: usize) {
         self.record_lost_values(n);
-        let Some(change) = self.change.clone() else { return };
+        let Some(snapshot) = self.snapshot_for(n) else { return self.retire(n) };
         // The peer that supplies the member list also supplies the newest generation that it knows for this member.
         let member = self.nodes[n].member;
         let known = self.nodes.iter().filter_map(|node| node.peer.as_ref()?.newest_generation(member)).max();
@@ -196,12 +201,12 @@ impl World {
         {
             let call = injection.rng.below(30);
             // The result is irrelevant: the replacement is repeated below.
-            let _ = self.nodes[n].replace(self.time, (&change, last), Some(call), &mut injection.rng);
+            let _ = self.nodes[n].replace(self.time, (&snapshot, last), Some(call), &mut injection.rng);
             self.stats.count_fault("crash in a replacement");
             self.record(injection.name, |world| format!("the replacement of {} is interrupted", world.nodes[n].name));
         }
         let mut rng = self.rng_for(Stream::Replacements, n);
-        if let Err(reason) = self.nodes[n].replace(self.time, (&change, last), None, &mut rng) {
+        if let Err(reason) = self.nodes[n].replace(self.time, (&snapshot, last), None, &mut rng) {
             let what = format!("{} cannot rejoin with an empty disk: {reason}", self.nodes[n].name);
             self.violations.push(Violation::new("i", what));
         }
@@ -239,7 +244,7 @@ impl World {
         let others: Vec<(usize, &Node, Option<&Store>)> = (0..self.nodes.len())
             .zip(&self.nodes)
             .map(|(at, node)| (at, node, durable_store(node)))
-            .filter(|other| other.0 != n)
+            .filter(|other| other.0 != n && other.1.is_member && !other.1.is_lost)
             .collect();
         let is_held = |partition: u16, dot: Dot, key: KeyId| {
             let (name, owners) = (key_name(key), self.owners(key));
@@ -270,7 +275,7 @@ impl World {
 }
 
 /// The store of a running peer whose WAL is fully synced.
-fn durable_store(node: &Node) -> Option<&Store> {
+pub(super) fn durable_store(node: &Node) -> Option<&Store> {
     let store = node.peer.as_ref()?.store();
     (store.durable() >= store.appended()).then_some(store)
 }

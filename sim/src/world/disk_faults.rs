@@ -189,7 +189,7 @@ impl World {
 
     /// Whether all peers are up and none considers its disk full.
     pub(crate) fn has_space(&self) -> bool {
-        self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| !peer.store().is_full()))
+        self.members().all(|node| node.peer.as_ref().is_some_and(|peer| !peer.store().is_full()))
     }
 
     /// Schedules another startup after one failed on a full disk.

@@ -1,7 +1,8 @@
 //! The simulated driver: feeds inputs to peers, holds outputs until the WAL releases them, and handles disk jobs, timers, crashes
 //! and restarts.
 
-use super::{Event, Stream, World};
+use super::frames::Payload;
+use super::{Event, RingEvent, Stream, World};
 use crate::disk::Faults;
 use crate::node::requests::PeerRequest;
 use crate::node::{DiskDamage, Down, Held, Started};
@@ -11,7 +12,7 @@ use crate::plan::schedule::{Injection, Kind};
 use crate::trace;
 use crate::trace::filter::Category;
 use henge::message::{FetchMode, Lsn, Message, SyncMode};
-use henge::peer::{Input, Output};
+use henge::peer::{Input, Now, Output, Peer};
 use henge::storage::DiskJob;
 
 impl World {
@@ -62,14 +63,19 @@ impl World {
     /// Handles a running peer's queued inputs, then `input`, and dispatches the outputs.
     pub(crate) fn step(&mut self, n: usize, input: Input) {
         self.run_batch(n);
+        if !self.nodes[n].stopping || matches!(input, Input::Disk(_) | Input::Wake) {
+            self.step_with(n, |peer, now, outbox| peer.step(now, input, outbox));
+        }
+    }
+
+    /// Like `step`, for any call that is a whole step.
+    pub(super) fn step_with(&mut self, n: usize, step: impl FnOnce(&mut Peer, Now, &mut Vec<Output>)) {
+        self.run_batch(n);
         let node = &mut self.nodes[n];
         let now = node.now(self.time);
         let Some(peer) = node.peer.as_mut().filter(|_| !node.is_halted) else { return };
-        if node.stopping && !matches!(input, Input::Disk(_) | Input::Wake) {
-            return;
-        }
         let mut outbox = std::mem::take(&mut self.outbox);
-        peer.step(now, input, &mut outbox);
+        step(peer, now, &mut outbox);
         outbox.drain(..).for_each(|output| self.route(n, output));
         self.outbox = outbox;
         self.flush(n);
@@ -84,7 +90,10 @@ impl World {
             }),
             Output::Reply { after, .. } => self.nodes[n].held.push(Held { after, output, requests: Vec::new() }),
             Output::Disk(job) => self.start_job(n, job),
-            Output::Members => self.dial_all(n),
+            Output::Members => {
+                self.after(0, Event::Ring(RingEvent::Prune { node: n }));
+                self.dial_all(n);
+            }
             Output::HangUp => self.hang_up(n),
             Output::Refused { reason } if self.nodes[n].disk_damage == Some(DiskDamage::Old) => {
                 let incarnation = self.nodes[n].incarnation;
@@ -127,6 +136,7 @@ impl World {
         }
         let ready: Vec<Held> = ready;
         ready.into_iter().for_each(|held| self.emit(n, held.output, held.requests));
+        self.flush_ring(n);
         if self.trace.events().is_multiple_of(64) {
             self.check_bounds(n);
         }
@@ -149,7 +159,7 @@ impl World {
                 self.observe_message(n, &message, requests);
                 self.fire_armed_disaster(n, to, &message);
                 self.maybe_block_hint(n, to, &message);
-                self.send(n, to, message);
+                self.send(n, to, &Payload::Data(message));
             }
             Output::Reply { to, reply, .. } => {
                 self.record_receipt(n, to, &reply);
@@ -171,6 +181,10 @@ impl World {
                 unreachable!("only outputs with an LSN are held")
             }
         }
+        self.maybe_crash_at_send(n);
+    }
+
+    pub(super) fn maybe_crash_at_send(&mut self, n: usize) {
         if self.faults_active
             && self.schedule.chance(Kind::CrashAtSend, self.plan.process.crash_at_send)
             && let Some(mut injection) = self.schedule.next_injection(Kind::CrashAtSend)
@@ -289,7 +303,7 @@ impl World {
 
     /// Starts a peer. Up to two further crashes may interrupt its recovery.
     pub(crate) fn start_node(&mut self, n: usize) {
-        if self.nodes[n].peer.is_some() || self.nodes[n].stays_down {
+        if self.nodes[n].peer.is_some() || self.nodes[n].stays_down || self.nodes[n].is_retired {
             return;
         }
         let (disk_damage, actor) = (self.nodes[n].disk_damage, self.nodes[n].actor);
@@ -310,7 +324,7 @@ impl World {
         }
         self.fail_starts(n);
         let mut rng = self.rng_for(Stream::Starts, n);
-        while self.nodes[n].peer.is_none() && self.violations.is_empty() {
+        while self.nodes[n].peer.is_none() && self.violations.is_empty() && !self.nodes[n].is_retired {
             match self.nodes[n].start(self.time, self.plan.sync, Faults::default(), &mut rng) {
                 Ok(Started::DiskFull) => return self.retry_start_later(n),
                 Ok(started) => assert_eq!(started, Started::Up, "no fault was injected"),
@@ -341,6 +355,10 @@ impl World {
         }
         if self.plan.env_bug == EnvBug::OldIdentity && node.incarnation == 1 {
             self.nodes[n].restore_first_identity();
+        }
+        self.observe_ring(n);
+        if self.nodes[n].peer.as_ref().is_some_and(Peer::is_removed) {
+            return self.retire(n);
         }
         let shadow = std::mem::take(&mut self.nodes[n].shadow);
         if self.plan.sync == SyncMode::Always {

@@ -16,7 +16,7 @@ const EXPIRY_WAIT_MAX_MS: u64 = 200_000;
 impl World {
     /// Whether all peers are up and none distrusts its own clock.
     pub(crate) fn clocks_are_trusted(&self) -> bool {
-        self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| peer.clock_skew_warning().is_none()))
+        self.members().all(|node| node.peer.as_ref().is_some_and(|peer| peer.clock_skew_warning().is_none()))
     }
 
     /// The time (microseconds) by which all values that expire soon must be purged, or now if the plan does not wait for that. All

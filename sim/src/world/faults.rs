@@ -27,6 +27,8 @@ pub enum Fault {
     Disaster,
     /// A peer's counters approach their limits.
     Uptime,
+    /// An operator changes the ring, or members are lost for good.
+    RingChange,
 }
 
 impl Fault {
@@ -40,6 +42,7 @@ impl Fault {
             Fault::Cut => Kind::Cut,
             Fault::Disaster => Kind::Disaster,
             Fault::Uptime => Kind::Uptime,
+            Fault::RingChange => Kind::RingChange,
         }
     }
 }
@@ -63,6 +66,7 @@ impl World {
             Fault::Cut,
             Fault::Disaster,
             Fault::Uptime,
+            Fault::RingChange,
         ] {
             self.schedule(fault);
         }
@@ -124,6 +128,7 @@ impl World {
             Fault::Cut => self.plan.network.cut_interval,
             Fault::Disaster => self.plan.disasters.interval,
             Fault::Uptime => plan.uptime_interval,
+            Fault::RingChange => self.plan.ring.as_ref().and_then(|ring| ring.interval),
         };
         if let Some(interval) = interval {
             let delay = (-(1.0 - self.schedule.rng(fault.kind()).unit()).ln() * interval as f64) as u64;
@@ -145,7 +150,7 @@ impl World {
         }
         let Some(Injection { name, mut rng }) = injection else { return };
         let n = rng.below(self.nodes.len() as u64) as usize;
-        if !matches!(fault, Fault::Crash) {
+        if !matches!(fault, Fault::Crash | Fault::RingChange) {
             self.stats.count_fault(&format!("{fault:?}"));
         }
         match fault {
@@ -178,6 +183,7 @@ impl World {
             Fault::Clock => self.disturb_clock(n, name, rng),
             Fault::Cut => self.cut(name, rng),
             Fault::Uptime => self.age(n, name, rng),
+            Fault::RingChange => self.operate(name, rng),
             Fault::Disaster => {}
         }
     }

@@ -1,15 +1,45 @@
 //! Passes all simulated traffic through the real wire codec.
 
+use crate::trace;
+use crate::trace::filter::Category;
 use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_MAX;
+use henge::membership::Control;
 use henge::message::{Message, Reply, Request};
 use henge::wire::{
-    Frame, WireError, decode_message, decode_reply, decode_request, encode_message, encode_reply, encode_request, take_frame,
+    Frame, WireError, decode_control, decode_message, decode_reply, decode_request, encode_control, encode_message, encode_reply,
+    encode_request, take_frame,
 };
 
+/// A message on a link between peers.
+#[derive(Debug)]
+pub(super) enum Payload {
+    Data(Message),
+    Control(Control),
+}
+
+impl Payload {
+    pub(super) fn category(&self) -> Category<'_> {
+        match self {
+            Payload::Data(message) => Category::Message(message),
+            Payload::Control(_) => Category::Background,
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match self {
+            Payload::Data(message) => trace::message(message),
+            Payload::Control(control) => format!("{control:?}"),
+        }
+    }
+}
+
 /// Encodes a message.
-pub(super) fn of_message(message: &Message) -> Result<Bytes, String> {
-    encode(|out| encode_message(message, out))
+pub(super) fn of_payload(payload: &Payload) -> Result<Bytes, String> {
+    encode(|out| match payload {
+        Payload::Data(message) => encode_message(message, out),
+        Payload::Control(control) => encode_control(control, out),
+    })
 }
 
 /// Encodes a request.
@@ -23,8 +53,11 @@ pub(super) fn of_reply(id: u64, reply: &Reply) -> Result<Bytes, String> {
 }
 
 /// Decodes a message.
-pub(super) fn message(frame: Bytes) -> Result<Message, String> {
-    decode_message(&parse_frame(frame)?).map_err(|error| error.to_string())
+pub(super) fn payload(frame: Bytes) -> Result<Payload, String> {
+    let frame = parse_frame(frame)?;
+    let as_control =
+        |error| decode_control(&frame).map(Payload::Control).map_err(|other| format!("{error}; as a control message: {other}"));
+    decode_message(&frame).map(Payload::Data).or_else(as_control)
 }
 
 /// Decodes a request.

@@ -3,6 +3,7 @@
 use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::Violation;
+use henge::membership::PROTOCOL;
 use henge::peer::{HandshakeVerdict, Input};
 
 impl World {
@@ -21,16 +22,27 @@ impl World {
         }
     }
 
+    fn dial_again(&mut self, a: usize, b: usize) {
+        let delay = 50_000 + self.link_rngs.link(a, b).below(100_000);
+        self.dial_after(delay, a, b);
+    }
+
     pub(super) fn on_dial(&mut self, a: usize, b: usize) {
         self.network.link_mut(a, b).is_dialing = false;
         let (Some(left), Some(right)) = (&self.nodes[a].peer, &self.nodes[b].peer) else { return };
         let is_stopping = self.nodes[a].stopping || self.nodes[b].stopping;
         let is_paused = self.nodes[a].paused_until > self.time || self.nodes[b].paused_until > self.time;
         let is_cut = self.network.is_cut(a, b) || self.network.is_cut(b, a);
-        let are_members = !left.members().is_empty() && !right.members().is_empty();
-        if is_stopping || is_paused || is_cut || !are_members {
-            let delay = 50_000 + self.link_rngs.link(a, b).below(100_000);
-            return self.dial_after(delay, a, b);
+        let dials = [(a, b), (b, a)].map(|(side, other)| self.nodes[side].dials(self.nodes[other].member));
+        if dials == [false; 2] {
+            return;
+        }
+        if is_stopping || is_paused || is_cut {
+            return self.dial_again(a, b);
+        }
+        if dials != [true; 2] || left.is_removed() || right.is_removed() {
+            self.exchange_snapshots(a, b);
+            return self.dial_again(a, b);
         }
         let (mine, theirs) = (left.identity(), right.identity());
         for (subject, verdict) in [(b, left.validate_handshake(&theirs)), (a, right.validate_handshake(&mine))] {
@@ -62,7 +74,10 @@ impl World {
         link.considers_up = [true, true];
         for (side, other) in [(a, b), (b, a)] {
             let Node { member, actor, start, .. } = self.nodes[other];
-            self.step(side, Input::LinkUp { member, actor, start });
+            self.step_with(side, |peer, now, outbox| {
+                peer.set_link_protocol(member, PROTOCOL);
+                peer.step(now, Input::LinkUp { member, actor, start }, outbox);
+            });
         }
     }
 

@@ -18,6 +18,7 @@ mod links;
 mod observer;
 mod phases;
 mod restarts;
+mod ring;
 mod stats;
 mod streams;
 mod triggers;
@@ -26,6 +27,7 @@ use client::Client;
 pub use faults::Fault;
 pub(crate) use interceptor::Action;
 pub use phases::Report;
+use ring::{Ring, RingEvent};
 pub use stats::Stats;
 use streams::{LinkRngs, Stream};
 
@@ -108,6 +110,8 @@ pub(crate) enum Event {
     Disaster { node: usize, kind: Disaster, injection: Box<Injection> },
     /// A peer's disk is rolled back to its snapshot.
     DiskRollback { node: usize, name: OccurrenceId },
+    /// An event that concerns the ring.
+    Ring(RingEvent),
     /// A flapping cut recurs.
     CutAgain { directions: Vec<(usize, usize)>, length: u64, repeats: u64, rng: Box<SimRng> },
 }
@@ -135,6 +139,8 @@ pub struct World {
     pub(crate) dots: Dots,
     dots_of_key: BTreeMap<KeyId, DotSet>,
     pub(crate) violations: Vec<Violation>,
+    pub(crate) ring: Ring,
+    /// The placement that serves reads in the newest epoch.
     pub(crate) placement: Option<Placement>,
     pub(crate) clients: Vec<Client>,
     pub(crate) stats: Stats,
@@ -190,7 +196,7 @@ impl World {
             time: 0,
             sequence: 0,
             queue: BTreeMap::new(),
-            nodes: (0..plan.peers).map(|index| Node::new(index, plan.zones, plan.tuning)).collect(),
+            nodes: (0..plan.peers).map(|index| Node::new(index, plan.zones, plan.tuning, index < plan.founders())).collect(),
             network: Network::new(plan.peers),
             link_rngs: LinkRngs::new(seed, plan.peers),
             disk_rngs: (0..plan.peers as u64).map(|index| SimRng::new(seed, 100 + index)).collect(),
@@ -205,6 +211,7 @@ impl World {
             dots: Dots::default(),
             dots_of_key: BTreeMap::new(),
             violations: Vec::new(),
+            ring: Ring::default(),
             placement: None,
             clients: Vec::new(),
             stats: Stats::default(),
@@ -326,6 +333,7 @@ impl World {
             Event::Drain { .. } | Event::Stop { .. } => {}
             Event::Start { node } => self.start_node(node),
             Event::Halted { node, incarnation } => self.on_halted(node, incarnation),
+            Event::Ring(event) => self.on_ring_event(event),
             Event::FillDisk => self.fill_disk(),
             Event::FreeDisk { node } => self.free_disk(node),
             Event::Form { node } => self.on_bootstrap(node),
@@ -368,15 +376,17 @@ impl World {
         self.latest_wall_ms
     }
 
-    /// True if all peers are up and linked.
+    /// True if all members are up and linked.
     pub(crate) fn is_fully_connected(&self) -> bool {
         let is_up = |node: &Node| node.peer.is_some() && !node.stopping && node.paused_until <= self.time;
-        self.nodes.iter().all(is_up) && self.network.pairs().iter().all(|(a, b)| self.network.link(*a, *b).is_up)
+        let is_linked =
+            |(a, b): (usize, usize)| self.network.link(a, b).is_up || !self.nodes[a].is_member || !self.nodes[b].is_member;
+        self.members().all(is_up) && self.network.pairs().into_iter().all(is_linked)
     }
 
     /// Whether all peers are up and have no pending hints.
     pub(crate) fn no_hints_pending(&self) -> bool {
-        self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| peer.store().hints() == 0))
+        self.members().all(|node| node.peer.as_ref().is_some_and(|peer| peer.store().hints() == 0))
     }
 
     /// Whether no messages, batches or disk jobs are in flight.
@@ -400,6 +410,7 @@ impl Event {
             | Event::Wake { node, .. }
             | Event::Drain { node, .. }
             | Event::Stop { node, .. }
+            | Event::Ring(RingEvent::Admin { node, .. } | RingEvent::Prune { node })
             | Event::Request { node, .. }
             | Event::Batch { node, .. } => Some(*node),
             _ => None,

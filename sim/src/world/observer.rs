@@ -34,18 +34,16 @@ impl World {
             }
             Message::Applied(applied) if applied.refused.is_none() => requests.into_iter().for_each(|request| match request {
                 PeerRequest::Apply(key, entry) => self.nodes[n].shadow.on_applied(&key, &entry),
-                PeerRequest::StoreHint(key, entry, targets) => {
-                    match key_of(&key).is_some_and(|key| self.owners(key).contains(&n)) {
-                        true => self.nodes[n].shadow.on_applied(&key, &entry),
-                        false => self.nodes[n].shadow.on_hint_stored(&key, &entry, &targets),
-                    }
-                }
+                PeerRequest::StoreHint(key, entry, targets) => match key_of(&key).is_some_and(|key| self.holds(n, key)) {
+                    true => self.nodes[n].shadow.on_applied(&key, &entry),
+                    false => self.nodes[n].shadow.on_hint_stored(&key, &entry, &targets),
+                },
                 _ => {}
             }),
             Message::Fetched(fetched) => {
                 if let ([PeerRequest::Fetch(name)], Ok(entry)) = (&requests[..], unpack(&fetched.entry)) {
                     // A fallback node may deliver and discard this data at any time, so its response guarantees nothing.
-                    if !key_of(name).is_some_and(|key| self.owners(key).contains(&n)) {
+                    if !key_of(name).is_some_and(|key| self.holds(n, key)) {
                         return;
                     }
                     let node = &mut self.nodes[n];
@@ -65,8 +63,11 @@ impl World {
     }
 
     pub(super) fn record_receipt(&mut self, n: usize, to: Origin, reply: &Reply) {
-        let Some(key) = self.key_of_request(to).filter(|key| self.owners(*key).contains(&n)) else { return };
+        let Some((key, epoch)) = self.key_of_request(to) else { return };
         // Only owners are checked; other peers just relay the coordinator's response.
+        if !self.routes_since(epoch, key).all(|route| route.owners().contains(&self.nodes[n].member)) {
+            return;
+        }
         self.check_shown(n, key, reply);
         let Reply::Written(receipt) = reply else { return };
         let member = self.nodes[n].member;

@@ -88,6 +88,10 @@ impl World {
     /// Runs all phases. Returns the number of keys that end with siblings.
     fn run_phases(&mut self) -> u64 {
         self.set_up();
+        if self.expects_no_failures() {
+            self.wait_until("the founders are linked", World::is_fully_connected);
+            self.run_to(self.time + 500_000);
+        }
         if !self.faults_active {
             self.start_faults();
         }
@@ -112,6 +116,9 @@ impl World {
     /// siblings.
     pub(crate) fn heal_and_check(&mut self) -> u64 {
         self.stop_faults();
+        if self.plan.ring.is_some() {
+            self.settle_ring();
+        }
         self.detect_corrupt_checkpoints();
         self.wait_until("the peers are up and linked again", |world| world.is_fully_connected());
         self.wait_until("every owner is complete again", |world| world.all_owners_complete());
@@ -130,6 +137,7 @@ impl World {
         self.wait_until("every request is answered after healing", |world| world.clients_are_done());
         self.wait_until("all hints are delivered after healing", |world| world.no_hints_pending());
         self.converge();
+        self.poll_until(CONVERGENCE, "r", "former owners hold nothing", World::only_owners_hold_data);
         self.poll_until(CONVERGENCE, "m", "membership views converge", |world| world.find_stale_view().is_none());
         if self.violations.last().is_some_and(|last| last.oracle == "m") {
             self.violations.extend(self.find_stale_view());
@@ -217,7 +225,7 @@ impl World {
     }
 
     /// Like `wait_until`, but polls every 100 ms, for expensive conditions.
-    fn poll_until(&mut self, limit: u64, oracle: &'static str, what: &str, condition: impl Fn(&World) -> bool) {
+    pub(super) fn poll_until(&mut self, limit: u64, oracle: &'static str, what: &str, condition: impl Fn(&World) -> bool) {
         let end = self.time + limit;
         while self.violations.is_empty() && !condition(self) {
             if self.time >= end {
@@ -241,7 +249,7 @@ impl World {
         self.begin_bootstrap();
         self.wait_until("a peer acknowledges bootstrap", |world| world.bootstrapped_count() > 0);
         let limit = if self.faults_active { 1_000_000 } else { TIMEOUT };
-        self.run_until(limit, |world| world.bootstrapped_count() == world.nodes.len());
+        self.run_until(limit, |world| world.bootstrapped_count() == world.plan.founders());
     }
 
     /// Reads every key with R=all in several rounds and returns the last results. All messages in flight, including late

@@ -33,6 +33,8 @@ pub struct Stats {
     pub fallback_writes: u64,
     /// Acknowledged increments and set updates.
     pub counted: u64,
+    /// Ring changes that finished or were cancelled.
+    pub ring_changes: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
 }

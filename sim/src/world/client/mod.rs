@@ -10,6 +10,7 @@ use crate::history::crdt::{self, CrdtOp, CrdtWrite};
 use crate::history::{Expiry, KeyId, Outcome, Scope, Values, Write, WriteId};
 use crate::node::Node;
 use crate::node::clock::EPOCH_MS;
+use crate::oracle::Violation;
 use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
 use crate::workload::{Operation, Workload};
@@ -55,6 +56,8 @@ pub(crate) struct Client {
     rng: SimRng,
     /// RNG that picks the requests sent without a context or retry id.
     contextless_rng: SimRng,
+    /// The epoch of the ring by which it routes.
+    epoch: u64,
     /// If set, all requests go to this peer.
     pinned_peer: Option<usize>,
     /// The latest read result for each key.
@@ -71,6 +74,8 @@ struct Pending {
     /// Whether the context is non-empty. For counters and sets, `session` does not track its values.
     has_session: bool,
     invoked: u64,
+    /// The oldest epoch in use at that time.
+    epoch: u64,
     deadline_ms: u32,
     tries: u32,
     origin: Origin,
@@ -121,7 +126,7 @@ impl World {
     pub(crate) fn add_client(&mut self, id: u64, script: Option<VecDeque<Operation>>) -> usize {
         let mut rng = SimRng::new(self.plan.seed, 1_000 + id);
         let mut workload = Workload::new(SimRng::new(self.plan.seed, 2_000 + id), self.plan.clients.keys);
-        if self.plan.disasters.interval.is_some() {
+        if self.plan.disasters.interval.is_some() || self.plan.ring.as_ref().is_some_and(|ring| ring.loses_members()) {
             workload.require_majority_writes();
         }
         if let Some(expiry) = &self.plan.expiry {
@@ -140,6 +145,7 @@ impl World {
             workload,
             rng,
             contextless_rng: SimRng::new(self.plan.seed, 4_000 + id),
+            epoch: 0,
             pinned_peer: None,
             found: BTreeMap::new(),
             listed: Vec::new(),
@@ -212,10 +218,10 @@ impl World {
         self.clients.iter().all(|client| client.pending.is_none() && client.script.as_ref().is_some_and(VecDeque::is_empty))
     }
 
-    /// The key of a pending request.
-    pub(crate) fn key_of_request(&self, origin: Origin) -> Option<KeyId> {
+    /// The key of a pending request, and the oldest epoch in which it may run.
+    pub(crate) fn key_of_request(&self, origin: Origin) -> Option<(KeyId, u64)> {
         let pending = self.clients.iter().find(|client| client.id == origin.client)?.pending.as_ref()?;
-        (pending.origin == origin).then_some(pending.operation.key)
+        (pending.origin == origin).then_some((pending.operation.key, pending.epoch))
     }
 
     pub(crate) fn on_next(&mut self, c: usize) {
@@ -233,7 +239,7 @@ impl World {
     }
 
     fn begin(&mut self, c: usize, mut operation: Operation) {
-        let (plan, time) = (&self.plan, self.time);
+        let (plan, time, epoch) = (&self.plan, self.time, self.oldest_epoch());
         let client = &mut self.clients[c];
         let deadline_ms = client.rng.log_uniform(300, 3_000) as u32;
         let is_blind = client.rng.chance(plan.clients.blind);
@@ -299,6 +305,7 @@ impl World {
             session,
             has_session,
             invoked: time,
+            epoch,
             deadline_ms,
             tries: 0,
             origin,
@@ -316,15 +323,18 @@ impl World {
 
     /// Sends an attempt to the first attempt's coordinator, an owner or a random peer.
     fn try_request(&mut self, c: usize) {
-        let owners = match self.clients[c].pending.as_ref().map(|pending| pending.operation.key) {
-            Some(key) => self.owners(key),
-            None => return,
-        };
+        self.refresh_ring(c);
+        let client = &self.clients[c];
+        let (Some(pending), Some(ring)) = (&client.pending, self.ring.epochs.get(client.epoch)) else { return };
+        let owners: Vec<usize> =
+            self.route_in(ring, pending.operation.key).owners().iter().filter_map(|owner| self.index_of(*owner)).collect();
+        let is_known = |n: &usize| ring.config().serving().iter().any(|known| known.member == self.nodes[*n].member);
+        let peers: Vec<usize> = (0..self.nodes.len()).filter(is_known).collect();
         let misrouted = self.plan.clients.misrouted;
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.as_mut() else { return };
-        let random_peer = client.rng.below(self.nodes.len() as u64) as usize;
-        let owner = if owners.is_empty() { random_peer } else { *client.rng.pick(&owners) };
+        let random_peer = *client.rng.pick(&peers);
+        let owner = *client.rng.pick(&owners);
         let mut target = if client.rng.chance(misrouted) { random_peer } else { owner };
         if let Some(first) = pending.first
             && client.rng.chance(0.6)
@@ -341,7 +351,7 @@ impl World {
         let origin = Origin { client: client.id, request: client.tries };
         pending.origin = origin;
         pending.target = target;
-        // Only an owner is sure to coordinate the write itself.
+        // The client assumes that an owner in its ring coordinates the write itself.
         pending.attempt = owners.contains(&target).then_some(Attempt { member: node.member, start: node.start });
         let retry = Retry { session: client.session, number: client.number, first: pending.first.filter(|_| pending.uncertain) };
         let request = match pending.is_contextless {
@@ -357,7 +367,7 @@ impl World {
                 false => self.time + 2 * timeout + 3_000_000,
             };
         }
-        let is_down = node.peer.is_none() || node.stopping;
+        let is_down = node.peer.is_none() || node.stopping || node.is_retired;
         let (name, base_delay) = (client.id, self.plan.network.base_delay(&mut client.rng));
         let target_name = node.name.clone();
         let delay = self.delay(base_delay, |_| format!("slow: a request of client {name} to {target_name}"));
@@ -369,6 +379,21 @@ impl World {
         }
         self.send_request(delay, target, origin, &request);
         self.after(timeout, Event::Timeout { origin });
+    }
+
+    /// A client's ring is stale until it refreshes by chance, or after a rejection.
+    fn refresh_ring(&mut self, c: usize) {
+        let Some(plan) = &self.plan.ring else { return };
+        let (newest, client) = (self.config().epoch, &mut self.clients[c]);
+        let was_rejected = client.pending.as_ref().is_some_and(|pending| pending.tries > u32::from(pending.uncertain));
+        if self.is_recovered || was_rejected || client.rng.chance(plan.refreshes) {
+            client.epoch = newest;
+        }
+    }
+
+    /// Whether this run changes the ring without any fault.
+    pub(super) fn expects_no_failures(&self) -> bool {
+        self.plan.ring.as_ref().is_some_and(|ring| ring.is_fault_free)
     }
 
     pub(crate) fn on_retry(&mut self, origin: Origin) {
@@ -442,6 +467,14 @@ impl World {
     }
 
     fn finish(&mut self, c: usize, is_answered: bool) {
+        if !is_answered
+            && self.expects_no_failures()
+            && let Some(Pending { operation, origin, .. }) = &self.clients[c].pending
+        {
+            let what =
+                format!("a request of client {} for key {} failed in a change without faults", origin.client, operation.key.0);
+            self.violations.push(Violation::new("r", what));
+        }
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.take() else { return };
         match pending.counts_as_healed {

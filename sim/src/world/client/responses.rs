@@ -3,11 +3,10 @@
 use super::{CONTEXTS_MAX, SavedContext};
 use crate::history::crdt::{self, CrdtRead};
 use crate::history::{KeyId, Outcome, Read, Scope, ValueId, Values, key_of, typed_values, values_in};
-use crate::oracle::receipts::{self, Participants};
-use crate::oracle::{Violation, dots};
+use crate::oracle::{Violation, dots, receipts};
 use crate::world::World;
 use bytes::Bytes;
-use henge::message::{FailureKind, Found, Quorum, Receipt, Reply, Request, Value};
+use henge::message::{FailureKind, Found, Receipt, Reply, Request, Value};
 use henge::peer::Origin;
 use henge::vclock::Dot;
 use std::collections::BTreeSet;
@@ -22,7 +21,7 @@ impl World {
             Reply::Written(receipt) => self.on_written(c, &receipt),
             Reply::Found(found) if !self.is_crdt_request(c) => self.on_found(c, found),
             Reply::Missing(missing) if self.is_crdt_request(c) => {
-                self.on_crdt_read(c, (None, &[]), missing.context, missing.answered.into())
+                self.on_crdt_read(c, (None, &[]), missing.context, (missing.answered, 0))
             }
             Reply::Found(found) if self.is_crdt_request(c) => self.on_crdt_found(c, found),
             Reply::Missing(missing) => self.on_read(c, Values::new(), missing.context, (missing.answered, 0)),
@@ -89,13 +88,11 @@ impl World {
             return self.violations.push(Violation::new("i", "a read got a write response"));
         };
         let own_increments = pending.own_increments;
-        let (w, is_retried) = (quorum_size(pending.operation.quorum, self.replicas()), pending.uncertain);
-        let members: BTreeSet<_> = receipt.acks.iter().map(|ack| ack.member).collect();
-        let owners: BTreeSet<_> = self.owners(key).into_iter().map(|owner| self.nodes[owner].member).collect();
-        let participants = Participants { owners: &owners, acked: &members, stood_in: &receipt.stood_in };
-        self.violations.extend(receipts::check_acks(self.history.write(id), w, &participants));
-        // Quorum overlap guarantees count only owners.
-        let w = w.min(members.intersection(&owners).count());
+        let is_retried = pending.uncertain;
+        let w = match self.effective_w(pending.epoch, self.history.write(id), pending.operation.quorum, receipt) {
+            Ok(w) => w,
+            Err(violation) => return self.violations.push(violation),
+        };
         let partition = self.partition(key).0;
         self.violations.extend(self.dots.record_receipt(self.history.write(id), partition, &receipt.dots));
         let covered = self.dots.values(partition, &receipt.covered);
@@ -146,25 +143,40 @@ impl World {
         self.on_read(c, shown, found.context, (found.answered, found.stood_in));
     }
 
-    /// `answered` is the number of responders; `fallbacks` is how many of them are not complete owners.
-    fn on_read(&mut self, c: usize, shown: Values, context: Bytes, (answered, fallbacks): (u8, u8)) {
-        let (replicas, wall_ms) = (self.replicas(), self.latest_wall());
+    /// Checks the quorum of a read and returns its effective R. `answers` is the number of responders, and how many of them are not
+    /// complete owners.
+    fn check_read_quorum(&mut self, c: usize, answers: (u8, u8)) -> usize {
+        let Some(pending) = &self.clients[c].pending else { return 0 };
+        let (key, quorum) = (pending.operation.key, pending.operation.quorum);
+        match self.effective_r(pending.epoch, key, quorum, answers) {
+            // An evicted peer that is cut off serves R=1 reads until it learns of its eviction.
+            Some(1) if self.nodes[pending.target].is_lost => 0,
+            Some(r) => r,
+            None => {
+                let what = format!("a read of key {} with R={quorum:?} is answered by {}", key.0, answers.0);
+                self.violations.push(Violation::new("e", what));
+                0
+            }
+        }
+    }
+
+    fn on_read(&mut self, c: usize, shown: Values, context: Bytes, answers: (u8, u8)) {
+        let (r, wall_ms) = (self.check_read_quorum(c, answers), self.latest_wall());
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.as_ref() else { return };
         let key = pending.operation.key;
         let Request::Get(get) = &pending.operation.request else {
             return self.violations.push(Violation::new("i", "a write got a read response"));
         };
-        let (is_partial, wanted) = (!get.path.is_empty(), quorum_size(pending.operation.quorum, replicas));
-        if usize::from(answered) < wanted {
-            let what = format!("a read of key {} with R={wanted} is answered by {answered}", key.0);
-            self.violations.push(Violation::new("e", what));
+        let is_partial = !get.path.is_empty();
+        if self.nodes[pending.target].is_lost {
+            shown.iter().for_each(|value| self.history.record_lost(*value, self.time));
         }
         self.history.record_read(Read {
             client: client.id,
             key,
             path: get.path.clone(),
-            r: wanted.min(usize::from(answered.saturating_sub(fallbacks))),
+            r,
             invoked: pending.invoked,
             ended: self.time,
             wall_ms,
@@ -186,13 +198,11 @@ impl World {
             let what = format!("a counter or set has siblings: {:?}", found.conflicts);
             self.violations.push(Violation::new("n", what));
         }
-        let owners = usize::from(found.answered.saturating_sub(found.stood_in));
-        self.on_crdt_read(c, (found.value.as_ref(), &found.dots), found.context, owners);
+        self.on_crdt_read(c, (found.value.as_ref(), &found.dots), found.context, (found.answered, found.stood_in));
     }
 
-    /// `owners` is the number of complete owners that responded.
-    fn on_crdt_read(&mut self, c: usize, (value, dots): (Option<&Value>, &[Dot]), context: Bytes, owners: usize) {
-        let replicas = self.replicas();
+    fn on_crdt_read(&mut self, c: usize, (value, dots): (Option<&Value>, &[Dot]), context: Bytes, answers: (u8, u8)) {
+        let r = self.check_read_quorum(c, answers);
         let client = &self.clients[c];
         let Some(pending) = client.pending.as_ref() else { return };
         let (key, digit) = (pending.operation.key, (client.id - crdt::FIRST_CLIENT) as usize);
@@ -205,7 +215,7 @@ impl World {
             if crdt::may_count_twice(dots) { pending.own_increments } else { pending.own_increments.max(shown.digit(digit)) };
         self.crdts.reads.push(CrdtRead {
             key,
-            r: quorum_size(pending.operation.quorum, replicas).min(owners),
+            r,
             invoked: pending.invoked,
             ended: self.time,
             own_increments: (digit, pending.own_increments),
@@ -229,14 +239,6 @@ impl World {
         if contexts.len() > CONTEXTS_MAX {
             contexts.pop_front();
         }
-    }
-}
-
-fn quorum_size(quorum: Quorum, replicas: usize) -> usize {
-    match quorum {
-        Quorum::Default => replicas / 2 + 1,
-        Quorum::Exactly(n) => usize::from(n),
-        Quorum::All => replicas,
     }
 }
 

@@ -1,0 +1,105 @@
+//! The ring changes of a run.
+
+use super::disk_faults::DiskFaultPlan;
+use super::{Disaster, Plan, ProcessPlan, SECOND, TriggerPlan};
+use crate::rng::SimRng;
+use henge::message::SyncMode;
+
+/// Every seed from this one up changes the ring. Below it, one in eight does.
+pub const RING_SEEDS: u64 = 1_000_000_000;
+const STREAM: u64 = 41;
+/// Founders and spares. A removed machine is not used again.
+const MACHINES: usize = 8;
+
+/// What an operator does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RingAction {
+    /// Joins up to three peers.
+    Join,
+    /// Has one or two members leave.
+    Leave,
+    /// Has all members but one leave.
+    ShrinkToOne,
+    /// Replaces all members in one change.
+    ReplaceAll,
+    /// Changes a member's weight and zone.
+    Set,
+    /// Cancels the running change.
+    Cancel,
+    /// Cancels the change or removes the joiner, after a joiner has died.
+    LoseJoiner,
+    /// Removes a member that has died or is cut off.
+    LoseMember,
+    /// Forces a recovery, after at least half of the members have died.
+    LoseMajority,
+}
+
+/// The operators of a run.
+#[derive(Clone, Debug)]
+pub struct RingPlan {
+    /// How many peers form the cluster. The others are spares.
+    pub founders: usize,
+    /// Mean time between actions (microseconds); `None` in a scripted run.
+    pub interval: Option<u64>,
+    /// The enabled actions.
+    pub actions: Vec<RingAction>,
+    /// Probability that a second operator acts at the same time.
+    pub rivals: f64,
+    /// Probability that a client refreshes its ring before a request.
+    pub refreshes: f64,
+    /// True if there are no faults, so that no request may fail.
+    pub is_fault_free: bool,
+}
+
+impl RingPlan {
+    /// A plan whose changes are made by a script.
+    pub fn scripted(founders: usize) -> RingPlan {
+        RingPlan { founders, interval: None, actions: Vec::new(), rivals: 0.0, refreshes: 1.0, is_fault_free: false }
+    }
+
+    /// Whether members that hold data may be lost.
+    pub fn loses_members(&self) -> bool {
+        self.actions.iter().any(|action| matches!(action, RingAction::LoseMember | RingAction::LoseMajority))
+    }
+}
+
+pub(super) fn changes_ring(seed: u64) -> bool {
+    seed >= RING_SEEDS || seed % 8 == 6
+}
+
+impl Plan {
+    /// How many peers form the cluster.
+    pub fn founders(&self) -> usize {
+        self.ring.as_ref().map_or(self.peers, |ring| ring.founders)
+    }
+
+    pub(super) fn with_ring_changes(mut self) -> Plan {
+        use RingAction::{Cancel, Join, Leave, LoseJoiner, LoseMajority, LoseMember, ReplaceAll, Set, ShrinkToOne};
+        let rng = &mut SimRng::new(self.seed, STREAM);
+        let is_fault_free = rng.chance(0.2);
+        let mut actions = vec![Leave, ShrinkToOne, ReplaceAll, Set, Cancel];
+        if is_fault_free {
+            (self.network, self.process) = (self.network.fault_free(), ProcessPlan::fault_free());
+            (self.disk_faults, self.triggers) = (DiskFaultPlan::default(), TriggerPlan::default());
+            (self.disasters.interval, self.disk.tail) = (None, 0.0);
+        } else if self.sync == SyncMode::Always && rng.chance(0.6) {
+            actions.extend([LoseJoiner, LoseMember, LoseMajority]);
+        }
+        actions.retain(|_| rng.chance(0.6));
+        actions.push(Join);
+        // A joiner cannot recognize a stale data directory, since it has never seen the newer one.
+        self.disasters.kinds.retain(|kind| *kind != Disaster::Old);
+        self.disasters.kinds.push(Disaster::Wiped);
+        self.triggers.dropped_copies = 0.0;
+        self.process.during_bootstrap = false;
+        let ring = RingPlan {
+            founders: *rng.pick(&[1, 2, 3, 3, 3, 4, 4, 5]),
+            interval: Some(rng.log_uniform(SECOND / 4, 2 * SECOND)),
+            actions,
+            rivals: *rng.pick(&[0.0, 0.5]),
+            refreshes: *rng.pick(&[0.02, 0.2, 1.0]),
+            is_fault_free,
+        };
+        Plan { peers: MACHINES, ring: Some(ring), crdts: rng.chance(0.5), idles_after_healing: rng.chance(0.3), ..self }
+    }
+}

@@ -1,0 +1,111 @@
+//! The driver's duties for ring changes: control messages, snapshot exchange, and stopping a removed peer.
+
+use super::handover::Handover;
+use crate::oracle::Violation;
+use crate::rng::SimRng;
+use crate::world::frames::Payload;
+use crate::world::{Event, World};
+use henge::membership::{AdminReply, AdminRequest, Control, Snapshot};
+use henge::peer::{Origin, RingOutput};
+
+/// Client id of a snapshot exchange, whose request id is the index of the dialler.
+const DIALLER: u64 = 1 << 34;
+/// The origin of the second half of an exchange, whose reply is ignored.
+const LOCAL: Origin = Origin { client: DIALLER + 1, request: 0 };
+/// Client id of all operators.
+pub(super) const OPERATOR: u64 = DIALLER + 2;
+
+/// A scheduled event that concerns the ring.
+#[derive(Debug)]
+pub(crate) enum RingEvent {
+    /// An admin request arrives at the process to which it was sent.
+    Admin { node: usize, incarnation: u64, origin: Origin, request: Box<AdminRequest> },
+    /// A driver closes its links to non-members.
+    Prune { node: usize },
+    /// An operator tries to remove the lost members.
+    Evict(Box<SimRng>),
+    /// A phase with pulls has ended.
+    HandedOver(Handover),
+}
+
+impl World {
+    pub(in crate::world) fn on_ring_event(&mut self, event: RingEvent) {
+        match event {
+            RingEvent::Admin { node, incarnation, origin, request } => {
+                if self.nodes[node].incarnation == incarnation && !self.nodes[node].stopping {
+                    self.step_with(node, |peer, now, outbox| peer.on_admin(now, origin, *request, outbox));
+                }
+            }
+            RingEvent::Prune { node } => self.close_links_to_non_members(node),
+            RingEvent::Evict(rng) => self.evict_lost(rng),
+            RingEvent::HandedOver(handover) => self.check_handover(handover),
+        }
+    }
+
+    pub(in crate::world) fn flush_ring(&mut self, n: usize) {
+        self.observe_ring(n);
+        for output in self.nodes[n].peer.as_mut().map(|peer| peer.take_ring_outputs()).unwrap_or_default() {
+            match output {
+                RingOutput::Send { to, message } => {
+                    if let Control::Status(status) | Control::Probe(status) = &message {
+                        self.nodes[n].voter = status.can_vote.then_some(self.nodes[n].actor);
+                    }
+                    self.send(n, to, &Payload::Control(message));
+                    self.maybe_crash_at_send(n);
+                }
+                RingOutput::Reply { to, reply } => match (to.client, reply) {
+                    (OPERATOR, reply) => self.on_command_reply(to.request, &reply),
+                    (DIALLER, AdminReply::Snapshot(snapshot @ Some(_))) => {
+                        self.send_admin(to.request as usize, LOCAL, AdminRequest::Exchange(snapshot));
+                    }
+                    _ => {}
+                },
+                RingOutput::Removed => self.on_removed(n),
+                other => unreachable!("the simulated driver does not handle {other:?}"),
+            }
+        }
+    }
+
+    pub(super) fn send_admin(&mut self, node: usize, origin: Origin, request: AdminRequest) {
+        let (delay, incarnation) = (self.plan.network.base_delay(self.link_rngs.link(node, node)), self.nodes[node].incarnation);
+        self.after(delay, Event::Ring(RingEvent::Admin { node, incarnation, origin, request: Box::new(request) }));
+    }
+
+    /// After a refused link, each side that dials the other offers its snapshot.
+    pub(in crate::world) fn exchange_snapshots(&mut self, a: usize, b: usize) {
+        for (dialler, other) in [(a, b), (b, a)] {
+            if self.nodes[dialler].dials(self.nodes[other].member) {
+                let snapshot = self.nodes[dialler].peer.as_ref().and_then(|peer| peer.ring_snapshot());
+                self.send_admin(other, Origin { client: DIALLER, request: dialler as u64 }, AdminRequest::Exchange(snapshot));
+            }
+        }
+    }
+
+    /// The snapshot for a member's replacement disk: the oldest that a running member would supply.
+    pub(in crate::world) fn snapshot_for(&self, n: usize) -> Option<Snapshot> {
+        let offered = self.members().filter_map(|node| node.peer.as_ref()?.ring_snapshot());
+        let newest = Snapshot { formed: self.change.clone()?, config: self.config().clone() };
+        let usable = offered.chain([newest]).filter(|snapshot| snapshot.config.is_participant(self.nodes[n].member));
+        usable.min_by_key(|snapshot| snapshot.config.epoch)
+    }
+
+    fn close_links_to_non_members(&mut self, n: usize) {
+        for other in (0..self.nodes.len()).filter(|other| *other != n) {
+            if self.network.considers_up(n, other) && !self.nodes[n].dials(self.nodes[other].member) {
+                self.break_link(n, other, 100_000);
+                self.on_hangup(n, other, self.network.link(n, other).session);
+            }
+        }
+    }
+
+    fn on_removed(&mut self, n: usize) {
+        let node = &mut self.nodes[n];
+        if node.is_member {
+            self.violations.push(Violation::new("r", format!("{} stops as removed, but is a member", node.name)));
+        }
+        node.is_retired = true;
+        // The listener closes at once, but requests that are on their way still get a response.
+        let incarnation = node.incarnation;
+        self.after(3 * self.plan.network.delay_max + 10_000, Event::Drain { node: n, incarnation });
+    }
+}

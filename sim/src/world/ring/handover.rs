@@ -1,0 +1,58 @@
+//! Oracle r, for data: reads switch, and former owners drop their replicas, only after the new owners hold the data durably.
+//!
+//! When Copy or Drain ends, every target owner must have seen each dot that a source had acknowledged when the phase began. Those
+//! dots then count as acknowledged by the target owner, so oracle a′ checks them at its restarts.
+
+use crate::history::{KeyId, crdt, key_name};
+use crate::oracle::Violation;
+use crate::world::World;
+use henge::membership::{Phase, Topology};
+use henge::message::FetchMode;
+use henge::vclock::Dot;
+
+/// The dots that must move in one phase.
+#[derive(Debug)]
+pub(crate) struct Handover {
+    phase: Phase,
+    /// [`World::disks_lost`] when the phase began.
+    disks_lost: u64,
+    /// By target owner and key.
+    dots: Vec<(usize, KeyId, Vec<Dot>)>,
+}
+
+impl World {
+    pub(super) fn begin_handover(&self, topology: &Topology) -> Option<Handover> {
+        let phase = topology.config().phase().filter(|phase| matches!(phase, Phase::Copy | Phase::Drain))?;
+        let intact = |member| self.index_of(member).filter(|n| self.nodes[*n].is_member && !self.nodes[*n].was_corrupted);
+        let mut dots = Vec::new();
+        for key in self.keys().chain(crdt::KEYS).filter(|key| self.route_in(topology, *key).is_moving()) {
+            let route = self.route_in(topology, key);
+            let sources = route.old().iter().copied().filter(|owner| phase == Phase::Copy || !route.target().contains(owner));
+            let acked: Vec<Dot> = sources.filter_map(intact).flat_map(|n| self.nodes[n].shadow.seen(&key_name(key))).collect();
+            dots.extend(route.target().iter().copied().filter_map(intact).map(|n| (n, key, acked.clone())));
+        }
+        Some(Handover { phase, disks_lost: self.disks_lost, dots })
+    }
+
+    pub(super) fn check_handover(&mut self, handover: Handover) {
+        if handover.disks_lost != self.disks_lost {
+            return;
+        }
+        for (n, key, dots) in handover.dots {
+            // A query would wake a paused peer.
+            let is_running = self.nodes[n].paused_until <= self.time;
+            if is_running
+                && let Some(entry) = self.fetch_entry(n, &key_name(key), FetchMode::Dots)
+                && let Some(dot) = dots.iter().find(|dot| !entry.has_seen(**dot))
+            {
+                let (phase, name) = (handover.phase.name(), &self.nodes[n].name);
+                self.violations
+                    .push(Violation::new("r", format!("phase {phase} ended, but {name} lacks dot {dot} of key {}", key.0)));
+            }
+            self.nodes[n].shadow.on_reported(&key_name(key), dots);
+            if is_running {
+                self.flush(n);
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Quorums while ownership changes.
+//!
+//! A client cannot tell in which epoch its request ran. A response must be valid in one of the epochs in use since the request
+//! began, and the history records the weakest guarantee among those. A fixed ring has one epoch, so nothing is weakened there.
+
+use crate::history::{KeyId, Write};
+use crate::oracle::Violation;
+use crate::oracle::receipts::{self, Participants};
+use crate::world::World;
+use henge::membership::Route;
+use henge::message::{Quorum, Receipt};
+use henge::ring::MemberId;
+use std::collections::BTreeSet;
+
+impl World {
+    /// The oldest epoch in which a request that begins now may run.
+    pub(in crate::world) fn oldest_epoch(&self) -> u64 {
+        self.nodes.iter().filter(|node| !node.is_retired).filter_map(|node| node.epoch).min().unwrap_or_default()
+    }
+
+    /// The key's routes from `epoch` on.
+    pub(in crate::world) fn routes_since(&self, epoch: u64, key: KeyId) -> impl Iterator<Item = &Route> {
+        self.ring.epochs.since(epoch).map(move |topology| self.route_in(topology, key))
+    }
+
+    /// Checks a receipt, and returns the W for quorum overlap guarantees, which count only owners.
+    pub(in crate::world) fn effective_w(
+        &self,
+        epoch: u64,
+        write: &Write,
+        quorum: Quorum,
+        receipt: &Receipt,
+    ) -> Result<usize, Violation> {
+        let in_layout = |route: &Route, owners: &[MemberId]| {
+            let (w, owners) = (quorum_size(quorum, owners.len()), owners.iter().copied().collect::<BTreeSet<_>>());
+            let mut acked: BTreeSet<_> = receipt.acks.iter().map(|ack| ack.member).collect();
+            let mut stood_in = receipt.stood_in.to_vec();
+            if route.is_moving() {
+                // Leave out the acknowledgements that count for the other layout.
+                stood_in.iter_mut().for_each(|fallback| fallback.owed.retain(|target| owners.contains(target)));
+                acked.retain(|member| owners.contains(member) || !route.involves(*member));
+            }
+            let violation = receipts::check_acks(write, w, &Participants { owners: &owners, acked: &acked, stood_in: &stood_in });
+            violation.map_or_else(|| Ok(self.scaled(w.min(acked.intersection(&owners).count()), owners.len())), Err)
+        };
+        let in_route = |route: &Route| -> Result<usize, Violation> {
+            let w = in_layout(route, route.owners())?;
+            route.joint_owners().map_or(Ok(w), |joint| Ok(w.min(in_layout(route, joint)?)))
+        };
+        let results = self.routes_since(epoch, write.key).map(in_route);
+        results.min_by_key(|result| *result.as_ref().unwrap_or(&usize::MAX)).expect("the cluster is formed")
+    }
+
+    /// The R for quorum overlap guarantees, or `None` if too few replicas answered. `fallbacks` of them are not complete owners.
+    pub(in crate::world) fn effective_r(
+        &self,
+        epoch: u64,
+        key: KeyId,
+        quorum: Quorum,
+        (answered, fallbacks): (u8, u8),
+    ) -> Option<usize> {
+        let in_route = |route: &Route| {
+            let (owners, complete) = (route.owners().len(), usize::from(answered.saturating_sub(fallbacks)));
+            let wanted = quorum_size(quorum, owners);
+            (usize::from(answered) >= wanted).then(|| self.scaled(wanted.min(complete), owners))
+        };
+        self.routes_since(epoch, key).filter_map(in_route).min()
+    }
+
+    /// Converts a count out of `owners` to one out of N: a majority of a smaller cluster is still a majority.
+    fn scaled(&self, count: usize, owners: usize) -> usize {
+        if owners < self.replicas() && count > owners / 2 { self.replicas() / 2 + 1 } else { count }
+    }
+}
+
+fn quorum_size(quorum: Quorum, replicas: usize) -> usize {
+    match quorum {
+        Quorum::Default => replicas / 2 + 1,
+        Quorum::Exactly(n) => usize::from(n),
+        Quorum::All => replicas,
+    }
+}
