@@ -9,12 +9,13 @@ fn fifty_seeds_pass() {
     let summary = run_seeds(0..50, 2, EnvBug::None, false, false);
     assert!(summary.failure_reasons().is_empty(), "{:?}: {:#?}", summary.failure_reasons(), summary.failures);
     assert!(summary.stats.conflicts > 0 && summary.stats.retried > 0 && summary.tracked_dots > 0, "too little coverage");
+    assert!(summary.stats.ring_changes > 0, "no ring change ended");
     assert!(summary.stats.expiring > 0 && summary.stats.dropped > 0, "too few values expired");
 }
 
 #[test]
 fn runs_are_deterministic() {
-    for seed in [1, 7] {
+    for seed in [1, 6] {
         assert_eq!(run(seed, EnvBug::None, false).hash, run(seed, EnvBug::None, false).hash);
     }
 }

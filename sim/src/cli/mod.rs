@@ -3,7 +3,7 @@
 pub mod chaos;
 pub mod fuzz;
 pub mod model;
-mod mutants;
+pub mod mutants;
 mod replay;
 pub mod seeds;
 mod stages;

@@ -142,6 +142,10 @@ pub struct Node {
     pub(crate) is_retired: bool,
     /// The epoch in which it was last observed.
     pub(crate) epoch: Option<u64>,
+    /// An epoch that it chose alone, and the LSN at which that choice is durable.
+    pub(crate) tentative_epoch: Option<(u64, Lsn)>,
+    /// Control messages to it are lost. Used only by directed runs.
+    pub(crate) drops_control: bool,
     /// Its actor, if it last reported that it can vote.
     pub(crate) voter: Option<Actor>,
     zone: String,
@@ -199,6 +203,8 @@ impl Node {
             is_lost: false,
             is_retired: false,
             epoch: None,
+            tentative_epoch: None,
+            drops_control: false,
             voter: None,
             zone: format!("zone {}", index as u64 % zones),
             tuning,
@@ -333,7 +339,7 @@ impl Node {
 
     /// Ends the process, discarding its memory and, in a power cut, some unsynced writes.
     pub fn go_down(&mut self, how: Down, rng: &mut SimRng) {
-        self.peer = None;
+        (self.peer, self.tentative_epoch) = (None, None);
         self.inbox.clear();
         self.held.clear();
         self.requests.clear();

@@ -54,7 +54,7 @@ pub struct RingPlan {
 impl RingPlan {
     /// A plan whose changes are made by a script.
     pub fn scripted(founders: usize) -> RingPlan {
-        RingPlan { founders, interval: None, actions: Vec::new(), rivals: 0.0, refreshes: 1.0, is_fault_free: false }
+        RingPlan { founders, interval: None, actions: Vec::new(), rivals: 0.0, refreshes: 0.0, is_fault_free: false }
     }
 
     /// Whether members that hold data may be lost.

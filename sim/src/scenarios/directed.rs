@@ -3,6 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
+use super::ring_changes;
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -27,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 11] = [
+pub const DIRECTED: [Directed; 20] = [
     Directed {
         rule: Rule::StaleArrayEdit,
         name: "each coordinator edits an array after missing the previous write",
@@ -79,14 +80,60 @@ pub const DIRECTED: [Directed; 11] = [
         run: retry_after_record_loss,
     },
     Directed { rule: Rule::DrainSkipped, name: "an owner stops while it coordinates a forwarded write", run: stop_during_forward },
+    Directed {
+        rule: Rule::OldRequestsIgnored,
+        name: "a peer leaves while it coordinates a slow write",
+        run: ring_changes::coordinator_leaves,
+    },
+    Directed { rule: Rule::CopySkipped, name: "all members are replaced while pulls are blocked", run: ring_changes::slow_copy },
+    Directed { rule: Rule::GainedComplete, name: "a joiner holds a replica that it cannot copy yet", run: ring_changes::slow_copy },
+    Directed {
+        rule: Rule::HintAbandoned,
+        name: "the only copy of a write is a hint for a leaver",
+        run: ring_changes::hint_target_leaves,
+    },
+    Directed {
+        rule: Rule::HolderTakesHints,
+        name: "a former owner is sent a hint before it has dropped its replica",
+        run: ring_changes::hint_for_lagging_holder,
+    },
+    Directed {
+        rule: Rule::LeaverKeepsHints,
+        name: "the only copy of a write is a hint on a leaver",
+        run: ring_changes::fallback_leaves,
+    },
+    Directed {
+        rule: Rule::SealsDuringChange,
+        name: "only a former owner holds a write of an ended generation",
+        run: ring_changes::write_only_on_former_owner,
+    },
+    Directed {
+        rule: Rule::ForwardUnrecorded,
+        name: "a peer forwards an increment, becomes an owner and gets the retry",
+        run: ring_changes::forwarder_becomes_owner,
+    },
+    Directed {
+        rule: Rule::EvictedHeard,
+        name: "a write arrives after its coordinator was removed",
+        run: ring_changes::write_from_evicted_member,
+    },
 ];
 
 pub(crate) const SECOND: u64 = 1_000_000;
 
 pub(crate) fn start_cluster((seed, print_trace): (u64, bool), peers: usize, keys: u16) -> World {
+    start(quiet_plan(seed, peers, keys), print_trace)
+}
+
+/// A plan without faults or random clients.
+pub(super) fn quiet_plan(seed: u64, peers: usize, keys: u16) -> Plan {
     let clients =
         ClientPlan { count: 0, keys, think_time: 1_000, blind: 0.0, contextless: 0.0, misrouted: 0.0, healed_requests: 0 };
-    let mut world = World::new(Plan { clients, ..Plan::fault_free(seed, peers) }, print_trace);
+    Plan { clients, ..Plan::fault_free(seed, peers) }
+}
+
+pub(super) fn start(plan: Plan, print_trace: bool) -> World {
+    let mut world = World::new(plan, print_trace);
     world.set_up();
     wait(&mut world, 3 * SECOND);
     world
@@ -97,7 +144,7 @@ pub(crate) fn wait(world: &mut World, length: u64) {
 }
 
 /// Sends a request to `peer` and waits for it. An unacknowledged write is a violation.
-fn request(world: &mut World, client: usize, peer: usize, operation: impl FnOnce(&mut Workload) -> Operation) {
+pub(super) fn request(world: &mut World, client: usize, peer: usize, operation: impl FnOnce(&mut Workload) -> Operation) {
     world.submit(client, peer, operation);
     world.wait_until("the scripted request is answered", World::clients_are_done);
     if world.violations.is_empty() && !world.has_all_acknowledged(client) {
@@ -112,7 +159,7 @@ fn wipe_and_restore(world: &mut World, n: usize) {
 }
 
 /// The partition of an anti-entropy request.
-fn exchange_partition(message: &Message) -> Option<PartitionId> {
+pub(super) fn exchange_partition(message: &Message) -> Option<PartitionId> {
     let Message::Comparing(exchange) = message else { return None };
     match &**exchange {
         ExchangeMessage::Compare(compare) => Some(PartitionId(compare.partition)),
@@ -122,7 +169,7 @@ fn exchange_partition(message: &Message) -> Option<PartitionId> {
     }
 }
 
-fn is_apply_of(message: &Message, key: KeyId) -> bool {
+pub(super) fn is_apply_of(message: &Message, key: KeyId) -> bool {
     message.applies().iter().any(|apply| apply.key == key_name(key))
 }
 
@@ -248,7 +295,13 @@ fn write_from_ended_generation(seed: u64, print_trace: bool) -> Vec<Violation> {
 
 /// Writes a key at peer `n`, which loses power before the write reaches its disk. `action` decides, by recipient, what happens to
 /// the replication messages.
-fn write_then_cut_power(world: &mut World, client: usize, n: usize, key: KeyId, action: impl Fn(usize) -> Action + 'static) {
+pub(super) fn write_then_cut_power(
+    world: &mut World,
+    client: usize,
+    n: usize,
+    key: KeyId,
+    action: impl Fn(usize) -> Action + 'static,
+) {
     world.intercept(move |from, to, message| match from == n && is_apply_of(message, key) {
         true => action(to),
         false => Action::Send,

@@ -2,6 +2,7 @@
 
 mod array_edits;
 pub mod directed;
+mod ring_changes;
 
 use crate::network::CutShape;
 use crate::node::Down;

@@ -127,6 +127,7 @@ impl World {
         let member = self.nodes[from].member;
         let mut message = match payload {
             Payload::Data(message) => message,
+            Payload::Control(_) if self.nodes[to].drops_control => return,
             Payload::Control(control) => {
                 return self.step_with(to, |peer, now, outbox| peer.on_control(now, member, start, control, outbox));
             }

@@ -60,6 +60,8 @@ pub(crate) struct Client {
     epoch: u64,
     /// If set, all requests go to this peer.
     pinned_peer: Option<usize>,
+    /// If set, the deadline of all requests.
+    pub deadline_ms: Option<u32>,
     /// The latest read result for each key.
     pub found: BTreeMap<KeyId, Values>,
     /// The keys that it listed, page by page.
@@ -147,6 +149,7 @@ impl World {
             contextless_rng: SimRng::new(self.plan.seed, 4_000 + id),
             epoch: 0,
             pinned_peer: None,
+            deadline_ms: None,
             found: BTreeMap::new(),
             listed: Vec::new(),
         });
@@ -241,7 +244,7 @@ impl World {
     fn begin(&mut self, c: usize, mut operation: Operation) {
         let (plan, time, epoch) = (&self.plan, self.time, self.oldest_epoch());
         let client = &mut self.clients[c];
-        let deadline_ms = client.rng.log_uniform(300, 3_000) as u32;
+        let deadline_ms = client.deadline_ms.unwrap_or_else(|| client.rng.log_uniform(300, 3_000) as u32);
         let is_blind = client.rng.chance(plan.clients.blind);
         let is_whole = matches!(operation.scope, Some(Scope::Whole));
         let saved = client.contexts.get(&operation.key).filter(|_| !is_blind).map(|contexts| {

@@ -60,6 +60,10 @@ impl World {
         let topology = node.peer.as_ref().and_then(|peer| peer.topology());
         let Some(topology) = topology.filter(|topology| Some(topology.config().epoch) != node.epoch).cloned() else { return };
         let config = topology.config();
+        if self.is_tentative(n, config.epoch) {
+            return;
+        }
+        let node = &self.nodes[n];
         let is_newest = self.ring.epochs.since(config.epoch).next().is_none();
         self.violations.extend(self.ring.epochs.record(node.member, &topology));
         self.trace
@@ -74,6 +78,24 @@ impl World {
         if is_newest {
             self.on_new_epoch(&topology);
         }
+    }
+
+    /// Whether a peer has chosen this epoch alone and would still forget it in a crash.
+    fn is_tentative(&mut self, n: usize, epoch: u64) -> bool {
+        let node = &self.nodes[n];
+        let (Some(peer), Some(previous)) = (&node.peer, node.epoch.and_then(|epoch| self.ring.epochs.get(epoch))) else {
+            return false;
+        };
+        let is_alone = previous
+            .config()
+            .voters()
+            .into_iter()
+            .filter_map(|voter| self.index_of(voter))
+            .all(|voter| voter == n || self.nodes[voter].is_lost);
+        let lsn = node.tentative_epoch.filter(|known| known.0 == epoch).map_or(peer.store().appended(), |known| known.1);
+        let is_tentative = is_alone && self.ring.epochs.get(epoch).is_none() && peer.durable_lsn() < lsn;
+        self.nodes[n].tentative_epoch = is_tentative.then_some((epoch, lsn));
+        is_tentative
     }
 
     fn on_new_epoch(&mut self, topology: &Topology) {

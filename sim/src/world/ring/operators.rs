@@ -12,7 +12,7 @@ use crate::plan::schedule::OccurrenceId;
 use crate::rng::SimRng;
 use crate::world::disasters::durable_store;
 use crate::world::{Event, World};
-use henge::membership::{AdminReply, AdminRequest, Command, Consent, Phase, Proposal, RingConfig};
+use henge::membership::{AdminReply, AdminRequest, Command, Consent, Phase, Proposal, RingConfig, Topology};
 use henge::peer::Origin;
 use henge::ring::MemberId;
 use std::collections::BTreeSet;
@@ -149,13 +149,16 @@ impl World {
         self.propose(n, Command::Reshape(target));
     }
 
+    /// The topology that a command leads to from a peer's configuration, if it applies.
+    pub(crate) fn plan_command(&self, n: usize, command: &Command) -> Option<Topology> {
+        self.nodes[n].peer.as_ref()?.topology()?.plan(self.change.as_ref()?, command, CONSENT).ok()
+    }
+
     /// Plans a command on a peer's configuration and sends it there. Returns false if it does not apply.
     pub(crate) fn propose(&mut self, n: usize, command: Command) -> bool {
         let node = &self.nodes[n];
-        let (Some(topology), Some(formed)) = (node.peer.as_ref().and_then(|peer| peer.topology()), &self.change) else {
-            return false;
-        };
-        let Ok(planned) = topology.plan(formed, &command, CONSENT).map(|planned| planned.config().clone()) else { return false };
+        let Some(topology) = node.peer.as_ref().and_then(|peer| peer.topology()) else { return false };
+        let Some(planned) = self.plan_command(n, &command).map(|planned| planned.config().clone()) else { return false };
         let label = match command {
             Command::Cancel => "cancel",
             Command::Remove(_) => "remove",
