@@ -72,6 +72,12 @@ impl Peer {
         self.topology().is_some_and(|topology| !topology.config().is_participant(self.env.cluster.me()))
     }
 
+    /// True for a removed peer, and for a leaver in the last phase, when every member reports a ring without it.
+    #[inline]
+    pub(crate) fn is_departing(&self) -> bool {
+        self.env.cluster.is_departing()
+    }
+
     fn formed(&self) -> Option<&Change> {
         self.replica.store().membership().first()
     }

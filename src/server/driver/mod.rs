@@ -45,8 +45,6 @@ pub(super) struct Driver {
     next_link: u64,
     /// An `Output::Members` awaits the end of its batch.
     have_members_changed: bool,
-    /// Caches `ring::is_departing` for the request path.
-    is_departing: bool,
     /// Pending admin requests of the server's own tasks.
     local_admins: SlotMap<DefaultKey, oneshot::Sender<AdminReply>>,
     held_replies: PendingOutputs<(Origin, Reply)>,
@@ -165,7 +163,6 @@ impl Driver {
         let limit = buffer_limit(peer.store().memory().bytes_max);
         Driver {
             me: peer.identity().member,
-            is_departing: ring::is_departing(&peer),
             peer,
             clock,
             signals,

@@ -1,9 +1,9 @@
 //! The driver's part in ring changes: control messages, admin requests, and the departure of members.
 
 use super::{Driver, Phase, shutdown_failure, slot_key};
-use crate::membership::{self, AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
+use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
 use crate::message::{Expire, Failure, FailureKind, Put, Remove, Request, Update};
-use crate::peer::{Origin, Peer, RingOutput};
+use crate::peer::{Origin, RingOutput};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{self, ExtensionKind};
@@ -68,7 +68,6 @@ impl Driver {
             }
         }
         if std::mem::take(&mut self.have_members_changed) {
-            self.is_departing = is_departing(&self.peer);
             for (member, link) in &self.links {
                 if !self.wants_link(*member) || link.protocol < self.cluster_protocol() {
                     link.connection.flush();
@@ -94,7 +93,7 @@ impl Driver {
     /// unknown outcome. `protocol` is the client's version.
     #[inline]
     pub(super) fn redirection(&self, request: &Request, protocol: u16) -> Option<Failure> {
-        if !self.is_departing {
+        if !self.peer.is_departing() {
             return None;
         }
         let is_retry = match request {
@@ -138,11 +137,4 @@ impl Driver {
             drop(responder.send(reply));
         }
     }
-}
-
-/// True for a removed peer, and for a leaver in the last phase, when every member reports a ring without it.
-pub(super) fn is_departing(peer: &Peer) -> bool {
-    let config = peer.topology().map(|topology| topology.config());
-    peer.is_removed()
-        || config.is_some_and(|config| config.phase() == Some(membership::Phase::Drain) && config.is_leaving(peer.store().member()))
 }
