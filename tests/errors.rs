@@ -170,9 +170,6 @@ async fn up_rejects_a_second_instance_and_a_changed_topology() {
         assert_eq!(refused.code, Some(4), "{refused:?}");
         assert_contains(&refused.stderr, &["was formed with 3 peers starting at 127.0.0.1:", "--peers and --base-port"]);
     }
-    let more = henge(&["up", "--peers", "4", "--base-port", &base_port, "--dir", &dir]).await;
-    assert_eq!(more.code, Some(4), "{more:?}");
-    assert_contains(&more.stderr, &["is not a member of the existing cluster", "list only its members"]);
 
     let mut up = Process::start(folder.path(), "up", &arguments.map(String::from));
     until("the cluster again", async || {

@@ -520,6 +520,9 @@ async fn status_metrics_and_dashboard_endpoints_respond() {
     one.put("/kv/a/b", "1").await.assert_status(201, "");
     let status = one.get("/status").await.assert_status(200, "").json();
     assert_eq!((&status["name"], status["links"].as_array().map(Vec::len)), (&json!("peer-1"), Some(2)));
+    let membership = one.get("/cluster").await.assert_status(200, "").json();
+    assert_eq!(membership["members"].as_array().map(Vec::len), Some(3));
+    assert_eq!([status.get("ring_change"), membership.get("ring_change")], [Some(&serde_json::Value::Null); 2]);
     let ring = one.get("/ring").await.assert_status(200, "").json();
     assert_eq!((ring["members"].as_array().map(Vec::len), ring["owners"].as_array().map(Vec::len)), (Some(3), Some(256)));
     let why = one.get("/why/a/b").await.assert_status(200, "").json();
@@ -708,6 +711,7 @@ async fn a_configured_token_is_required_except_on_public_endpoints() {
         ("GET", "/kv/a"),
         ("PUT", "/kv/a"),
         ("GET", "/status"),
+        ("GET", "/cluster"),
         ("GET", "/metrics"),
         ("GET", "/openapi.json"),
         ("GET", "/nowhere"),

@@ -20,6 +20,7 @@ mod kill;
 mod layers;
 mod links;
 mod negotiation;
+mod membership;
 mod pause;
 mod protocol;
 mod resp;

@@ -1,9 +1,11 @@
 //! `henge form`: bootstraps a cluster from running peers.
 
+use super::cluster::survey::inspect;
 use super::layout::plural;
 use super::{Exit, Global, output};
 use crate::client::{Client, Options};
 use crate::limits;
+use crate::membership::RingConfig;
 use crate::message::Description;
 use crate::ring::{Change, ClusterId, Founder};
 use crate::server::names::DisplayNames;
@@ -44,7 +46,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     if global.json {
         output::print_line(serde_json::json!({
             "cluster": cluster.to_string(), "replicas": replicas, "partitions": partitions,
-            "peers": founders.len(), "new": formed.new, "taken_in": formed.bootstrapped,
+            "peers": formed.members, "new": formed.new, "taken_in": formed.bootstrapped,
         }))?;
         return Ok(());
     }
@@ -78,7 +80,9 @@ async fn has_missing_links(addresses: &[String], options: Options) -> bool {
 /// The result of a bootstrap.
 pub(super) struct Formed {
     /// The bootstrap record (membership change 0).
-    pub(super) change: Change,
+    change: Change,
+    /// The number of members now.
+    members: usize,
     /// True if this call created the record.
     pub(super) new: bool,
     /// The peers that applied the record during this call.
@@ -92,7 +96,7 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, op
     if addresses.len() > limits::MEMBERS_MAX {
         return Err(Exit::new(Exit::USAGE, format!("a cluster has at most {} peers", limits::MEMBERS_MAX)));
     }
-    let client = Client::connect(addresses, options).await?;
+    let client = Client::connect(addresses, options.clone()).await?;
     let mut descriptions = Vec::new();
     for address in addresses {
         let description = client
@@ -106,10 +110,12 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, op
         Some(change) => (change, false),
         None => (new_change(&descriptions, replicas, partitions), true),
     };
-    check_founders(&descriptions, &change)?;
+    let config = newest_config(&descriptions, &change, &options).await;
+    check_members(&descriptions, &change, &config)?;
     let mut bootstrapped = Vec::new();
     for (address, description) in &descriptions {
-        if description.changes.is_empty() {
+        // A joiner gets its configuration from the members.
+        if description.changes.is_empty() && !config.is_joining(description.founder.member) {
             client
                 .form_at(address, change.clone())
                 .await
@@ -117,7 +123,18 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, op
             bootstrapped.push(address.clone());
         }
     }
-    Ok(Formed { change, new, bootstrapped })
+    Ok(Formed { change, members: config.participants().count(), new, bootstrapped })
+}
+
+/// The newest configuration among these peers. Peers that predate ring changes have the initial one.
+async fn newest_config(descriptions: &[(String, Description)], change: &Change, options: &Options) -> RingConfig {
+    let mut newest = RingConfig::initial(change);
+    for (address, _) in descriptions.iter().filter(|(_, description)| !description.changes.is_empty()) {
+        if let Some(ring) = inspect(address, options).await.ok().and_then(|report| report.ring) {
+            newest = std::cmp::max_by_key(newest, ring.config, |config| config.epoch);
+        }
+    }
+    newest
 }
 
 fn bootstrap_failed(address: &str, bootstrapped: &[String], message: &str) -> Exit {
@@ -171,14 +188,14 @@ fn existing_bootstrap(descriptions: &[(String, Description)]) -> Result<Option<C
     Ok(found.map(|(_, change)| change.clone()))
 }
 
-/// Checks that every listed peer is an initial member and can be given the bootstrap record.
-fn check_founders(descriptions: &[(String, Description)], change: &Change) -> Result<(), Exit> {
-    let Change::Formed { cluster, founders, secret, .. } = change;
+/// Checks that every listed peer is a member and can be given the bootstrap record.
+fn check_members(descriptions: &[(String, Description)], change: &Change, config: &RingConfig) -> Result<(), Exit> {
+    let Change::Formed { cluster, secret, .. } = change;
     for (address, Description { founder, changes, .. }) in descriptions {
-        if !founders.iter().any(|known| known.member == founder.member) {
+        if !config.is_participant(founder.member) {
             let message = format!(
                 "{address} (member {}) is not a member of the existing cluster {cluster}; \
-                 adding peers is not supported yet: list only its members, or form a new cluster from empty peers",
+                 list only its members, and add peers with `henge cluster join`",
                 founder.member
             );
             return Err(Exit::new(Exit::REFUSED, message));

@@ -44,7 +44,9 @@ mod tests {
     #[test]
     fn all_help_fits_the_width_and_loses_nothing() {
         let cli = Cli::command();
-        for command in cli.get_subcommands().map(clap::Command::get_name).chain(["", "config check"]) {
+        for command in
+            cli.get_subcommands().map(clap::Command::get_name).chain(["", "config check", "cluster set", "cluster recover"])
+        {
             for flag in ["-h", "--help"] {
                 let help = help(&format!("henge {command} {flag}"));
                 let text = wrapped(&help).to_string();

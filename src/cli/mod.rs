@@ -3,6 +3,7 @@
 mod bench;
 mod cgroup;
 mod check;
+mod cluster;
 mod completions;
 mod config;
 mod del;
@@ -28,6 +29,7 @@ mod put;
 mod query;
 mod receipt;
 mod reexec;
+mod replace;
 mod request_flags;
 mod ring;
 mod scan;
@@ -67,6 +69,8 @@ pub enum Command {
     Check(check::Args),
     /// Bootstrap a cluster from running peers
     Form(form::Args),
+    /// Add, remove and reweight the peers of a running cluster
+    Cluster(cluster::Args),
     /// Write a value: JSON becomes a document, other text a string
     Put(put::Args),
     /// Read a value
@@ -139,6 +143,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
         Command::Config(args) => config::run(args, matches, global).await,
         Command::Check(args) => check::run(args, global).await,
         Command::Form(args) => form::run(args, global).await,
+        Command::Cluster(args) => cluster::run(args, global).await,
         Command::Put(args) => put::run(args, global).await,
         Command::Get(args) => get::run(args, global).await,
         Command::Query(args) => query::run(args, global).await,

@@ -46,6 +46,10 @@ pub struct PeerOptions {
     /// Bootstrap a single-peer cluster, unless this peer already belongs to a cluster
     #[arg(long, env = "HENGE_FOUND", num_args = 0..=1, default_missing_value = "true", help_heading = "Membership")]
     pub found: Option<bool>,
+    /// Join the cluster of any of these peers, unless this peer already belongs to a cluster; retries until it succeeds
+    #[arg(long, env = "HENGE_JOIN", value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = "Membership")]
+    #[serde(deserialize_with = "deserialize_addresses")]
+    pub join: Option<Vec<String>>,
     /// When to sync the write-ahead log: always, interval:MS, never [default: always]
     #[arg(long, env = "HENGE_SYNC", value_name = "MODE", value_parser = parse_sync, help_heading = "Storage")]
     #[serde(serialize_with = "serialize_sync", deserialize_with = "deserialize_sync")]
@@ -276,6 +280,19 @@ fn deserialize_memory<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Resu
     let text = Option::<String>::deserialize(deserializer)?;
     text.map(|text| parse_memory(&text).map_err(|reason| D::Error::custom(format!("invalid memory {text:?}: {reason}"))))
         .transpose()
+}
+
+fn deserialize_addresses<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected an address or a list of addresses")]
+    enum Addresses {
+        Text(String),
+        List(Vec<String>),
+    }
+    Ok(Option::<Addresses>::deserialize(deserializer)?.map(|addresses| match addresses {
+        Addresses::Text(text) => text.split(',').map(String::from).collect(),
+        Addresses::List(list) => list,
+    }))
 }
 
 fn deserialize_weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {

@@ -1,18 +1,15 @@
 //! `henge serve`: runs one peer.
 
+use super::cluster::auto_join;
 use super::global::{read_credential, read_secret};
 use super::options::{EffectiveOptions, LogFormat, PeerOptions};
 use super::reexec::{Reexec, is_restart};
 use super::signals::{StartupGuard, ignore_reload_signals};
-use super::{Exit, Global, cgroup};
-use crate::client::{Client, Options};
+use super::{Exit, Global, cgroup, replace};
+use crate::client::Options;
 use crate::gateway::{Token, http, resp};
 use crate::limits;
-use crate::ring::{Change, Founder};
-use crate::server::names::DisplayNames;
-use crate::server::{Config, Gateway, Replacement, ServeError, ServeOptions, check_dial_address, serve_with};
-use crate::vclock::Generation;
-use crate::wire::Secret;
+use crate::server::{Config, Gateway, ServeError, ServeOptions, check_dial_address, serve_with};
 use clap::ArgMatches;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -49,7 +46,9 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<()
     let startup = StartupGuard::arm()?;
     let reexec = Reexec::prepare();
     let EffectiveOptions { options, .. } = EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?;
-    let (mut config, serve_options, gateways) = prepare(&options)?;
+    let (mut config, mut serve_options, gateways) = prepare(&options)?;
+    let join = join_addresses(&options)?;
+    let client_options = Options { secret: config.secret.clone(), ..Options::default() };
     start_tracing(&options)?;
     if let Some(limit) = cgroup::memory_limit().filter(|limit| *limit <= config.memory_bytes as u64) {
         tracing::warn!(
@@ -62,12 +61,20 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<()
     if !is_restart() {
         config.quarantine = args.quarantine;
         if let (Some(member), Some(from)) = (&args.replace, &args.from) {
-            config.replace = Some(fetch_replacement(member, from, config.secret.clone()).await?);
+            let (replacement, snapshot) = replace::fetch(member, from, &client_options).await?;
+            config.replace = Some(replacement);
+            if let Some(snapshot) = snapshot {
+                serve_options.replace_in(snapshot);
+            }
         }
     }
+    let advertised = serve_options.advertised.clone();
     let ready = || {
         drop(startup);
         notify_ready();
+        if let Some(me) = advertised.get().filter(|_| !join.is_empty()) {
+            tokio::spawn(auto_join::run(me.clone(), join, client_options));
+        }
     };
     let result = serve_with(config, serve_options, gateways, ready).await;
     if let Err(ServeError::StartAnew { .. }) = &result {
@@ -82,6 +89,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         return Err(Exit::new(Exit::USAGE, "no data directory; set --dir, HENGE_DIR, or `dir` in the --config file"));
     };
     log_filter(options)?;
+    join_addresses(options)?;
     let config = Config {
         name: name(options, &dir)?,
         dir,
@@ -102,7 +110,9 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
             .map_or(Duration::from_millis(limits::UNLOAD_AFTER_MS), |seconds| Duration::from_secs(seconds.into())),
         stop_at_eof: false,
     };
-    Ok((config, ServeOptions { seeds: seeds(options)?, ..ServeOptions::default() }, gateways(options)?))
+    let mut serve_options = ServeOptions::default();
+    serve_options.seeds = addresses("--seeds", &options.seeds)?;
+    Ok((config, serve_options, gateways(options)?))
 }
 
 /// The items of a list option. Blank ones are dropped: templates produce empty variables and trailing commas.
@@ -110,13 +120,23 @@ fn items(list: &Option<Vec<String>>) -> impl Iterator<Item = &str> {
     list.iter().flatten().map(|item| item.trim()).filter(|item| !item.is_empty())
 }
 
-/// The validated `--seeds`, without duplicates.
-fn seeds(options: &PeerOptions) -> Result<Vec<String>, Exit> {
-    let seeds: BTreeSet<&str> = items(&options.seeds).collect();
-    if seeds.len() > limits::MEMBERS_MAX {
-        return Err(Exit::new(Exit::USAGE, format!("--seeds takes at most {} addresses", limits::MEMBERS_MAX)));
+/// A validated list of addresses, without duplicates.
+fn addresses(flag: &str, list: &Option<Vec<String>>) -> Result<Vec<String>, Exit> {
+    let addresses: BTreeSet<&str> = items(list).collect();
+    if addresses.len() > limits::MEMBERS_MAX {
+        return Err(Exit::new(Exit::USAGE, format!("{flag} takes at most {} addresses", limits::MEMBERS_MAX)));
     }
-    seeds.into_iter().map(|seed| dial_address("--seeds", seed)).collect()
+    addresses.into_iter().map(|address| dial_address(flag, address)).collect()
+}
+
+/// The validated `--join`. A founder may share the others' list, but otherwise `--found` would silently start a second cluster.
+fn join_addresses(options: &PeerOptions) -> Result<Vec<String>, Exit> {
+    let join = addresses("--join", &options.join)?;
+    let names_itself = options.advertise.iter().chain(&options.listen).any(|own| join.contains(own));
+    if options.found == Some(true) && !join.is_empty() && !names_itself {
+        return Err(Exit::new(Exit::USAGE, "--found starts a new cluster and --join enters an existing one; set only one of them"));
+    }
+    Ok(join)
 }
 
 fn dial_address(flag: &str, address: &str) -> Result<String, Exit> {
@@ -151,42 +171,6 @@ fn read_token(file: &Path) -> Result<Token, Exit> {
     let invalid = |reason: String| Exit::new(Exit::USAGE, format!("cannot use token file {}: {reason}", file.display()));
     let contents = read_credential(file).map_err(|error| invalid(error.to_string()))?;
     Token::new(&contents).map_err(|error| invalid(error.to_string()))
-}
-
-/// Fetches the member list from a running peer and looks up the member to replace.
-async fn fetch_replacement(member: &str, from: &str, secret: Option<Secret>) -> Result<Replacement, Exit> {
-    let client = Client::connect(&[from.to_string()], Options { secret, ..Options::default() }).await?;
-    let description =
-        client.describe_at(from).await.map_err(|failure| Exit::new(Exit::UNAVAILABLE, format!("{from}: {}", failure.message)))?;
-    let Some(Change::Formed { secret, founders, .. }) = description.changes.first() else {
-        return Err(Exit::new(Exit::REFUSED, format!("{from} is not in a cluster; set --from to a peer in the member's cluster")));
-    };
-    if *secret == [0; 16] {
-        let message = format!("{from} requires authentication to share the cluster's secret; use --secret-file");
-        return Err(Exit::new(Exit::REFUSED, message));
-    }
-    let names = DisplayNames::new(founders);
-    let is_match = |founder: &&Founder| {
-        [&founder.name, &names.name_of(founder.member), &founder.address, &founder.member.to_string()]
-            .contains(&&member.to_string())
-    };
-    let matching: Vec<&Founder> = founders.iter().filter(is_match).collect();
-    match matching.as_slice() {
-        [founder] if founder.member == description.founder.member => {
-            Err(Exit::new(Exit::REFUSED, format!("cannot replace {member}: it is running at {from}")))
-        }
-        [founder] => {
-            let last =
-                description.starts.iter().find(|(member, _)| *member == founder.member).map_or(Generation(0), |(_, start)| *start);
-            Ok(Replacement { member: founder.member, last, changes: description.changes.clone() })
-        }
-        _ => {
-            let known: Vec<String> =
-                founders.iter().map(|founder| format!("{} ({})", names.name_of(founder.member), founder.address)).collect();
-            let message = format!("{member} matches {} members; set --replace to one of: {}", matching.len(), known.join(", "));
-            Err(Exit::new(Exit::USAGE, message))
-        }
-    }
 }
 
 /// Maps a server error to an exit code. A peer that halts itself exits with 1 so that its supervisor sees a failure; invalid

@@ -4,13 +4,16 @@ mod render;
 #[cfg(test)]
 mod tests;
 
+use super::cluster::survey::inspect;
 use super::{Exit, Global, output};
 use crate::client::Client;
-use crate::gateway::json::status_json;
+use crate::gateway::json::{RingChange, status_json};
+use crate::membership::RingReport;
 use crate::message::{Failure, Status};
 use crate::ring::Founder;
 use crate::server::names::DisplayNames;
 use serde_json::json;
+use tokio::task::JoinSet;
 
 /// The flags of `henge status`.
 #[derive(clap::Args, Clone, Debug)]
@@ -34,30 +37,35 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    let mut reports = collect(client, json).await?;
+    let (mut reports, change) = collect(client, json).await?;
     // Natural order: peer-2 before peer-10.
     reports.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
     if json {
-        return reports.iter().try_for_each(|report| output::print_line(report_json(report)));
+        return reports.iter().try_for_each(|report| output::print_line(report_json(report, change.as_ref())));
     }
-    output::print_line(render::render(&reports, args.wide))
+    output::print_line(render::render(&reports, change.as_ref(), args.wide))
 }
 
 /// Queries all members concurrently, so that a down peer does not delay the others. Duplicate names are disambiguated in text
 /// output only.
-async fn collect(client: &Client, json: bool) -> Result<Vec<Report>, Exit> {
-    let members = match client.ring_table().await {
+async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Option<RingChange>), Exit> {
+    let mut members = match client.ring_table().await {
         Ok(table) => table.members.clone(),
         // Before bootstrap there is no member list, so report only the connected peer.
         Err(_) => {
             let status = client.status().await?;
-            return Ok(vec![Report {
-                name: status.member.name.clone(),
-                address: status.member.address.clone(),
-                response: Ok(status),
-            }]);
+            return Ok((
+                vec![Report { name: status.member.name.clone(), address: status.member.address.clone(), response: Ok(status) }],
+                None,
+            ));
         }
     };
+    // The ring table lacks joiners, and still lists removed members while their replicas are rebuilt.
+    let view = first_view(client, &members).await;
+    let change = view.as_ref().and_then(RingChange::of);
+    if let Some(view) = view {
+        members = view.members.into_iter().map(|seen| seen.member).collect();
+    }
     let responses: Vec<_> = members
         .iter()
         .cloned()
@@ -83,12 +91,31 @@ async fn collect(client: &Client, json: bool) -> Result<Vec<Report>, Exit> {
             }
         }
     }
-    Ok(reports)
+    Ok((reports, change))
 }
 
-fn report_json(Report { name, address, response }: &Report) -> serde_json::Value {
-    match response {
+/// The membership according to the first member that responds. `None` if all predate ring changes.
+async fn first_view(client: &Client, members: &[Founder]) -> Option<RingReport> {
+    let mut requests = JoinSet::new();
+    for Founder { member, address, .. } in members.iter().cloned() {
+        let options = client.options().clone();
+        let is_member = move |report: &RingReport| {
+            report.me.member == member && report.ring.as_ref().is_some_and(|ring| ring.config.is_participant(member))
+        };
+        requests.spawn(async move { inspect(&address, &options).await.ok().filter(is_member) });
+    }
+    loop {
+        if let Ok(Some(report)) = requests.join_next().await? {
+            return Some(report);
+        }
+    }
+}
+
+fn report_json(Report { name, address, response }: &Report, change: Option<&RingChange>) -> serde_json::Value {
+    let mut line = match response {
         Err(failure) => json!({ "name": name, "address": address, "state": "down", "reason": failure.message }),
         Ok(status) => status_json(name, address, status),
-    }
+    };
+    line["ring_change"] = json!(change);
+    line
 }

@@ -1,19 +1,21 @@
 //! `henge up`: runs a local cluster.
 
-use super::form::{form, parse_partitions};
+mod roster;
+
+use super::form::parse_partitions;
 use super::layout::plural;
 use super::options::{PeerOptions, format_sync, parse_memory, parse_sync};
 use super::signals::{StopSignals, ignore_reload_signals};
 use super::size::format_size;
-use super::{Exit, Global, cgroup, output};
+use super::{Exit, Global, cgroup, cluster, output};
 use crate::client::{Client, Options};
 use crate::gateway::http::AllowedHost;
 use crate::limits;
 use crate::message::{Status, SyncMode};
-use crate::ring::Change;
 use crate::server::data_dir;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
+use roster::{PEERS_MAX, Roster, peer_name, peer_numbers};
 use std::fs::{File, OpenOptions};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -25,9 +27,9 @@ use tokio::time::{Instant, sleep, timeout};
 /// The flags of `henge up`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Number of peers
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100), help_heading = "Cluster")]
-    peers: u16,
+    /// Number of peers; a higher number grows an existing cluster [default: those in --dir, or 5]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(PEERS_MAX)), help_heading = "Cluster")]
+    peers: Option<u16>,
     /// Peer i listens on 127.0.0.1 at this port + i, for HTTP at this port + 100 + i, and for Redis clients at this port + 200 + i
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
     base_port: u16,
@@ -66,15 +68,16 @@ const STOP_DEADLINE: Duration = Duration::from_secs(15);
 pub async fn run(mut args: Args, global: &Global) -> Result<(), Exit> {
     let mut stop_signals = StopSignals::install()?;
     ignore_reload_signals(output::eprint_line)?;
-    args.memory = args.memory.or_else(|| memory_share(args.peers));
+    let numbers = peer_numbers(&args);
+    args.memory = args.memory.or_else(|| memory_share(numbers.len() as u16));
     let options = global.options()?;
     let program = std::env::current_exe()
         .map_err(|error| Exit::new(Exit::UNAVAILABLE, format!("cannot locate the henge executable: {error}")))?;
-    let specs: Vec<PeerSpec> = (1..=args.peers).map(|number| PeerSpec::new(&args, global, &program, number)).collect();
+    let specs: Vec<PeerSpec> = numbers.into_iter().map(|number| PeerSpec::new(&args, global, &program, number)).collect();
     check_ports(&specs)?;
     create_data_dir(&args.dir)?;
     let mut peers = Vec::new();
-    for spec in specs {
+    for mut spec in specs {
         let mut child = spec.start()?;
         let pipe = child.stdin.take();
         peers.push(PeerProcess { spec, child: Some(child), pipe });
@@ -103,6 +106,8 @@ struct PeerSpec {
     http: String,
     resp: String,
     log: PathBuf,
+    /// Where the output of this run begins in the log file.
+    log_start: usize,
     program: PathBuf,
     arguments: Vec<String>,
 }
@@ -117,7 +122,7 @@ struct PeerProcess {
 
 impl PeerSpec {
     fn new(args: &Args, global: &Global, program: &Path, number: u16) -> PeerSpec {
-        let name = format!("peer-{number}");
+        let name = peer_name(number);
         let [address, http, resp] = [0, 100, 200].map(|offset| format!("127.0.0.1:{}", args.base_port + offset + number));
         // An absolute path makes the printed restart command work from any directory.
         let dir = std::path::absolute(args.dir.join(&name)).unwrap_or_else(|_| args.dir.join(&name));
@@ -139,18 +144,21 @@ impl PeerSpec {
             arguments.extend(["--secret-file".to_string(), file.display().to_string()]);
         }
         let log = args.dir.join(format!("{name}.log"));
-        PeerSpec { name, address, http, resp, log, program: program.to_path_buf(), arguments }
+        PeerSpec { name, address, http, resp, log, log_start: 0, program: program.to_path_buf(), arguments }
     }
 
     /// Spawns the peer. It stops when its standard input pipe closes, so it does not outlive this process, even after a crash.
-    fn start(&self) -> Result<Child, Exit> {
+    fn start(&mut self) -> Result<Child, Exit> {
         let failed = |error: std::io::Error| Exit::new(Exit::UNAVAILABLE, format!("cannot start {}: {error}", self.name));
         let log = open_log(&self.log)?;
+        self.log_start = log.metadata().map_err(failed)?.len() as usize;
         Command::new(&self.program)
             .args(&self.arguments)
             .arg("--stop-at-eof")
             // Inherited settings would give all peers one name and address.
             .envs([("HENGE_NAME", &self.name), ("HENGE_ADVERTISE", &self.address)])
+            // An empty list overrides an inherited --join: these peers form their own cluster.
+            .env("HENGE_JOIN", ",")
             .stdin(Stdio::piped())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)
@@ -160,6 +168,19 @@ impl PeerSpec {
             .map_err(failed)
     }
 
+    /// Prints a note and returns true if the peer has exited because it is no longer a member.
+    fn report_departure(&self) -> bool {
+        // The exit codes are those of any clean stop or unusable directory, so only the log can tell.
+        let log = std::fs::read(&self.log).unwrap_or_default();
+        let log = String::from_utf8_lossy(log.get(self.log_start..).unwrap_or_default());
+        let has_departed =
+            log.contains("this peer is no longer a member") || log.contains("has left or was removed from its cluster");
+        if has_departed {
+            output::eprint_line(format!("{} is no longer a member; its data directory can be deleted", self.name));
+        }
+        has_departed
+    }
+
     /// The shell command that restarts this peer.
     fn serve_line(&self) -> String {
         let words = std::iter::once(self.program.display().to_string()).chain(self.arguments.iter().cloned());
@@ -167,18 +188,25 @@ impl PeerSpec {
     }
 }
 
-/// Bootstraps the cluster, prints a summary and monitors the peers. Returns only on error.
+/// Bootstraps or grows the cluster, prints a summary and monitors the peers. Returns only on error.
 async fn start(args: &Args, peers: &mut [PeerProcess], options: Options, json: bool) -> Result<(), Exit> {
-    let addresses: Vec<String> = peers.iter().map(|peer| peer.spec.address.clone()).collect();
     for peer in &mut *peers {
         wait_until_listening(peer, &options).await?;
     }
-    let deadline = Instant::now() + READY_DEADLINE;
-    let formed = form(&addresses, args.replicas, args.partitions, options.clone()).await?;
-    check_membership(&formed.change, &addresses)?;
-    let client = Client::connect(&addresses, options).await?;
-    let statuses = wait_until_linked(&client, peers, &addresses, deadline).await?;
-    let shown = if json { show_json(&statuses, peers) } else { show(args, &statuses, formed.new) };
+    let addresses: Vec<String> = peers.iter().filter(|peer| peer.child.is_some()).map(|peer| peer.spec.address.clone()).collect();
+    if addresses.is_empty() {
+        return Err(Exit::new(Exit::REFUSED, "all of these peers have left their cluster; raise --peers, or choose another --dir"));
+    }
+    let Roster { mut members, joiners, is_new } = roster::assemble(args, addresses, &options).await?;
+    let client = Client::connect(&members, options.clone()).await?;
+    let mut statuses = wait_until_linked(&client, peers, &members).await?;
+    if !joiners.is_empty() {
+        output::eprint_line(format!("adding {} to the cluster", plural(joiners.len(), "peer")));
+        cluster::grow(&members, joiners.clone(), &options).await?;
+        members.extend(joiners);
+        statuses = wait_until_linked(&client, peers, &members).await?;
+    }
+    let shown = if json { show_json(&statuses, peers) } else { show(args, &statuses, is_new) };
     // The cluster is useful without its banner.
     if let Err(Exit { message: Some(message), .. }) = shown {
         output::eprint_line(message);
@@ -189,48 +217,36 @@ async fn start(args: &Args, peers: &mut [PeerProcess], options: Options, json: b
 
 /// Waits until a peer has replayed its WAL and responds. If it exits instead, the error includes its last log line.
 async fn wait_until_listening(peer: &mut PeerProcess, options: &Options) -> Result<(), Exit> {
-    loop {
-        check_alive(peer)?;
+    while peer.child.is_some() {
         let connected = Client::connect(std::slice::from_ref(&peer.spec.address), options.clone()).await;
         match connected {
             Ok(_) => return check_alive(peer),
             Err(crate::client::ClientError::Unreachable { .. }) => sleep(POLL_INTERVAL).await,
             Err(error) => return Err(error.into()),
         }
+        check_alive(peer)?;
     }
+    Ok(())
 }
 
-/// Checks that every member runs at its bootstrap address; the others would never find a missing or moved peer.
-fn check_membership(change: &Change, addresses: &[String]) -> Result<(), Exit> {
-    let Change::Formed { founders, .. } = change;
-    let Some(absent) = founders.iter().find(|founder| !addresses.contains(&founder.address)) else { return Ok(()) };
-    let (count, first) = (founders.len(), founders.first().map_or("", |founder| founder.address.as_str()));
-    let message = format!(
-        "the cluster in this directory was formed with {count} peers starting at {first}, so {} at {} would be missing; \
-         use the original --peers and --base-port",
-        absent.name, absent.address
-    );
-    Err(Exit::new(Exit::REFUSED, message))
-}
-
-/// Waits until every peer has a link to every other.
-async fn wait_until_linked(
-    client: &Client,
-    peers: &mut [PeerProcess],
-    addresses: &[String],
-    deadline: Instant,
-) -> Result<Vec<Status>, Exit> {
+/// Waits until the peers at the addresses in `members` are linked to each other, except those that leave meanwhile.
+async fn wait_until_linked(client: &Client, peers: &mut [PeerProcess], members: &[String]) -> Result<Vec<Status>, Exit> {
+    let deadline = Instant::now() + READY_DEADLINE;
     loop {
+        peers.iter_mut().try_for_each(check_alive)?;
+        let running = peers.iter().filter(|peer| peer.child.is_some()).map(|peer| &peer.spec.address);
+        let addresses: Vec<&String> = running.filter(|address| members.contains(address)).collect();
         let mut statuses = Vec::new();
         let mut missing = String::new();
-        for (peer, address) in peers.iter_mut().zip(addresses) {
-            check_alive(peer)?;
+        for address in &addresses {
             match client.status_at(address).await {
                 Ok(status) => statuses.push(status),
                 Err(failure) => missing = failure.message,
             }
         }
-        let linked = |status: &Status| status.links.len() + 1 >= addresses.len() && status.links.iter().all(|link| link.up);
+        let linked = |status: &Status| {
+            status.links.iter().filter(|link| link.up && addresses.contains(&&link.address)).count() + 1 >= addresses.len()
+        };
         if let Some(unlinked) = statuses.iter().find(|status| !linked(status)) {
             missing = format!("{} is not connected to all peers", unlinked.member.name);
         }
@@ -246,10 +262,14 @@ async fn wait_until_linked(
     }
 }
 
+/// Fails if the peer has exited, unless it has left the cluster.
 fn check_alive(peer: &mut PeerProcess) -> Result<(), Exit> {
     let exited = peer.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
     let Some(status) = exited else { return Ok(()) };
     peer.child = None;
+    if peer.spec.report_departure() {
+        return Ok(());
+    }
     let last_log_line = last_line(&peer.spec.log).unwrap_or_else(|| "no log output".to_string());
     Err(Exit::new(Exit::UNAVAILABLE, format!("{} did not start ({}): {last_log_line}", peer.spec.name, describe(status))))
 }
@@ -261,6 +281,9 @@ async fn watch(peers: &mut [PeerProcess]) {
         let Some(running) = child else { return };
         let status = running.wait().await;
         *child = None;
+        if spec.report_departure() {
+            return;
+        }
         let cause = status.map_or_else(|error| error.to_string(), describe);
         output::eprint_line(format!(
             "\n{} exited ({cause}); its log is {}; restart it with:\n  {}",
@@ -389,21 +412,24 @@ fn show(args: &Args, statuses: &[Status], new: bool) -> Result<(), Exit> {
     output::print_line(table)?;
     let state = if new { "formed" } else { "back" };
     output::print_line(format!("The cluster is {state}: {}, data in {}.", plural(statuses.len(), "peer"), args.dir.display()))?;
-    let peer = match args.base_port {
-        7400 => String::new(),
-        base => format!(" --peer 127.0.0.1:{}", base + 1),
-    };
+    // The first peer may have left.
+    let port =
+        statuses.first().and_then(|status| status.member.address.rsplit_once(':')?.1.parse().ok()).unwrap_or(args.base_port + 1);
+    let peer = if port == 7401 { String::new() } else { format!(" --peer 127.0.0.1:{port}") };
     output::print_line("\nTry, in another terminal:")?;
     for line in ["put ada '{\"name\": \"Ada\", \"born\": 1815}'", "query ada.name", "status"] {
         output::print_line(format!("  henge{peer} {line}"))?;
     }
-    output::print_line(format!("  redis-cli -p {} get ada", args.base_port + 201))?;
-    output::print_line(format!("  curl http://127.0.0.1:{}/doc/ada/name", args.base_port + 101))?;
+    output::print_line(format!("  redis-cli -p {} get ada", port + 200))?;
+    output::print_line(format!("  curl http://127.0.0.1:{}/doc/ada/name", port + 100))?;
     output::print_line("\nCtrl-C stops all peers; the same command starts them again with their data.")
 }
 
 fn show_json(statuses: &[Status], peers: &[PeerProcess]) -> Result<(), Exit> {
-    for (Status { member, links, .. }, PeerProcess { spec, .. }) in statuses.iter().zip(peers) {
+    for PeerProcess { spec, .. } in peers {
+        let Some(Status { member, links, .. }) = statuses.iter().find(|status| status.member.address == spec.address) else {
+            continue;
+        };
         let up = links.iter().filter(|link| link.up).count();
         let line = serde_json::json!({
             "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp,

@@ -19,6 +19,8 @@ async fn config_check_agrees_with_serve() {
         ("henge.toml/below", "", 4, "is a file"),
         ("unused", "advertise = 'localhost'", 2, "the port is missing"),
         ("unused", "advertise = 'localhost:0'", 2, "--advertise"),
+        ("unused", "join = ['localhost']", 2, "--join"),
+        ("unused", "join = 'localhost:1'\nfound = true", 2, "set only one"),
         ("unused", "seeds = ['localhost']", 2, "--seeds"),
         ("unused", "http-allowed-hosts = ['http://proxy']", 2, "--http-allowed-hosts"),
         ("unused", "log-filter = 'henge=loud'", 2, "--log-filter"),

@@ -1,17 +1,18 @@
 //! The text output of `henge status`: overall health, a table of peers, then each problem.
 
 use super::Report;
+use crate::cli::cluster::render::change_text;
 use crate::cli::layout::{self, plural};
 use crate::cli::options::format_sync;
 use crate::cli::output::{bytes_text, duration_text};
-use crate::gateway::json::state_text;
+use crate::gateway::json::{RingChange, state_text};
 use crate::limits::HINT_AGE_WARNING_MS;
 use crate::message::{DebtStatus, MemberStatus, Status, ViewState};
 use comfy_table::{ContentArrangement, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Renders the reports without a trailing newline. Unless `wide`, every line fits [`layout::WIDTH`].
-pub(super) fn render(reports: &[Report], wide: bool) -> String {
+pub(super) fn render(reports: &[Report], change: Option<&RingChange>, wide: bool) -> String {
     let (mut alarms, mut down, mut repairs, mut warnings) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for Report { name, response, .. } in reports {
         match response {
@@ -36,7 +37,8 @@ pub(super) fn render(reports: &[Report], wide: bool) -> String {
     };
 
     let mut lines = vec![health, table(reports, wide).to_string()];
-    let details = problems.into_iter().flat_map(|(lines, ..)| lines);
+    let change = change.map(change_text);
+    let details = change.iter().chain(problems.into_iter().flat_map(|(lines, ..)| lines));
     if wide {
         lines.extend(details.cloned());
         lines.extend(responding(reports).filter_map(|(name, status)| sync_summary(name, status)));
@@ -130,7 +132,7 @@ fn repair_progress(name: &str, Status { member, comparisons, .. }: &Status) -> O
 fn peer_warnings(name: &str, Status { member, gossip, .. }: &Status) -> Vec<String> {
     let mut warnings = Vec::new();
     if member.cluster.is_none() {
-        warnings.push("not in a cluster yet; run `henge form`".to_string());
+        warnings.push("not in a cluster yet; run `henge form` or `henge cluster join`".to_string());
     }
     if member.scrub_damage > 0 {
         let (ranges, scrubbed) = (plural(member.scrub_damage, "corrupt range"), bytes_text(member.scrubbed_bytes));

@@ -1,4 +1,4 @@
-//! Diagnostic endpoints: `/status`, `/ring` and `/why/KEY`.
+//! Diagnostic endpoints: `/status`, `/cluster`, `/ring` and `/why/KEY`.
 
 use super::key_path::key_after_prefix;
 use super::problem::{Kind, Problem};
@@ -6,7 +6,7 @@ use super::query::Query;
 use super::read::json_response;
 use super::routes::HandlerResult;
 use super::state::{AppState, unexpected_reply};
-use crate::gateway::json::{ring_json, status_json, why_json};
+use crate::gateway::json::{RingChange, membership_json, ring_json, status_json, why_json};
 use crate::message::Request as PeerRequest;
 use crate::message::{Reply, RingTable, Status, Why};
 use crate::vclock::Path;
@@ -19,7 +19,14 @@ const WHY_DEADLINE_MS: u32 = 2_000;
 pub(super) async fn status(State(state): State<AppState>, request: Request) -> HandlerResult {
     Query::parse(request.uri().query(), &[])?;
     let status = fetch_status(&state).await?;
-    Ok(json_response(StatusCode::OK, &status_json(&status.member.name, &status.member.address, &status)))
+    let mut body = status_json(&status.member.name, &status.member.address, &status);
+    body["ring_change"] = serde_json::json!(RingChange::of(&state.ring_report().await?));
+    Ok(json_response(StatusCode::OK, &body))
+}
+
+pub(super) async fn cluster(State(state): State<AppState>, request: Request) -> HandlerResult {
+    Query::parse(request.uri().query(), &[])?;
+    Ok(json_response(StatusCode::OK, &membership_json(&state.ring_report().await?)))
 }
 
 pub(super) async fn ring(State(state): State<AppState>, request: Request) -> HandlerResult {

@@ -5,6 +5,7 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::routes::HandlerResult;
 use super::state::AppState;
+use crate::membership::{Phase, RingConfig};
 use crate::message::{RingTable, Status, ViewState};
 use crate::ring::MemberId;
 use axum::extract::{Request, State};
@@ -25,9 +26,13 @@ pub(super) async fn ready(State(state): State<AppState>, request: Request) -> Ha
     if state.is_stopping().await {
         return Err(Problem::new(Kind::NotReady, "the peer is stopping").retry_after(1));
     }
+    let report = state.ring_report().await?;
+    if report.ring.is_some_and(|ring| is_departing(&ring.config, report.me.member)) {
+        return Err(Problem::new(Kind::NotReady, "the peer is leaving the cluster").retry_after(1));
+    }
     let status = fetch_status(&state).await?;
     if status.member.cluster.is_none() {
-        return Err(Problem::new(Kind::NotFormed, "the peer is waiting for the cluster to be formed").retry_after(1));
+        return Err(Problem::new(Kind::NotFormed, "the peer is waiting for a cluster to be formed or joined").retry_after(1));
     }
     match unavailable_partitions(&status, &fetch_ring(&state).await?) {
         0 => Ok(text_response("ready\n")),
@@ -38,15 +43,20 @@ pub(super) async fn ready(State(state): State<AppState>, request: Request) -> Ha
     }
 }
 
+/// True once a member's departure is certain. That is two phases before it refuses requests, which gives load balancers some notice.
+fn is_departing(config: &RingConfig, member: MemberId) -> bool {
+    !config.is_participant(member) || (config.is_leaving(member) && config.phase() >= Some(Phase::Switch))
+}
+
 /// Counts the partitions without a reachable majority of owners. As for the coordinator, reachable means linked and not declared
 /// dead: gossip alone presumes every member alive after a restart.
 fn unavailable_partitions(status: &Status, table: &RingTable) -> usize {
-    let is_dead = |state: ViewState| state == ViewState::Dead;
-    let dead = status.gossip.others.iter().filter(|view| is_dead(view.state)).map(|view| view.member);
-    let unlinked = status.links.iter().filter(|link| !link.up).map(|link| link.member);
-    let unreachable: BTreeSet<MemberId> = dead.chain(unlinked).collect();
+    let dead: BTreeSet<MemberId> =
+        status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).map(|view| view.member).collect();
+    let linked = status.links.iter().filter(|link| link.up && !dead.contains(&link.member)).map(|link| link.member);
+    let reachable: BTreeSet<MemberId> = linked.chain([status.member.member]).collect();
     let is_reachable =
-        |owner: &&u16| table.members.get(usize::from(**owner)).is_some_and(|founder| !unreachable.contains(&founder.member));
+        |owner: &&u16| table.members.get(usize::from(**owner)).is_some_and(|founder| reachable.contains(&founder.member));
     table.owners.iter().filter(|owners| 2 * owners.iter().filter(is_reachable).count() <= owners.len()).count()
 }
 
@@ -56,4 +66,28 @@ fn text_response(text: &'static str) -> Response {
         (CACHE_CONTROL, HeaderValue::from_static("no-store")),
     ];
     (StatusCode::OK, headers, text).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::Command;
+    use crate::ring::Founder;
+
+    #[test]
+    fn a_leaver_is_ready_only_while_its_departure_can_be_cancelled() {
+        let members = [1, 2].map(|id| Founder {
+            member: MemberId(id),
+            name: String::new(),
+            address: String::new(),
+            zone: String::new(),
+            weight: 1,
+        });
+        let stable = RingConfig { epoch: 0, protocol: 2, members: members.to_vec(), transition: None, evicted: BTreeSet::new() };
+        let leaving = stable.after(&Command::Reshape(members[..1].to_vec())).unwrap();
+        for config in std::iter::successors(Some(leaving), RingConfig::advanced) {
+            assert!(!is_departing(&config, MemberId(1)));
+            assert_eq!(is_departing(&config, MemberId(2)), config.after(&Command::Cancel).is_err());
+        }
+    }
 }

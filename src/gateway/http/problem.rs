@@ -85,8 +85,8 @@ impl Kind {
                 StatusCode::NOT_FOUND,
                 "no-such-place",
                 "Unknown route",
-                "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /status, /ring, /why/KEY, /metrics, \
-                 /healthz, /readyz and /openapi.json",
+                "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /status, /cluster, /ring, /why/KEY, \
+                 /metrics, /healthz, /readyz and /openapi.json",
             ),
             NotFound => (StatusCode::NOT_FOUND, "not-found", "Value not found", "PUT a value, or list keys with /keys?prefix="),
             MethodNotAllowed => (
@@ -157,7 +157,7 @@ impl Kind {
                 StatusCode::SERVICE_UNAVAILABLE,
                 "not-formed",
                 "This peer belongs to no cluster yet",
-                "form the cluster with henge form, and try again",
+                "form the cluster with henge form or join one with henge cluster join, and try again",
             ),
             NotReady => {
                 (StatusCode::SERVICE_UNAVAILABLE, "not-ready", "This peer is not ready", "send requests to another peer meanwhile")

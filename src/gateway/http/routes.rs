@@ -41,6 +41,7 @@ impl App {
             .route("/batch/get", post(batch::get))
             .route("/batch/put", post(batch::put))
             .route("/status", get(diagnostics::status))
+            .route("/cluster", get(diagnostics::cluster))
             .route("/ring", get(diagnostics::ring))
             .route("/why/", get(diagnostics::why))
             .route("/why/{*key}", get(diagnostics::why))

@@ -3,6 +3,7 @@
 use super::problem::{Kind, Problem};
 use crate::gateway::Token;
 use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP};
+use crate::membership::RingReport;
 use crate::message::{Reply, Request};
 use crate::server::LocalClient;
 use std::sync::Arc;
@@ -34,6 +35,11 @@ impl AppState {
     /// The peer's metrics in text format.
     pub(super) async fn metrics(&self) -> Option<String> {
         self.client.metrics().await
+    }
+
+    /// The peer's view of the membership.
+    pub(super) async fn ring_report(&self) -> Result<RingReport, Problem> {
+        self.client.ring_report().await.ok_or_else(|| Problem::new(Kind::NotReady, "the peer is stopping").retry_after(1))
     }
 
     /// Reserves `HTTP_BODY_BYTES_STEP` bytes until the permit is dropped. Fails with `Overloaded` if the budget is exhausted.

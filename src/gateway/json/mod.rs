@@ -1,5 +1,6 @@
 //! JSON representations shared by `--json` and the HTTP frontend.
 
+mod membership;
 mod receipt;
 mod ring;
 mod status;
@@ -8,6 +9,7 @@ mod why;
 
 #[allow(deprecated)]
 pub use super::compat::{ConflictShown, KeyShown, ValueShown};
+pub(crate) use membership::{RingChange, membership_json, role_text};
 pub use receipt::{Names, receipt_json};
 pub use ring::{founder_json, member_lines, ring_json, shares};
 pub use status::{state_text, status_json, sync_text};

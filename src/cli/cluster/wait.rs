@@ -1,0 +1,134 @@
+//! Follows a change to its end.
+
+use super::refused;
+use super::render::progress_text;
+use super::survey::inspect;
+use crate::cli::output::duration_text;
+use crate::cli::{Exit, output};
+use crate::client::Options;
+use crate::gateway::json::RingChange;
+use crate::membership::{RingConfig, Snapshot, Transition};
+use crate::ring::{Founder, MemberId};
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the whole cluster may be unreachable. A change that is merely stalled is awaited indefinitely.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Without a terminal, the least time between two lines about one phase.
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How a change ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Outcome {
+    Complete,
+    Cancelled,
+    /// Only a part is in effect, for example because one of two joiners was removed.
+    Altered,
+}
+
+/// Shows progress until the change in `started` has ended, and returns the epoch then. Exit code 4 unless it took full effect.
+pub(super) async fn wait(started: &RingConfig, contacts: Vec<String>, options: &Options, json: bool) -> Result<u64, Exit> {
+    let mut contacts = VecDeque::from(contacts);
+    let (mut display, mut epoch, mut heard) = (ProgressDisplay::new(json), started.epoch, Instant::now());
+    // Members are asked in turn, because any of them may leave, fail or be cut off.
+    while let Some(address) = contacts.pop_front().filter(|_| heard.elapsed() < SILENCE_MAX) {
+        if let Ok(report) = inspect(&address, options).await
+            && let Some(Snapshot { config, .. }) = &report.ring
+            && started.is_participant(report.me.member)
+            && config.epoch >= epoch
+        {
+            (epoch, heard) = (config.epoch, Instant::now());
+            if let Some(outcome) = outcome(started, config) {
+                return conclude(outcome, epoch, json);
+            }
+            RingChange::of(&report).map_or(Ok(()), |change| display.show(epoch, &change))?;
+        }
+        contacts.push_back(address);
+        sleep(POLL_INTERVAL).await;
+    }
+    let message = format!("no member has responded for {} s; the change resumes when they are back", SILENCE_MAX.as_secs());
+    Err(Exit::new(Exit::UNAVAILABLE, message))
+}
+
+fn conclude(outcome: Outcome, epoch: u64, json: bool) -> Result<u64, Exit> {
+    let (event, message) = match outcome {
+        Outcome::Complete => return Ok(epoch),
+        Outcome::Cancelled => ("cancelled", "the change was cancelled or undone by another command"),
+        Outcome::Altered => ("altered", "another command has undone a part of the change"),
+    };
+    if json {
+        output::print_line(json!({ "event": event, "epoch": epoch }))?;
+    }
+    Err(refused(format!("{message}; see `henge cluster status`")))
+}
+
+/// `None` while the change, its rollback or a removal that follows from it is running. Peers keep no history, and the next change
+/// may have begun, so this compares the members that the change concerned.
+pub(super) fn outcome(started: &RingConfig, now: &RingConfig) -> Option<Outcome> {
+    let layouts = (&started.members[..], started.target());
+    let is_undoing = |change: &Transition| change.is_rollback && layouts == (now.target(), &now.members[..]);
+    let is_running =
+        now.transition.as_ref().is_some_and(|change| layouts == (&now.members[..], now.target()) || is_undoing(change));
+    if is_running || !now.evicted.is_empty() {
+        return None;
+    }
+    let role = |members: &[Founder], id: MemberId| {
+        members.iter().find(|member| member.member == id).map(|member| (member.zone.clone(), member.weight))
+    };
+    let goal = |id| role(started.target(), id).filter(|_| started.is_participant(id));
+    let concerned = started.all_members().map(|member| member.member).filter(|id| role(&started.members, *id) != goal(*id));
+    let (reached, missed): (Vec<_>, Vec<_>) = concerned.partition(|id| role(&now.members, *id) == goal(*id));
+    Some(match (reached.len(), missed.len()) {
+        (_, 0) => Outcome::Complete,
+        (0, _) => Outcome::Cancelled,
+        _ => Outcome::Altered,
+    })
+}
+
+/// A bar on a terminal, otherwise occasional lines.
+struct ProgressDisplay {
+    json: bool,
+    bar: ProgressBar,
+    /// The epoch shown, when it was first seen, and the pulls done by then.
+    phase: Option<(u64, Instant, u64)>,
+    last_line: Option<(Instant, String)>,
+}
+
+impl ProgressDisplay {
+    fn new(json: bool) -> ProgressDisplay {
+        let bar = if json { ProgressBar::hidden() } else { ProgressBar::new(1) };
+        bar.set_style(ProgressStyle::with_template("{bar:20} {msg}").expect("the template is valid"));
+        ProgressDisplay { json, bar, phase: None, last_line: None }
+    }
+
+    fn show(&mut self, epoch: u64, change: &RingChange) -> Result<(), Exit> {
+        if self.phase.is_some_and(|(shown, ..)| shown != epoch) {
+            (self.phase, self.last_line) = (None, None);
+        }
+        let (_, since, done_before) = *self.phase.get_or_insert((epoch, Instant::now(), change.pulls_done));
+        let left = change.pulls_total.saturating_sub(change.pulls_done);
+        let eta_ms =
+            (since.elapsed().as_millis() as u64).saturating_mul(left).checked_div(change.pulls_done.saturating_sub(done_before));
+        let eta_ms = eta_ms.filter(|_| left > 0 && change.down.is_empty());
+        let state = progress_text(change);
+        let text = eta_ms.map_or_else(|| state.clone(), |ms| format!("{state}; ETA {}", duration_text(ms)));
+        if !self.bar.is_hidden() {
+            self.bar.set_length(change.pulls_total.max(1));
+            self.bar.set_position(change.pulls_done);
+            self.bar.set_message(text);
+        } else if self.last_line.as_ref().is_none_or(|(at, last)| at.elapsed() >= LINE_INTERVAL && *last != state) {
+            self.last_line = Some((Instant::now(), state));
+            match self.json {
+                true => {
+                    output::print_line(json!({ "event": "progress", "epoch": epoch, "ring_change": change, "eta_ms": eta_ms }))?
+                }
+                false => output::eprint_line(text),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! Matches the peers of a local directory with the members of its cluster, which may have changed since it was formed.
+
+use super::Args;
+use crate::cli::cluster::survey::inspect;
+use crate::cli::form::form;
+use crate::cli::{Exit, output};
+use crate::client::Options;
+use crate::membership::{RingConfig, RingReport};
+use crate::ring::Founder;
+
+const PEERS_DEFAULT: u16 = 5;
+/// The port ranges of the three protocols are this far apart.
+pub(super) const PEERS_MAX: u16 = 100;
+
+/// The numbers of the peers to start. Without `--peers`, an existing cluster keeps its size.
+pub(super) fn peer_numbers(args: &Args) -> Vec<u16> {
+    match (args.peers, existing_numbers(args)) {
+        (None, existing) if !existing.is_empty() => existing,
+        (peers, _) => (1..=peers.unwrap_or(PEERS_DEFAULT)).collect(),
+    }
+}
+
+fn existing_numbers(args: &Args) -> Vec<u16> {
+    (1..=PEERS_MAX).filter(|number| args.dir.join(peer_name(*number)).is_dir()).collect()
+}
+
+pub(super) fn peer_name(number: u16) -> String {
+    format!("peer-{number}")
+}
+
+/// The started peers, by address.
+pub(super) struct Roster {
+    pub(super) members: Vec<String>,
+    /// Empty peers that have yet to join.
+    pub(super) joiners: Vec<String>,
+    /// True if the cluster was formed just now.
+    pub(super) is_new: bool,
+}
+
+/// Forms the cluster if there is none, and sorts the running peers into members and joiners. Removed peers are neither.
+pub(super) async fn assemble(args: &Args, addresses: Vec<String>, options: &Options) -> Result<Roster, Exit> {
+    let mut reports = Vec::new();
+    for address in &addresses {
+        // A peer may learn of its removal and exit at any moment.
+        reports.extend(inspect(address, options).await);
+    }
+    let Some(config) = reports.iter().filter_map(|report| Some(&report.ring.as_ref()?.config)).max_by_key(|config| config.epoch)
+    else {
+        let is_new = form(&addresses, args.replicas, args.partitions, options.clone()).await?.new;
+        return Ok(Roster { members: addresses, joiners: Vec::new(), is_new });
+    };
+    check_absent(args, config, &reports)?;
+    let (mut members, mut joiners) = (Vec::new(), Vec::new());
+    for RingReport { me, ring, .. } in &reports {
+        if config.is_participant(me.member) {
+            members.push(me.address.clone());
+        } else if ring.is_none() || config.epoch == 0 {
+            joiners.push(me.address.clone());
+        }
+    }
+    if config.epoch == 0 {
+        // Completes an interrupted bootstrap.
+        form(&members, args.replicas, args.partitions, options.clone()).await?;
+    }
+    Ok(Roster { members, joiners, is_new: false })
+}
+
+/// Refuses flags that leave out or move this directory's members. Members that were joined from elsewhere only get a note.
+fn check_absent(args: &Args, config: &RingConfig, started: &[RingReport]) -> Result<(), Exit> {
+    let mut members: Vec<&Founder> = config.all_members().filter(|member| config.is_participant(member.member)).collect();
+    members.sort_by_key(|member| (member.name.len(), &member.name));
+    let is_absent = |member: &&&Founder| started.iter().all(|peer| peer.me.address != member.address);
+    let absent: Vec<_> = members.iter().filter(is_absent).collect();
+    let omitted: Vec<_> =
+        existing_numbers(args).into_iter().filter(|number| *number > args.peers.unwrap_or(PEERS_MAX)).map(peer_name).collect();
+    for Founder { member, name, address, .. } in &absent {
+        if config.epoch == 0 || absent.len() == members.len() || omitted.contains(name) {
+            let (verb, count, first) =
+                (if config.epoch == 0 { "was formed with" } else { "has" }, members.len(), &members[0].address);
+            let message = format!(
+                "the cluster in this directory {verb} {count} peers starting at {first}, so {name} at {address} would be missing; \
+                 use its --peers and --base-port, and `henge cluster leave` to shrink it"
+            );
+            return Err(Exit::new(Exit::REFUSED, message));
+        }
+        if started.iter().all(|peer| peer.me.member != *member) {
+            output::eprint_line(format!("note: {name} ({address}) is also a member, but `henge up` does not run it"));
+        }
+    }
+    Ok(())
+}
