@@ -110,8 +110,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
             .map_or(Duration::from_millis(limits::UNLOAD_AFTER_MS), |seconds| Duration::from_secs(seconds.into())),
         stop_at_eof: false,
     };
-    let mut serve_options = ServeOptions::default();
-    serve_options.seeds = addresses("--seeds", &options.seeds)?;
+    let serve_options = ServeOptions { seeds: addresses("--seeds", &options.seeds)?, ..ServeOptions::default() };
     Ok((config, serve_options, gateways(options)?))
 }
 

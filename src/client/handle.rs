@@ -228,6 +228,10 @@ impl Client {
         }
     }
 
+    pub(crate) fn options(&self) -> &Options {
+        &self.inner.options
+    }
+
     /// Returns the cached ring; `None` until the cluster is formed.
     pub fn known_ring(&self) -> Option<Arc<RingTable>> {
         self.view().map(|view| view.table.clone())

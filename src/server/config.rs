@@ -7,6 +7,7 @@ use crate::vclock::Generation;
 use crate::wire::Secret;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Server configuration.
@@ -54,6 +55,8 @@ pub struct ServeOptions {
     /// Extra `HOST:PORT` addresses to dial while a member is unreachable at its known addresses. May include this peer's own.
     pub seeds: Vec<String>,
     pub(crate) replace_in: Option<Snapshot>,
+    /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
+    pub(crate) advertised: Arc<OnceLock<String>>,
 }
 
 impl ServeOptions {

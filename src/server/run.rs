@@ -67,6 +67,7 @@ async fn serve_local(
         reserved_frontends.push((reserve_frontend(&gateway).await?, gateway));
     }
     let address = reserved.address.clone();
+    options.advertised.get_or_init(|| address.clone());
     let (peer, disk, clock) = open_peer(&config, &options, address.clone())?;
     let listener = reserved.listen()?;
     let marker_disk = disk.clone();
