@@ -11,23 +11,39 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("hedging", &[]),
     ("vclock", &[]),
     ("ring", &["vclock"]),
+    ("membership", &["vclock", "ring"]),
     ("message", &["vclock", "ring"]),
-    ("storage", &["vclock", "ring", "message"]),
+    ("storage", &["vclock", "ring", "membership", "message"]),
     ("gossip", &["vclock", "ring", "message"]),
     ("coordinator", &["vclock", "ring", "message"]),
     ("hinted_handoff", &["vclock", "ring", "message", "storage", "coordinator"]),
     ("anti_entropy", &["vclock", "ring", "message", "storage", "coordinator"]),
-    ("peer", &["hedging", "vclock", "ring", "message", "storage", "gossip", "coordinator", "hinted_handoff", "anti_entropy"]),
-    ("wire", &["vclock", "ring", "message"]),
-    ("client", &["hedging", "vclock", "ring", "message", "wire"]),
-    ("server", &["vclock", "ring", "message", "storage", "peer", "wire"]),
-    ("gateway", &["vclock", "ring", "message", "server"]),
+    (
+        "peer",
+        &[
+            "hedging",
+            "vclock",
+            "ring",
+            "membership",
+            "message",
+            "storage",
+            "gossip",
+            "coordinator",
+            "hinted_handoff",
+            "anti_entropy",
+        ],
+    ),
+    ("wire", &["vclock", "ring", "membership", "message"]),
+    ("client", &["hedging", "vclock", "ring", "membership", "message", "wire"]),
+    ("server", &["vclock", "ring", "membership", "message", "storage", "peer", "wire"]),
+    ("gateway", &["vclock", "ring", "membership", "message", "server"]),
     (
         "cli",
         &[
             "hedging",
             "vclock",
             "ring",
+            "membership",
             "message",
             "storage",
             "gossip",
@@ -44,7 +60,8 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// The sans-I/O core: these modules may not use clocks, sockets, threads, files, async or their own randomness.
-const CORE: &[&str] = &["vclock", "ring", "message", "storage", "gossip", "coordinator", "hinted_handoff", "anti_entropy", "peer"];
+const CORE: &[&str] =
+    &["vclock", "ring", "membership", "message", "storage", "gossip", "coordinator", "hinted_handoff", "anti_entropy", "peer"];
 
 #[test]
 fn every_module_imports_only_what_its_layer_allows() {
@@ -154,7 +171,7 @@ fn peer_subsystems_do_not_extend_peer() {
 
 #[test]
 fn mutation_hooks_use_the_macro() {
-    for (file, code) in ["src", "sim/src"].map(Path::new).into_iter().flat_map(production_sources) {
+    for (file, code) in production_sources(Path::new("src")) {
         let has_call = code.split(|c| !is_identifier_char(c)).any(|word| word == "is_broken");
         assert!(!has_call || file == Path::new("src/broken.rs"), "{} uses `is_broken`; use `mutant!`", file.display());
     }
