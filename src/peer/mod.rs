@@ -324,7 +324,7 @@ impl Peer {
     /// Drops the local copy of a partition, as if this peer had lost ownership and immediately regained it. Returns the LSN that
     /// must be durable for the drop to take effect.
     ///
-    /// Requires: the partition is loaded, and no other peer is pulling it from this one.
+    /// Requires: no other peer is pulling it from this one.
     pub fn drop_partition(&mut self, partition: PartitionId) -> Lsn {
         self.repair.anti_entropy.drop_partition(self.env.now, &mut self.replica, partition)
     }

@@ -87,11 +87,9 @@ impl AntiEntropy {
             let is_in_use = replica.has_waiting_in(partition) || replica.store().has_hints_in(partition);
             if is_in_use {
                 self.to_drop.push_back(partition);
-            } else if replica.store_mut().ensure_loaded(partition) {
+            } else {
                 self.drop_partition(now, replica, partition);
                 self.doubtful.remove(&partition);
-            } else {
-                return self.to_drop.push_front(partition);
             }
         }
     }
