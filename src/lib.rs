@@ -24,7 +24,7 @@ pub mod limits;
 #[cfg_attr(doc, doc(hidden))]
 pub mod broken;
 
-mod fetch;
+mod prefetch;
 
 mod tcp;
 

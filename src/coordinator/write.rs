@@ -13,8 +13,8 @@ use super::fallback::{Fallbacks, PreferenceList};
 use super::tally::Tally;
 use super::{Effects, Outcome};
 use crate::broken::mutant;
-use crate::fetch::fetch;
 use crate::message::{Ack, Acks, Applied, Apply, DotReport, Message, OperationId, Recipients, StoodIn, SyncMode};
+use crate::prefetch::prefetch;
 use crate::ring::MemberId;
 use crate::vclock::{Dot, DotSet, Dots, Entry, pack, unpack};
 use bytes::Bytes;
@@ -137,11 +137,11 @@ impl Write {
 
     /// Prefetches the fields needed to handle an ack.
     pub fn prefetch(&self) {
-        fetch(&self.plan.key);
-        fetch(&self.plan.dots);
-        fetch(&self.concern);
-        fetch(&self.tally);
-        fetch(&self.acks);
+        prefetch(&self.plan.key);
+        prefetch(&self.plan.dots);
+        prefetch(&self.concern);
+        prefetch(&self.tally);
+        prefetch(&self.acks);
     }
 
     /// Starts a round: sends the entry to the owners and fallback nodes. If `me` is one of them, its copy is returned instead, for

@@ -23,10 +23,10 @@ use super::Now;
 use super::env::Cx;
 use super::replica::Replica;
 use crate::coordinator::{CounterCompaction, DedupTable};
-use crate::fetch::{fetch, fetch_bytes};
 use crate::hedging::Budget;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, RESEND_BURST, RESEND_PERCENT};
 use crate::message::OperationId;
+use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::storage::DedupEntry;
 use digest_read::DigestReads;
 use drain::Drain;
@@ -86,10 +86,10 @@ impl Requests {
     #[inline]
     pub fn prefetch<'a>(&self, answered: impl Iterator<Item = &'a OperationId> + Clone) {
         let answered = answered.filter_map(|operation| self.operations.get(operation));
-        answered.clone().for_each(|operation| fetch(&operation.deadline_ms));
+        answered.clone().for_each(|operation| prefetch(&operation.deadline_ms));
         answered.for_each(|operation| match &operation.machine {
             // A digest match completes the read, which then returns the local value.
-            Machine::Read { read, .. } => read.local_value().into_iter().for_each(fetch_bytes),
+            Machine::Read { read, .. } => read.local_value().into_iter().for_each(prefetch_bytes),
             Machine::Write { write, .. } => write.prefetch(),
             _ => {}
         });

@@ -1,6 +1,6 @@
 //! Hash table of cached entries, keyed by log location (`key`).
 
-use crate::fetch::fetch;
+use crate::prefetch::prefetch;
 use bytes::Bytes;
 
 /// An open-addressing table with linear probing and backward-shift deletion (Knuth, "The Art of Computer Programming", vol. 3,
@@ -33,8 +33,8 @@ impl Buckets {
     pub fn prefetch(&self, key: u64) {
         if self.count > 0 {
             let home = self.home(key);
-            fetch(&self.keys[home]);
-            fetch(&self.entries[home]);
+            prefetch(&self.keys[home]);
+            prefetch(&self.entries[home]);
         }
     }
 

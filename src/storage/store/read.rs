@@ -2,9 +2,9 @@
 
 use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
-use crate::fetch::{fetch, fetch_bytes};
 use crate::limits::{INPUTS_PER_BATCH_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{Lsn, ScanAsk};
+use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::PartitionId;
 use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::location::Location;
@@ -64,9 +64,9 @@ impl Store {
         }
         for (location, is_read) in &locations {
             match is_read {
-                true => self.in_memory(*location).into_iter().for_each(fetch_bytes),
+                true => self.in_memory(*location).into_iter().for_each(prefetch_bytes),
                 // A write will touch the cached entry to evict it.
-                false => self.cache.peek(*location).and_then(<[u8]>::first).into_iter().for_each(fetch),
+                false => self.cache.peek(*location).and_then(<[u8]>::first).into_iter().for_each(prefetch),
             }
         }
         hints

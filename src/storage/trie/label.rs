@@ -11,7 +11,7 @@ use super::handle::{Handle, Kind};
 use super::leaf;
 use super::node;
 use super::slab::{Slabs, put_u32, u32_at};
-use crate::fetch::fetch_bytes;
+use crate::prefetch::prefetch_bytes;
 
 /// Length byte that marks an out-of-line label.
 pub(super) const LONG: u8 = 255;
@@ -92,7 +92,7 @@ impl Slabs {
     pub(super) fn prefetch_label(&self, node: Handle) {
         let slot = self.get(node);
         if slot[node::LABEL] == LONG {
-            fetch_bytes(self.get(Handle::from_bits(u32_at(slot, node::LABEL + 3))));
+            prefetch_bytes(self.get(Handle::from_bits(u32_at(slot, node::LABEL + 3))));
         }
     }
 

@@ -33,7 +33,7 @@ mod slab;
 #[cfg(test)]
 mod tests;
 
-use crate::fetch::{fetch, fetch_bytes};
+use crate::prefetch::{prefetch, prefetch_bytes};
 use handle::{Handle, Kind};
 use slab::Slabs;
 
@@ -146,7 +146,7 @@ impl Trie {
     /// Prefetches the root handle and the chunk table pointer into the CPU cache.
     #[inline]
     pub fn prefetch(&self) {
-        fetch(&self.root);
+        prefetch(&self.root);
         self.slabs.prefetch();
     }
 
@@ -262,9 +262,9 @@ impl Descent<'_> {
         match self.rest.first() {
             // This kind spans many cache lines. Assume an empty label, the usual case, and fetch only the header and child.
             Some(byte) if self.handle.kind() == Kind::NODE256 => {
-                [0, node::child_offset_256(*byte)].into_iter().for_each(|at| fetch(&node[at]))
+                [0, node::child_offset_256(*byte)].into_iter().for_each(|at| prefetch(&node[at]))
             }
-            _ => fetch_bytes(node),
+            _ => prefetch_bytes(node),
         }
     }
 

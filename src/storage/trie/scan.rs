@@ -3,7 +3,7 @@
 use super::handle::Handle;
 use super::slab::Slabs;
 use super::{Slot, Trie, node};
-use crate::fetch::fetch_bytes;
+use crate::prefetch::prefetch_bytes;
 use std::cmp::Ordering;
 
 /// An ordered scan of the keys under a prefix. The `Iterator` copies each key; `next_key` and `next_into` avoid that allocation.
@@ -136,7 +136,7 @@ fn prefetch_children(slabs: &Slabs, node: Handle, from: u8) -> u16 {
     let mut next = Some(from);
     for _ in 0..PREFETCH_CHILDREN {
         let Some((byte, child)) = next.and_then(|from| node::child_from(kind, bytes, from)) else { break };
-        fetch_bytes(slabs.get(child));
+        prefetch_bytes(slabs.get(child));
         next = byte.checked_add(1);
     }
     next.map_or(256, u16::from)

@@ -4,7 +4,7 @@
 //! deallocated as soon as its last slot is freed.
 
 use super::handle::{CHUNKS_MAX, Handle, KINDS, Kind};
-use crate::fetch::fetch;
+use crate::prefetch::prefetch;
 
 /// Null chunk index; terminates a list.
 const NONE: u32 = u32::MAX;
@@ -68,13 +68,13 @@ impl Slabs {
     /// Prefetches the chunk table pointer.
     #[inline]
     pub(super) fn prefetch(&self) {
-        fetch(&self.chunks);
+        prefetch(&self.chunks);
     }
 
     /// Prefetches the handle's chunk table entry. Same precondition as `get`.
     #[inline]
     pub(super) fn prefetch_chunk_entry(&self, handle: Handle) {
-        fetch(&self.chunks[handle.chunk()]);
+        prefetch(&self.chunks[handle.chunk()]);
     }
 
     /// Mutable version of `get`.

@@ -6,22 +6,22 @@ use std::slice;
 /// Prefetches the start of a value without blocking, so that consecutive cache misses overlap. Ordinary loads would overlap only as
 /// far as the CPU can execute ahead.
 #[inline(always)]
-pub fn fetch<T>(value: &T) {
+pub fn prefetch<T>(value: &T) {
     prefetch_index(slice::from_ref(value), 0);
 }
 
 /// Prefetches the first few cache lines and the last byte of a slice. The hardware prefetcher handles the rest.
 #[inline]
-pub fn fetch_bytes(bytes: &[u8]) {
+pub fn prefetch_bytes(bytes: &[u8]) {
     let Some(last) = bytes.last() else { return };
-    fetch(&bytes[0]);
+    prefetch(&bytes[0]);
     for line in 1..LINES_MAX {
         match bytes.get(line * LINE_BYTES) {
-            Some(byte) => fetch(byte),
+            Some(byte) => prefetch(byte),
             None => break,
         }
     }
-    fetch(last);
+    prefetch(last);
 }
 
 /// Cache line size.
