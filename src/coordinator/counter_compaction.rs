@@ -72,17 +72,17 @@ impl CounterCompaction {
     /// The dots superseded by any unacknowledged folds among `compacted`.
     pub fn superseded_by(&self, key: &[u8], compacted: &[Dot]) -> DotSet {
         mutant!(FoldsAlone, return DotSet::new());
-        let mut below = DotSet::new();
+        let mut superseded = DotSet::new();
         if let Some(compactions) = self.keys.get(key) {
             compacted
                 .iter()
                 .filter_map(|dot| compactions.unacked.get(dot))
-                .for_each(|superseded_dots| below.union_with(superseded_dots));
+                .for_each(|superseded_dots| superseded.union_with(superseded_dots));
         }
-        below
+        superseded
     }
 
-    /// Registers a fold that supersedes `context`.
+    /// Registers a fold that supersedes `superseded_dots`.
     pub fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: DotSet) {
         // A copy, because the key may be a slice of a large receive buffer.
         let compactions = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
@@ -125,18 +125,18 @@ mod tests {
         Dot { actor: Actor(1), counter }
     }
 
-    fn seen(counters: &[u64]) -> DotSet {
+    fn dot_set(counters: &[u64]) -> DotSet {
         counters.iter().map(|counter| dot(*counter)).collect()
     }
 
     #[test]
     fn compaction_waits_until_the_previous_one_is_applied_locally() {
         let mut tracker = CounterCompaction::default();
-        assert!(tracker.may_compact(&KEY, |_| false), "there is none");
-        tracker.begin(&KEY, dot(2), seen(&[1]));
+        assert!(tracker.may_compact(&KEY, |_| false), "no compaction is pending");
+        tracker.begin(&KEY, dot(2), dot_set(&[1]));
         assert!(!tracker.may_compact(&KEY, |_| false));
         tracker.acknowledge(&KEY, &[dot(2)]);
-        assert!(!tracker.may_compact(&KEY, |_| false), "others have it, this replica may not");
+        assert!(!tracker.may_compact(&KEY, |_| false), "acknowledged, but not applied locally");
         assert!(tracker.may_compact(b"other", |_| false));
         assert!(tracker.may_compact(&KEY, |seen| seen == dot(2)));
     }
@@ -144,10 +144,10 @@ mod tests {
     #[test]
     fn compaction_inherits_superseded_dots_until_acknowledged() {
         let mut tracker = CounterCompaction::default();
-        tracker.begin(&KEY, dot(2), seen(&[1]));
-        assert_eq!(tracker.superseded_by(&KEY, &[dot(2)]), seen(&[1]));
-        tracker.begin(&KEY, dot(3), seen(&[1, 2]));
-        assert_eq!(tracker.superseded_by(&KEY, &[dot(3)]), seen(&[1, 2]));
+        tracker.begin(&KEY, dot(2), dot_set(&[1]));
+        assert_eq!(tracker.superseded_by(&KEY, &[dot(2)]), dot_set(&[1]));
+        tracker.begin(&KEY, dot(3), dot_set(&[1, 2]));
+        assert_eq!(tracker.superseded_by(&KEY, &[dot(3)]), dot_set(&[1, 2]));
         assert_eq!(tracker.superseded_by(&KEY, &[dot(9)]), DotSet::new());
         tracker.acknowledge(&KEY, &[dot(3)]);
         assert_eq!(tracker.superseded_by(&KEY, &[dot(2), dot(3)]), DotSet::new());
@@ -160,8 +160,8 @@ mod tests {
         for n in 0..COUNTER_COMPACTIONS_MAX as u64 {
             tracker.begin(&Bytes::from(n.to_be_bytes().to_vec()), dot(n + 1), DotSet::new());
         }
-        assert!(!tracker.may_compact(&KEY, |_| true), "none of them is known to be seen");
-        assert!(tracker.may_compact(&0u64.to_be_bytes(), |_| true), "that of this key is");
+        assert!(!tracker.may_compact(&KEY, |_| true), "no entry is known to be applied");
+        assert!(tracker.may_compact(&0u64.to_be_bytes(), |_| true), "this key's entry is applied and can be evicted");
         assert_eq!(tracker.count, COUNTER_COMPACTIONS_MAX - 1);
         assert!(tracker.may_compact(&KEY, |_| false));
         tracker.begin(&KEY, dot(9), DotSet::new());

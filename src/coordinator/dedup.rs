@@ -179,9 +179,9 @@ impl DedupTable {
 
     /// Approximate memory use (bytes), assuming 50% spare capacity in the queues.
     pub fn bytes(&self) -> usize {
-        let each = size_of::<(u64, RecordedWrite)>() + size_of::<(u64, u64, u64)>();
+        let per_write = size_of::<(u64, RecordedWrite)>() + size_of::<(u64, u64, u64)>();
         let per_forward = size_of::<((u64, u64), Attempt)>() + size_of::<(u64, u64, u64)>();
-        (self.order.len() * each + self.forward_order.len() * per_forward) * 3 / 2
+        (self.order.len() * per_write + self.forward_order.len() * per_forward) * 3 / 2
     }
 
     /// Number of writes in the table.
@@ -225,7 +225,7 @@ mod tests {
     fn delete_status_depends_on_deadline_and_write_concern() {
         let mut table = DedupTable::default();
         table.insert(1_000, 7, 1, RecordedWrite { until_ms: 6_000, count: 0, ..write(1) });
-        let first_attempt = |table: &DedupTable, index, concern| table.get(7, 1).map(|write| write.first_attempt(index, concern));
+        let first_attempt = |table: &DedupTable, now_ms, concern| table.get(7, 1).map(|write| write.first_attempt(now_ms, concern));
         assert_eq!(first_attempt(&table, 5_999, write_concern(2, false)), Some(FirstAttempt::UnderWay));
         assert_eq!(first_attempt(&table, 6_000, write_concern(2, false)), Some(FirstAttempt::Unknown));
         let coordinator = Attempt { member: MemberId(1), start: Generation(1) };
@@ -238,18 +238,18 @@ mod tests {
             stood_in: Vec::new(),
         };
         table.acknowledge(7, 2, Acknowledged { demand: write_concern(2, false), receipt: receipt.clone() });
-        assert_eq!(first_attempt(&table, 5_999, write_concern(2, false)), Some(FirstAttempt::UnderWay), "another number");
+        assert_eq!(first_attempt(&table, 5_999, write_concern(2, false)), Some(FirstAttempt::UnderWay), "a different write");
         table.acknowledge(7, 1, Acknowledged { demand: write_concern(2, false), receipt });
-        for (index, asked, is_answered) in [
+        for (now_ms, concern, is_acknowledged) in [
             (5_999, write_concern(2, false), true),
             (9_000, write_concern(2, false), true),
             (9_000, write_concern(1, false), true),
             (9_000, write_concern(3, false), false),
             (9_000, write_concern(2, true), false),
         ] {
-            let first_attempt = first_attempt(&table, index, asked);
-            assert_eq!(matches!(first_attempt, Some(FirstAttempt::Acknowledged(_))), is_answered, "{asked:?} at {index}");
-            assert!(is_answered || first_attempt == Some(FirstAttempt::Unknown));
+            let first_attempt = first_attempt(&table, now_ms, concern);
+            assert_eq!(matches!(first_attempt, Some(FirstAttempt::Acknowledged(_))), is_acknowledged, "{concern:?} at {now_ms}");
+            assert!(is_acknowledged || first_attempt == Some(FirstAttempt::Unknown));
         }
     }
 

@@ -106,11 +106,11 @@ pub struct Draft {
     /// Timestamp to preserve for each leaf. If missing or `None`, the write's timestamp is used.
     times: Vec<Option<Timestamp>>,
     context: DotSet,
-    covered: Dots,
-    naming: Option<Scope>,
+    superseded: Dots,
+    scope: Option<Scope>,
     receipt: DotSet,
     /// Live dots of the client's context that the patch does not supersede.
-    left: DotSet,
+    remaining: DotSet,
     /// Overrides the expiry of the request (milliseconds since 1970; 0: never).
     expiry_ms: Option<u64>,
 }
@@ -189,15 +189,15 @@ impl Intent {
     /// replicas report any others. A whole-value write carries the filled context; a patch carries only the dots it replaces
     /// (mutant `filled_patch`).
     pub fn draft(&self, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
-        let drafted = match self {
+        let draft = match self {
             Intent::Whole(leaves) => draft_whole(leaves, view, signed),
             Intent::Changes(changes) => draft_patch(changes, view, signed)?,
             Intent::Increment { path, amount, ends: has_ttl } => draft_increment((path, *amount), *has_ttl, view, signed),
             // The value does not grow, so the size checks are skipped.
             Intent::Expire { never } => return draft_expiry(*never, view, signed),
         };
-        drafted.check(view, !matches!(self, Intent::Whole(_)))?;
-        Ok(drafted)
+        draft.check(view, !matches!(self, Intent::Whole(_)))?;
+        Ok(draft)
     }
 }
 
@@ -219,11 +219,11 @@ fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) 
     Draft {
         leaves: leaves.into(),
         times: Vec::new(),
-        covered: view.entry.dots().filter(|dot| context.contains(*dot)).collect(),
-        naming: signed.is_none().then(Scope::whole),
+        superseded: view.entry.dots().filter(|dot| context.contains(*dot)).collect(),
+        scope: signed.is_none().then(Scope::whole),
         receipt: context.clone(),
         context,
-        left: DotSet::new(),
+        remaining: DotSet::new(),
         expiry_ms: None,
     }
 }
@@ -232,20 +232,20 @@ fn draft_patch(changes: &[DocumentEdit], view: View<'_>, signed: Option<&SignedC
     let mut freshness = check_seen(view, signed);
     mutant!(BlindPatch, freshness = Ok(()));
     freshness?;
-    let drafted = prepare_edit(view.entry, changes);
+    let edit = prepare_edit(view.entry, changes);
     let allowed = |dot: &Dot| signed.is_none_or(|signed| signed.context.contains(*dot) || signed.live.contains(*dot));
-    let superseded: Dots = drafted.covers.into_iter().filter(allowed).collect();
+    let superseded: Dots = edit.covers.into_iter().filter(allowed).collect();
     let mut context: DotSet = superseded.iter().copied().collect();
     mutant!(FilledPatch, context.union_with(view.clock));
-    let scope = Scope { set: drafted.paths.into(), removed: drafted.removed, objects: drafted.objects };
+    let scope = Scope { set: edit.paths.into(), removed: edit.removed, objects: edit.objects };
     let mut receipt = context.clone();
     if let Some(signed) = signed {
         receipt.union_with(&signed.context);
         receipt.union_with(&signed.live);
     }
     let remaining = signed.map(|signed| surviving_dots(view.entry, signed, &context)).unwrap_or_default();
-    let (leaves, naming) = (drafted.leaves.into(), signed.is_none().then_some(scope));
-    Ok(Draft { leaves, times: Vec::new(), context, covered: superseded, naming, receipt, left: remaining, expiry_ms: None })
+    let (leaves, scope) = (edit.leaves.into(), signed.is_none().then_some(scope));
+    Ok(Draft { leaves, times: Vec::new(), context, superseded, scope, receipt, remaining, expiry_ms: None })
 }
 
 /// This replica must have seen every dot that the client saw live.
@@ -261,24 +261,24 @@ pub(super) fn check_seen(view: View<'_>, signed: Option<&SignedContext>) -> Resu
 /// because no other peer or earlier generation can have reissued them under new dots (mutants `folds_others`, `folds_older`). No
 /// other amount is superseded, and replicas report no siblings.
 fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, signed: Option<&SignedContext>) -> Draft {
-    let here = || versions_at(view.entry, path);
+    let at_path = || versions_at(view.entry, path);
     let (mut sum, mut superseded) = (amount, Dots::new());
-    let (expired, running): (Vec<Version>, Vec<Version>) =
-        counter_ttls(here()).cloned().partition(|ttl| ttl.expiry_ms <= view.wall_ms);
+    let (expired, active): (Vec<Version>, Vec<Version>) =
+        counter_ttls(at_path()).cloned().partition(|ttl| ttl.expiry_ms <= view.wall_ms);
     if has_ttl {
-        superseded.extend(running.iter().map(|ttl| ttl.dot));
+        superseded.extend(active.iter().map(|ttl| ttl.dot));
     }
     // Amounts with different expiry times must not be compacted together.
-    let remaining: Vec<Version> = if has_ttl { expired } else { counter_ttls(here()).cloned().collect() };
+    let kept_ttls: Vec<Version> = if has_ttl { expired } else { counter_ttls(at_path()).cloned().collect() };
     let has_same_ttl =
-        |version: &Version| increment_expiry(&remaining, path, version.time) == increment_expiry(&remaining, path, view.time);
+        |version: &Version| increment_expiry(&kept_ttls, path, version.time) == increment_expiry(&kept_ttls, path, view.time);
     let is_own = |dot: Dot| {
         let Some(bound) = view.folds else { return false };
         mutant!(FoldsOlder, return dot.actor == bound.actor);
         mutant!(FoldsOthers, return dot.actor != bound.actor || dot.counter > bound.counter);
         dot.actor == bound.actor && dot.counter > bound.counter
     };
-    for version in here().filter(|version| version.kind == Kind::Amount && is_own(version.dot) && has_same_ttl(version)) {
+    for version in at_path().filter(|version| version.kind == Kind::Amount && is_own(version.dot) && has_same_ttl(version)) {
         // An amount that would overflow the sum stays separate.
         let amount = version.value[..].try_into().map(i64::from_le_bytes).ok();
         if let Some(total) = amount.and_then(|amount| sum.checked_add(amount)) {
@@ -302,10 +302,10 @@ fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, 
         leaves: std::iter::once(amount).chain(ttl).collect(),
         times: Vec::new(),
         context,
-        covered: superseded,
-        naming: None,
+        superseded,
+        scope: None,
         receipt,
-        left: remaining,
+        remaining,
         expiry_ms: None,
     }
 }
@@ -343,7 +343,7 @@ fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedContext>) -> 
         receipt.union_with(&signed.live);
     }
     let remaining = signed.map(|signed| surviving_dots(view.entry, signed, &context)).unwrap_or_default();
-    Ok(Draft { leaves, times, context, covered: superseded, naming: None, receipt, left: remaining, expiry_ms: None })
+    Ok(Draft { leaves, times, context, superseded, scope: None, receipt, remaining, expiry_ms: None })
 }
 
 fn versions_at<'a>(entry: &'a Entry, path: &'a Path) -> impl Iterator<Item = &'a Version> {
@@ -385,8 +385,8 @@ impl Draft {
     /// Also supersedes the dots that an earlier attempt superseded.
     pub fn supersede(&mut self, superseded: &DotSet) {
         self.extend_context(superseded);
-        let more: Dots = superseded.dots().filter(|dot| !self.covered.contains(dot)).collect();
-        self.covered.extend(more);
+        let more: Dots = superseded.dots().filter(|dot| !self.superseded.contains(dot)).collect();
+        self.superseded.extend(more);
     }
 
     /// Lets the new leaves live as long as the last of the versions they supersede. An edited array thus keeps its TTL, and the
@@ -402,24 +402,24 @@ impl Draft {
         if let Some(signed) = signed {
             self.receipt.union_with(&signed.context);
             self.receipt.union_with(&signed.live);
-            self.left = surviving_dots(entry, signed, &self.context);
+            self.remaining = surviving_dots(entry, signed, &self.context);
         }
         self
     }
 
     /// The scope in which replicas report siblings, for a write without a context.
     pub fn scope(self) -> Option<Scope> {
-        self.naming
+        self.scope
     }
 
     /// The local versions that the write supersedes.
     pub fn superseded(&self) -> &[Dot] {
-        &self.covered
+        &self.superseded
     }
 
     /// Enforces the size and sibling limits. They apply only to client writes, never to repair.
     fn check(&self, view: View<'_>, is_patch: bool) -> Result<(), DraftError> {
-        if view.entry.versions().len() == self.covered.len() && !is_patch {
+        if view.entry.versions().len() == self.superseded.len() && !is_patch {
             return Ok(());
         }
         let kept = || view.entry.versions().iter().filter(|version| !self.context.contains(version.dot));
@@ -433,12 +433,12 @@ impl Draft {
             return Err(DraftError::SiblingsTooLarge(bytes));
         }
         // Counter amounts and counter TTLs do not count as siblings.
-        let counts = |version: &&Version| !matches!(version.kind, Kind::Amount | Kind::Term);
-        let mut siblings = kept().filter(counts).map(|version| &version.path).peekable();
+        let is_sibling = |version: &&Version| !matches!(version.kind, Kind::Amount | Kind::Term);
+        let mut siblings = kept().filter(is_sibling).map(|version| &version.path).peekable();
         for leaf in &self.leaves {
             while siblings.next_if(|path| **path < leaf.path).is_some() {}
-            let here = std::iter::from_fn(|| siblings.next_if(|path| **path == leaf.path)).count();
-            if here >= SIBLINGS_MAX {
+            let count = std::iter::from_fn(|| siblings.next_if(|path| **path == leaf.path)).count();
+            if count >= SIBLINGS_MAX {
                 return Err(DraftError::TooManySiblings(leaf.path.to_string()));
             }
         }
@@ -463,13 +463,13 @@ impl Draft {
             }
         );
         let entry = pack(&Entry::new(versions.collect::<Versions>(), context));
-        let shown = Some(Box::new(ReceiptContext { context: self.receipt, left: self.left }));
+        let shown = Some(Box::new(ReceiptContext { context: self.receipt, left: self.remaining }));
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };
-        let naming = match self.naming {
+        let naming = match self.scope {
             None => DotReport::Nothing,
             Some(scope) if scope.is_whole() && !dots.is_empty() => DotReport::Rest,
             Some(scope) => DotReport::Of(Arc::new(DotFilter { scope, dots: dots.clone(), before })),
         };
-        Plan { key, entry, naming, dots, covered: self.covered, shown }
+        Plan { key, entry, naming, dots, covered: self.superseded, shown }
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct Fallbacks {
 struct Fallback {
     member: MemberId,
     /// Hint targets, sorted.
-    owed: Vec<MemberId>,
+    targets: Vec<MemberId>,
     acked: bool,
     /// True if the current hint targets have been sent.
     is_sent: bool,
@@ -44,11 +44,11 @@ impl Fallbacks {
             return;
         }
         self.chosen.retain(|chosen| {
-            let is_needed = chosen.owed.iter().any(|owner| preference_list.down.contains(owner));
+            let is_needed = chosen.targets.iter().any(|owner| preference_list.down.contains(owner));
             chosen.acked || (is_needed && preference_list.stand_ins.contains(&chosen.member))
         });
         for owner in preference_list.down.iter().copied().filter(|owner| !has_acked(*owner)) {
-            if !self.chosen.iter().any(|chosen| chosen.owed.contains(&owner)) {
+            if !self.chosen.iter().any(|chosen| chosen.targets.contains(&owner)) {
                 self.choose_for(owner, preference_list);
             }
         }
@@ -57,12 +57,12 @@ impl Fallbacks {
     /// Picks the next unused member of the preference list. If there is none, adds `owner` to an existing fallback node's targets.
     fn choose_for(&mut self, owner: MemberId, preference_list: &PreferenceList) {
         let is_free =
-            |member: &&MemberId| !self.rejected.contains(member) && !self.chosen.iter().any(|index| index.member == **member);
+            |member: &&MemberId| !self.rejected.contains(member) && !self.chosen.iter().any(|chosen| chosen.member == **member);
         if let Some(member) = preference_list.stand_ins.iter().find(is_free) {
-            self.chosen.push(Fallback { member: *member, owed: vec![owner], acked: false, is_sent: false });
+            self.chosen.push(Fallback { member: *member, targets: vec![owner], acked: false, is_sent: false });
         } else if let Some(chosen) = self.chosen.iter_mut().find(|chosen| preference_list.stand_ins.contains(&chosen.member)) {
-            chosen.owed.push(owner);
-            chosen.owed.sort_unstable();
+            chosen.targets.push(owner);
+            chosen.targets.sort_unstable();
             chosen.is_sent = false;
         }
     }
@@ -78,10 +78,10 @@ impl Fallbacks {
                 return None;
             }
             let sent = sent.entry(chosen.member).or_default();
-            if !sent.contains(&chosen.owed) {
-                sent.push(chosen.owed.clone());
+            if !sent.contains(&chosen.targets) {
+                sent.push(chosen.targets.clone());
             }
-            Some((chosen.member, chosen.owed.as_slice()))
+            Some((chosen.member, chosen.targets.as_slice()))
         })
     }
 
@@ -95,11 +95,11 @@ impl Fallbacks {
     pub fn on_rejected(&mut self, from: MemberId) -> bool {
         let before = self.chosen.len();
         self.chosen.retain(|chosen| chosen.member != from || chosen.acked);
-        let has_refused = self.chosen.len() < before;
-        if has_refused {
+        let was_pending = self.chosen.len() < before;
+        if was_pending {
             self.rejected.push(from);
         }
-        has_refused
+        was_pending
     }
 
     /// Number of fallback acks that count in addition to the owners' acks. A hint that may target only owners that have
@@ -116,9 +116,9 @@ impl Fallbacks {
     pub fn acked_fallbacks(&self, has_acked: impl Fn(MemberId) -> bool) -> Vec<StoodIn> {
         let acked = self.chosen.iter().filter(|chosen| chosen.acked);
         let confirmed = |chosen: &Fallback| {
-            let mut hint_targets = chosen.owed.clone();
+            let mut hint_targets = chosen.targets.clone();
             hint_targets.retain(|owner| self.sent_targets(chosen).iter().all(|targets| targets.contains(owner)));
-            if hint_targets.iter().all(|owner| has_acked(*owner)) { chosen.owed.clone() } else { hint_targets }
+            if hint_targets.iter().all(|owner| has_acked(*owner)) { chosen.targets.clone() } else { hint_targets }
         };
         acked.map(|chosen| StoodIn { member: chosen.member, owed: confirmed(chosen) }).collect()
     }
@@ -148,31 +148,31 @@ mod tests {
         PreferenceList { down: members(down), stand_ins: members(fallbacks) }
     }
 
-    fn is_sent(fallbacks: &mut Fallbacks, only_new: bool) -> Vec<(u128, Vec<u128>)> {
-        let plain = |hint_targets: &[MemberId]| hint_targets.iter().map(|owner| owner.0).collect();
-        fallbacks.due(only_new).map(|(member, hint_targets)| (member.0, plain(hint_targets))).collect()
+    fn take_due(fallbacks: &mut Fallbacks, only_new: bool) -> Vec<(u128, Vec<u128>)> {
+        let ids = |hint_targets: &[MemberId]| hint_targets.iter().map(|owner| owner.0).collect();
+        fallbacks.due(only_new).map(|(member, hint_targets)| (member.0, ids(hint_targets))).collect()
     }
 
     #[test]
     fn live_owners_get_no_fallback() {
         let mut fallbacks = Fallbacks::default();
         fallbacks.assign(&preference_list(&[], &[]), |_| false);
-        assert_eq!(is_sent(&mut fallbacks, false), []);
+        assert_eq!(take_due(&mut fallbacks, false), []);
     }
 
     #[test]
     fn fallbacks_are_assigned_in_order_and_shared_when_exhausted() {
         let mut fallbacks = Fallbacks::default();
         fallbacks.assign(&preference_list(&[1, 2, 3], &[7, 5]), |owner| owner == MemberId(2));
-        assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1]), (5, vec![3])]);
+        assert_eq!(take_due(&mut fallbacks, true), [(7, vec![1]), (5, vec![3])]);
         fallbacks.assign(&preference_list(&[1, 2, 3, 4], &[7, 5]), |owner| owner == MemberId(2));
-        assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1, 4])], "no fallback remains, and a member counts once");
-        assert_eq!(is_sent(&mut fallbacks, true), []);
-        assert_eq!(is_sent(&mut fallbacks, false).len(), 2, "resent until acknowledged");
+        assert_eq!(take_due(&mut fallbacks, true), [(7, vec![1, 4])], "no fallback remains, and a member counts once");
+        assert_eq!(take_due(&mut fallbacks, true), []);
+        assert_eq!(take_due(&mut fallbacks, false).len(), 2, "resent until acknowledged");
         assert!(fallbacks.count(MemberId(7)) && !fallbacks.count(MemberId(7)) && !fallbacks.count(MemberId(9)));
-        assert_eq!((fallbacks.additional_acks(|_| false), is_sent(&mut fallbacks, false).len()), (1, 1));
+        assert_eq!((fallbacks.additional_acks(|_| false), take_due(&mut fallbacks, false).len()), (1, 1));
         let fallbacks_used = [StoodIn { member: MemberId(7), owed: members(&[1]) }];
-        assert_eq!(fallbacks.acked_fallbacks(|_| false), fallbacks_used, "it may have missed the remaining writes");
+        assert_eq!(fallbacks.acked_fallbacks(|_| false), fallbacks_used, "the ack may predate the second target");
     }
 
     #[test]
@@ -181,11 +181,11 @@ mod tests {
         fallbacks.assign(&preference_list(&[1], &[5, 6, 7]), |_| false);
         assert!(fallbacks.on_rejected(MemberId(5)) && !fallbacks.on_rejected(MemberId(9)));
         fallbacks.assign(&preference_list(&[1], &[5, 6, 7]), |_| false);
-        assert_eq!(is_sent(&mut fallbacks, true), [(6, vec![1])]);
+        assert_eq!(take_due(&mut fallbacks, true), [(6, vec![1])]);
         fallbacks.assign(&preference_list(&[1], &[5, 7]), |_| false);
-        assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1])]);
+        assert_eq!(take_due(&mut fallbacks, true), [(7, vec![1])]);
         fallbacks.assign(&preference_list(&[], &[]), |_| false);
-        assert_eq!(is_sent(&mut fallbacks, false), []);
+        assert_eq!(take_due(&mut fallbacks, false), []);
     }
 
     #[test]
@@ -195,7 +195,7 @@ mod tests {
         fallbacks.count(MemberId(5));
         fallbacks.assign(&preference_list(&[1], &[6]), |_| false);
         assert_eq!(
-            (fallbacks.additional_acks(|_| false), is_sent(&mut fallbacks, true).len()),
+            (fallbacks.additional_acks(|_| false), take_due(&mut fallbacks, true).len()),
             (1, 1),
             "resent with the new hint target"
         );
@@ -212,9 +212,9 @@ mod tests {
         };
         let hint_targets = |fallbacks: &Fallbacks| targets_except(fallbacks, &[]);
         fallbacks.assign(&preference_list(&[1], &[5]), |_| false);
-        assert_eq!(is_sent(&mut fallbacks, true), [(5, vec![1])]);
+        assert_eq!(take_due(&mut fallbacks, true), [(5, vec![1])]);
         fallbacks.assign(&preference_list(&[1, 2], &[5]), |_| false);
-        assert_eq!(is_sent(&mut fallbacks, true), [(5, vec![1, 2])]);
+        assert_eq!(take_due(&mut fallbacks, true), [(5, vec![1, 2])]);
         fallbacks.count(MemberId(5));
         assert_eq!((additional_acks(&fallbacks, &[]), additional_acks(&fallbacks, &[2])), (1, 1));
         assert_eq!(additional_acks(&fallbacks, &[1]), 0, "the acknowledged hint may target only member 1");
@@ -223,21 +223,21 @@ mod tests {
         let mut fallbacks = Fallbacks::default();
         for (down, live) in [(1, &[5][..]), (1, &[]), (2, &[5])] {
             fallbacks.assign(&preference_list(&[down], live), |_| false);
-            is_sent(&mut fallbacks, true);
+            take_due(&mut fallbacks, true);
         }
         fallbacks.count(MemberId(5));
         assert_eq!((additional_acks(&fallbacks, &[1]), additional_acks(&fallbacks, &[3])), (0, 1));
         // A new round sends both targets in one message.
         fallbacks.clear();
         fallbacks.assign(&preference_list(&[1, 2], &[5]), |_| false);
-        assert_eq!(is_sent(&mut fallbacks, true), [(5, vec![1, 2])]);
+        assert_eq!(take_due(&mut fallbacks, true), [(5, vec![1, 2])]);
         fallbacks.count(MemberId(5));
         assert_eq!((additional_acks(&fallbacks, &[1]), hint_targets(&fallbacks)), (1, vec![1, 2]));
         // After messages with targets {1, 2} and {1, 3}, the node holds a hint for 2 or 3, whether or not 1 acknowledges.
         let mut fallbacks = Fallbacks::default();
         for (down, live) in [(&[1, 2][..], &[5][..]), (&[], &[]), (&[1, 3], &[5])] {
             fallbacks.assign(&preference_list(down, live), |_| false);
-            is_sent(&mut fallbacks, true);
+            take_due(&mut fallbacks, true);
         }
         fallbacks.count(MemberId(5));
         assert_eq!((additional_acks(&fallbacks, &[1]), targets_except(&fallbacks, &[1])), (1, vec![1, 3]));
@@ -248,7 +248,7 @@ mod tests {
     fn fallback_counts_once_while_a_hint_target_has_not_acked() {
         let mut fallbacks = Fallbacks::default();
         fallbacks.assign(&preference_list(&[1, 2], &[5]), |_| false);
-        is_sent(&mut fallbacks, true);
+        take_due(&mut fallbacks, true);
         assert_eq!(fallbacks.additional_acks(|_| false), 0, "it has not acknowledged");
         fallbacks.count(MemberId(5));
         for (acked, counted) in [(&[][..], 1), (&[1], 1), (&[2, 3], 1), (&[1, 2], 0), (&[1, 2, 3], 0)] {

@@ -51,8 +51,8 @@ impl Effects {
         self.send_to_all(smallvec![to], message);
     }
 
-    /// Replicates an entry. A small entry that satisfies `Apply::is_usual` joins a recent batch for the same recipients, but never
-    /// overtakes another message about its key.
+    /// Replicates an entry. A small entry that satisfies `Apply::is_batchable` joins a recent batch for the same recipients, but
+    /// never overtakes another message about its key.
     pub fn send_entry(&mut self, to: Recipients, apply: Apply) {
         let can_batch = |apply: &Apply| apply.is_batchable() && apply.entry.len() <= BATCHED_ENTRY_BYTES_MAX;
         let lookback = if can_batch(&apply) { LOOKBACK_MAX } else { 0 };

@@ -280,8 +280,8 @@ impl Read {
 
     /// Owners with an outstanding request, and when it was sent (monotonic milliseconds).
     pub fn waits_for(&self) -> impl Iterator<Item = (MemberId, u64)> {
-        let open = self.replicas.iter().filter(|replica| replica.is_owner && replica.is_outstanding());
-        open.filter_map(|replica| replica.request.map(|(since, _)| (replica.member, since)))
+        let outstanding = self.replicas.iter().filter(|replica| replica.is_owner && replica.is_outstanding());
+        outstanding.filter_map(|replica| replica.request.map(|(since, _)| (replica.member, since)))
     }
 
     /// Latency of a response arriving now from `member` (milliseconds), or `None` unless it is that member's first.
@@ -316,7 +316,7 @@ impl Read {
         match &mut replica.response {
             // A late dots-only response must not replace a full one.
             Some(old) if old.mode == FetchMode::Full && response.mode == FetchMode::Dots => return Outcome::Pending,
-            place => *place = Some(response),
+            slot => *slot = Some(response),
         }
         if self.hash != 0 && self.differ() {
             self.query_contexts(id, now_ms, effects);
@@ -327,10 +327,10 @@ impl Read {
     /// Handles a digest match.
     pub fn on_digest_match(&mut self, now_ms: u64, (from, agreed): (MemberId, Agreed), effects: &mut Effects) -> Outcome<Merged> {
         // Only owners get digest reads. Ignore the match if more has been requested since.
-        let may_agree =
+        let awaits_digest =
             |replica: &&mut Replica| matches!(replica.request, Some((_, FetchMode::Dots))) && replica.response.is_none();
         let replica = self.replicas.iter_mut().find(|replica| replica.member == from);
-        if let Some(replica) = replica.filter(may_agree).filter(|_| self.hash != 0) {
+        if let Some(replica) = replica.filter(awaits_digest).filter(|_| self.hash != 0) {
             replica.response = Some(Response { entry: None, mode: FetchMode::Dots, complete: agreed.complete });
         }
         self.advance(agreed.operation, now_ms, effects)
@@ -359,8 +359,8 @@ impl Read {
     /// Called at the deadline. Returns the responses so far, merged, if they suffice.
     pub fn partial_result(&self) -> Option<Merged> {
         let merged = self.merge();
-        let counts = self.verdict(&merged) != Verdict::Unreachable;
-        (counts && self.missing_values(&merged).is_empty() && self.session_is_seen(&merged)).then(|| self.finish(merged))
+        let is_conclusive = self.verdict(&merged) != Verdict::Unreachable;
+        (is_conclusive && self.missing_values(&merged).is_empty() && self.session_is_seen(&merged)).then(|| self.finish(merged))
     }
 
     /// Why the read has no result yet.
@@ -380,8 +380,8 @@ impl Read {
             self.replicas.iter().any(Replica::is_outstanding) || self.next_owner().or_else(|| self.next_fallback()).is_some();
         let (complete, others) = self.counts();
         // A missing value is worth waiting for only if the quorum is met and a holder is reachable.
-        let is_coming = |dot: &Dot| self.holders(*dot).any(|holder| holder.responsiveness != Responsiveness::Down);
-        let waits_for_value = complete + others >= self.needed && self.missing_values(&self.merge()).iter().any(is_coming);
+        let is_fetchable = |dot: &Dot| self.holders(*dot).any(|holder| holder.responsiveness != Responsiveness::Down);
+        let waits_for_value = complete + others >= self.needed && self.missing_values(&self.merge()).iter().any(is_fetchable);
         !has_candidates && !waits_for_value
     }
 
@@ -416,18 +416,18 @@ impl Read {
     /// Queries replicas until usable responses plus outstanding requests can meet the quorum.
     fn query_quorum(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         let (complete, others) = self.counts();
-        let mut open_owners = self.waits_for().count();
-        let mut open = self.replicas.iter().filter(|replica| replica.is_outstanding()).count();
+        let mut outstanding_owners = self.waits_for().count();
+        let mut outstanding = self.replicas.iter().filter(|replica| replica.is_outstanding()).count();
         loop {
-            let next = if complete + open_owners < self.needed { self.next_owner() } else { None };
+            let next = if complete + outstanding_owners < self.needed { self.next_owner() } else { None };
             let next = match next {
-                None if complete + others + open < self.needed => self.next_fallback(),
+                None if complete + others + outstanding < self.needed => self.next_fallback(),
                 next => next,
             };
             match next {
                 Some(index) => {
-                    open_owners += usize::from(self.replicas[index].is_owner);
-                    open += 1;
+                    outstanding_owners += usize::from(self.replicas[index].is_owner);
+                    outstanding += 1;
                     self.query(index, id, now_ms, effects);
                 }
                 None => return,
@@ -506,8 +506,8 @@ impl Read {
         if full().any(|response| same_dots(self.entry_of(response), merged)) {
             return Vec::new();
         }
-        let valued: DotSet = full().flat_map(|response| self.entry_of(response).dots()).collect();
-        merged.dots().filter(|dot| !valued.contains(*dot)).collect()
+        let with_values: DotSet = full().flat_map(|response| self.entry_of(response).dots()).collect();
+        merged.dots().filter(|dot| !with_values.contains(*dot)).collect()
     }
 
     fn holders(&self, dot: Dot) -> impl Iterator<Item = &Replica> {
@@ -518,11 +518,11 @@ impl Read {
     fn fetch_value(&self, id: OperationId, dot: Dot, effects: &mut Effects) {
         // Prefer the most responsive holder.
         if let Some(holder) = self.holders(dot).min_by_key(|holder| holder.responsiveness) {
-            let asked_already = effects.sends.iter().any(|(to, message)| {
+            let is_requested = effects.sends.iter().any(|(to, message)| {
                 to.contains(&holder.member)
                     && matches!(message, Message::Fetch(fetch) if fetch.operation == id && fetch.mode == FetchMode::Full)
             });
-            if !asked_already {
+            if !is_requested {
                 effects.send(holder.member, fetch(id, &self.key, FetchMode::Full, 0));
             }
         }

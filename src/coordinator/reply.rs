@@ -89,16 +89,16 @@ mod tests {
     #[test]
     fn fast_path_response_matches_the_general_path() {
         const NOW_MS: u64 = 10;
-        for (kind, expiry_ms, is_at_once) in
+        for (kind, expiry_ms, is_eligible) in
             [(Kind::Bytes, 0, true), (Kind::Bytes, 11, true), (Kind::Bytes, NOW_MS, false), (Kind::Scalar, 0, false)]
         {
             let (dot, value) = (Dot { actor: Actor(1), counter: 2 }, Bytes::from_static(b"1"));
             let version = Version { dot, path: Path::ROOT, kind, value: value.clone(), time: Timestamp(3), expiry_ms };
             let entry = Entry::new([version], DotSet::new());
-            let at_once = plain_found(&plain(&pack(&entry)).expect("it is plain"), value, 2, NOW_MS);
+            let fast = plain_found(&plain(&pack(&entry)).expect("the entry is a plain value"), value, 2, NOW_MS);
             let merged = Merged { entry, answered: 2, agreed: 2, stood_in: 0, behind: Vec::new() };
-            let in_the_end = found_or_missing(&merged, b"k", &Path::ROOT, NOW_MS, false, None);
-            assert_eq!(at_once, is_at_once.then_some(in_the_end));
+            let general = found_or_missing(&merged, b"k", &Path::ROOT, NOW_MS, false, None);
+            assert_eq!(fast, is_eligible.then_some(general));
         }
     }
 }

@@ -126,8 +126,8 @@ impl Scan {
             return Outcome::Pending;
         }
         self.compare(partition_of, wall_ms);
-        let unclear: Vec<Bytes> = self.visibility.iter().filter(|(_, live)| live.is_none()).map(|(key, _)| key.clone()).collect();
-        if unclear.is_empty() { Outcome::Done(self.page()) } else { Outcome::Done(ScanStep::Read(unclear)) }
+        let divergent: Vec<Bytes> = self.visibility.iter().filter(|(_, live)| live.is_none()).map(|(key, _)| key.clone()).collect();
+        if divergent.is_empty() { Outcome::Done(self.page()) } else { Outcome::Done(ScanStep::Read(divergent)) }
     }
 
     /// Reassigns the partitions in which a member has lost data. All members are queried again under a new id, because a page has a
@@ -172,11 +172,11 @@ impl Scan {
 
     fn compare(&mut self, partition_of: &dyn Fn(&[u8]) -> u16, wall_ms: u64) {
         // The listings are comparable only up to the earliest end of a truncated page.
-        let cut = self.pages.values().filter(|page| page.more).filter_map(|page| page.items.last()).map(|item| &item.key).min();
-        let within = |key: &Bytes| cut.is_none_or(|cut| key <= cut);
+        let cutoff = self.pages.values().filter(|page| page.more).filter_map(|page| page.items.last()).map(|item| &item.key).min();
+        let within = |key: &Bytes| cutoff.is_none_or(|cutoff| key <= cutoff);
         let mut listed: BTreeMap<&Bytes, Vec<(u64, u64)>> = BTreeMap::new();
-        let in_order = |item: &&ScanItem| within(&item.key) && item.key > self.after && item.key.starts_with(&self.prefix);
-        for item in self.pages.values().flat_map(|page| &page.items).filter(in_order) {
+        let in_range = |item: &&ScanItem| within(&item.key) && item.key > self.after && item.key.starts_with(&self.prefix);
+        for item in self.pages.values().flat_map(|page| &page.items).filter(in_range) {
             listed.entry(&item.key).or_default().push((item.hash, item.hidden_ms));
         }
         let mut listed = listed.into_iter();
@@ -194,7 +194,7 @@ impl Scan {
             visible += usize::from(is_visible);
             visibility.insert(key.clone(), agree.then_some(is_visible));
         }
-        let more = cut.is_some() || listed.next().is_some();
+        let more = cutoff.is_some() || listed.next().is_some();
         self.resume_after = more.then(|| visibility.keys().next_back().cloned().unwrap_or_default());
         self.visibility = visibility;
     }

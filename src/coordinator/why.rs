@@ -29,7 +29,7 @@ struct Response {
     /// `None` if the member holds the key but cannot read it.
     entry: Option<Entry>,
     complete: bool,
-    holding: ReplicaDiagnostics,
+    diagnostics: ReplicaDiagnostics,
 }
 
 /// The result of a `why` request.
@@ -98,8 +98,8 @@ impl WhyQuery {
         let entry = (!fetched.entry.is_empty()).then(|| unpack(&fetched.entry).ok()).flatten();
         let is_owner = self.members[..self.owners].contains(&from);
         if self.pending.contains(&from) {
-            let holding = fetched.holding.as_deref().cloned().unwrap_or_default();
-            self.responses.insert(from, Response { entry, complete: fetched.complete && is_owner, holding });
+            let diagnostics = fetched.holding.as_deref().cloned().unwrap_or_default();
+            self.responses.insert(from, Response { entry, complete: fetched.complete && is_owner, diagnostics });
         }
         self.stop_waiting_for(from)
     }
@@ -120,7 +120,7 @@ impl WhyQuery {
         let versions: Vec<Judged> =
             listed.map(|(presence, (status, concurrent))| self.describe(presence, &state, (status, concurrent), &author)).collect();
         WhyReport {
-            held: self.members.iter().map(|member| self.responses.get(member).map(held)).collect(),
+            held: self.members.iter().map(|member| self.responses.get(member).map(replica_state)).collect(),
             more: (shown.len() - versions.len()) as u32,
             versions,
             quorums: (1..=self.owners).map(|r| Would { r: r as u8, choices: self.choices(r, &presence) }).collect(),
@@ -144,14 +144,17 @@ impl WhyQuery {
         let mut presence: BTreeMap<(&Path, Dot), VersionPresence<'_>> = BTreeMap::new();
         for (bit, (_, _, entry)) in responders.iter().enumerate() {
             for version in entry.versions() {
-                let place = presence.entry((&version.path, version.dot));
-                place.or_insert(VersionPresence { version, live: 0, superseded: 0 }).live |= 1 << bit;
+                let slot = presence.entry((&version.path, version.dot));
+                slot.or_insert(VersionPresence { version, live: 0, superseded: 0 }).live |= 1 << bit;
             }
         }
         let mut presence: Vec<VersionPresence<'_>> = presence.into_values().collect();
         for (bit, (_, _, entry)) in responders.iter().enumerate() {
-            for one in presence.iter_mut().filter(|one| one.live & (1 << bit) == 0 && entry.context().contains(one.version.dot)) {
-                one.superseded |= 1 << bit;
+            for candidate in presence
+                .iter_mut()
+                .filter(|candidate| candidate.live & (1 << bit) == 0 && entry.context().contains(candidate.version.dot))
+            {
+                candidate.superseded |= 1 << bit;
             }
         }
         presence
@@ -248,13 +251,13 @@ fn dot_of(presence: &&VersionPresence<'_>) -> Dot {
     presence.version.dot
 }
 
-fn held(response: &Response) -> Held {
+fn replica_state(response: &Response) -> Held {
     Held {
         is_readable: response.entry.is_some(),
         complete: response.complete,
         versions: response.entry.as_ref().map_or(0, |entry| entry.versions().len() as u32),
-        context_intervals: response.holding.context_intervals,
-        owed: response.holding.owed.clone(),
+        context_intervals: response.diagnostics.context_intervals,
+        owed: response.diagnostics.owed.clone(),
     }
 }
 
@@ -270,22 +273,22 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
     leaves.extend(
         live.iter().filter(|version| !matches!(version.kind, Kind::EmptyMap | Kind::Term)).map(|version| (&version.path, ())),
     );
-    let place = |path: &Path| {
+    let group_of = |path: &Path| {
         let above = path.ancestors().filter(|above| leaves.contains_key(above)).min_by_key(|above| above.as_bytes().len());
         above.unwrap_or_else(|| path.clone())
     };
     let mut conflict_groups: BTreeMap<Path, Vec<&Version>> = BTreeMap::new();
     for version in &live {
-        conflict_groups.entry(place(&version.path)).or_default().push(version);
+        conflict_groups.entry(group_of(&version.path)).or_default().push(version);
     }
     let status = |presence: &&VersionPresence<'_>| {
         let version = presence.version;
-        let index = place(&version.path);
-        let concurrent: Vec<&Version> = conflict_groups.get(&index).map(Vec::as_slice).unwrap_or_default().to_vec();
+        let group = group_of(&version.path);
+        let concurrent: Vec<&Version> = conflict_groups.get(&group).map(Vec::as_slice).unwrap_or_default().to_vec();
         if presence.superseded != 0 {
-            let near = |other: &&&Version| other.path.contains(&version.path) || version.path.contains(&other.path);
-            let near = live.iter().filter(near).take(CONCURRENT_MAX);
-            return (Fate::Replaced, near.map(|other| other.dot).collect());
+            let overlapping = |other: &&&Version| other.path.contains(&version.path) || version.path.contains(&other.path);
+            let overlapping = live.iter().filter(overlapping).take(CONCURRENT_MAX);
+            return (Fate::Replaced, overlapping.map(|other| other.dot).collect());
         }
         if !is_live(presence) {
             return (Fate::Expired, Vec::new());
@@ -295,9 +298,9 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         if others.is_empty() {
             return (Fate::Shown, others);
         }
-        let newest = concurrent.iter().max_by_key(|version| (version.time, version.dot)).expect("the item is in the list");
+        let newest = concurrent.iter().max_by_key(|version| (version.time, version.dot)).expect("the group contains this version");
         // An object wins as a whole if it contains the newest leaf.
-        let wins = newest.dot == version.dot || (newest.path != index && version.path != index);
+        let wins = newest.dot == version.dot || (newest.path != group && version.path != group);
         (if wins { Fate::SiblingNewest } else { Fate::SiblingOlder }, others)
     };
     versions.iter().map(status).collect()
@@ -322,8 +325,8 @@ fn conflicts_with(a: &Version, b: &Version) -> bool {
     }
     match a.path == b.path {
         true => {
-            let adds_up = |kind: Kind| matches!(kind, Kind::Amount | Kind::Element | Kind::EmptyMap);
-            (a.kind, &a.value) != (b.kind, &b.value) && !(a.kind == b.kind && adds_up(a.kind))
+            let is_mergeable = |kind: Kind| matches!(kind, Kind::Amount | Kind::Element | Kind::EmptyMap);
+            (a.kind, &a.value) != (b.kind, &b.value) && !(a.kind == b.kind && is_mergeable(a.kind))
         }
         false => a.path.contains(&b.path) && a.kind != Kind::EmptyMap || b.path.contains(&a.path) && b.kind != Kind::EmptyMap,
     }

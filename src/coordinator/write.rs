@@ -84,9 +84,9 @@ struct SlowPath {
     joint: Option<[(Recipients, usize); 2]>,
     fallbacks: Fallbacks,
     reported: Dots,
-    refusals: Vec<String>,
+    rejections: Vec<String>,
     /// Owners that rejected the write and have not accepted it since.
-    refusing: Vec<MemberId>,
+    rejected_by: Vec<MemberId>,
 }
 
 /// The result of a write that reached W acks.
@@ -225,16 +225,16 @@ impl Write {
         if let Some(reason) = &applied.refused {
             let is_owner = self.tally.group().contains(&from);
             let slow_path = self.slow_path.get_or_insert_default();
-            if is_owner && !self.tally.has_answered(from) && !slow_path.refusing.contains(&from) {
-                slow_path.refusing.push(from);
+            if is_owner && !self.tally.has_answered(from) && !slow_path.rejected_by.contains(&from) {
+                slow_path.rejected_by.push(from);
             }
-            if (is_owner || slow_path.fallbacks.on_rejected(from)) && !slow_path.refusals.contains(reason) {
-                slow_path.refusals.push(reason.clone());
+            if (is_owner || slow_path.fallbacks.on_rejected(from)) && !slow_path.rejections.contains(reason) {
+                slow_path.rejections.push(reason.clone());
             }
             return Outcome::Pending;
         }
         if let Some(slow_path) = &mut self.slow_path {
-            slow_path.refusing.retain(|member| *member != from);
+            slow_path.rejected_by.retain(|member| *member != from);
         }
         if !self.count(from, applied.sync, applied.complete) {
             return Outcome::Pending;
@@ -269,9 +269,9 @@ impl Write {
 
     fn is_met(&self) -> bool {
         let WriteConcern { w, needs_owners, .. } = self.concern;
-        let (answers, needed) = self.weakest_quorum();
-        mutant!(StandInRemoval, return answers >= needed);
-        answers >= needed && (!needs_owners || self.complete >= w)
+        let (acks, needed) = self.weakest_quorum();
+        mutant!(StandInRemoval, return acks >= needed);
+        acks >= needed && (!needs_owners || self.complete >= w)
     }
 
     /// The acks that count and the acks required, in the layout that lacks more of them.
@@ -284,7 +284,7 @@ impl Write {
             owners.iter().filter(|owner| self.tally.has_answered(**owner)).count() + hinted
         };
         let joint = slow_path.joint.iter().flatten().map(|(owners, w)| (copies(owners), *w));
-        joint.max_by_key(|(answers, w)| w.saturating_sub(*answers)).unwrap_or_else(|| (copies(self.tally.group()), self.concern.w))
+        joint.max_by_key(|(acks, w)| w.saturating_sub(*acks)).unwrap_or_else(|| (copies(self.tally.group()), self.concern.w))
     }
 
     fn reported(&self) -> &[Dot] {
@@ -294,7 +294,7 @@ impl Write {
     /// True if too many owners have rejected the write for it to reach W.
     pub fn is_quorum_impossible(&self) -> bool {
         let Some(slow_path) = &self.slow_path else { return false };
-        let falls_short = |owners: &[MemberId], w| owners.iter().filter(|owner| !slow_path.refusing.contains(owner)).count() < w;
+        let falls_short = |owners: &[MemberId], w| owners.iter().filter(|owner| !slow_path.rejected_by.contains(owner)).count() < w;
         falls_short(self.tally.group(), self.concern.w)
             || slow_path.joint.iter().flatten().any(|(owners, w)| falls_short(owners, *w))
     }
@@ -302,8 +302,8 @@ impl Write {
     /// Returns the acks that count, the acks required, and the reasons for rejections.
     pub fn progress(&self) -> (usize, usize, &[String]) {
         let WriteConcern { w, needs_owners, .. } = self.concern;
-        let (answers, needed) = if needs_owners && self.complete < w { (self.complete, w) } else { self.weakest_quorum() };
-        (answers, needed, self.slow_path.as_ref().map_or(&[], |slow_path| &slow_path.refusals))
+        let (acks, needed) = if needs_owners && self.complete < w { (self.complete, w) } else { self.weakest_quorum() };
+        (acks, needed, self.slow_path.as_ref().map_or(&[], |slow_path| &slow_path.rejections))
     }
 
     fn start_second_round(&mut self) {
@@ -325,7 +325,7 @@ impl Write {
         self.tally.clear();
         self.complete = 0;
         if let Some(slow_path) = &mut self.slow_path {
-            slow_path.refusing.clear();
+            slow_path.rejected_by.clear();
             slow_path.fallbacks.clear();
         }
         self.acks.clear();

@@ -7,8 +7,9 @@
 //! alive again as soon as it responds.
 //!
 //! Updates merge in any order ([`View`]). A member's record is written only by that member and advances monotonically. Of two
-//! claims about a member the newer wins, and on a tie the worse state. Broadcasts (`News`) are piggybacked on probes and acks, and
-//! briefly sent in dedicated messages too. Each probe carries a digest of the view, so a peer that missed a broadcast can catch up.
+//! claims about a member the newer wins, and on a tie the worse state. Broadcasts (`MemberUpdate`) are piggybacked on probes and
+//! acks, and briefly sent in dedicated messages too. Each probe carries a digest of the view, so a peer that missed a broadcast can
+//! catch up.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

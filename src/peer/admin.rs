@@ -29,7 +29,7 @@ impl Peer {
     /// acknowledged, or a human-readable error.
     fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Output>) -> Result<Lsn, String> {
         let placement = Placement::from_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
-        if let Some(mine) = self.env.cluster.placement() {
+        if let Some(current) = self.env.cluster.placement() {
             if self.replica.store().membership() == std::slice::from_ref(&change) {
                 return Ok(self.replica.store().appended());
             }
@@ -37,11 +37,11 @@ impl Peer {
                 "{} (member {:?}) belongs to cluster {:?} already and cannot be formed into cluster {:?}",
                 self.env.cluster.config().name,
                 self.env.cluster.me(),
-                mine.cluster(),
+                current.cluster(),
                 placement.cluster()
             ));
         }
-        if !placement.members().iter().any(|founder| founder.member == self.env.cluster.me()) {
+        if !placement.members().iter().any(|known| known.member == self.env.cluster.me()) {
             return Err(format!(
                 "{} (member {:?}) is not a founding member of cluster {:?}",
                 self.env.cluster.config().name,

@@ -1,6 +1,6 @@
 //! Routes requests, messages and resumed per-key tasks to the components.
 
-use super::repair::clock_gaps::{on_actor_ask, on_fence_ask};
+use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::Task;
 use super::request::operation::ReplyTo;
@@ -41,7 +41,7 @@ impl Peer {
         match message {
             Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),
             Message::Fetch(fetch) => self.replica.on_fetch(cx, from, fetch),
-            Message::ScanAsk(request) => self.replica.on_scan_ask(cx, from, &request),
+            Message::ScanAsk(request) => self.replica.on_scan_request(cx, from, &request),
             Message::Forward(mut forward) => {
                 self.requests.on_forward(cx, from, forward.operation);
                 self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, LookupHint::default(), outbox);
@@ -67,9 +67,9 @@ impl Peer {
             Message::Confirmed(confirmed) => self.requests.on_digest_response(cx, &mut self.replica, from, &confirmed),
             Message::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
             Message::Forwarded(forwarded) => self.requests.on_forwarded(cx, from, *forwarded),
-            Message::FenceAsk(request) => on_fence_ask(cx, &mut self.replica, from, &request),
+            Message::FenceAsk(request) => on_fence_request(cx, &mut self.replica, from, &request),
             Message::FencePromise(promise) => self.repair.anti_entropy.on_fence_promise(cx, &mut self.replica, from, &promise),
-            Message::ActorAsk(request) => on_actor_ask(cx, &self.replica, from, request),
+            Message::ActorAsk(request) => on_actor_query(cx, &self.replica, from, request),
             Message::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
             // Only loopback messages could get here, and a peer never pulls from itself.
             Message::Comparing(_) => {}
@@ -166,7 +166,7 @@ impl Peer {
             self.resume_task(now, partition, task, outbox);
         }
         for (from, request) in self.replica.take_deferred_scans() {
-            self.replica.on_scan_ask(&mut self.env.cx(now, outbox), from, &request);
+            self.replica.on_scan_request(&mut self.env.cx(now, outbox), from, &request);
         }
         for (from, generation, message) in self.repair.anti_entropy.take_deferred() {
             self.handle_message(now, from, generation, Message::Comparing(Box::new(message)), outbox);

@@ -52,12 +52,12 @@ impl Peer {
         self.env.cluster.members()
     }
 
-    /// A member's gossiped address or, until that is known, its address at cluster bootstrap.
+    /// A member's gossiped address or, until that is known, its address in the ring configuration.
     pub fn address_of(&self, member: MemberId) -> Option<&str> {
         self.env.cluster.address_of(member)
     }
 
-    /// Addresses to dial for a member, likeliest first: its gossiped address, then its bootstrap address, to which it may have
+    /// Addresses to dial for a member, likeliest first: its gossiped address, then its configured address, to which it may have
     /// moved back since.
     pub fn addresses_of(&self, member: MemberId) -> Vec<&str> {
         self.env.cluster.addresses_of(member)
@@ -125,7 +125,7 @@ impl Peer {
     }
 
     fn gossip_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Output>) {
-        self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, link.actor, link.start, out));
+        self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, link.actor, link.generation, out));
         self.refresh_reachability(now, member, outbox);
     }
 

@@ -8,8 +8,8 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `request`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only routes: `dispatch`
-//! routes messages and resumed tasks, `members` link and gossip events, and `reconfigure` ring changes.
+//! `repair`, `request`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only routes:
+//! `dispatch` routes messages and resumed tasks, `members` link and gossip events, and `reconfigure` ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -143,9 +143,7 @@ impl Peer {
 
     fn handle_input(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
         match input {
-            Input::LinkUp { member, actor, start: generation } => {
-                self.on_link_up(now, member, Link { actor, start: generation }, outbox)
-            }
+            Input::LinkUp { member, actor, start: generation } => self.on_link_up(now, member, Link { actor, generation }, outbox),
             Input::LinkDown { member } => self.on_link_down(now, member, outbox),
             Input::Message { from, start: generation, message } => self.handle_message(now, from, generation, message, outbox),
             Input::Request { .. } => unreachable!("requests are handled in place"),

@@ -11,11 +11,11 @@ use crate::limits::{PAUSE_MS, STALE_MS};
 impl Peer {
     /// Records the time of a step and detects a pause from overdue timers. Returns true if the backlog must be dropped.
     pub(super) fn detect_pause(&mut self, now: Now, outbox: &mut Vec<Output>) -> bool {
-        let silent = now.monotonic_ms > self.env.now.monotonic_ms + PAUSE_MS;
+        let is_long_gap = now.monotonic_ms > self.env.now.monotonic_ms + PAUSE_MS;
         // A long interval between steps is not enough: an idle peer has missed no timer.
-        let late_ms = if silent { self.next_wake().map_or(0, |due| now.monotonic_ms.saturating_sub(due)) } else { 0 };
+        let late_ms = if is_long_gap { self.next_wake().map_or(0, |due| now.monotonic_ms.saturating_sub(due)) } else { 0 };
         self.env.now = now;
-        if silent {
+        if is_long_gap {
             self.env.latency.forget();
         }
         if late_ms > PAUSE_MS {

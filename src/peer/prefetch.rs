@@ -29,7 +29,7 @@ impl Peer {
     /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::handle`] when there are several inputs.
     pub fn prefetch<'a>(&'a self, inputs: impl Iterator<Item = &'a Input> + Clone) -> LookupHints {
         let Some(placement) = self.env.cluster.placement() else { return LookupHints::default() };
-        let answered = inputs.clone().flat_map(|input| match input {
+        let operation_ids = inputs.clone().flat_map(|input| match input {
             Input::Message { message: Message::Applied(Applied { operations, .. }), .. } => operations.as_slice(),
             Input::Message {
                 message: Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. }),
@@ -37,12 +37,12 @@ impl Peer {
             } => slice::from_ref(operation),
             _ => &[],
         });
-        self.requests.prefetch(answered);
+        self.requests.prefetch(operation_ids);
         // The keys, and whether their values are read.
         let keys = inputs.flat_map(|input| {
             let applies = if let Input::Message { message, .. } = input { message.applies() } else { &[] };
-            let one = applies.is_empty().then(|| self.key_of(input, placement));
-            applies.iter().map(|apply| Some((placement.partition(&apply.key), &apply.key[..], false))).chain(one)
+            let key = applies.is_empty().then(|| self.key_of(input, placement));
+            applies.iter().map(|apply| Some((placement.partition(&apply.key), &apply.key[..], false))).chain(key)
         });
         LookupHints { all: self.replica.store().prefetch(keys), consumed: 0 }
     }

@@ -16,8 +16,8 @@ impl Peer {
 
     /// Handles a control message as one step.
     pub fn on_control(&mut self, now: Now, from: MemberId, generation: Generation, message: Control, outbox: &mut Vec<Output>) {
-        // Vote recovery relies on hearing nothing more from a store that has been replaced.
-        let is_linked = self.env.cluster.links().get(&from).is_some_and(|link| link.start == generation);
+        // Vote recovery relies on receiving no further messages from a store that has been replaced.
+        let is_linked = self.env.cluster.links().get(&from).is_some_and(|link| link.generation == generation);
         if self.begin_ring_step(now, outbox).is_ok()
             && is_linked
             && message.config().is_none_or(|config| self.is_valid(config))

@@ -46,7 +46,7 @@ impl Peer {
         let store = self.replica.store();
         let (incomplete, memory, scrubbed) = (incomplete(&self.env.cluster, &self.replica), store.memory(), store.scrub_metrics());
         let owned = self.env.cluster.owned_count();
-        let (shared, in_sync) = self.repair.anti_entropy.rounds().in_sync();
+        let (shared, in_sync) = self.repair.anti_entropy.scheduler().in_sync();
         let member = MemberStatus {
             member: self.env.cluster.me(),
             name: self.env.cluster.config().name.clone(),
@@ -82,12 +82,12 @@ impl Peer {
             scrubbed_bytes: scrubbed.bytes,
             scrub_damage: scrubbed.damaged,
         };
-        let others = self.env.cluster.members().iter().filter(|founder| founder.member != self.env.cluster.me());
-        let link = |founder: &Founder| LinkStatus {
-            member: founder.member,
-            name: founder.name.clone(),
-            address: self.env.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string(),
-            up: self.env.cluster.links().contains_key(&founder.member),
+        let others = self.env.cluster.members().iter().filter(|known| known.member != self.env.cluster.me());
+        let link = |known: &Founder| LinkStatus {
+            member: known.member,
+            name: known.name.clone(),
+            address: self.env.cluster.address_of(known.member).unwrap_or(&known.address).to_string(),
+            up: self.env.cluster.links().contains_key(&known.member),
         };
         Status {
             member,
@@ -106,21 +106,21 @@ impl Peer {
     }
 
     fn exchange_status(&self, now: Now) -> Vec<ComparisonStatus> {
-        let status = |pairing: PartnerStatus| ComparisonStatus {
-            member: pairing.member,
-            partitions: pairing.partitions,
-            in_step: pairing.in_step,
-            all_within_ms: pairing.all_since_ms.map(|since_ms| now.monotonic_ms.saturating_sub(since_ms)),
-            pulls: pairing.pulls,
-            keys: pairing.figures.fetched,
-            sent_bytes: pairing.figures.sent_bytes,
-            received_bytes: pairing.figures.received_bytes,
+        let status = |partner: PartnerStatus| ComparisonStatus {
+            member: partner.member,
+            partitions: partner.partitions,
+            in_step: partner.in_step,
+            all_within_ms: partner.all_since_ms.map(|since_ms| now.monotonic_ms.saturating_sub(since_ms)),
+            pulls: partner.pulls,
+            keys: partner.figures.fetched,
+            sent_bytes: partner.figures.sent_bytes,
+            received_bytes: partner.figures.received_bytes,
         };
-        self.repair.anti_entropy.rounds().partner_statuses().into_iter().map(status).collect()
+        self.repair.anti_entropy.scheduler().partner_statuses().into_iter().map(status).collect()
     }
 
     pub(super) fn description(&self) -> Description {
-        let founder = Founder {
+        let me = Founder {
             member: self.env.cluster.me(),
             name: self.env.cluster.config().name.clone(),
             address: self.env.cluster.config().address.clone(),
@@ -132,9 +132,9 @@ impl Peer {
             .cluster
             .members()
             .iter()
-            .filter_map(|founder| Some((founder.member, self.env.cluster.newest_generation(founder.member)?)))
+            .filter_map(|known| Some((known.member, self.env.cluster.newest_generation(known.member)?)))
             .collect();
-        Description { founder, changes: self.replica.store().membership().to_vec(), starts }
+        Description { founder: me, changes: self.replica.store().membership().to_vec(), starts }
     }
 
     /// This peer's view of the membership, and its own capacity.
@@ -165,10 +165,10 @@ impl Peer {
         }
     }
 
-    /// A member's bootstrap entry with its current address.
-    fn with_current_address(&self, founder: &Founder) -> Founder {
-        let address = self.env.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string();
-        Founder { address, ..founder.clone() }
+    /// A member's entry in the ring configuration, with its current address.
+    fn with_current_address(&self, known: &Founder) -> Founder {
+        let address = self.env.cluster.address_of(known.member).unwrap_or(&known.address).to_string();
+        Founder { address, ..known.clone() }
     }
 
     pub(super) fn ring_table(&self) -> Option<RingTable> {
@@ -179,7 +179,7 @@ impl Peer {
             cluster: placement.cluster(),
             replicas: placement.replicas(),
             // Clients dial these addresses, so they must be current.
-            members: members.iter().map(|founder| self.with_current_address(founder)).collect(),
+            members: members.iter().map(|known| self.with_current_address(known)).collect(),
             owners: placement.partition_ids().map(owners_of).collect(),
         })
     }

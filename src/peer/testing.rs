@@ -122,7 +122,7 @@ impl TestCluster {
         let member = self.id(node);
         self.machines[node].peer = None;
         self.machines[node].held.clear();
-        self.network.retain(|network| network.0 != node && network.1.0 != member);
+        self.network.retain(|(to, (from, _), _)| *to != node && *from != member);
         for other in 0..self.machines.len() {
             if self.machines[other].peer.is_some() {
                 self.step(other, Input::LinkDown { member });
@@ -144,11 +144,11 @@ impl TestCluster {
             let machine = &mut self.machines[node];
             let Some(peer) = &mut machine.peer else { return };
             let from = (peer.identity().member, peer.identity().start);
-            let released = peer.durable_lsn();
+            let durable = peer.durable_lsn();
             let mut jobs = Vec::new();
             for output in std::mem::take(&mut machine.held) {
                 match output {
-                    Output::Send { to, message, after } if after <= released => {
+                    Output::Send { to, message, after } if after <= durable => {
                         for to in to {
                             let is_match = |other: &usize| self.machines[*other].peer.is_some() && self.id(*other) == to;
                             let Some(to) = (0..self.machines.len()).find(is_match) else { continue };
@@ -160,7 +160,7 @@ impl TestCluster {
                             }
                         }
                     }
-                    Output::Reply { to, reply, after } if after <= released => drop(self.replies.insert(to.request, reply)),
+                    Output::Reply { to, reply, after } if after <= durable => drop(self.replies.insert(to.request, reply)),
                     Output::Disk(job) => jobs.push(job),
                     Output::Members | Output::HangUp => {}
                     Output::StartAnew { reason } => self.restarts.as_mut().expect(&reason).push(node),
@@ -230,9 +230,9 @@ impl TestCluster {
         let up = (0..self.machines.len()).find(|node| self.machines[*node].peer.is_some()).expect("a peer is up");
         let peer = self.peer(up);
         let owners = peer.env.cluster.owners_of(peer.env.cluster.partition_of(key.as_bytes())).to_vec();
-        let index = |founder: &Founder| founder.name[1..].parse::<usize>().expect("a number");
-        let of = |id: &MemberId| index(peer.members().iter().find(|founder| founder.member == *id).expect("a member"));
-        let mut order: Vec<usize> = owners.iter().map(of).collect();
+        let index = |member: &Founder| member.name[1..].parse::<usize>().expect("a number");
+        let node_of = |id: &MemberId| index(peer.members().iter().find(|known| known.member == *id).expect("a member"));
+        let mut order: Vec<usize> = owners.iter().map(node_of).collect();
         order.extend((0..self.machines.len()).filter(|node| !order.contains(node)).collect::<Vec<_>>());
         order
     }
@@ -336,7 +336,7 @@ pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, node: usiz
     let inputs: Vec<Input> = ids
         .into_iter()
         .zip(requests)
-        .map(|(request, asked)| Input::Request { from: Origin { client: 1, request }, request: asked })
+        .map(|(id, request)| Input::Request { from: Origin { client: 1, request: id }, request })
         .collect();
     submit_inputs(cluster, node, inputs);
     ids
@@ -346,18 +346,18 @@ pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, node: usiz
 pub(super) fn submit_inputs(cluster: &mut TestCluster, node: usize, mut inputs: Vec<Input>) {
     let (now, machine) = (cluster.now, &mut cluster.machines[node]);
     let peer = machine.peer.as_mut().expect("the peer is up");
-    let mut found = peer.prefetch(inputs.iter());
+    let mut lookups = peer.prefetch(inputs.iter());
     for input in &mut inputs {
-        let found = found.next_for(input);
-        peer.handle(now, input, found, &mut machine.held);
+        let lookups = lookups.next_for(input);
+        peer.handle(now, input, lookups, &mut machine.held);
     }
     peer.flush(now, &mut machine.held);
     cluster.flush(node);
     cluster.run();
 }
 
-/// Advances time in 1 ms steps and fires the due timers of all peers except the paused ones in `paused`.
-pub(super) fn pass(cluster: &mut TestCluster, ms: u64, paused: &[usize]) {
+/// Advances time in 1 ms steps and fires the due timers of all peers except those in `paused`.
+pub(super) fn advance(cluster: &mut TestCluster, ms: u64, paused: &[usize]) {
     for _ in 0..ms {
         cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 1, wall_ms: cluster.now.wall_ms + 1 };
         for node in (0..cluster.machines.len()).filter(|node| !paused.contains(node)) {
@@ -369,7 +369,7 @@ pub(super) fn pass(cluster: &mut TestCluster, ms: u64, paused: &[usize]) {
     }
 }
 
-pub(super) fn put_for(key: &str, json: &str, ttl_ms: u64) -> Request {
+pub(super) fn put_with_ttl(key: &str, json: &str, ttl_ms: u64) -> Request {
     match put(key, json, &NONE) {
         Request::Put(put) => Request::Put(Put { ttl_ms, ..put }),
         other => other,

@@ -65,7 +65,7 @@ pub enum Role {
     Peer(Identity),
 }
 
-/// A peer's identity: the wire form of `peer::Introduction`.
+/// A peer's identity: the wire form of `peer::NodeIdentity`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// Its cluster; `None` until the cluster is formed.

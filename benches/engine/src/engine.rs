@@ -6,7 +6,7 @@ use henge::ring::{Change, ClusterId, Founder, PartitionId};
 use henge::server::disk::DiskThreads;
 use henge::server::file_disk::FileDisk;
 use henge::storage::{DiskDone, DiskEvent, DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
-use henge::vclock::{Kind, Path, Seen, Timestamp, Version};
+use henge::vclock::{Kind, Path, DotSet, Timestamp, Version};
 use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -98,13 +98,13 @@ impl Engine {
 
     /// Prefetches the next batch's data into the CPU cache.
     pub fn prefetch(&self, keys: &[Bytes], are_read: bool) {
-        self.store.look_ahead(keys.iter().map(|key| Some((partition_of(key), &key[..], are_read))));
+        self.store.prefetch(keys.iter().map(|key| Some((partition_of(key), &key[..], are_read))));
     }
 
     /// Overwrites a key.
     pub fn put(&mut self, key: &Bytes, value: &Bytes) {
         let partition = partition_of(key);
-        let dot = self.store.mint(partition, 1);
+        let dot = self.store.issue_dots(partition, 1);
         let time = Timestamp(dot.counter);
         let version = Version { dot, path: Path::default(), kind: Kind::Bytes, value: value.clone(), time, expiry_ms: 0 };
         // Act as a coordinator whose client has seen all current versions.
@@ -113,7 +113,7 @@ impl Engine {
             Err(error) => panic!("the dot of a plain value must be in the index: {error:?}"),
         };
         let packed = pack_with(&version, context);
-        self.store.take(partition, key, &packed, None).expect("a plain value needs no disk read");
+        self.store.apply(partition, key, &packed, None).expect("a plain value needs no disk read");
     }
 
     /// Reads a value, from the disk if need be.
@@ -146,7 +146,7 @@ impl Engine {
                 _ => panic!("unexpected disk completion"),
             });
             let until = keys.len().min(requested + depth - waiting);
-            self.store.look_ahead(tickets.chain(requested..until).map(|at| Some((partition_of(&keys[at]), &keys[at][..], false))));
+            self.store.prefetch(tickets.chain(requested..until).map(|at| Some((partition_of(&keys[at]), &keys[at][..], false))));
             waiting -= records.len();
             for done in records.drain(..) {
                 let event = self.store.on_disk(done);
@@ -173,7 +173,7 @@ impl Engine {
     /// Handles completions and submits new jobs. Blocks only where a peer would reject writes.
     pub fn poll(&mut self) {
         while let Ok(done) = self.done.try_recv() {
-            self.take(done);
+            self.on_disk(done);
         }
         self.submit_jobs();
         while self.store.pending_bytes() > PENDING_BYTES_MAX {
@@ -210,7 +210,7 @@ impl Engine {
     fn wait(&mut self) {
         if self.in_flight > 0 {
             let done = self.done.blocking_recv().expect("the threads run");
-            self.take(done);
+            self.on_disk(done);
         } else {
             // The next batch is not due yet.
             std::thread::sleep(Duration::from_millis(1));
@@ -218,7 +218,7 @@ impl Engine {
         self.submit_jobs();
     }
 
-    fn take(&mut self, done: DiskDone) {
+    fn on_disk(&mut self, done: DiskDone) {
         self.in_flight -= 1;
         let started = Instant::now();
         let event = self.store.on_disk(done);
@@ -242,7 +242,7 @@ impl Engine {
 }
 
 /// Packs a plain version for replication, with the context that it supersedes.
-fn pack_with(version: &Version, context: Seen) -> Bytes {
+fn pack_with(version: &Version, context: DotSet) -> Bytes {
     henge::vclock::pack(&henge::vclock::Entry::new(vec![version.clone()], context))
 }
 

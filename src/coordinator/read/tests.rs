@@ -38,18 +38,18 @@ fn scenario_of(r: usize, targets: ReadTargets, path: Path, must_see: DotSet) -> 
     scenario
 }
 
-/// Starts a read with `own` as the result of the local read.
-fn scenario_with(r: usize, own: &Entry, must_see: DotSet) -> (Scenario, Option<Merged>) {
+/// Starts a read with `local` as the result of the local read.
+fn scenario_with(r: usize, local: &Entry, must_see: DotSet) -> (Scenario, Option<Merged>) {
     let filter = ReadFilter { path: Path::ROOT, wall_ms: 1_000 };
     let read = Read::new((Bytes::from_static(b"k"), filter), targets(&[], &[]), (r, must_see), MemberId(1));
     let mut scenario = Scenario { read, effects: Effects::default(), now_ms: 10 };
-    let merged = scenario.begin(Some(LocalRead { entry: own.clone(), hash: HASH, complete: true }));
+    let merged = scenario.begin(Some(LocalRead { entry: local.clone(), hash: HASH, complete: true }));
     (scenario, merged)
 }
 
 impl Scenario {
-    fn begin(&mut self, own: Option<LocalRead>) -> Option<Merged> {
-        self.outcome(|scenario| scenario.read.begin(ID, scenario.now_ms, own, &mut scenario.effects))
+    fn begin(&mut self, local: Option<LocalRead>) -> Option<Merged> {
+        self.outcome(|scenario| scenario.read.begin(ID, scenario.now_ms, local, &mut scenario.effects))
     }
 
     /// Drains the dots-only requests as (recipient, digest).
@@ -61,7 +61,7 @@ impl Scenario {
         self.effects.sends.drain(..).map(hash).collect()
     }
 
-    fn agree(&mut self, from: u128) -> Option<Merged> {
+    fn digest_match(&mut self, from: u128) -> Option<Merged> {
         let agreed = Agreed { operation: ID, complete: true };
         self.outcome(|scenario| scenario.read.on_digest_match(scenario.now_ms, (MemberId(from), agreed), &mut scenario.effects))
     }
@@ -79,18 +79,18 @@ impl Scenario {
         self.queried().into_iter().map(|(member, _)| member).collect()
     }
 
-    fn answer(&mut self, from: u128, entry: &Entry, mode: FetchMode, complete: bool) -> Option<Merged> {
+    fn respond(&mut self, from: u128, entry: &Entry, mode: FetchMode, complete: bool) -> Option<Merged> {
         let entry = if mode == FetchMode::Full { pack(entry) } else { pack_without_values(entry) };
         let fetched = Fetched { operation: ID, entry, mode, complete, holding: None };
         self.outcome(|scenario| scenario.read.on_fetched(ID, scenario.now_ms, (MemberId(from), &fetched), &mut scenario.effects))
     }
 
     fn full(&mut self, from: u128, entry: &Entry) -> Option<Merged> {
-        self.answer(from, entry, FetchMode::Full, from <= 3)
+        self.respond(from, entry, FetchMode::Full, from <= 3)
     }
 
     fn dots(&mut self, from: u128, entry: &Entry) -> Option<Merged> {
-        self.answer(from, entry, FetchMode::Dots, from <= 3)
+        self.respond(from, entry, FetchMode::Dots, from <= 3)
     }
 
     fn update_targets(&mut self, targets: &ReadTargets) -> Option<Merged> {
@@ -121,7 +121,7 @@ fn version(n: u64, path: &str) -> Version {
     }
 }
 
-fn holds(versions: &[(u64, &str)]) -> Entry {
+fn entry_with(versions: &[(u64, &str)]) -> Entry {
     Entry::new(versions.iter().map(|(n, path)| version(*n, path)).collect::<Vec<_>>(), DotSet::new())
 }
 
@@ -133,48 +133,48 @@ fn empty_entry() -> Entry {
 fn one_owner_sends_values_and_the_others_dots() {
     let mut scenario = scenario(2, targets(&[], &[]));
     assert_eq!(scenario.queried(), [(1, FetchMode::Full), (2, FetchMode::Dots)]);
-    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
-    let merged = scenario.dots(2, &holds(&[(1, "")])).expect("two of two");
+    assert!(scenario.full(1, &entry_with(&[(1, "")])).is_none());
+    let merged = scenario.dots(2, &entry_with(&[(1, "")])).expect("the quorum is met");
     assert_eq!((merged.answered, merged.agreed, merged.stood_in, merged.behind.len()), (2, 2, 0, 0));
 }
 
 #[test]
 fn digest_match_completes_the_read() {
-    let (mut scenario, merged) = scenario_with(1, &holds(&[(1, "")]), DotSet::new());
+    let (mut scenario, merged) = scenario_with(1, &entry_with(&[(1, "")]), DotSet::new());
     assert!(merged.is_some() && scenario.hashes().is_empty(), "no other replica is needed");
-    let (mut scenario, merged) = scenario_with(2, &holds(&[(1, "")]), DotSet::new());
+    let (mut scenario, merged) = scenario_with(2, &entry_with(&[(1, "")]), DotSet::new());
     assert!(merged.is_none());
     assert_eq!(scenario.hashes(), [(2, HASH)]);
-    let merged = scenario.agree(2).expect("two of two");
+    let merged = scenario.digest_match(2).expect("the quorum is met");
     assert_eq!((merged.answered, merged.agreed, merged.stood_in, merged.behind.len()), (2, 2, 0, 0));
-    assert_eq!(merged.entry, holds(&[(1, "")]));
+    assert_eq!(merged.entry, entry_with(&[(1, "")]));
 }
 
 #[test]
 fn digest_mismatch_fetches_contexts_from_matching_replicas() {
     // Member 2 has deleted dot 5; member 3 still holds it.
-    let (mut scenario, _) = scenario_with(3, &holds(&[(1, "")]), DotSet::new());
+    let (mut scenario, _) = scenario_with(3, &entry_with(&[(1, "")]), DotSet::new());
     assert_eq!(scenario.hashes(), [(2, HASH), (3, HASH)]);
-    assert!(scenario.agree(2).is_none());
-    assert!(scenario.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
+    assert!(scenario.digest_match(2).is_none());
+    assert!(scenario.dots(3, &entry_with(&[(1, ""), (5, "")])).is_none());
     assert_eq!(scenario.hashes(), [(2, 0)]);
-    assert!(scenario.agree(2).is_none(), "its hint targets have grown since");
-    let knows = Entry::new(vec![version(1, "")], [dot(5)].into_iter().collect());
-    let merged = scenario.dots(2, &knows).expect("all three");
-    assert_eq!(merged.entry.versions(), holds(&[(1, "")]).versions());
+    assert!(scenario.digest_match(2).is_none(), "a digest match no longer suffices");
+    let with_delete = Entry::new(vec![version(1, "")], [dot(5)].into_iter().collect());
+    let merged = scenario.dots(2, &with_delete).expect("all three owners responded");
+    assert_eq!(merged.entry.versions(), entry_with(&[(1, "")]).versions());
     assert_eq!(merged.behind, [MemberId(3)]);
 
     // Reverse order: the mismatch arrives before the match.
-    let (mut scenario, _) = scenario_with(3, &holds(&[(1, "")]), DotSet::new());
+    let (mut scenario, _) = scenario_with(3, &entry_with(&[(1, "")]), DotSet::new());
     scenario.effects.sends.clear();
-    assert!(scenario.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
+    assert!(scenario.dots(3, &entry_with(&[(1, ""), (5, "")])).is_none());
     assert_eq!(scenario.hashes(), [(2, 0)]);
 }
 
 #[test]
 fn session_ahead_of_the_coordinator_disables_digest_reads() {
     let must_see: DotSet = [dot(2)].into_iter().collect();
-    let (mut scenario, _) = scenario_with(2, &holds(&[(1, "")]), must_see.clone());
+    let (mut scenario, _) = scenario_with(2, &entry_with(&[(1, "")]), must_see.clone());
     assert_eq!(scenario.hashes(), [(2, 0)]);
     let (mut scenario, _) = scenario_with(2, &Entry::new(vec![version(1, "")], must_see.clone()), must_see);
     assert_eq!(scenario.hashes(), [(2, HASH)]);
@@ -197,26 +197,26 @@ fn hedge_requests_values_if_none_have_arrived() {
     late.now_ms += 5;
     late.read.query_next_owner(ID, late.now_ms, &mut late.effects);
     assert_eq!(late.queried(), [(2, FetchMode::Full)], "the first one may never answer");
-    assert!(late.full(2, &holds(&[(1, "")])).is_some());
+    assert!(late.full(2, &entry_with(&[(1, "")])).is_some());
 }
 
 #[test]
 fn fallbacks_alone_can_return_a_plain_value() {
     let mut scenario = scenario(2, targets(&[1, 2, 3], &[]));
     assert_eq!(scenario.queried(), [(4, FetchMode::Full), (5, FetchMode::Full)]);
-    assert!(scenario.full(4, &holds(&[(1, "")])).is_none());
-    let merged = scenario.full(5, &empty_entry()).expect("two of two have answered");
+    assert!(scenario.full(4, &entry_with(&[(1, "")])).is_none());
+    let merged = scenario.full(5, &empty_entry()).expect("the quorum is met");
     assert_eq!((merged.answered, merged.agreed, merged.stood_in), (2, 1, 2));
     assert!(merged.behind.is_empty(), "a fallback node is not repaired");
 }
 
 #[test]
 fn sloppy_quorum_finds_values_but_never_reports_absence() {
-    for (owner, fallback) in [(holds(&[(1, "")]), empty_entry()), (empty_entry(), holds(&[(1, "a"), (2, "b")]))] {
+    for (owner, fallback) in [(entry_with(&[(1, "")]), empty_entry()), (empty_entry(), entry_with(&[(1, "a"), (2, "b")]))] {
         let mut scenario = scenario(2, targets(&[2, 3], &[]));
         assert_eq!(scenario.queried_members(), [1, 4]);
         assert!(scenario.full(1, &owner).is_none());
-        let merged = scenario.full(4, &fallback).expect("something was found");
+        let merged = scenario.full(4, &fallback).expect("a value is found");
         assert_eq!((merged.answered, merged.stood_in), (2, 1));
     }
     let mut empty = scenario(2, targets(&[2, 3], &[]));
@@ -233,16 +233,16 @@ fn sloppy_quorum_finds_values_but_never_reports_absence() {
 #[test]
 fn documents_siblings_and_paths_need_a_complete_owner() {
     let path = Path::parse("a").expect("a path");
-    for (held, path) in [
-        (holds(&[(1, "a")]), Path::ROOT),
-        (holds(&[(1, ""), (2, "")]), Path::ROOT),
-        (holds(&[(1, "")]), path.clone()),
-        (holds(&[(1, "a")]), path),
+    for (stored, path) in [
+        (entry_with(&[(1, "a")]), Path::ROOT),
+        (entry_with(&[(1, ""), (2, "")]), Path::ROOT),
+        (entry_with(&[(1, "")]), path.clone()),
+        (entry_with(&[(1, "a")]), path),
         (Entry::new(vec![Version { kind: Kind::EmptyMap, ..version(1, "") }], DotSet::new()), Path::ROOT),
         (Entry::new(vec![Version { expiry_ms: 1_000, ..version(1, "") }], DotSet::new()), Path::ROOT),
     ] {
         let mut scenario = scenario_of(2, targets(&[1, 2, 3], &[]), path, DotSet::new());
-        assert!(scenario.full(4, &held).is_none() && scenario.full(5, &held).is_none(), "{held:?}");
+        assert!(scenario.full(4, &stored).is_none() && scenario.full(5, &stored).is_none(), "{stored:?}");
         assert!(scenario.read.is_exhausted() && scenario.read.partial_result().is_none());
         assert_eq!(scenario.read.failure(), ReadFailure::Unsure { complete: 0, needed: 2 });
     }
@@ -252,26 +252,26 @@ fn documents_siblings_and_paths_need_a_complete_owner() {
 fn absent_leaf_needs_r_complete_owners() {
     let path = Path::parse("b").expect("a path");
     let mut scenario = scenario_of(2, targets(&[2, 3], &[]), path.clone(), DotSet::new());
-    assert!(scenario.full(1, &holds(&[(1, "a")])).is_none() && scenario.full(4, &empty_entry()).is_none());
+    assert!(scenario.full(1, &entry_with(&[(1, "a")])).is_none() && scenario.full(4, &empty_entry()).is_none());
     assert!(scenario.full(5, &empty_entry()).is_none() && scenario.read.is_exhausted());
     let mut enough = scenario_of(2, targets(&[3], &[]), path, DotSet::new());
-    assert!(enough.full(1, &holds(&[(1, "a")])).is_none());
-    assert!(enough.dots(2, &holds(&[(1, "a")])).is_some(), "two complete owners can confirm that the leaf is absent");
+    assert!(enough.full(1, &entry_with(&[(1, "a")])).is_none());
+    assert!(enough.dots(2, &entry_with(&[(1, "a")])).is_some(), "two complete owners can confirm that the leaf is absent");
 }
 
 #[test]
 fn incomplete_owner_counts_as_a_last_resort_and_is_repaired() {
     let mut scenario = scenario(2, targets(&[], &[]));
     assert_eq!(scenario.queried_members(), [1, 2]);
-    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
-    assert!(scenario.answer(2, &empty_entry(), FetchMode::Dots, false).is_none(), "the third owner may have newer data");
+    assert!(scenario.full(1, &entry_with(&[(1, "")])).is_none());
+    assert!(scenario.respond(2, &empty_entry(), FetchMode::Dots, false).is_none(), "the third owner may have newer data");
     assert_eq!(scenario.queried_members(), [3]);
     assert!(scenario.update_targets(&targets(&[3], &[])).is_some_and(|merged| {
         (merged.answered, merged.stood_in, merged.agreed) == (2, 1, 1) && merged.behind == [MemberId(2)]
     }));
     let mut absent = scenario_of(2, targets(&[], &[]), Path::ROOT, DotSet::new());
-    assert!(absent.full(1, &empty_entry()).is_none() && absent.answer(2, &empty_entry(), FetchMode::Dots, false).is_none());
-    assert!(absent.answer(3, &empty_entry(), FetchMode::Dots, false).is_none() && absent.read.is_exhausted());
+    assert!(absent.full(1, &empty_entry()).is_none() && absent.respond(2, &empty_entry(), FetchMode::Dots, false).is_none());
+    assert!(absent.respond(3, &empty_entry(), FetchMode::Dots, false).is_none() && absent.read.is_exhausted());
     let merged = scenario_of(2, targets(&[], &[]), Path::ROOT, DotSet::new()).full(3, &empty_entry());
     assert!(merged.is_none(), "an unsolicited response does not count");
 }
@@ -280,7 +280,7 @@ fn incomplete_owner_counts_as_a_last_resort_and_is_repaired() {
 fn late_owner_gets_no_fallback_until_it_is_down() {
     let mut scenario = scenario(2, targets(&[3], &[]));
     assert_eq!(scenario.queried_members(), [1, 2]);
-    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
+    assert!(scenario.full(1, &entry_with(&[(1, "")])).is_none());
     scenario.read.resend(ID, 260, &mut scenario.effects);
     assert_eq!(scenario.queried_members(), [2], "resent; a live owner gets no fallback");
     assert!(scenario.update_targets(&targets(&[2, 3], &[])).is_none());
@@ -291,17 +291,17 @@ fn late_owner_gets_no_fallback_until_it_is_down() {
 #[test]
 fn incomplete_owner_counts_for_a_found_value_at_the_deadline() {
     let mut scenario = scenario(2, targets(&[], &[]));
-    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
+    assert!(scenario.full(1, &entry_with(&[(1, "")])).is_none());
     assert!(scenario.read.partial_result().is_none(), "one answer is too few");
-    assert!(scenario.answer(2, &holds(&[(1, "")]), FetchMode::Dots, false).is_none());
+    assert!(scenario.respond(2, &entry_with(&[(1, "")]), FetchMode::Dots, false).is_none());
     assert!(scenario.read.partial_result().is_some_and(|merged| (merged.answered, merged.stood_in) == (2, 1)));
 }
 
 #[test]
 fn value_expiring_during_a_read_needs_the_quorum_for_absence() {
     let expiring = || {
-        let lives = Version { expiry_ms: 1_500, ..version(1, "") };
-        Entry::new(vec![lives], DotSet::new())
+        let version = Version { expiry_ms: 1_500, ..version(1, "") };
+        Entry::new(vec![version], DotSet::new())
     };
     for (wall_ms, is_found) in [(1_499, true), (1_500, false)] {
         let mut scenario = scenario(2, targets(&[2, 3], &[]));
@@ -320,11 +320,13 @@ fn value_expiring_during_a_read_needs_the_quorum_for_absence() {
 fn session_read_queries_fallbacks() {
     let mut scenario = scenario_of(1, targets(&[3], &[]), Path::ROOT, [dot(9)].into_iter().collect());
     assert_eq!(scenario.queried_members(), [1]);
-    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
+    assert!(scenario.full(1, &entry_with(&[(1, "")])).is_none());
     assert_eq!(scenario.queried_members(), [2]);
-    assert!(scenario.dots(2, &holds(&[(1, "")])).is_none());
+    assert!(scenario.dots(2, &entry_with(&[(1, "")])).is_none());
     assert_eq!(scenario.queried_members(), [4]);
-    let merged = scenario.full(4, &Entry::new(vec![version(9, "")], [dot(1)].into_iter().collect())).expect("it has seen it");
+    let merged = scenario
+        .full(4, &Entry::new(vec![version(9, "")], [dot(1)].into_iter().collect()))
+        .expect("the hint satisfies the session");
     assert_eq!(merged.entry.dots().collect::<Vec<_>>(), [dot(9)]);
     assert_eq!((merged.answered, merged.stood_in), (2, 0), "two complete owners would have confirmed absence");
 }
@@ -341,7 +343,7 @@ fn session_read_with_all_owners_up_queries_fallbacks_only_for_unseen_dots() {
     assert_eq!(scenario.queried_members(), [4]);
     assert!(scenario.full(4, &empty_entry()).is_none());
     assert_eq!(scenario.queried_members(), [5]);
-    let merged = scenario.full(5, &holds(&[(9, "")])).expect("it has been seen");
+    let merged = scenario.full(5, &entry_with(&[(9, "")])).expect("the hint satisfies the session");
     assert_eq!((merged.entry.dots().collect::<Vec<_>>(), merged.answered, merged.stood_in), (vec![dot(9)], 3, 0));
     assert_eq!(merged.behind, OWNERS.map(MemberId));
 
@@ -354,8 +356,8 @@ fn session_read_with_all_owners_up_queries_fallbacks_only_for_unseen_dots() {
 
     let mut seen = scenario_of(2, all(), Path::ROOT, must_see());
     assert!(seen.full(1, &empty_entry()).is_none());
-    let gone = Entry::new(Vec::new(), must_see());
-    assert!(seen.dots(2, &gone).is_some(), "seen and superseded");
+    let deleted = Entry::new(Vec::new(), must_see());
+    assert!(seen.dots(2, &deleted).is_some(), "seen and superseded");
     assert_eq!(seen.queried_members(), [1, 2]);
 }
 
@@ -375,8 +377,8 @@ fn not_found_needs_r_complete_owners() {
             for (member, mode) in scenario.queried() {
                 let is_complete = member <= 3 && incomplete >> (member - 1) & 1 == 0;
                 complete.extend(is_complete.then_some(member));
-                let held = if kind(member) == 2 { holds(&[(1, "a")]) } else { empty_entry() };
-                done = done.or(scenario.answer(member, &held, mode, is_complete));
+                let stored = if kind(member) == 2 { entry_with(&[(1, "a")]) } else { empty_entry() };
+                done = done.or(scenario.respond(member, &stored, mode, is_complete));
             }
         }
         let merged = done.or_else(|| scenario.read.partial_result());
@@ -396,5 +398,5 @@ fn not_found_needs_r_complete_owners() {
             }
         }
     }
-    assert!(outcomes.iter().all(|count| *count > 500), "all three happen: {outcomes:?}");
+    assert!(outcomes.iter().all(|count| *count > 500), "every outcome occurs: {outcomes:?}");
 }

@@ -13,8 +13,8 @@ fn version(n: u64, path: &str) -> Version {
     Version { dot: dot(n), path, kind: Kind::Scalar, value, time: Timestamp::from_wall_ms(n), expiry_ms: 0 }
 }
 
-fn holds(versions: &[Version], gone: &[u64]) -> Entry {
-    Entry::new(versions.to_vec(), gone.iter().map(|n| dot(*n)).collect::<DotSet>())
+fn entry_with(versions: &[Version], superseded: &[u64]) -> Entry {
+    Entry::new(versions.to_vec(), superseded.iter().map(|n| dot(*n)).collect::<DotSet>())
 }
 
 /// Members 1 to 3 own the key; 4 and 5 are fallback nodes. Members without an entry are down.
@@ -40,15 +40,16 @@ fn results(report: &WhyReport, r: usize) -> Vec<(Says, bool)> {
 }
 
 fn status(report: &WhyReport, n: u64) -> (Fate, Vec<Dot>) {
-    let judged = report.versions.iter().find(|judged| judged.dot == dot(n)).expect("it is listed");
-    (judged.fate, judged.beside.clone())
+    let version = report.versions.iter().find(|version| version.dot == dot(n)).expect("the version is reported");
+    (version.fate, version.beside.clone())
 }
 
 #[test]
 fn reports_stale_replicas_and_the_result_of_each_quorum() {
     let (old, new) = (version(1, ""), version(2, ""));
-    let current = || Some(holds(std::slice::from_ref(&new), &[1]));
-    let found = report("", [current(), current(), Some(holds(std::slice::from_ref(&old), &[])), Some(holds(&[], &[])), None]);
+    let current = || Some(entry_with(std::slice::from_ref(&new), &[1]));
+    let found =
+        report("", [current(), current(), Some(entry_with(std::slice::from_ref(&old), &[])), Some(entry_with(&[], &[])), None]);
     assert_eq!(status(&found, 1), (Fate::Replaced, vec![dot(2)]));
     assert_eq!(status(&found, 2), (Fate::Shown, vec![]));
     let replaced = &found.versions[0];
@@ -62,12 +63,12 @@ fn reports_stale_replicas_and_the_result_of_each_quorum() {
 
 #[test]
 fn distinguishes_siblings_from_independent_leaves() {
-    let both = holds(&[version(1, "a"), version(2, "a"), version(3, "b")], &[]);
+    let both = entry_with(&[version(1, "a"), version(2, "a"), version(3, "b")], &[]);
     let found = report("", [Some(both.clone()), Some(both), None, None, None]);
     assert_eq!(status(&found, 1), (Fate::SiblingOlder, vec![dot(2)]));
     assert_eq!(status(&found, 2), (Fate::SiblingNewest, vec![dot(1)]));
     assert_eq!(status(&found, 3), (Fate::Shown, vec![]));
-    let above = holds(&[version(1, "a"), version(2, "a.b"), version(3, "a.c")], &[]);
+    let above = entry_with(&[version(1, "a"), version(2, "a.b"), version(3, "a.c")], &[]);
     let found = report("", [Some(above.clone()), Some(above), None, None, None]);
     assert_eq!(status(&found, 1).0, Fate::SiblingOlder);
     assert_eq!(status(&found, 2), (Fate::SiblingNewest, vec![dot(1)]), "an object is shown as a whole");
@@ -76,7 +77,7 @@ fn distinguishes_siblings_from_independent_leaves() {
 
 #[test]
 fn filters_by_path_and_reports_expired_versions() {
-    let held = || Some(holds(&[version(1, "a"), Version { expiry_ms: 900, ..version(2, "b") }], &[]));
+    let held = || Some(entry_with(&[version(1, "a"), Version { expiry_ms: 900, ..version(2, "b") }], &[]));
     let found = report("b", [held(), held(), held(), None, None]);
     assert_eq!((found.versions.len(), status(&found, 2).0), (1, Fate::Expired));
     assert_eq!(results(&found, 2), [(Says::Missing, true); 3]);
@@ -84,7 +85,7 @@ fn filters_by_path_and_reports_expired_versions() {
 
 #[test]
 fn absent_key_is_missing_with_a_quorum_and_unreachable_without() {
-    let empty = || Some(holds(&[], &[]));
+    let empty = || Some(entry_with(&[], &[]));
     let found = report("", [empty(), empty(), empty(), empty(), empty()]);
     assert!(found.versions.is_empty());
     assert_eq!(results(&found, 3), [(Says::Missing, true)]);
@@ -95,8 +96,8 @@ fn absent_key_is_missing_with_a_quorum_and_unreachable_without() {
 
 #[test]
 fn reports_hints_with_their_targets() {
-    let hint = || Some(holds(&[version(1, "")], &[]));
-    let found = report("", [None, None, None, hint(), Some(holds(&[], &[]))]);
+    let hint = || Some(entry_with(&[version(1, "")], &[]));
+    let found = report("", [None, None, None, hint(), Some(entry_with(&[], &[]))]);
     assert_eq!(found.held[3].as_ref().map(|held| &held.owed[..]), Some(&[MemberId(1)][..]));
     assert_eq!((results(&found, 1), results(&found, 2)), (vec![(Says::Found, true)], vec![(Says::Found, true)]));
     assert_eq!(found.quorums[1].choices[0].members, [MemberId(4), MemberId(5)]);

@@ -100,8 +100,8 @@ pub(super) fn failure_response(failure: &Failure) -> Response {
     Response::error(format!("{code} {}{retry_hint}", failure.message))
 }
 
-/// Runs up to `RESP_KEYS_AT_ONCE` futures concurrently and passes each index and result to `on_result` in completion order. Stops
-/// if `on_result` returns false.
+/// Runs up to `RESP_CONCURRENT_KEYS` futures concurrently and passes each index and result to `on_result` in completion order.
+/// Stops if `on_result` returns false.
 pub(super) async fn for_each_concurrent<F: Future>(
     futures: impl Iterator<Item = F>,
     mut on_result: impl FnMut(usize, F::Output) -> bool,

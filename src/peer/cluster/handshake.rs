@@ -26,7 +26,7 @@ pub enum HandshakeVerdict {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::peer) struct KnownGeneration {
     pub actor: Actor,
-    pub start: Generation,
+    pub generation: Generation,
     /// `None` if the link came up without a call to `Peer::accept_handshake`.
     pub(super) nonce: Option<u64>,
 }
@@ -39,7 +39,7 @@ impl KnownGeneration {
         if actor != self.actor {
             return None;
         }
-        let newest = self.start;
+        let newest = self.generation;
         if generation < newest {
             Some(format!(
                 "member {member} has generation {}, but generation {} has already been seen: this is an old or second copy of \
@@ -75,33 +75,35 @@ impl Cluster {
             return HandshakeVerdict::Refused(reason);
         }
         let record = self.gossip.record(other.member);
-        let recorded = record.map(|record| KnownGeneration { actor: record.actor, start: record.start, nonce: Some(record.nonce) });
+        let recorded =
+            record.map(|record| KnownGeneration { actor: record.actor, generation: record.start, nonce: Some(record.nonce) });
         let known = [self.generations.get(&other.member).copied(), recorded].into_iter().flatten();
-        let ended = record.and_then(|record| record.retired_at(other.actor)).map(|last| {
+        let retired = record.and_then(|record| record.retired_at(other.actor)).map(|last| {
             format!(
                 "member {} uses actor {}, which was retired at generation {}: this is an old copy of its data directory; stop it \
                  and start the peer from its newest data directory",
                 other.member, other.actor, last.0
             )
         });
-        let copy_evidence = ended.or_else(|| known.filter_map(|known| known.copy_evidence(other)).next());
+        let copy_evidence = retired.or_else(|| known.filter_map(|known| known.copy_evidence(other)).next());
         match copy_evidence.or_else(|| Cluster::stale_copy_reason(store, other)) {
             None => HandshakeVerdict::Welcome,
             Some(reason) => {
-                let (them, me) = (format!("{} at {}", other.name, other.address), self.identity(store));
-                HandshakeVerdict::Copy(format!("{them} was rejected by {} at {}: {reason}", me.name, me.address))
+                let (remote, me) = (format!("{} at {}", other.name, other.address), self.identity(store));
+                HandshakeVerdict::Copy(format!("{remote} was rejected by {} at {}: {reason}", me.name, me.address))
             }
         }
     }
 
     /// See [`Peer::newest_generation`](crate::peer::Peer::newest_generation).
     pub fn newest_generation(&self, member: MemberId) -> Option<Generation> {
-        let generations = self.generations.get(&member).map(|generations| generations.start);
-        generations.max(self.gossip.record(member).map(|record| record.start))
+        let linked = self.generations.get(&member).map(|known| known.generation);
+        linked.max(self.gossip.record(member).map(|record| record.start))
     }
 
     /// See [`Peer::accept_handshake`](crate::peer::Peer::accept_handshake).
     pub fn accept_handshake(&mut self, other: &NodeIdentity) {
-        self.generations.insert(other.member, KnownGeneration { actor: other.actor, start: other.start, nonce: Some(other.nonce) });
+        self.generations
+            .insert(other.member, KnownGeneration { actor: other.actor, generation: other.start, nonce: Some(other.nonce) });
     }
 }

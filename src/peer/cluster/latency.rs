@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BinaryHeap};
 /// Per-member latency and the hedge timers of in-flight reads.
 #[derive(Debug)]
 pub(in crate::peer) struct LatencyTracker {
-    is_on: bool,
+    is_enabled: bool,
     members: BTreeMap<MemberId, Member>,
     budget: Budget,
     /// Hedge timers. Those of finished reads are removed lazily.
-    due: BinaryHeap<Reverse<(u64, OperationId)>>,
+    timers: BinaryHeap<Reverse<(u64, OperationId)>>,
     /// Number of hedges since startup.
     hedges: u64,
 }
@@ -41,20 +41,20 @@ const SLOW_FACTOR: u64 = 4;
 impl Member {
     /// True if a response or an ack is overdue.
     fn is_late(&self, now_ms: u64) -> bool {
-        let is_over = |since: Option<u64>, bound| since.is_some_and(|since| now_ms.saturating_sub(since) >= bound);
+        let is_overdue = |since: Option<u64>, bound| since.is_some_and(|since| now_ms.saturating_sub(since) >= bound);
         // Writes wait for the disk, so read latency is no guide to their timeout.
-        is_over(self.read_pending_since, self.latency.slow_ms()) || is_over(self.write_pending_since, SLOW_MS_MAX)
+        is_overdue(self.read_pending_since, self.latency.slow_ms()) || is_overdue(self.write_pending_since, SLOW_MS_MAX)
     }
 }
 
 impl LatencyTracker {
-    pub fn new(is_on: bool) -> LatencyTracker {
-        LatencyTracker { is_on, members: BTreeMap::new(), budget: Budget::default(), due: BinaryHeap::new(), hedges: 0 }
+    pub fn new(is_enabled: bool) -> LatencyTracker {
+        LatencyTracker { is_enabled, members: BTreeMap::new(), budget: Budget::default(), timers: BinaryHeap::new(), hedges: 0 }
     }
 
     /// The next hedge timer (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        self.due.peek().map(|Reverse((due, _))| *due)
+        self.timers.peek().map(|Reverse((due_ms, _))| *due_ms)
     }
 
     /// Discards all measurements after a process pause, during which the machine may even have moved.
@@ -116,19 +116,19 @@ impl LatencyTracker {
     /// milliseconds).
     pub fn plan_shared_hedge(&mut self, members: &[MemberId], now_ms: u64) -> u64 {
         let late_ms = now_ms + CHECK_MS;
-        if !self.is_on {
+        if !self.is_enabled {
             return late_ms;
         }
         self.budget.deposit();
-        let due = |member: &MemberId| self.hedge_at(now_ms, self.members.get(member).map(|known| &known.latency));
-        members.iter().map(due).min().unwrap_or(late_ms)
+        let due_ms = |member: &MemberId| self.hedge_at(now_ms, self.members.get(member).map(|known| &known.latency));
+        members.iter().map(due_ms).min().unwrap_or(late_ms)
     }
 
     /// Takes one hedge from the budget, if available.
     pub fn may_hedge(&mut self) -> bool {
-        let may = self.is_on && self.budget.take();
-        self.hedges += u64::from(may);
-        may
+        let is_allowed = self.is_enabled && self.budget.take();
+        self.hedges += u64::from(is_allowed);
+        is_allowed
     }
 
     /// Records a lower bound on the latency of a member that had not responded when the operation ended.
@@ -145,7 +145,7 @@ impl LatencyTracker {
         self.members.get(&member).is_some_and(|known| known.is_late(now_ms))
     }
 
-    /// Rate-limits probes of a slow member: true at most once per `SLOW_TRY_MS`.
+    /// Rate-limits probes of a slow member: true at most once per `SLOW_PROBE_INTERVAL_MS`.
     pub fn take_probe(&mut self, member: MemberId, now_ms: u64) -> bool {
         let Some(known) = self.members.get_mut(&member) else { return false };
         let is_due = now_ms >= known.probed_ms + SLOW_PROBE_INTERVAL_MS;
@@ -157,9 +157,9 @@ impl LatencyTracker {
 
     /// Classifies each owner as quick, slow or down, in preference order.
     pub fn classify_owners(&self, cluster: &Cluster, owners: &[MemberId], now_ms: u64) -> RankedOwners {
-        let known = |owner: &MemberId| if self.is_on { self.members.get(owner) } else { None };
+        let known = |owner: &MemberId| if self.is_enabled { self.members.get(owner) } else { None };
         let mut ranked = RankedOwners::with_capacity(owners.len());
-        let (mut quickest, mut slowest) = (u64::MAX, 0);
+        let (mut fastest, mut slowest) = (u64::MAX, 0);
         for owner in owners {
             let known = known(owner);
             let responsiveness = match known {
@@ -168,11 +168,11 @@ impl LatencyTracker {
                 _ => Responsiveness::Quick,
             };
             if let Some(ms) = known.and_then(|known| known.latency.p95_ms()) {
-                (quickest, slowest) = (quickest.min(ms), slowest.max(ms));
+                (fastest, slowest) = (fastest.min(ms), slowest.max(ms));
             }
             ranked.push((*owner, responsiveness));
         }
-        let slow_ms = quickest.saturating_mul(SLOW_FACTOR).max(SLOW_MS_MIN);
+        let slow_ms = fastest.saturating_mul(SLOW_FACTOR).max(SLOW_MS_MIN);
         // Usually every owner is within the threshold, and this pass is skipped.
         if slowest > slow_ms {
             for (owner, responsiveness) in ranked.iter_mut().filter(|(_, responsiveness)| *responsiveness == Responsiveness::Quick)
@@ -192,17 +192,17 @@ impl LatencyTracker {
 
     /// Credits the hedging budget for one read. Returns false if hedging is disabled.
     pub fn credit_read(&mut self) -> bool {
-        if self.is_on {
+        if self.is_enabled {
             self.budget.deposit();
         }
-        self.is_on
+        self.is_enabled
     }
 
     /// Counts a hedge if it bypasses the budget or the budget allows it. Otherwise returns false.
     pub fn take_hedge(&mut self, bypasses_budget: bool) -> bool {
-        let may = bypasses_budget || self.budget.take();
-        self.hedges += u64::from(may);
-        may
+        let is_allowed = bypasses_budget || self.budget.take();
+        self.hedges += u64::from(is_allowed);
+        is_allowed
     }
 
     /// When to hedge a replica read sent to `member` at `sent_ms` (monotonic milliseconds).
@@ -216,16 +216,16 @@ impl LatencyTracker {
     }
 
     pub fn set_timer(&mut self, due_ms: u64, id: OperationId) {
-        self.due.push(Reverse((due_ms, id)));
+        self.timers.push(Reverse((due_ms, id)));
     }
 
     /// Removes the earliest hedge timer and returns its read, if `condition` holds for its time and read.
     pub fn pop_timer_if(&mut self, condition: impl FnOnce(u64, OperationId) -> bool) -> Option<OperationId> {
-        let Reverse((due_ms, id)) = *self.due.peek()?;
+        let Reverse((due_ms, id)) = *self.timers.peek()?;
         if !condition(due_ms, id) {
             return None;
         }
-        self.due.pop();
+        self.timers.pop();
         Some(id)
     }
 }

@@ -20,7 +20,7 @@ pub(in crate::peer) struct Liveness {
     /// Members whose link is up and that are not marked dead. The rest of the peer uses this set for liveness.
     reachable: BTreeSet<MemberId>,
     /// This peer's address in an earlier generation, if it was different.
-    former: Option<String>,
+    former_address: Option<String>,
 }
 
 impl Liveness {
@@ -42,8 +42,8 @@ impl Liveness {
         };
         let swim = Swim::new(record, GossipConfig::default(), rng.next_u64());
         let local = store.members().find(|record| record.member == store.member());
-        let former = local.map(|record| record.address.clone()).filter(|address| *address != config.address);
-        Liveness { swim, reachable: BTreeSet::new(), former }
+        let former_address = local.map(|record| record.address.clone()).filter(|address| *address != config.address);
+        Liveness { swim, reachable: BTreeSet::new(), former_address }
     }
 
     pub fn own_record(&self) -> &MemberRecord {
@@ -79,20 +79,20 @@ impl Liveness {
 
 /// This member's former actors, as recorded in the store: those learned through gossip and those it retired itself.
 fn retired_actors(store: &Store) -> Vec<RetiredActor> {
-    let mut ended =
+    let mut retired =
         store.members().find(|record| record.member == store.member()).map_or(Vec::new(), |record| record.ended.clone());
     for (actor, fence) in store.fences() {
         let is_own = fence.member == store.member() && fence.below == Generation(u32::MAX) && actor != store.actor();
-        if is_own && ended.len() < ENDED_ACTORS_MAX && ended.iter().all(|known| known.actor != actor) {
-            ended.push(RetiredActor { actor, last: store.newest_generation_of(actor).unwrap_or(Generation(0)) });
+        if is_own && retired.len() < ENDED_ACTORS_MAX && retired.iter().all(|known| known.actor != actor) {
+            retired.push(RetiredActor { actor, last: store.newest_generation_of(actor).unwrap_or(Generation(0)) });
         }
     }
-    ended.retain(|known| known.actor != store.actor());
-    ended.sort_unstable();
-    ended
+    retired.retain(|known| known.actor != store.actor());
+    retired.sort_unstable();
+    retired
 }
 
-fn moment(now: Now) -> ClockReading {
+fn clock_reading(now: Now) -> ClockReading {
     ClockReading { monotonic_ms: now.monotonic_ms, wall_ms: now.wall_ms }
 }
 
@@ -103,19 +103,19 @@ impl Cluster {
             return Some(&self.config.address);
         }
         let record = self.gossip.record(member).map(|record| record.address.as_str());
-        record.or_else(|| self.members().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str()))
+        record.or_else(|| self.members().iter().find(|known| known.member == member).map(|known| known.address.as_str()))
     }
 
     /// See [`Peer::addresses_of`](crate::peer::Peer::addresses_of).
     pub fn addresses_of(&self, member: MemberId) -> Vec<&str> {
-        let founding = self.members().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str());
-        self.distinct([self.address_of(member), founding].into_iter().flatten())
+        let configured = self.members().iter().find(|known| known.member == member).map(|known| known.address.as_str());
+        self.distinct([self.address_of(member), configured].into_iter().flatten())
     }
 
     /// See [`Peer::known_addresses`](crate::peer::Peer::known_addresses).
     pub fn known_addresses(&self) -> Vec<&str> {
-        let known = self.members().iter().flat_map(|founder| [self.address_of(founder.member), Some(founder.address.as_str())]);
-        self.distinct([self.gossip.former.as_deref()].into_iter().chain(known).flatten())
+        let addresses = self.members().iter().flat_map(|known| [self.address_of(known.member), Some(known.address.as_str())]);
+        self.distinct([self.gossip.former_address.as_deref()].into_iter().chain(addresses).flatten())
     }
 
     /// Removes duplicates and this peer's own address, preserving order.
@@ -126,29 +126,29 @@ impl Cluster {
 
     /// See [`Peer::clock_skew_warning`](crate::peer::Peer::clock_skew_warning).
     pub fn clock_skew_warning(&self, now: Now) -> Option<String> {
-        self.gossip.swim.clock_skew_warning(moment(now))
+        self.gossip.swim.clock_skew_warning(clock_reading(now))
     }
 
     /// True if the wall clock is safe for dropping expired data: it is close to the measured clocks of other members, or there are
     /// no others.
     pub fn is_clock_trusted(&self, now: Now) -> bool {
         let is_alone = self.members().len() <= 1;
-        self.clock_skew_warning(now).is_none() && (is_alone || self.gossip.swim.is_clock_in_sync(moment(now)))
+        self.clock_skew_warning(now).is_none() && (is_alone || self.gossip.swim.is_clock_in_sync(clock_reading(now)))
     }
 
     /// Gives gossip the member list, and the persisted records of the members that are new to it.
     pub(super) fn update_gossip_members(&mut self, now: Now, store: &Store) {
-        let members: BTreeSet<MemberId> = self.members().iter().map(|founder| founder.member).collect();
+        let members: BTreeSet<MemberId> = self.members().iter().map(|known| known.member).collect();
         let known: BTreeSet<MemberId> = self.gossip.view().members().chain([self.me]).collect();
         self.gossip.swim.retain_members(|member| members.contains(&member));
-        self.gossip.swim.set_members(moment(now), members);
+        self.gossip.swim.set_members(clock_reading(now), members);
         for record in store.members().filter(|record| !known.contains(&record.member)) {
-            self.gossip.swim.restore_record(moment(now), record);
+            self.gossip.swim.restore_record(clock_reading(now), record);
         }
     }
 
     pub fn gossip_status(&self, now: Now) -> GossipStatus {
-        let (swim, now) = (&self.gossip.swim, moment(now));
+        let (swim, now) = (&self.gossip.swim, clock_reading(now));
         let view = |member: MemberId| {
             let (state, rank) = swim.view().state(member).unwrap_or((MemberState::Alive, Rank::default()));
             MemberView {
@@ -169,7 +169,7 @@ impl Cluster {
             incarnation: swim.own_record().incarnation,
             local_health: swim.local_health(),
             clock_trouble: swim.clock_skew_warning(now),
-            others: self.members().iter().map(|founder| founder.member).filter(|member| *member != self.me).map(view).collect(),
+            others: self.members().iter().map(|known| known.member).filter(|member| *member != self.me).map(view).collect(),
         }
     }
 
@@ -182,7 +182,7 @@ impl Cluster {
         input: impl FnOnce(&mut Swim, ClockReading, &mut GossipOutput),
     ) -> Vec<Event> {
         let mut out = GossipOutput::default();
-        input(&mut self.gossip.swim, moment(now), &mut out);
+        input(&mut self.gossip.swim, clock_reading(now), &mut out);
         for (to, message) in out.sends {
             outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(message)), after: Lsn(0) });
         }

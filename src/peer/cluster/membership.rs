@@ -91,9 +91,9 @@ impl Cluster {
             let message = "is an old or second copy of its data directory; run only one process per member";
             return Err(format!("{} has the member id of {}: one of them {message}", describe(other), describe(&me)));
         }
-        if !self.members().iter().any(|founder| founder.member == other.member) {
-            let holder = self.members().iter().find(|founder| self.address_of(founder.member) == Some(&other.address));
-            let holder = holder.map(|held| format!("; its address belongs to {} (member {:?})", held.name, held.member));
+        if !self.members().iter().any(|known| known.member == other.member) {
+            let holder = self.members().iter().find(|known| self.address_of(known.member) == Some(&other.address));
+            let holder = holder.map(|holder| format!("; its address belongs to {} (member {:?})", holder.name, holder.member));
             return Err(format!(
                 "{} is not a member of the cluster of {}{}",
                 describe(other),
@@ -109,10 +109,10 @@ impl Cluster {
         // A fence's bound is either a real generation of the actor or the marker for an ended actor.
         let fenced = store.fence(other.actor).filter(|below| *below > other.start || other.lacks(*below));
         if let Some(below) = fenced {
-            let has_ended =
+            let evidence =
                 if below == Generation(u32::MAX) { "its actor has been retired" } else { "newer generations have been seen" };
             return Some(format!(
-                "{} at {} was last started as generation {}, and {has_ended}: this is an old copy of its data directory; stop it \
+                "{} at {} was last started as generation {}, and {evidence}: this is an old copy of its data directory; stop it \
                  and start the peer from its newest data directory; {QUARANTINE}",
                 other.name, other.address, other.previous.0
             ));
@@ -151,17 +151,19 @@ impl Cluster {
 
     /// False if the member is linked with a newer generation, or is no longer a member.
     pub fn is_current(&self, from: MemberId, generation: Generation) -> bool {
-        mutant!(EvictedHeard, return self.links.get(&from).is_none_or(|known| generation >= known.start));
-        self.links.get(&from).map_or_else(|| self.topology.is_none() || self.is_member(from), |known| generation >= known.start)
+        mutant!(EvictedHeard, return self.links.get(&from).is_none_or(|known| generation >= known.generation));
+        self.links
+            .get(&from)
+            .map_or_else(|| self.topology.is_none() || self.is_member(from), |known| generation >= known.generation)
     }
 
     pub fn name_of(&self, member: MemberId) -> String {
-        let founder = self.topology().and_then(|topology| topology.config().all_members().find(|founder| founder.member == member));
-        let address = self.address_of(member).or(founder.map(|founder| founder.address.as_str())).unwrap_or_default();
-        founder.map_or_else(|| format!("member {member:?}"), |founder| format!("{} at {address}", founder.name))
+        let known = self.topology().and_then(|topology| topology.config().all_members().find(|known| known.member == member));
+        let address = self.address_of(member).or(known.map(|known| known.address.as_str())).unwrap_or_default();
+        known.map_or_else(|| format!("member {member:?}"), |known| format!("{} at {address}", known.name))
     }
 
-    pub fn seal_keys(&self) -> SigningKeys {
+    pub fn signing_keys(&self) -> SigningKeys {
         let secret = self.placement().map(|placement| *placement.secret()).unwrap_or_default();
         SigningKeys { newest: SigningKey { number: 0, secret }, previous: None }
     }
@@ -169,16 +171,12 @@ impl Cluster {
     /// True if a link or a gossip record shows that a member currently writes as this actor.
     pub fn is_active_actor(&self, actor: Actor) -> bool {
         let in_record = |member: MemberId| self.gossip.record(member).is_some_and(|record| record.actor == actor);
-        self.links.values().any(|link| link.actor == actor) || self.members().iter().any(|founder| in_record(founder.member))
+        self.links.values().any(|link| link.actor == actor) || self.members().iter().any(|known| in_record(known.member))
     }
 
     pub fn add_link(&mut self, member: MemberId, link: Link) {
-        let known = KnownGeneration { actor: link.actor, start: link.start, nonce: None };
-        if self
-            .generations
-            .get(&member)
-            .is_none_or(|generations| (generations.actor, generations.start) != (known.actor, known.start))
-        {
+        let known = KnownGeneration { actor: link.actor, generation: link.generation, nonce: None };
+        if self.generations.get(&member).is_none_or(|newest| (newest.actor, newest.generation) != (known.actor, known.generation)) {
             self.generations.insert(member, known);
         }
         self.links.insert(member, link);

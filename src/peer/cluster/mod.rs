@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Link {
     pub actor: Actor,
-    pub start: Generation,
+    pub generation: Generation,
 }
 
 /// Membership, ownership and reachability, as known to this peer.

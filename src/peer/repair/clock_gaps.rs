@@ -39,7 +39,7 @@ impl AntiEntropy {
 
     /// Starts sealing the open gaps that this peer is responsible for. Nothing can be sealed while a member is down.
     fn find_gaps(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
-        let members: BTreeSet<MemberId> = cx.cluster.members().iter().map(|founder| founder.member).collect();
+        let members: BTreeSet<MemberId> = cx.cluster.members().iter().map(|member| member.member).collect();
         if members.is_empty() || !self.is_ring_settled || !members.iter().all(|member| cx.cluster.is_live(*member)) {
             return;
         }
@@ -47,7 +47,7 @@ impl AntiEntropy {
         let ended = self.ended_actors(cx.cluster, replica);
         let mut candidates = BTreeSet::new();
         let mut open: BTreeMap<ClockGap, BTreeSet<PartitionId>> = BTreeMap::new();
-        let mut later = None;
+        let mut deferred_rank = None;
         for partition in cx.cluster.partitions() {
             let Some(rank) = cx
                 .cluster
@@ -67,7 +67,7 @@ impl AntiEntropy {
                 continue;
             }
             if !self.gap_sealing.may_seal(cx.now.monotonic_ms, rank) {
-                later = later.max(Some(rank));
+                deferred_rank = deferred_rank.max(Some(rank));
                 continue;
             }
             candidates.extend(orphans);
@@ -75,7 +75,7 @@ impl AntiEntropy {
                 open.entry(gap).or_default().insert(partition);
             }
         }
-        if let Some(rank) = later {
+        if let Some(rank) = deferred_rank {
             self.gap_sealing.schedule_check_for_rank(rank);
         }
         if !open.is_empty() {
@@ -109,7 +109,7 @@ impl AntiEntropy {
         for partition in partitions {
             let others: Vec<MemberId> =
                 cx.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != cx.cluster.me()).collect();
-            let tickets = others.into_iter().map(|other| (other, self.rounds.request(partition, other))).collect();
+            let tickets = others.into_iter().map(|other| (other, self.scheduler.request(partition, other))).collect();
             self.gap_sealing.wait_for(partition, tickets);
         }
         self.seal_pulled_gaps(cx, replica);
@@ -117,18 +117,19 @@ impl AntiEntropy {
 
     /// Seals the gaps whose pulls have finished. No replica can hold their missing dots, so they are added to the partition clock.
     pub(super) fn seal_pulled_gaps(&mut self, cx: &Cx<'_>, replica: &mut Replica) {
-        let rounds = &self.rounds;
-        let closed = self.gap_sealing.take_sealed(cx.now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
-        for (partition, seen) in closed {
+        let scheduler = &self.scheduler;
+        let sealed =
+            self.gap_sealing.take_sealed(cx.now.monotonic_ms, &|partition, partner| scheduler.finished(partition, partner));
+        for (partition, dots) in sealed {
             if cx.cluster.owners_of(partition).contains(&cx.cluster.me()) && replica.store().is_complete(partition) {
-                replica.store_mut().merge_clock(partition, &seen);
+                replica.store_mut().merge_clock(partition, &dots);
             }
         }
     }
 
     /// The number of open gaps in owned partitions. Returns 0 while a member is down, because they cannot be determined then.
     pub fn open_gap_count(&self, cluster: &Cluster, replica: &Replica) -> u32 {
-        if !cluster.members().iter().all(|founder| cluster.is_live(founder.member)) {
+        if !cluster.members().iter().all(|member| cluster.is_live(member.member)) {
             return 0;
         }
         let ended = self.ended_actors(cluster, replica);
@@ -142,7 +143,7 @@ pub(in crate::peer) fn is_fenced(cluster: &Cluster, replica: &Replica, from: Mem
     mutant!(NoFence, return false);
     let store = replica.store();
     match cluster.links().get(&from) {
-        Some(link) if link.start == generation => store.fence(link.actor).is_some_and(|below| generation < below),
+        Some(link) if link.generation == generation => store.fence(link.actor).is_some_and(|below| generation < below),
         // The sender's actor is unknown, so apply every fence on that member or on an orphaned actor. A valid message will be
         // resent over a link.
         _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NO_MEMBER) && generation < fence.below),
@@ -151,7 +152,7 @@ pub(in crate::peer) fn is_fenced(cluster: &Cluster, replica: &Replica, from: Mem
 
 /// The actors that have ended according to gossip records and fences, with their members.
 fn reported_ended_actors(cluster: &Cluster, replica: &Replica) -> BTreeMap<Actor, MemberId> {
-    let records = cluster.members().iter().filter_map(|founder| cluster.gossip().record(founder.member));
+    let records = cluster.members().iter().filter_map(|member| cluster.gossip().record(member.member));
     let reported = records.chain([cluster.gossip().own_record()]).flat_map(|record| {
         let member = record.member;
         record.ended.iter().map(move |ended| (ended.actor, member))
@@ -188,34 +189,34 @@ fn gap_of(cluster: &Cluster, replica: &Replica, actor: Actor, ended: &BTreeMap<A
         return Some(ClockGap { actor, member: cluster.me(), below: store.generation() });
     }
     match cluster.links().iter().find(|(_, link)| link.actor == actor) {
-        Some((member, link)) => Some(ClockGap { actor, member: *member, below: link.start }),
+        Some((member, link)) => Some(ClockGap { actor, member: *member, below: link.generation }),
         None => ended.get(&actor).map(|member| ClockGap { actor, member: *member, below: ENDED }),
     }
 }
 
 /// Handles a fence request: rejects further messages from those generations, and responds once the fence is durable. Ignores
 /// the request if it includes a generation that appears to be running.
-pub(in crate::peer) fn on_fence_ask(cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, request: &FenceAsk) {
+pub(in crate::peer) fn on_fence_request(cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, request: &FenceAsk) {
     let FenceAsk { operation, actor, member, below } = *request;
     let store = replica.store();
-    let is_mine = actor == store.actor() && below > store.generation();
+    let is_own_generation = actor == store.actor() && below > store.generation();
     let is_active = below == ENDED && cx.cluster.is_active_actor(actor);
     // A write from that generation still queued on disk I/O would be applied after the fence. The requester will retry.
     let is_waiting = replica.has_queued_write_from(member);
     // A fence that cannot be written would hold up every scan behind it.
     let is_log_full = !store.accepts_deletes();
-    if cx.cluster.placement().is_none() || is_mine || is_active || is_waiting || is_log_full {
+    if cx.cluster.placement().is_none() || is_own_generation || is_active || is_waiting || is_log_full {
         return;
     }
     let lsn = replica.store_mut().raise_fence(actor, member, below);
-    let hinted = hinted(replica, actor, below);
+    let hinted = hinted_partitions(replica, actor, below);
     let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
     replica.respond(cx, from, promise, lsn);
 }
 
 /// Denies an actor if neither this peer nor a known member uses it. The response reflects the running store, so it needs no
 /// sync.
-pub(in crate::peer) fn on_actor_ask(cx: &mut Cx<'_>, replica: &Replica, from: MemberId, request: ActorAsk) {
+pub(in crate::peer) fn on_actor_query(cx: &mut Cx<'_>, replica: &Replica, from: MemberId, request: ActorAsk) {
     let ActorAsk { actor } = request;
     if cx.cluster.placement().is_some() && actor != replica.store().actor() && !cx.cluster.is_active_actor(actor) {
         cx.outbox.push(Output::Send { to: smallvec![from], message: Message::ActorDenial(ActorDenial { actor }), after: Lsn(0) });
@@ -223,6 +224,6 @@ pub(in crate::peer) fn on_actor_ask(cx: &mut Cx<'_>, replica: &Replica, from: Me
 }
 
 /// The partitions in which a local hint holds a dot of `actor` from a generation before `below`.
-fn hinted(replica: &Replica, actor: Actor, below: Generation) -> Vec<u16> {
+fn hinted_partitions(replica: &Replica, actor: Actor, below: Generation) -> Vec<u16> {
     replica.store().partitions_with_hinted_dots(actor, below).into_iter().map(|partition| partition.0).collect()
 }

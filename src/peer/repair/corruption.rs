@@ -76,7 +76,7 @@ struct RecordRepair {
     operation: OperationId,
     lost: Corrupt,
     responses: BTreeMap<MemberId, Entry>,
-    begun_ms: u64,
+    started_ms: u64,
     /// When to query all members again (monotonic milliseconds).
     resend_ms: u64,
 }
@@ -136,7 +136,7 @@ impl RecordRepairs {
         };
         let known = self.by_key.get(&key_id);
         if known.is_some_and(|repair| {
-            repair.lost.location() == lost.location() && cx.now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS
+            repair.lost.location() == lost.location() && cx.now.monotonic_ms >= repair.started_ms + TASKS_WAIT_MS
         }) {
             return Err(tasks);
         }
@@ -151,7 +151,7 @@ impl RecordRepairs {
             operation,
             lost,
             responses: BTreeMap::new(),
-            begun_ms: cx.now.monotonic_ms,
+            started_ms: cx.now.monotonic_ms,
             resend_ms: cx.now.monotonic_ms,
         };
         self.keys.insert(operation, key_id.clone());
@@ -162,22 +162,22 @@ impl RecordRepairs {
     /// Queries all members for the repairs that are due. Returns the keys whose tasks have timed out.
     pub fn send_queries(&mut self, cx: &mut Cx<'_>) -> Vec<(PartitionId, Bytes)> {
         let due = |repair: &&mut RecordRepair| cx.now.monotonic_ms >= repair.resend_ms;
-        let mut late = Vec::new();
+        let mut timed_out = Vec::new();
         for (key_id, repair) in &mut self.by_key {
             let Some(repair) = Some(repair).filter(due) else { continue };
             repair.resend_ms = cx.now.monotonic_ms + RESEND_MS;
             let fetch = Fetch { operation: repair.operation, key: key_id.1.clone(), mode: FetchMode::Full, hash: 0 };
             // Non-owners may hold a hint for the key.
-            let others = cx.cluster.members().iter().map(|founder| founder.member);
+            let others = cx.cluster.members().iter().map(|member| member.member);
             for member in others.filter(|member| *member != cx.cluster.me()) {
                 cx.outgoing.effects().send(member, Message::Fetch(fetch.clone()));
             }
-            if cx.now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS {
-                late.push(key_id.clone());
+            if cx.now.monotonic_ms >= repair.started_ms + TASKS_WAIT_MS {
+                timed_out.push(key_id.clone());
             }
         }
         cx.flush_effects();
-        late
+        timed_out
     }
 
     /// If the responses suffice, rewrites the record and returns true.
@@ -222,9 +222,9 @@ impl RecordRepairs {
         lost: &LostHint,
     ) -> bool {
         let Some(repair) = self.by_key.get(key_id) else { return false };
-        let present = replica.store().lost_hint(key_id.0, &key_id.1);
+        let current = replica.store().lost_hint(key_id.0, &key_id.1);
         // No repair is needed if the hint has since been delivered from memory or replaced.
-        if present.is_some_and(|present| present.location == lost.location) {
+        if current.is_some_and(|current| current.location == lost.location) {
             let Some((entry, given_up)) = plan_hint_rebuild(cx, key_id.0, repair, lost) else { return false };
             let store = replica.store_mut();
             if store.repair_hint(key_id.0, &key_id.1, lost, &entry).is_some() {
@@ -301,7 +301,7 @@ fn plan_rebuild(
         return None;
     }
     // All owners have responded, so no owner has superseded a version that survived the merge.
-    (is_accounted_for || repair.is_old(cx.now)).then_some(Rebuild { versions, merged, unaccounted })
+    (is_accounted_for || repair.is_past_grace_period(cx.now)).then_some(Rebuild { versions, merged, unaccounted })
 }
 
 /// The replacement for a corrupt hint, and whether data may have been lost. Returns `None` to keep waiting.
@@ -313,7 +313,7 @@ fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair,
     let mut unknown = lost.live.clone();
     unknown.subtract(&dots_seen_by(&merged));
     let given_up = !unknown.is_empty();
-    if given_up && !(repair.is_old(cx.now) && have_all_answered(cx, partition, repair)) {
+    if given_up && !(repair.is_past_grace_period(cx.now) && have_all_answered(cx, partition, repair)) {
         return None;
     }
     let (mut versions, _) = merged.into_parts();
@@ -328,10 +328,9 @@ fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair,
 
 /// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.
 fn have_all_answered(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair) -> bool {
-    let may_be_silent = |member: MemberId| repair.is_old(cx.now) && !cx.cluster.route(partition).is_holder(member);
-    let is_answered =
-        |member: MemberId| member == cx.cluster.me() || repair.responses.contains_key(&member) || may_be_silent(member);
-    cx.cluster.members().iter().all(|founder| is_answered(founder.member))
+    let is_optional = |member: MemberId| repair.is_past_grace_period(cx.now) && !cx.cluster.route(partition).is_holder(member);
+    let is_answered = |member: MemberId| member == cx.cluster.me() || repair.responses.contains_key(&member) || is_optional(member);
+    cx.cluster.members().iter().all(|member| is_answered(member.member))
 }
 
 impl RecordRepair {
@@ -344,8 +343,8 @@ impl RecordRepair {
     }
 
     /// True once messages that were in flight when the repair started can be assumed to have arrived.
-    fn is_old(&self, now: Now) -> bool {
-        now.monotonic_ms >= self.begun_ms + GIVE_UP_MS
+    fn is_past_grace_period(&self, now: Now) -> bool {
+        now.monotonic_ms >= self.started_ms + GIVE_UP_MS
     }
 }
 

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 impl AntiEntropy {
     /// See [`Peer::set_anti_entropy_interval`](crate::peer::Peer::set_anti_entropy_interval).
     pub fn set_round(&mut self, round_ms: Option<u64>) {
-        self.rounds.set_round(round_ms);
+        self.scheduler.set_round(round_ms);
     }
 
     /// Handles an anti-entropy message sent in generation `generation`.
@@ -54,10 +54,10 @@ impl AntiEntropy {
         let response = match request {
             ExchangeMessage::Compare(compare) => {
                 let store = replica.store_mut();
-                self.serving.compare(cx.now.monotonic_ms, from, &compare, complete, store)
+                self.responder.compare(cx.now.monotonic_ms, from, &compare, complete, store)
             }
             ExchangeMessage::Walk(walk) => PullResponder::walk(&walk, replica.store()),
-            ExchangeMessage::FetchEntries(fetch) => match self.serving.begin_entries(from, fetch, replica.store()) {
+            ExchangeMessage::FetchEntries(fetch) => match self.responder.begin_entries(from, fetch, replica.store()) {
                 Ok((response, keys)) => {
                     for (key, slot) in keys.into_iter().zip(0u16..) {
                         self.serve(cx, replica, partition, key, response, slot);
@@ -92,21 +92,21 @@ impl AntiEntropy {
         response: u64,
         slot: u16,
     ) -> Result<(), StoreError> {
-        let Some(clock) = self.serving.clock_of(response) else { return Ok(()) };
+        let Some(clock) = self.responder.clock_of(response) else { return Ok(()) };
         let entry = replica.store_mut().read_relative_to(partition, key, clock)?;
-        self.serving.add_entry(response, slot, Some(&entry));
+        self.responder.add_entry(response, slot, Some(&entry));
         self.finish_entries(cx, replica, response);
         Ok(())
     }
 
     /// Marks an entry of a pull response as unreadable.
     pub fn reject_serve(&mut self, cx: &mut Cx<'_>, replica: &Replica, response: u64, slot: u16) {
-        self.serving.add_entry(response, slot, None);
+        self.responder.add_entry(response, slot, None);
         self.finish_entries(cx, replica, response);
     }
 
     fn finish_entries(&mut self, cx: &mut Cx<'_>, replica: &Replica, response: u64) {
-        if let Some((to, entries)) = self.serving.take_entries(response) {
+        if let Some((to, entries)) = self.responder.take_entries(response) {
             respond_to_exchange(cx, replica, to, entries);
         }
     }
@@ -129,7 +129,7 @@ impl AntiEntropy {
                 }
                 self.pulls.mark_ready(id);
             }
-            Err(reason) => self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason),
+            Err(reason) => self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.scheduler, id, &reason),
         }
     }
 
@@ -160,10 +160,10 @@ impl AntiEntropy {
         item: &PulledItem,
     ) -> Result<(), StoreError> {
         let key = item.key();
-        if let Err(reason) = cx.cluster.serves(key).and_then(|local| match local == partition {
+        if let Err(reason) = cx.cluster.serves(key).and_then(|actual| match actual == partition {
             true => Ok(()),
             false => {
-                Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", local.0, partition.0))
+                Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", actual.0, partition.0))
             }
         }) {
             self.reject_pulled(pull, reason);
@@ -185,8 +185,8 @@ impl AntiEntropy {
             self.reject_pulled(pull, reason);
             return Ok(());
         }
-        let taken = replica.store_mut().apply(partition, key, &packed, None)?;
-        cx.clock.observe(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
+        let outcome = replica.store_mut().apply(partition, key, &packed, None)?;
+        cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
         if let Some(in_flight) = self.pulls.get_mut(pull) {
             in_flight.on_applied(item, replica.store_mut());
             self.pulls.mark_ready(pull);
@@ -211,11 +211,11 @@ impl AntiEntropy {
                 PullAction::Ask(request, _) => self.send_pull_request(cx, id, request),
                 PullAction::Wait => {}
                 PullAction::Finish => {
-                    self.pulls.finish(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id);
+                    self.pulls.finish(cx.now.monotonic_ms, replica.store_mut(), &mut self.scheduler, id);
                     self.begin_pulls(cx);
                 }
                 PullAction::Fail(reason) => {
-                    self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason);
+                    self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.scheduler, id, &reason);
                     self.begin_pulls(cx);
                 }
             }
@@ -233,11 +233,11 @@ impl AntiEntropy {
     pub(super) fn begin_pulls(&mut self, cx: &mut Cx<'_>) {
         let free_slots = self.pulls.free_slots();
         let live: BTreeSet<MemberId> = cx.cluster.links().keys().copied().filter(|member| cx.cluster.is_live(*member)).collect();
-        let begun = self.rounds.begin(cx.now.monotonic_ms, free_slots, |member| live.contains(&member));
-        for (partition, partner, known) in begun {
-            let Some(generation) = cx.cluster.links().get(&partner).map(|link| link.start) else { continue };
+        let started = self.scheduler.begin(cx.now.monotonic_ms, free_slots, |member| live.contains(&member));
+        for (partition, partner, known_digest) in started {
+            let Some(generation) = cx.cluster.links().get(&partner).map(|link| link.generation) else { continue };
             let id = cx.next_operation_id();
-            self.pulls.insert(id, Pull::new(id, partition, partner, generation, known));
+            self.pulls.insert(id, Pull::new(id, partition, partner, generation, known_digest));
         }
     }
 
@@ -248,12 +248,12 @@ impl AntiEntropy {
             match pull.resend_if_due(cx.now.monotonic_ms) {
                 PullAction::Ask(request, _) => self.send_pull_request(cx, id, request),
                 PullAction::Fail(reason) => {
-                    self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason)
+                    self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.scheduler, id, &reason)
                 }
                 PullAction::Wait | PullAction::Finish => {}
             }
         }
-        if self.rounds.next_wake().is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {
+        if self.scheduler.next_wake().is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {
             self.begin_pulls(cx);
         }
     }
@@ -263,9 +263,9 @@ impl AntiEntropy {
         let durable = replica.store().durable();
         let mut has_advanced = false;
         while let Some(pull) = self.pulls.pop_durable(durable) {
-            self.rounds.on_durable(cx.now.monotonic_ms, pull.partition, pull.partner, pull.began);
+            self.scheduler.on_durable(cx.now.monotonic_ms, pull.partition, pull.partner, pull.began);
             self.on_pull_finished(cx, replica, pull.partition, pull.partner, pull.partner_is_complete);
-            has_advanced |= self.transfer.advance(&mut self.rounds, pull.partition);
+            has_advanced |= self.transfer.advance(&mut self.scheduler, pull.partition);
         }
         if has_advanced {
             self.begin_pulls(cx);
@@ -274,10 +274,10 @@ impl AntiEntropy {
 
     /// Starts anti-entropy immediately with a member that has become reachable, since either side may have missed writes.
     pub fn start_exchanges_with(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
-        let generation = cx.cluster.links().get(&member).map(|link| link.start);
+        let generation = cx.cluster.links().get(&member).map(|link| link.generation);
         let stale = |pull: &&Pull| pull.partner() == member && Some(pull.generation()) != generation;
-        self.pulls.abandon_all(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, stale, "the remote peer restarted");
-        self.rounds.request_all_from(member);
+        self.pulls.abandon_all(cx.now.monotonic_ms, replica.store_mut(), &mut self.scheduler, stale, "the remote peer restarted");
+        self.scheduler.request_all_from(member);
         self.begin_pulls(cx);
     }
 
@@ -286,11 +286,11 @@ impl AntiEntropy {
         self.pulls.abandon_all(
             now.monotonic_ms,
             replica.store_mut(),
-            &mut self.rounds,
+            &mut self.scheduler,
             |pull| pull.partner() == member,
             "the remote peer is no longer reachable",
         );
-        self.serving.forget(member);
+        self.responder.forget(member);
     }
 
     /// Discards the anti-entropy progress of a partition whose local copy is dropped: data that matched earlier is now missing.
@@ -298,12 +298,12 @@ impl AntiEntropy {
         self.pulls.abandon_all(
             now.monotonic_ms,
             replica.store_mut(),
-            &mut self.rounds,
+            &mut self.scheduler,
             |pull| pull.partition() == partition,
             "the local replica was dropped",
         );
         self.pulls.discard_finished(partition);
-        self.rounds.forget(partition);
+        self.scheduler.forget(partition);
     }
 
     /// Returns an anti-entropy message if it can be handled now, or defers it until its partition is loaded. Finding that both

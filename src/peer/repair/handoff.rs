@@ -153,11 +153,11 @@ impl HintSender {
     /// The pending hints per target, for the status report.
     pub fn pending_hints(&self, now: Now, cluster: &Cluster, replica: &Replica) -> Vec<DebtStatus> {
         let status = |backlog: crate::storage::HintBacklog| {
-            let founder = cluster.members().iter().find(|founder| founder.member == backlog.member);
+            let member = cluster.members().iter().find(|known| known.member == backlog.member);
             let (delivered, in_flight) = self.handoff.progress(backlog.member);
             DebtStatus {
                 member: backlog.member,
-                name: founder.map_or_else(|| format!("{:?}", backlog.member), |founder| founder.name.clone()),
+                name: member.map_or_else(|| format!("{:?}", backlog.member), |member| member.name.clone()),
                 hints: backlog.hints,
                 bytes: backlog.bytes,
                 oldest_ms: now.wall_ms.saturating_sub(backlog.since_ms),

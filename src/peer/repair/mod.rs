@@ -44,11 +44,11 @@ impl Repair {
 #[derive(Debug)]
 pub(super) struct AntiEntropy {
     /// Anti-entropy schedule.
-    rounds: PullScheduler,
+    scheduler: PullScheduler,
     pulls: Pulls,
     gap_sealing: GapSealer,
     orphans: OrphanDetector,
-    serving: PullResponder,
+    responder: PullResponder,
     /// Messages waiting for a partition's index to load.
     deferred: Vec<(MemberId, Generation, ExchangeMessage)>,
     /// Partitions that count as complete though acknowledged writes may be missing.
@@ -62,11 +62,11 @@ pub(super) struct AntiEntropy {
 impl AntiEntropy {
     fn new(now: Now) -> AntiEntropy {
         AntiEntropy {
-            rounds: PullScheduler::default(),
+            scheduler: PullScheduler::default(),
             pulls: Pulls::default(),
             gap_sealing: GapSealer::new(now.monotonic_ms),
             orphans: OrphanDetector::default(),
-            serving: PullResponder::default(),
+            responder: PullResponder::default(),
             deferred: Vec::new(),
             doubtful: BTreeSet::new(),
             transfer: Transfer::default(),
@@ -75,8 +75,8 @@ impl AntiEntropy {
         }
     }
 
-    pub fn rounds(&self) -> &PullScheduler {
-        &self.rounds
+    pub fn scheduler(&self) -> &PullScheduler {
+        &self.scheduler
     }
 
     pub fn pulls(&self) -> &Pulls {
@@ -89,7 +89,7 @@ impl AntiEntropy {
 
     fn next_wake(&self, cluster: &Cluster) -> Option<u64> {
         let gaps = cluster.placement().is_some().then(|| self.gap_sealing.next_wake());
-        [gaps, self.rounds.next_wake(), self.pulls.next_wake()].into_iter().flatten().min()
+        [gaps, self.scheduler.next_wake(), self.pulls.next_wake()].into_iter().flatten().min()
     }
 
     /// Schedules a search for clock gaps, which can be sealed only while all members are up.

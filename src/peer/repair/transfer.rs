@@ -33,17 +33,17 @@ impl AntiEntropy {
         let pairs: BTreeSet<(PartitionId, MemberId)> =
             owned.flat_map(|partition| cluster.other_owners(partition).map(move |other| (partition, other))).collect();
         let is_obsolete = |pull: &&Pull| !pairs.contains(&(pull.partition(), pull.partner()));
-        self.pulls.abandon_all(now_ms, replica.store_mut(), &mut self.rounds, is_obsolete, "the ring has changed");
-        self.rounds.set_pairs(now_ms, pairs.iter().copied());
-        self.rounds.retain_totals(|member| cluster.is_member(member));
+        self.pulls.abandon_all(now_ms, replica.store_mut(), &mut self.scheduler, is_obsolete, "the ring has changed");
+        self.scheduler.set_pairs(now_ms, pairs.iter().copied());
+        self.scheduler.retain_totals(|member| cluster.is_member(member));
         for (partition, other) in pairs.into_iter().filter(|(partition, _)| !replica.store().is_complete(*partition)) {
-            self.rounds.request(partition, other);
+            self.scheduler.request(partition, other);
         }
         (self.transfer, self.orphans) = (Transfer::default(), OrphanDetector::default());
         for partition in cluster.partitions().filter(|_| !is_finished) {
             mutant!(CopySkipped, break);
             let sources = cluster.route(partition).sources(cluster.me()).filter(|source| cluster.is_member(*source));
-            self.transfer.require(&mut self.rounds, partition, sources.collect());
+            self.transfer.require(&mut self.scheduler, partition, sources.collect());
         }
         for partition in cluster.partitions() {
             // A replica has nothing more to wait for if its remaining sources have been evicted, or it never had any.

@@ -24,9 +24,9 @@ pub(in crate::peer) struct WriteAck {
 
 impl Replica {
     /// Validates and applies replicated writes in order. `lookup` holds the prefetched lookups, if any.
-    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, (all, lookup): (&[Apply], &[LookupHint])) {
+    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, (applies, lookup): (&[Apply], &[LookupHint])) {
         let mut lookup = lookup.iter().copied();
-        for apply in all {
+        for apply in applies {
             let lookup = lookup.next().unwrap_or_default();
             let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
             if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
@@ -117,23 +117,23 @@ impl Replica {
         dedup_entry: Option<&DedupEntry>,
     ) -> Result<WriteAck, StoreError> {
         let (store, is_holder) = (&mut self.store, cx.cluster.is_holder(partition));
-        let taken = match is_holder {
+        let outcome = match is_holder {
             true => store.apply_at(partition, (&apply.key, lookup), &apply.entry, dedup_entry)?,
             false => store.store_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
         };
-        if !cx.clock.observe(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
+        if !cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
             self.next_warning_ms = cx.now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
-            let ahead_ms = taken.newest.wall_ms() - cx.now.wall_ms;
+            let ahead_ms = outcome.newest.wall_ms() - cx.now.wall_ms;
             tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
         }
         let applied = Applied {
             operations: smallvec![apply.operation],
             sync: self.store().sync_mode(),
-            uncovered: uncovered(apply, &taken),
+            uncovered: dots_to_report(apply, &outcome),
             refused: None,
             complete: is_holder && self.counts_as_complete(partition),
         };
-        Ok(WriteAck { applied, after: self.ack_barrier(apply, &taken) })
+        Ok(WriteAck { applied, after: self.ack_barrier(apply, &outcome) })
     }
 
     /// Queues the ack of a write. A read repair, which belongs to no operation, gets none.
@@ -161,45 +161,45 @@ impl Replica {
 }
 
 /// The live dots that a write without a context should have superseded here but did not. They are reported to the coordinator.
-fn uncovered(apply: &Apply, taken: &ApplyOutcome) -> Dots {
+fn dots_to_report(apply: &Apply, outcome: &ApplyOutcome) -> Dots {
     // The key is empty or holds only this write.
-    let KeyState::Entry(entry) = &taken.held else { return Dots::new() };
+    let KeyState::Entry(entry) = &outcome.held else { return Dots::new() };
     match &apply.naming {
         DotReport::Nothing => Dots::new(),
         DotReport::Rest => unpack(&apply.entry)
             .map_or_else(|_| Dots::new(), |written| superseded_dots(&DotFilter::for_whole_value(&written), entry)),
-        DotReport::Of(naming) => superseded_dots(naming, entry),
+        DotReport::Of(filter) => superseded_dots(filter, entry),
     }
 }
 
-fn superseded_dots(naming: &DotFilter, entry: &Entry) -> Dots {
+fn superseded_dots(filter: &DotFilter, entry: &Entry) -> Dots {
     let live: DotSet = entry.dots().collect();
-    if !naming.dots.iter().all(|dot| live.contains(*dot)) {
+    if !filter.dots.iter().all(|dot| live.contains(*dot)) {
         return Dots::new();
     }
-    let written: DotSet = naming.dots.iter().copied().collect();
-    let is_before = |version: &Version| match naming.dots.first() {
-        Some(first) => (version.time, version.dot) < (naming.before, *first),
-        None => version.time < naming.before,
+    let written: DotSet = filter.dots.iter().copied().collect();
+    let is_before = |version: &Version| match filter.dots.first() {
+        Some(first) => (version.time, version.dot) < (filter.before, *first),
+        None => version.time < filter.before,
     };
-    let named = entry
+    let superseded = entry
         .versions()
         .iter()
-        .filter(|version| !written.contains(version.dot) && replaces(&naming.scope, &version.path, version.kind))
+        .filter(|version| !written.contains(version.dot) && replaces(&filter.scope, &version.path, version.kind))
         .filter(|version| is_before(version));
-    named.map(|version| version.dot).collect()
+    superseded.map(|version| version.dot).collect()
 }
 
 /// True if a write of this scope replaces a version of this path and kind.
 fn replaces(scope: &Scope, path: &Path, kind: Kind) -> bool {
-    let holds = |paths: &[Path], path: &Path| paths.binary_search(path).is_ok();
+    let contains = |paths: &[Path], path: &Path| paths.binary_search(path).is_ok();
     let lies_above_one_of = |paths: &[Path]| {
         let index = paths.partition_point(|other| other < path);
         paths.get(index).is_some_and(|other| path.contains(other))
     };
     // A coordinator that sets a path inside an array has not seen that array, which must survive as a sibling.
-    (if kind == Kind::Array { holds(&scope.set, path) } else { lies_above_one_of(&scope.set) })
-        || holds(&scope.removed, path)
-        || path.ancestors().any(|above| holds(&scope.set, &above) || holds(&scope.removed, &above))
+    (if kind == Kind::Array { contains(&scope.set, path) } else { lies_above_one_of(&scope.set) })
+        || contains(&scope.removed, path)
+        || path.ancestors().any(|above| contains(&scope.set, &above) || contains(&scope.removed, &above))
         || (kind != Kind::EmptyMap && lies_above_one_of(&scope.objects))
 }

@@ -54,7 +54,7 @@ impl Replica {
     }
 
     /// Responds with a page of this replica's keys in the requested partitions.
-    pub fn on_scan_ask(&mut self, cx: &mut Cx<'_>, from: MemberId, request: &ScanAsk) {
+    pub fn on_scan_request(&mut self, cx: &mut Cx<'_>, from: MemberId, request: &ScanAsk) {
         if !self.can_scan(from, request) {
             return;
         }
@@ -62,9 +62,9 @@ impl Replica {
         let (items, more) = store.scan_page(request, cx.now.wall_ms);
         let item = |ListedKey { key, hash, hidden_ms }: ListedKey| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
-        let counts = |partition| cx.cluster.is_writer(partition) && self.counts_as_complete(partition);
+        let is_complete = |partition| cx.cluster.is_writer(partition) && self.counts_as_complete(partition);
         let incomplete: Vec<u16> =
-            request.partitions.iter().copied().filter(|partition| !counts(PartitionId(*partition))).collect();
+            request.partitions.iter().copied().filter(|partition| !is_complete(PartitionId(*partition))).collect();
         let page = ScanPage { operation: request.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.ack_barrier(store.appended());
         self.respond(cx, from, Message::ScanPage(page), after);
@@ -115,11 +115,11 @@ impl Replica {
     /// True if the scan's partitions are loaded. Otherwise defers the scan.
     fn can_scan(&mut self, from: MemberId, request: &ScanAsk) -> bool {
         let partitions = request.partitions.iter().map(|partition| PartitionId(*partition));
-        let can = self.store_mut().ensure_some_loaded(partitions);
-        if !can {
+        let is_loaded = self.store_mut().ensure_some_loaded(partitions);
+        if !is_loaded {
             self.deferred_scans.push((from, request.clone()));
         }
-        can
+        is_loaded
     }
 
     /// Responds with empty bytes, which mean that the key exists but is unreadable.

@@ -20,13 +20,13 @@ pub(in crate::peer) struct Losses {
 
 impl Losses {
     /// Records the dots that an unrepairable record may have held.
-    pub fn add_record(&mut self, key_id: &(PartitionId, Bytes), lost: &DotSet, local: Actor) {
-        self.by_key.entry(key_id.clone()).or_default().union_with(&dots_by(local, lost));
+    pub fn add_record(&mut self, key_id: &(PartitionId, Bytes), lost: &DotSet, actor: Actor) {
+        self.by_key.entry(key_id.clone()).or_default().union_with(&dots_by(actor, lost));
     }
 
     /// Records the dots that a dropped partition copy may have held.
-    pub fn add_partition(&mut self, partition: PartitionId, lost: &DotSet, local: Actor) {
-        self.by_partition.entry(partition).or_default().union_with(&dots_by(local, lost));
+    pub fn add_partition(&mut self, partition: PartitionId, lost: &DotSet, actor: Actor) {
+        self.by_partition.entry(partition).or_default().union_with(&dots_by(actor, lost));
     }
 
     /// True if a dot of a key may have been lost here. Requires: it is not live.
@@ -36,10 +36,10 @@ impl Losses {
     }
 }
 
-fn dots_by(actor: Actor, seen: &DotSet) -> DotSet {
-    let mut local = DotSet::new();
-    seen.intervals(actor).iter().for_each(|interval| local.insert_interval(*interval));
-    local
+fn dots_by(actor: Actor, dots: &DotSet) -> DotSet {
+    let mut own = DotSet::new();
+    dots.intervals(actor).iter().for_each(|interval| own.insert_interval(*interval));
+    own
 }
 
 #[cfg(test)]
@@ -48,16 +48,16 @@ mod tests {
 
     #[test]
     fn tracks_own_dots_per_lost_record_and_per_dropped_partition() {
-        let (local, other) = (Actor(1), Actor(2));
+        let (own, other) = (Actor(1), Actor(2));
         let dot = |actor, counter| Dot { actor, counter };
         let key_id = |partition, key: &'static str| (PartitionId(partition), Bytes::from_static(key.as_bytes()));
-        let seen: DotSet = [dot(local, 3), dot(local, 4), dot(other, 3)].into_iter().collect();
+        let seen: DotSet = [dot(own, 3), dot(own, 4), dot(other, 3)].into_iter().collect();
         let mut losses = Losses::default();
-        losses.add_record(&key_id(0, "a"), &seen, local);
-        assert!(losses.may_have_lost(&key_id(0, "a"), dot(local, 4)) && !losses.may_have_lost(&key_id(0, "a"), dot(local, 5)));
+        losses.add_record(&key_id(0, "a"), &seen, own);
+        assert!(losses.may_have_lost(&key_id(0, "a"), dot(own, 4)) && !losses.may_have_lost(&key_id(0, "a"), dot(own, 5)));
         assert!(!losses.may_have_lost(&key_id(0, "a"), dot(other, 3)), "only this actor's dots are tracked");
-        assert!(!losses.may_have_lost(&key_id(0, "b"), dot(local, 3)) && !losses.may_have_lost(&key_id(1, "a"), dot(local, 3)));
-        losses.add_partition(PartitionId(0), &seen, local);
-        assert!(losses.may_have_lost(&key_id(0, "b"), dot(local, 3)) && !losses.may_have_lost(&key_id(1, "b"), dot(local, 3)));
+        assert!(!losses.may_have_lost(&key_id(0, "b"), dot(own, 3)) && !losses.may_have_lost(&key_id(1, "a"), dot(own, 3)));
+        losses.add_partition(PartitionId(0), &seen, own);
+        assert!(losses.may_have_lost(&key_id(0, "b"), dot(own, 3)) && !losses.may_have_lost(&key_id(1, "b"), dot(own, 3)));
     }
 }

@@ -80,7 +80,7 @@ impl Task {
         match self {
             Task::Apply(_, Apply { key, .. }, _) | Task::Fetch(_, Fetch { key, .. }) => key,
             Task::Prepare(key, _) | Task::DeliverHint(key, _) | Task::Expire(key, _) | Task::Serve(key, ..) => key,
-            Task::ApplyPulled(_, taking) => taking.key(),
+            Task::ApplyPulled(_, item) => item.key(),
         }
     }
 }
@@ -143,8 +143,8 @@ impl Replica {
     pub fn release_loaded(&mut self, partition: PartitionId) -> Vec<Task> {
         let in_partition = self.waiting.range((partition, Bytes::new())..).take_while(|(key_id, _)| key_id.0 == partition);
         let waiting = in_partition.filter(|(_, (ticket, _))| *ticket == LOADING);
-        let places: Vec<_> = waiting.map(|(key_id, _)| key_id.clone()).collect();
-        places.iter().flat_map(|key_id| self.release(key_id, LOADING)).collect()
+        let keys: Vec<_> = waiting.map(|(key_id, _)| key_id.clone()).collect();
+        keys.iter().flat_map(|key_id| self.release(key_id, LOADING)).collect()
     }
 
     /// Dequeues a key's tasks, in order, if they are waiting on `ticket`.
@@ -169,10 +169,10 @@ impl Replica {
 
     /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
     /// including clocks merged by anti-entropy. The whole WAL must then be synced.
-    fn ack_barrier(&mut self, apply: &Apply, taken: &ApplyOutcome) -> Lsn {
+    fn ack_barrier(&mut self, apply: &Apply, outcome: &ApplyOutcome) -> Lsn {
         let store = &mut self.store;
         if !apply.relief {
-            return store.ack_barrier(taken.position);
+            return store.ack_barrier(outcome.position);
         }
         store.want_sync(store.appended());
         store.appended()

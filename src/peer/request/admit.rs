@@ -117,7 +117,7 @@ impl Requests {
                  current value: try again when an owner is up, or write the whole key";
             return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_AFTER_MS));
         }
-        let signed = open_context(cx.cluster, write.key, write.context)?;
+        let signed = optional_context(cx.cluster, write.key, write.context)?;
         let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest(request) });
         let first_attempt = match write.retry.zip(id) {
             Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id.digest)?,
@@ -167,7 +167,7 @@ impl Requests {
         let r = quorum(cx.cluster, get.r, partition, "R")?;
         check_read_quorum(cx.cluster, partition, r)?;
         let path = Path::parse(&get.path).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
-        let must_see = open_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
+        let must_see = optional_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
         let params = ReadParams {
             id: cx.next_operation_id(),
             to,
@@ -199,12 +199,12 @@ impl Requests {
             return Err(Rejection(FailureKind::TooLarge, message, 0));
         }
         // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
-        let all = match routing_key(&list.prefix) {
+        let partitions = match routing_key(&list.prefix) {
             whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
             _ => placement.partition(&list.prefix).0..placement.partition(&list.prefix).0 + 1,
         };
-        let r = quorum(cx.cluster, list.r, PartitionId(all.start), "R")?;
-        let live_owners = all.map(|partition| {
+        let r = quorum(cx.cluster, list.r, PartitionId(partitions.start), "R")?;
+        let live_owners = partitions.map(|partition| {
             let owners = cx.cluster.owners_of(PartitionId(partition)).iter().copied();
             (partition, owners.filter(|owner| cx.cluster.is_live(*owner)).collect::<Vec<_>>())
         });
@@ -340,7 +340,7 @@ pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, na
 }
 
 #[inline]
-fn open_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<SignedContext>>, Rejection> {
+fn optional_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<SignedContext>>, Rejection> {
     if context.is_empty() { Ok(None) } else { verify_context(cluster, key, context).map(Some) }
 }
 
@@ -349,7 +349,7 @@ fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<S
         let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
         return Err(Rejection(FailureKind::TooLarge, message, 0));
     }
-    match SignedContext::verify(context, &cluster.seal_keys(), key) {
+    match SignedContext::verify(context, &cluster.signing_keys(), key) {
         Ok(signed) => Ok(Box::new(signed)),
         Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
     }

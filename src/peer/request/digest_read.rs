@@ -94,7 +94,7 @@ impl DigestReads {
         self.sent.iter().map(|round| round.due_ms).min()
     }
 
-    /// Disables the fast path for a partition for `REST_MS` after a failed attempt.
+    /// Disables the fast path for a partition for `DIGEST_READ_IDLE_MS` after a failed attempt.
     fn back_off(&mut self, partition: PartitionId, now_ms: u64) {
         if let Some(cached) = self.hashes.get_mut(usize::from(partition.0)) {
             cached.since_ms = now_ms;
@@ -306,7 +306,7 @@ fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams,
     }
     let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key) else { return false };
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-    let signing_keys = params.wants_context.then(|| cx.cluster.seal_keys());
+    let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());
     let reply = found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys);
     send_reply(cx, params.to, reply, Lsn(0));
     true

@@ -90,7 +90,7 @@ impl Requests {
         // The acknowledgement must follow the forwards of this batch.
         cx.flush_effects();
         if let Some(link) = cx.cluster.links().get(&from) {
-            self.drain.others.insert(from, link.start);
+            self.drain.others.insert(from, link.generation);
         }
     }
 
@@ -99,6 +99,6 @@ impl Requests {
         self.drain
             .others
             .get(&member)
-            .is_some_and(|generation| cluster.links().get(&member).is_some_and(|link| link.start == *generation))
+            .is_some_and(|generation| cluster.links().get(&member).is_some_and(|link| link.generation == *generation))
     }
 }

@@ -54,10 +54,10 @@ impl Forwarding {
 
 impl Requests {
     /// The first reachable owner. Slow ones are chosen only if there is no other, and draining ones last of all.
-    fn best_owner(&self, cx: &Cx<'_>, partition: PartitionId, counts: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+    fn best_owner(&self, cx: &Cx<'_>, partition: PartitionId, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let ranked = cx.classify_owners(partition).into_iter();
         let best = ranked
-            .filter(|(owner, responsiveness)| *responsiveness != Responsiveness::Down && counts(*owner))
+            .filter(|(owner, responsiveness)| *responsiveness != Responsiveness::Down && is_eligible(*owner))
             .min_by_key(|(owner, responsiveness)| (self.is_draining(cx.cluster, *owner), *responsiveness));
         best.map(|(owner, _)| owner)
     }
@@ -184,7 +184,7 @@ impl Requests {
                 None
             }
             (None, Some(link)) => {
-                let to = Attempt { member: target, start: link.start };
+                let to = Attempt { member: target, start: link.generation };
                 self.dedup.record_forward(cx.now.monotonic_ms, retry, to);
                 Some((retry.session, retry.number))
             }
@@ -205,10 +205,10 @@ impl Requests {
         let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
         let deadline_ms = deadline(cx.now, deadline_of(&request));
         // A retry belongs to the coordinator of its first attempt, and an owner forwards only as a last resort.
-        let is_tied = WriteRequest::from_request(&request).is_some_and(|write| {
+        let is_pinned = WriteRequest::from_request(&request).is_some_and(|write| {
             write.retry.is_some_and(|retry| retry.first.is_some()) || cx.cluster.is_owner(cx.cluster.partition_of(write.key))
         });
-        let kept = (!is_tied).then(|| Box::new(request.clone()));
+        let kept = (!is_pinned).then(|| Box::new(request.clone()));
         if let Request::Get(get) = &request {
             let owners = cx.classify_owners(cx.cluster.partition_of(&get.key));
             probe_slow_owners(cx, &get.key, &owners);
@@ -233,7 +233,7 @@ impl Requests {
         };
         let Some(request) = forwarding.request.as_deref().cloned() else { return false };
         if let (Some((session, number)), Some(link)) = (forwarding.write_id, cx.cluster.links().get(&another))
-            && !self.dedup.redirect_forward(session, number, Attempt { member: another, start: link.start })
+            && !self.dedup.redirect_forward(session, number, Attempt { member: another, start: link.generation })
         {
             return false;
         }
@@ -335,7 +335,7 @@ fn fallback_coordinator(
 /// Whether there is disk space for the request. A full disk still accepts deletes for a while, since they free space.
 fn has_space_for(replica: &Replica, write: Option<&WriteRequest<'_>>) -> bool {
     let store = replica.store();
-    write.is_none_or(|write| if write.is_removal { store.accepts_deletes() } else { !store.is_full() })
+    write.is_none_or(|write| if write.is_delete { store.accepts_deletes() } else { !store.is_full() })
 }
 
 fn disk_is_full(cluster: &Cluster) -> Rejection {

@@ -60,8 +60,8 @@ impl Requests {
     /// `persisted` holds the dedup entries recovered from the WAL.
     pub fn new(persisted: impl IntoIterator<Item = DedupEntry>, seed: u64, now: Now) -> Requests {
         let mut dedup = DedupTable::default();
-        for note in persisted {
-            dedup.insert(now.monotonic_ms, note.session, note.number, recorded_write(&note, 0));
+        for entry in persisted {
+            dedup.insert(now.monotonic_ms, entry.session, entry.number, recorded_write(&entry, 0));
         }
         Requests {
             operations: OperationTable::new(),
@@ -84,10 +84,10 @@ impl Requests {
 
     /// Prefetches the state of operations that are about to receive a response.
     #[inline]
-    pub fn prefetch<'a>(&self, answered: impl Iterator<Item = &'a OperationId> + Clone) {
-        let answered = answered.filter_map(|operation| self.operations.get(operation));
-        answered.clone().for_each(|operation| prefetch(&operation.deadline_ms));
-        answered.for_each(|operation| match &operation.machine {
+    pub fn prefetch<'a>(&self, operations: impl Iterator<Item = &'a OperationId> + Clone) {
+        let operations = operations.filter_map(|operation| self.operations.get(operation));
+        operations.clone().for_each(|operation| prefetch(&operation.deadline_ms));
+        operations.for_each(|operation| match &operation.machine {
             // A digest match completes the read, which then returns the local value.
             Machine::Read { read, .. } => read.local_value().into_iter().for_each(prefetch_bytes),
             Machine::Write { write, .. } => write.prefetch(),

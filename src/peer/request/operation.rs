@@ -67,13 +67,13 @@ impl Operation {
 pub(in crate::peer) enum Machine {
     /// A write that waits for the disk, for a read from other owners, or for its first attempt.
     PendingWrite(Box<PendingWrite>),
-    /// A write being replicated. `removal` is the session and sequence number of a delete whose result is kept for retries.
-    Write { write: Write, removal: Option<(u64, u64)> },
+    /// A write being replicated. `delete_id` is the session and sequence number of a delete whose result is kept for retries.
+    Write { write: Write, delete_id: Option<(u64, u64)> },
     /// A read and its response options.
     Read { read: Read, options: ReplyOptions },
     /// A scan.
     Scan(Box<Scan>),
-    /// A `why` request. `path` is in the client's syntax.
+    /// A `detail` request. `path` is in the client's syntax.
     Why { query: WhyQuery, path: String },
     /// A forwarded request.
     Forward(Forwarding),
@@ -156,8 +156,8 @@ impl Requests {
     /// Ends an operation at its deadline. Otherwise resends its unanswered requests, if the retransmission budget allows.
     fn check(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         let Some(operation) = self.operations.get(&id) else { return };
-        let is_hopeless = matches!(&operation.machine, Machine::Write { write, .. } if write.is_quorum_impossible());
-        if cx.now.monotonic_ms >= operation.deadline_ms || is_hopeless {
+        let is_quorum_impossible = matches!(&operation.machine, Machine::Write { write, .. } if write.is_quorum_impossible());
+        if cx.now.monotonic_ms >= operation.deadline_ms || is_quorum_impossible {
             return self.end_without_quorum(cx, replica, id);
         }
         match &operation.machine {
@@ -228,7 +228,7 @@ impl Requests {
             return self.finish_why(cx, replica, id);
         }
         let (kind, message) = match &operation.machine {
-            Machine::Why { .. } => unreachable!("the operation was already answered with a partial result"),
+            Machine::Why { .. } => unreachable!("a `why` request is finished above"),
             Machine::PendingWrite(pending) if pending.first_attempt.is_some() => (
                 FailureKind::Unknown,
                 "the first attempt timed out. It may or may not take effect: read the key to check".to_string(),
@@ -237,10 +237,11 @@ impl Requests {
                 (FailureKind::Unavailable, "timed out reading the key; nothing was written, try again".to_string())
             }
             Machine::Write { write, .. } => {
-                let (acks, needed, refusals) = write.progress();
-                let why = if refusals.is_empty() { String::new() } else { format!("; refused by others: {}", refusals.join("; ")) };
+                let (acks, needed, rejections) = write.progress();
+                let detail =
+                    if rejections.is_empty() { String::new() } else { format!("; refused by others: {}", rejections.join("; ")) };
                 let message = format!(
-                    "the write timed out with {acks} of the {needed} acknowledgements required{why}. It may or may not take \
+                    "the write timed out with {acks} of the {needed} acknowledgements required{detail}. It may or may not take \
                      effect: read the key to check"
                 );
                 (FailureKind::Unknown, message)
@@ -287,12 +288,13 @@ impl Requests {
     }
 
     pub fn end_overdue_operations(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
-        let is_over = |operation: &Operation| operation.deadline_ms <= cx.now.monotonic_ms;
-        let over: Vec<OperationId> = self.operations.iter().filter(|(_, operation)| is_over(operation)).map(|(id, _)| id).collect();
-        if !over.is_empty() {
-            tracing::warn!(operations = over.len(), "process pause detected; timing out in-flight operations");
+        let is_overdue = |operation: &Operation| operation.deadline_ms <= cx.now.monotonic_ms;
+        let overdue: Vec<OperationId> =
+            self.operations.iter().filter(|(_, operation)| is_overdue(operation)).map(|(id, _)| id).collect();
+        if !overdue.is_empty() {
+            tracing::warn!(operations = overdue.len(), "process pause detected; timing out in-flight operations");
         }
-        over.into_iter().for_each(|id| self.end_without_quorum(cx, replica, id));
+        overdue.into_iter().for_each(|id| self.end_without_quorum(cx, replica, id));
     }
 
     /// Runs the periodic checks that are due.

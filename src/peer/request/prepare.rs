@@ -149,14 +149,14 @@ impl Requests {
                 let dedup_entry =
                     pending.id.zip(first_dot).map(|(id, first)| self.record_attempt(cx.now, id, &plan, first, caller.deadline_ms));
                 let is_blind_delete = pending.signed.is_none() && plan.dots.is_empty();
-                let removal = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
+                let delete_id = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
                 // The ring may have changed since the write was admitted.
                 let route = cx.cluster.route(pending.partition);
                 let w = |owners: &[_]| capped_quorum_size(pending.quorum, owners.len());
                 let mut write = Write::new(plan, route.owners(), WriteConcern { w: w(route.owners()), ..pending.concern });
                 route.joint_owners().into_iter().for_each(|owners| write.require_joint_quorum(owners, w(owners)));
                 let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
-                let operation = caller.operation(Machine::Write { write, removal });
+                let operation = caller.operation(Machine::Write { write, delete_id });
                 self.replicate(
                     cx,
                     replica,
@@ -331,7 +331,7 @@ fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: 
     entry.fill(clock_for(cluster, replica, pending.partition));
     let answered = (cluster.owners_of(pending.partition).len() / 2 + 1) as u8;
     let signed = SignedContext { live: DotSet::new(), context: entry.context().clone() };
-    Reply::Missing(Missing { context: signed.sign(&cluster.seal_keys(), &pending.key), answered })
+    Reply::Missing(Missing { context: signed.sign(&cluster.signing_keys(), &pending.key), answered })
 }
 
 /// The client's error for a write that cannot be prepared.

@@ -107,7 +107,7 @@ impl Requests {
             }
             to => {
                 let lww = options.last_writer_wins;
-                let signing_keys = operation.wants_context.then(|| cx.cluster.seal_keys());
+                let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
                 let reply = found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys);
                 send_reply(cx, to, reply, Lsn(0));
             }

@@ -190,7 +190,7 @@ fn still_holds(entry: &Entry, first_attempt: &RecordedWrite, signed: Option<&Sig
 
 /// Converts a persisted dedup entry to its in-memory form. `until_ms` is the first attempt's deadline, or 0 if it ran in an earlier
 /// generation.
-pub(in crate::peer) fn recorded_write(note: &DedupEntry, until_ms: u64) -> RecordedWrite {
-    let DedupEntry { digest, first, count, .. } = *note;
-    RecordedWrite { digest, first, count, covered: note.covered.clone(), until_ms, acknowledged: None }
+pub(in crate::peer) fn recorded_write(entry: &DedupEntry, until_ms: u64) -> RecordedWrite {
+    let DedupEntry { digest, first, count, .. } = *entry;
+    RecordedWrite { digest, first, count, covered: entry.covered.clone(), until_ms, acknowledged: None }
 }

@@ -88,8 +88,8 @@ impl<T> OperationTable<T> {
         }
         self.window[offset] = Some(slot);
         while self.window.len() > WINDOW_MAX {
-            if let Some(overflow) = self.window.pop_front().flatten() {
-                self.overflow.insert(OperationId(self.first), overflow);
+            if let Some(slot) = self.window.pop_front().flatten() {
+                self.overflow.insert(OperationId(self.first), slot);
             }
             self.first += 1;
         }
@@ -176,9 +176,9 @@ mod tests {
                 assert_eq!(operations.remove(&id), map.remove(&id));
                 assert_eq!(operations.get(&id), None);
             }
-            let targets = OperationId(next - rng.random_range(0..6_000));
-            assert_eq!(operations.get(&targets), map.get(&targets));
-            assert_eq!(operations.get_mut(&targets).copied(), map.get(&targets).copied());
+            let probe = OperationId(next - rng.random_range(0..6_000));
+            assert_eq!(operations.get(&probe), map.get(&probe));
+            assert_eq!(operations.get_mut(&probe).copied(), map.get(&probe).copied());
             assert_eq!((operations.len(), operations.contains_key(&OperationId(0))), (map.len(), false));
         }
         assert!(!operations.overflow.is_empty() && operations.window.len() <= WINDOW_MAX);

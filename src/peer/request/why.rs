@@ -58,13 +58,13 @@ impl Requests {
         let (owners, others) = query.members();
         let members = owners.iter().map(|owner| (owner, true)).chain(others.iter().map(|other| (other, false)));
         let describe = |((member, is_owner), held): ((&MemberId, bool), _)| {
-            let founder = cx.cluster.members().iter().find(|founder| founder.member == *member);
-            let text = |field: fn(&Founder) -> &String| founder.map(field).cloned().unwrap_or_default();
+            let known = cx.cluster.members().iter().find(|known| known.member == *member);
+            let text = |field: fn(&Founder) -> &String| known.map(field).cloned().unwrap_or_default();
             crate::message::Replica {
                 member: *member,
-                name: text(|founder| &founder.name),
-                address: text(|founder| &founder.address),
-                zone: text(|founder| &founder.zone),
+                name: text(|known| &known.name),
+                address: text(|known| &known.address),
+                zone: text(|known| &known.zone),
                 is_owner,
                 is_live: cx.cluster.is_live(*member),
                 held,

@@ -67,12 +67,12 @@ impl Requests {
 
     fn finish_write(&mut self, cx: &mut Cx<'_>, replica: &Replica, id: OperationId, written: Written) {
         let Some(operation) = self.operations.get(&id) else { return };
-        let Machine::Write { write, removal } = &operation.machine else { return };
+        let Machine::Write { write, delete_id } = &operation.machine else { return };
         self.counter_compaction.acknowledge(write.key(), &written.dots);
         let coordinator = Attempt { member: cx.cluster.me(), start: replica.store().generation() };
-        let signing_keys = operation.wants_context.then(|| cx.cluster.seal_keys());
+        let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
         let receipt = receipt(written, coordinator, write.key(), signing_keys);
-        if let Some((session, number)) = *removal {
+        if let Some((session, number)) = *delete_id {
             self.dedup.acknowledge(session, number, Acknowledged { demand: write.concern(), receipt: receipt.clone() });
         }
         let to = operation.to;

@@ -17,7 +17,7 @@ pub(in crate::peer) struct WriteRequest<'a> {
     /// The absolute expiry time, if the request sets one (Unix milliseconds; 0 means never).
     pub expiry_ms: Option<u64>,
     /// True for a delete.
-    pub is_removal: bool,
+    pub is_delete: bool,
     pub wants_context: bool,
 }
 
@@ -43,9 +43,9 @@ impl WriteRequest<'_> {
                     _ if ttl_ms <= TTL_ABSOLUTE => None,
                     _ => Some(absolute_expiry(ttl_ms)),
                 };
-                let is_removal = matches!(request, Request::Remove(_));
+                let is_delete = matches!(request, Request::Remove(_));
                 let wants_context = if let Request::Put(put) = request { put.wants_context } else { true };
-                Some(WriteRequest { key, context, w, deadline_ms, retry, strict, ttl_ms, expiry_ms, is_removal, wants_context })
+                Some(WriteRequest { key, context, w, deadline_ms, retry, strict, ttl_ms, expiry_ms, is_delete, wants_context })
             }
             _ => None,
         }

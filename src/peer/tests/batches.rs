@@ -15,9 +15,9 @@ fn write_sees_earlier_writes_of_the_same_batch() {
     let [first, _, second, found] = ids.map(|id| cluster.replies.remove(&id).expect("the response is immediate"));
     assert_eq!(written(second).covered, written(first).dots);
     assert!(matches!(found, Reply::Found(Found { value, conflicts, .. }) if value == json("2") && conflicts.is_empty()));
-    let covers_later =
+    let is_second_round =
         |(_, message): &(usize, Message)| matches!(message, Message::Apply(apply) if apply.naming == DotReport::Nothing);
-    assert!(!cluster.take_sent().iter().any(covers_later), "no second round was needed");
+    assert!(!cluster.take_sent().iter().any(is_second_round), "no second round was needed");
 }
 
 #[test]
@@ -32,10 +32,10 @@ fn whole_batch_is_dropped_after_a_very_long_pause() {
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + ms, wall_ms: cluster.now.wall_ms + ms };
     // The other peers were paused too. Let them detect it first.
     (0..3).filter(|node| *node != owner).for_each(|node| cluster.step(node, Input::Wake));
-    let unread = submit_batch(&mut cluster, owner, [put("k", "1", &NONE), put("k", "2", &NONE)]);
-    let read = submit_batch(&mut cluster, owner, [put("k", "3", &NONE)]);
-    assert!(unread.iter().all(|id| !cluster.replies.contains_key(id)));
-    assert!(matches!(cluster.replies.get(&read[0]), Some(Reply::Written(_))));
+    let dropped = submit_batch(&mut cluster, owner, [put("k", "1", &NONE), put("k", "2", &NONE)]);
+    let accepted = submit_batch(&mut cluster, owner, [put("k", "3", &NONE)]);
+    assert!(dropped.iter().all(|id| !cluster.replies.contains_key(id)));
+    assert!(matches!(cluster.replies.get(&accepted[0]), Some(Reply::Written(_))));
 }
 
 #[test]
@@ -43,24 +43,24 @@ fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
     let mut cluster = TestCluster::new(3);
     let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
     keys.iter().for_each(|key| drop(cluster.put(0, key, "1", &NONE)));
-    let mut asked = [0; 3];
+    let mut queried = [0; 3];
     for _ in 0..32 {
         cluster.sent_log = Some(Vec::new());
         let ids = submit_batch(&mut cluster, 0, keys.map(|key| get(key, "")));
         assert!(ids.iter().all(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))));
-        let sent_log = cluster.take_sent();
-        let fetches = sent_log.iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
+        let sent = cluster.take_sent();
+        let fetches = sent.iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
         let to: Vec<usize> = fetches.map(|(to, _)| *to).collect();
         assert_eq!(to, [to[0]; 8]);
-        asked[to[0]] += 1;
+        queried[to[0]] += 1;
     }
-    assert!(asked[1] >= 4 && asked[2] >= 4, "{asked:?}");
+    assert!(queried[1] >= 4 && queried[2] >= 4, "{queried:?}");
 }
 
 /// A put of raw bytes that requests no context.
 fn put_bytes(key: &str, value: &str) -> Request {
-    let Request::Put(usual) = put(key, value, &NONE) else { unreachable!("it is a put") };
-    Request::Put(Put { body: Body::Bytes(bytes(value)), wants_context: false, ..usual })
+    let Request::Put(base) = put(key, value, &NONE) else { unreachable!() };
+    Request::Put(Put { body: Body::Bytes(bytes(value)), wants_context: false, ..base })
 }
 
 #[test]
@@ -71,10 +71,10 @@ fn writes_of_a_batch_share_one_message_and_one_ack() {
     submit_batch(&mut cluster, 0, ["a", "b", "c"].map(|key| put_bytes(key, "1")));
     let coordinator = cluster.peer(0).identity();
     let (from, start) = (coordinator.member, coordinator.start);
-    let mut sent_log = cluster.take_sent();
-    sent_log.retain(|(_, message)| matches!(message, Message::Apply(_) | Message::ApplyAll(_)));
-    assert_eq!(sent_log.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
-    let mut input = Input::Message { from, start, message: sent_log[0].1.clone() };
+    let mut sent = cluster.take_sent();
+    sent.retain(|(_, message)| matches!(message, Message::Apply(_) | Message::ApplyAll(_)));
+    assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
+    let mut input = Input::Message { from, start, message: sent[0].1.clone() };
     assert_eq!(input.parts(), 3);
     let (now, mut outbox) = (cluster.now, Vec::new());
     let replica = cluster.machines[1].peer.as_mut().expect("the peer is up");
@@ -92,7 +92,7 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "held", "0", &NONE);
     // Siblings that the coordinator has not seen force the replicas off the fast path.
-    let Reply::Missing(missing) = cluster.get(1, "siblings") else { panic!("nothing is there") };
+    let Reply::Missing(missing) = cluster.get(1, "siblings") else { panic!("expected a miss") };
     cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
     ["1", "2"].iter().for_each(|value| drop(cluster.put(1, "siblings", value, &missing.context)));
     // One replica receives the writes in a batch with other inputs, the other on their own.
@@ -100,8 +100,8 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     cluster.sent_log = Some(Vec::new());
     let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
     let ids = submit_batch(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));
-    let sent_log = cluster.take_sent().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
-    let (_, message) = sent_log.expect("they were sent in one batch");
+    let sent = cluster.take_sent().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
+    let (_, message) = sent.expect("they were sent in one batch");
     let NodeIdentity { member: from, start, .. } = cluster.peer(0).identity();
     let request = |number, key| Input::Request { from: Origin { client: 2, request: number }, request: put_bytes(key, "8") };
     submit_inputs(&mut cluster, 1, vec![request(901, "x"), Input::Message { from, start, message }, request(902, "y")]);
@@ -127,12 +127,12 @@ fn read_finds_its_key_after_inserts_invalidate_the_prefetched_lookup() {
         &mut cluster,
         0,
         std::array::from_fn::<_, 80, _>(|number| match get(&key(number / 2), "") {
-            Request::Get(usual) if number % 2 == 1 => Request::Get(Get { r: Quorum::Exactly(1), wants_context: false, ..usual }),
+            Request::Get(base) if number % 2 == 1 => Request::Get(Get { r: Quorum::Exactly(1), wants_context: false, ..base }),
             _ => put_bytes(&key(number / 2), &format!("{number}")),
         }),
     );
     for (number, id) in ids.into_iter().enumerate().filter(|(number, _)| number % 2 == 1) {
-        let Some(Reply::Found(found)) = cluster.replies.get(&id) else { panic!("{number} is there") };
+        let Some(Reply::Found(found)) = cluster.replies.get(&id) else { panic!("{number} was not found") };
         assert_eq!((&found.value, found.answered), (&Some(Value::Bytes(bytes(&format!("{}", number - 1)))), 1), "{number}");
     }
 }
@@ -142,9 +142,9 @@ fn documents_ttls_and_single_ack_writes_are_batched_while_a_member_is_down() {
     let mut cluster = TestCluster::new(3);
     cluster.kill(2);
     cluster.sent_log = Some(Vec::new());
-    let Request::Put(plain) = put_bytes("one", "1") else { unreachable!("it is a put") };
+    let Request::Put(plain) = put_bytes("one", "1") else { unreachable!() };
     let single_ack = Request::Put(Put { w: Quorum::Exactly(1), ..plain });
-    let requests = [put("document", r#"{"a":1,"b":2}"#, &NONE), get("other", ""), put_for("ttl", "1", 9_000), single_ack];
+    let requests = [put("document", r#"{"a":1,"b":2}"#, &NONE), get("other", ""), put_with_ttl("ttl", "1", 9_000), single_ack];
     let [document, _, ttl, single_ack] = submit_batch(&mut cluster, 0, requests);
     assert!([document, ttl, single_ack].iter().all(|id| matches!(cluster.replies[id], Reply::Written(_))));
     let sizes: Vec<usize> = cluster.take_sent().iter().map(|(_, message)| message.applies().len()).filter(|n| *n > 0).collect();

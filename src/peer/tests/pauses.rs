@@ -6,8 +6,8 @@ use crate::message::{FailureKind, Forward, OperationId};
 use crate::peer::cluster::latency::LatencyTracker;
 
 /// Drops all messages to a member.
-fn drop_messages_to(cluster: &mut TestCluster, held: usize) {
-    cluster.filter = Box::new(move |to, _| to != held);
+fn drop_messages_to(cluster: &mut TestCluster, node: usize) {
+    cluster.filter = Box::new(move |to, _| to != node);
 }
 
 #[test]
@@ -15,16 +15,13 @@ fn read_is_hedged_when_an_owner_is_unresponsive() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
-    for silent in [owners[1], owners[2]] {
-        drop_messages_to(&mut cluster, silent);
+    for unresponsive in [owners[1], owners[2]] {
+        drop_messages_to(&mut cluster, unresponsive);
         let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).collect();
-        pass(&mut cluster, 60, &[]);
-        assert!(
-            ids.iter().all(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))),
-            "long before messages are sent again"
-        );
+        advance(&mut cluster, 60, &[]);
+        assert!(ids.iter().all(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))), "hedges precede retransmission");
     }
-    let Reply::Status(status) = cluster.request(owners[0], Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(owners[0], Request::Status) else { panic!("expected a status") };
     assert!(status.member.hedges > 0);
 }
 
@@ -35,10 +32,10 @@ fn without_hedging_a_read_waits_for_retransmission() {
     cluster.machines[owners[0]].peer.as_mut().expect("the peer is up").env.latency = LatencyTracker::new(false);
     drop_messages_to(&mut cluster, owners[1]);
     let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).collect();
-    pass(&mut cluster, 60, &[]);
+    advance(&mut cluster, 60, &[]);
     let answered = ids.iter().filter(|id| cluster.replies.contains_key(id)).count();
     assert!((1..20).contains(&answered), "{answered} did not need the unresponsive owner");
-    pass(&mut cluster, 300, &[]);
+    advance(&mut cluster, 300, &[]);
     assert!(ids.iter().all(|id| cluster.replies.contains_key(id)));
 }
 
@@ -48,27 +45,27 @@ fn unresponsive_owner_is_avoided_until_it_recovers() {
     let owners = cluster.owners("k");
     drop_messages_to(&mut cluster, owners[1]);
     let read = |cluster: &mut TestCluster| (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).count();
-    let asked =
+    let queried =
         |cluster: &mut TestCluster| cluster.take_sent().iter().filter(|(to, message)| is_fetch(owners[1], *to, message)).count();
     read(&mut cluster);
-    pass(&mut cluster, 300, &[]);
-    asked(&mut cluster);
+    advance(&mut cluster, 300, &[]);
+    queried(&mut cluster);
     (0..10).for_each(|_| assert_eq!(read(&mut cluster), 20));
-    pass(&mut cluster, 100, &[]);
-    let tried = asked(&mut cluster);
-    assert!(tried <= 1, "{tried} of 200 reads queried it");
+    advance(&mut cluster, 100, &[]);
+    let while_slow = queried(&mut cluster);
+    assert!(while_slow <= 1, "{while_slow} of 200 reads queried it");
     cluster.filter = Box::new(|_, _| true);
-    pass(&mut cluster, 1_000, &[]);
+    advance(&mut cluster, 1_000, &[]);
     read(&mut cluster);
-    pass(&mut cluster, 5, &[]);
-    asked(&mut cluster);
+    advance(&mut cluster, 5, &[]);
+    queried(&mut cluster);
     (0..10).for_each(|_| assert_eq!(read(&mut cluster), 20));
-    let again = asked(&mut cluster);
-    assert!(again > 50, "{again} of 200 reads queried it");
+    let recovered = queried(&mut cluster);
+    assert!(recovered > 50, "{recovered} of 200 reads queried it");
 }
 
-fn is_fetch(of: usize, to: usize, message: &Message) -> bool {
-    of == to && matches!(message, Message::Fetch(_) | Message::Confirm(_))
+fn is_fetch(owner: usize, to: usize, message: &Message) -> bool {
+    owner == to && matches!(message, Message::Fetch(_) | Message::Confirm(_))
 }
 
 #[test]
@@ -79,19 +76,19 @@ fn hedges_stay_within_budget_when_an_owner_is_always_late() {
     let mut late = VecDeque::new();
     drop_messages_to(&mut cluster, owners[1]);
     cluster.take_sent();
-    let (mut reads, mut asked) = (0, 0);
+    let (mut reads, mut queried) = (0, 0);
     for ms in 0..3_000 {
         (reads, _) = (reads + 1, cluster.begin(owners[0], get("k", "")));
-        pass(&mut cluster, 1, &[]);
+        advance(&mut cluster, 1, &[]);
         for (to, message) in cluster.take_sent() {
-            asked += usize::from(to != owners[0] && matches!(message, Message::Fetch(_)));
+            queried += usize::from(to != owners[0] && matches!(message, Message::Fetch(_)));
             if to == owners[1] {
                 late.push_back((ms + 20, message));
             }
         }
         let identity = cluster.peer(owners[0]).identity();
         while late.front().is_some_and(|(due, _)| *due <= ms) {
-            let (_, message) = late.pop_front().expect("there is one");
+            let (_, message) = late.pop_front().expect("the queue is not empty");
             cluster.filter = Box::new(|_, _| true);
             cluster.step(owners[1], Input::Message { from: identity.member, start: identity.start, message });
             cluster.run();
@@ -99,14 +96,14 @@ fn hedges_stay_within_budget_when_an_owner_is_always_late() {
         }
     }
     let max = reads + reads / 20 + crate::limits::HEDGE_BURST as usize + 10;
-    assert!(asked <= max, "{asked} requests for {reads} reads");
+    assert!(queried <= max, "{queried} requests for {reads} reads");
 }
 
 #[test]
 fn finished_read_leaves_no_hedge_timer() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    pass(&mut cluster, 1_000, &[]);
+    advance(&mut cluster, 1_000, &[]);
     for node in 0..3 {
         cluster.found(node, "k");
     }
@@ -117,8 +114,8 @@ fn finished_read_leaves_no_hedge_timer() {
 
 /// The targets of the requests forwarded since the last call.
 fn forward_targets(cluster: &mut TestCluster) -> Vec<usize> {
-    let sent_log = cluster.take_sent().into_iter();
-    sent_log.filter(|(_, message)| matches!(message, Message::Forward(_))).map(|(to, _)| to).collect()
+    let sent = cluster.take_sent().into_iter();
+    sent.filter(|(_, message)| matches!(message, Message::Forward(_))).map(|(to, _)| to).collect()
 }
 
 #[test]
@@ -130,7 +127,7 @@ fn forwarded_read_is_hedged_unless_hedging_is_off() {
         cluster.machines[owners[3]].peer.as_mut().expect("the peer is up").env.latency = LatencyTracker::new(hedges);
         drop_messages_to(&mut cluster, owners[0]);
         let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[3], get("k", ""))).collect();
-        pass(&mut cluster, 60, &[]);
+        advance(&mut cluster, 60, &[]);
         let answered = ids.iter().filter(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))).count();
         assert_eq!(answered, if hedges { 20 } else { 0 });
     }
@@ -142,7 +139,7 @@ fn forwarding_avoids_a_slow_owner_until_it_recovers() {
     let owners = cluster.owners("k");
     drop_messages_to(&mut cluster, owners[0]);
     cluster.begin(owners[3], get("k", ""));
-    pass(&mut cluster, 300, &[]);
+    advance(&mut cluster, 300, &[]);
     forward_targets(&mut cluster);
     cluster.put(owners[3], "k", "1", &NONE);
     // Use R = 1: the new coordinator has not detected the slow owner yet and might query it.
@@ -151,7 +148,7 @@ fn forwarding_avoids_a_slow_owner_until_it_recovers() {
     assert_eq!(forward_targets(&mut cluster), [owners[1], owners[1]]);
     cluster.filter = Box::new(|_, _| true);
     // The next read probes the slow owner in the background.
-    pass(&mut cluster, 1_000, &[]);
+    advance(&mut cluster, 1_000, &[]);
     cluster.found(owners[3], "k");
     forward_targets(&mut cluster);
     cluster.put(owners[3], "k", "2", &NONE);
@@ -166,13 +163,13 @@ fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
     drop_messages_to(&mut cluster, owners[0]);
     cluster.take_sent();
     let written = cluster.begin(owners[3], put("k", "2", &NONE));
-    pass(&mut cluster, 1_000, &[]);
+    advance(&mut cluster, 1_000, &[]);
     assert_eq!(forward_targets(&mut cluster), [owners[0]], "a second coordinator would duplicate the write");
     cluster.machines[owners[3]].peer.as_mut().expect("the peer is up").env.latency = LatencyTracker::new(false);
     let read = cluster.begin(owners[3], get("k", ""));
     cluster.kill(owners[0]);
-    assert_eq!(failed(cluster.replies.remove(&written).expect("it ends")).kind, FailureKind::Unknown);
-    pass(&mut cluster, 300, &[]);
+    assert_eq!(failed(cluster.replies.remove(&written).expect("the write fails with its link")).kind, FailureKind::Unknown);
+    advance(&mut cluster, 300, &[]);
     assert!(matches!(cluster.replies.get(&read), Some(Reply::Found(_))));
 }
 
@@ -196,7 +193,7 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     };
     cluster.filter = Box::new(move |to, message| to != second || !matches!(message, Message::Apply(_)));
     cluster.put(first, "k", "1", &NONE);
-    pass(&mut cluster, 300, &[]);
+    advance(&mut cluster, 300, &[]);
     assert_eq!(slow(&cluster), [cluster.id(second)]);
     cluster.filter = Box::new(|_, _| true);
     cluster.put(first, "k2", "1", &NONE);
@@ -204,8 +201,8 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     cluster.take_sent();
     (0..20).for_each(|_| _ = cluster.found(first, "k"));
     let is_repair = |(to, message): &(usize, Message)| *to == second && matches!(message, Message::Apply(_));
-    assert_eq!(cluster.take_sent().iter().filter(|sent_log| is_repair(sent_log)).count(), 1);
-    pass(&mut cluster, 300, &[]);
+    assert_eq!(cluster.take_sent().iter().filter(|sent| is_repair(sent)).count(), 1);
+    advance(&mut cluster, 300, &[]);
     assert_eq!(slow(&cluster), []);
 }
 
@@ -222,12 +219,12 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
     // The coordinator is paused while the acks wait in its socket buffer.
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 10_000, wall_ms: cluster.now.wall_ms + 10_000 };
     let other = cluster.peer(owners[1]).identity();
-    let held = cluster.take_sent().into_iter().filter(|(to, message)| *to == first && matches!(message, Message::Applied(_)));
-    for (_, message) in held {
+    let acks = cluster.take_sent().into_iter().filter(|(to, message)| *to == first && matches!(message, Message::Applied(_)));
+    for (_, message) in acks {
         cluster.step(first, Input::Message { from: other.member, start: other.start, message });
     }
     cluster.run();
-    assert_eq!(failed(cluster.replies.remove(&id).expect("it ends at once")).kind, FailureKind::Unknown);
+    assert_eq!(failed(cluster.replies.remove(&id).expect("the write times out immediately")).kind, FailureKind::Unknown);
     assert_eq!(cluster.found(first, "k").value, json("1"), "the peer keeps running");
 }
 
@@ -240,7 +237,7 @@ fn short_pause_fails_no_operation() {
     cluster.filter = Box::new(|_, _| true);
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 3_000, wall_ms: cluster.now.wall_ms + 3_000 };
     cluster.wait(600);
-    written(cluster.replies.remove(&id).expect("it was sent again, and acknowledged in time"));
+    written(cluster.replies.remove(&id).expect("the write was resent and acknowledged in time"));
 }
 
 /// Delivers a forwarded put to a peer after a pause of `pause_ms`, and returns the cluster and the peer's outputs.
@@ -259,12 +256,13 @@ fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Output>) {
 
 #[test]
 fn very_long_pause_drops_the_backlog_and_closes_all_connections() {
-    let takes = |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::Send { message: Message::Apply(_), .. }));
+    let replicates =
+        |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::Send { message: Message::Apply(_), .. }));
     let hangs_up = |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::HangUp));
     let (_, outbox) = forward_to_paused_peer(STALE_MS - 10_000);
-    assert!(takes(&outbox) && !hangs_up(&outbox), "{outbox:?}");
+    assert!(replicates(&outbox) && !hangs_up(&outbox), "{outbox:?}");
     let (mut cluster, outbox) = forward_to_paused_peer(STALE_MS + 10_000);
-    assert!(!takes(&outbox) && hangs_up(&outbox), "{outbox:?}");
+    assert!(!replicates(&outbox) && hangs_up(&outbox), "{outbox:?}");
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "2", &NONE);
     assert_eq!(cluster.found(owners[0], "k").value, json("2"), "the peer keeps running");

@@ -11,7 +11,7 @@
 //! * Startup loads the manifest and its files, then replays the WAL from the segment with the first record missing from any file.
 //!   Each record is applied only to the parts that lack it.
 //! * The manifest also proves durability: a WAL that ends before a reflected LSN is corrupt, not torn.
-//! * Dirty parts are written one at a time, round-robin, as the WAL grows. A round spans `limits::CHECKPOINT_LOG_PER_IMAGE` times
+//! * Dirty parts are written one at a time, round-robin, as the WAL grows. A round spans `limits::CHECKPOINT_LOG_RATIO` times
 //!   the checkpoint's size in WAL bytes, less if that would be too many records to replay, and at least
 //!   `limits::CHECKPOINT_BYTES_MIN`. Startup therefore reads at most the checkpoint plus two rounds of WAL.
 //!

@@ -20,15 +20,15 @@ fn send_record(cluster: &mut TestCluster, node: usize, from: usize, record: Memb
     cluster.step(node, Input::Message { from: member, start, message });
 }
 
-/// A peer's gossip record at incarnation `by`.
-fn later_record(peer: &NodeIdentity, by: u32) -> MemberRecord {
+/// A peer's gossip record at incarnation `incarnation`.
+fn later_record(peer: &NodeIdentity, incarnation: u32) -> MemberRecord {
     MemberRecord {
         member: peer.member,
         actor: peer.actor,
         ended: Vec::new(),
         start: peer.start,
         nonce: peer.nonce,
-        incarnation: by,
+        incarnation,
         name: peer.name.clone(),
         address: peer.address.clone(),
         incomplete: 0,
@@ -57,15 +57,15 @@ fn peer_that_receives_nothing_is_down_despite_its_link_until_traffic_resumes() {
 #[test]
 fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_actors() {
     let cluster = TestCluster::new(3);
-    let met = cluster.peer(1).identity();
+    let known = cluster.peer(1).identity();
     let validate_handshake = |other: NodeIdentity| cluster.peer(0).validate_handshake(&other);
-    let Generation(start) = met.start;
-    assert_eq!(validate_handshake(met.clone()), HandshakeVerdict::Welcome, "the same generation reconnects");
-    let older = validate_handshake(NodeIdentity { start: Generation(start - 1), previous: Generation(start - 2), ..met.clone() });
+    let Generation(start) = known.start;
+    assert_eq!(validate_handshake(known.clone()), HandshakeVerdict::Welcome, "the same generation reconnects");
+    let older = validate_handshake(NodeIdentity { start: Generation(start - 1), previous: Generation(start - 2), ..known.clone() });
     assert!(is_copy(&older, &["p1 at 127.0.0.1:7402", "p0 at 127.0.0.1:7401", "old or second copy"]), "{older:?}");
-    assert!(is_copy(&validate_handshake(NodeIdentity { nonce: !met.nonce, ..met.clone() }), &["with a different nonce"]));
+    assert!(is_copy(&validate_handshake(NodeIdentity { nonce: !known.nonce, ..known.clone() }), &["with a different nonce"]));
     let later =
-        |previous, start| NodeIdentity { previous: Generation(previous), start: Generation(start), nonce: 7, ..met.clone() };
+        |previous, start| NodeIdentity { previous: Generation(previous), start: Generation(start), nonce: 7, ..known.clone() };
     assert_eq!(validate_handshake(later(start, start + 1)), HandshakeVerdict::Welcome);
     assert_eq!(
         validate_handshake(later(start + 2, start + 4)),
@@ -77,7 +77,7 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
         "its data directory lacks the observed generation"
     );
     let past = |past: &[u32]| NodeIdentity {
-        earlier: past.iter().map(|by| Generation(start - 5 + by)).collect(),
+        earlier: past.iter().map(|offset| Generation(start - 5 + offset)).collect(),
         ..later(start + 2, start + 4)
     };
     assert_eq!(validate_handshake(past(&[6, 5, 2])), HandshakeVerdict::Welcome, "its history includes the observed generation");
@@ -86,7 +86,7 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
         "it was started twice since it was copied"
     );
     assert_eq!(validate_handshake(past(&[7, 6])), HandshakeVerdict::Welcome, "its history does not go back that far");
-    let fresh = NodeIdentity { actor: Actor(!met.actor.0), ..later(0, 1) };
+    let fresh = NodeIdentity { actor: Actor(!known.actor.0), ..later(0, 1) };
     assert_eq!(validate_handshake(fresh.clone()), HandshakeVerdict::Welcome, "a different store has independent generations");
     assert!(matches!(validate_handshake(NodeIdentity { member: MemberId(1), ..fresh }), HandshakeVerdict::Refused(_)));
 }
@@ -100,7 +100,7 @@ fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
     let older = NodeIdentity { start: Generation(other.start.0 - 1), ..other.clone() };
-    assert!(is_copy(&cluster.peer(0).validate_handshake(&older), &["old or second copy"]), "it remembers");
+    assert!(is_copy(&cluster.peer(0).validate_handshake(&older), &["old or second copy"]), "generations are persisted");
     let newer = MemberRecord { start: Generation(other.start.0 + 9), nonce: 5, ..later_record(&other, 0) };
     link(&mut cluster, 0, 2);
     assert_eq!(cluster.peer(0).validate_handshake(&other), HandshakeVerdict::Welcome);
@@ -123,12 +123,12 @@ fn newest_gossiped_address_wins() {
     let mut cluster = TestCluster::new(3);
     let other = cluster.peer(1).identity();
     assert_eq!(cluster.peer(0).address_of(other.member), Some("127.0.0.1:7402"));
-    let moved = |by, address: &str| MemberRecord { address: address.into(), ..later_record(&other, by) };
+    let moved = |incarnation, address: &str| MemberRecord { address: address.into(), ..later_record(&other, incarnation) };
     send_record(&mut cluster, 0, 2, moved(5, "10.0.0.9:1"));
     send_record(&mut cluster, 0, 2, moved(4, "10.0.0.8:1"));
     assert_eq!(cluster.peer(0).address_of(other.member), Some("10.0.0.9:1"));
-    let Reply::Ring(table) = cluster.request(0, Request::Ring) else { panic!("a ring") };
-    assert!(table.members.iter().any(|founder| founder.member == other.member && founder.address == "10.0.0.9:1"));
+    let Reply::Ring(table) = cluster.request(0, Request::Ring) else { panic!("expected a ring") };
+    assert!(table.members.iter().any(|known| known.member == other.member && known.address == "10.0.0.9:1"));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
     let other = cluster.peer(1).identity();
-    let moved = |by| MemberRecord { address: "10.0.0.9:1".into(), ..later_record(&other, by) };
+    let moved = |incarnation| MemberRecord { address: "10.0.0.9:1".into(), ..later_record(&other, incarnation) };
     let addresses = |cluster: &TestCluster| cluster.peer(0).addresses_of(other.member).join(" ");
     assert_eq!(addresses(&cluster), "127.0.0.1:7402");
     // Drop all messages, or the member would refute the false address.
@@ -144,7 +144,7 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
     send_record(&mut cluster, 0, 2, moved(5));
     let written = cluster.peer(0).store().appended();
     send_record(&mut cluster, 0, 2, moved(6));
-    assert_eq!(cluster.peer(0).store().appended(), written, "nothing in it matters after a restart");
+    assert_eq!(cluster.peer(0).store().appended(), written, "a new incarnation alone is not logged");
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
@@ -154,8 +154,8 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
         "10.0.0.9:1 127.0.0.1:7402 127.0.0.1:7403",
         "its own address is excluded"
     );
-    let remembered = cluster.peer(0).env.cluster.gossip().record(other.member).expect("the entry is retained");
-    assert_eq!((remembered.start, remembered.nonce, remembered.incarnation), (other.start, other.nonce, 5));
+    let restored = cluster.peer(0).env.cluster.gossip().record(other.member).expect("the entry is retained");
+    assert_eq!((restored.start, restored.nonce, restored.incarnation), (other.start, other.nonce, 5));
     // An older record does not replace the persisted one.
     link(&mut cluster, 0, 2);
     send_record(&mut cluster, 0, 2, later_record(&other, 4));
@@ -192,16 +192,16 @@ fn clock_skew_is_reported() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(5_000);
     assert_eq!(cluster.peer(0).clock_skew_warning(), None);
-    let right = cluster.now;
+    let before = cluster.now;
     cluster.now.wall_ms += 120_000;
     cluster.wait(2_000);
     // All clocks jumped together. Earlier measurements show a skew until the next probes replace them.
     cluster.wait(5_000);
     assert_eq!(cluster.peer(0).clock_skew_warning(), None);
-    cluster.now.wall_ms = right.wall_ms + 7_000;
+    cluster.now.wall_ms = before.wall_ms + 7_000;
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
-    let nothing = Message::Gossip(Box::new(Gossip::Tell { news: Vec::new() }));
-    cluster.step(0, Input::Message { from, start, message: nothing });
+    let empty = Message::Gossip(Box::new(Gossip::Tell { news: Vec::new() }));
+    cluster.step(0, Input::Message { from, start, message: empty });
     assert!(
         cluster.peer(0).clock_skew_warning().is_some_and(|skew| skew.contains("is 120 s behind")),
         "{:?}",
@@ -215,7 +215,7 @@ fn idle_peer_wakes_only_a_few_times_per_second() {
     cluster.wait(10_000);
     let mut wakes = 0;
     for _ in 0..200 {
-        if cluster.peer(0).next_wake().is_some_and(|node| node <= cluster.now.monotonic_ms + 50) {
+        if cluster.peer(0).next_wake().is_some_and(|due_ms| due_ms <= cluster.now.monotonic_ms + 50) {
             wakes += 1;
         }
         cluster.wait(50);

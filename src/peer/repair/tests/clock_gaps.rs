@@ -29,7 +29,7 @@ fn rolling_restart(cluster: &mut TestCluster, rounds: usize) {
 fn sealing_after_crashes_leaves_one_interval_per_actor_and_no_contexts() {
     let mut cluster = TestCluster::new(3);
     rolling_restart(&mut cluster, 9);
-    assert!((0..3).any(|node| intervals(&cluster, node).iter().any(|count| *count > 1)), "there is nothing to close");
+    assert!((0..3).any(|node| intervals(&cluster, node).iter().any(|count| *count > 1)), "the restarts must leave gaps");
     cluster.wait(60_000);
     for node in 0..3 {
         assert!(intervals(&cluster, node).iter().all(|count| *count == 1), "{node}: {:?}", intervals(&cluster, node));
@@ -65,19 +65,19 @@ fn with_orphan() -> TestCluster {
     cluster
 }
 
-fn is_closed(cluster: &TestCluster, node: usize) -> bool {
+fn is_sealed(cluster: &TestCluster, node: usize) -> bool {
     let clock = cluster.peer(node).store().clock(PartitionId(0));
     let end = Generation(u32::MAX).base();
     clock.intervals(ORPHAN).first().is_some_and(|first| (first.first, first.last) == (1, end))
 }
 
 /// Queries a peer about the orphaned actor and returns its immediate denial, if any.
-fn answer(cluster: &mut TestCluster, node: usize) -> Option<Message> {
+fn denial_from(cluster: &mut TestCluster, node: usize) -> Option<Message> {
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
-    let ask = Message::ActorAsk(crate::message::ActorAsk { actor: ORPHAN });
+    let query = Message::ActorAsk(crate::message::ActorAsk { actor: ORPHAN });
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
-    peer.step(now, Input::Message { from, start, message: ask }, &mut outbox);
+    peer.step(now, Input::Message { from, start, message: query }, &mut outbox);
     outbox.into_iter().find_map(|output| match output {
         Output::Send { message: message @ Message::ActorDenial(_), .. } => Some(message),
         _ => None,
@@ -89,28 +89,28 @@ fn gaps_of_an_actor_denied_by_all_members_are_sealed() {
     let mut cluster = with_orphan();
     cluster.wait(90_000);
     assert!((0..3).all(|node| cluster.peer(node).store().fence(ORPHAN) == Some(Generation(u32::MAX))));
-    assert!((0..3).all(|node| is_closed(&cluster, node)));
+    assert!((0..3).all(|node| is_sealed(&cluster, node)));
     // The orphan's fence must not block any linked member.
     for node in 0..3 {
         cluster.put(node, "later", "1", &NONE);
     }
     for (node, other) in [(0, 1), (1, 2), (2, 0)] {
-        let reported = cluster.peer(other).identity();
-        assert!(!is_fenced(cluster.peer(node), reported.member, reported.start));
-        assert_eq!(cluster.peer(node).check_identity(&reported), Ok(()));
+        let identity = cluster.peer(other).identity();
+        assert!(!is_fenced(cluster.peer(node), identity.member, identity.start));
+        assert_eq!(cluster.peer(node).check_identity(&identity), Ok(()));
         // A message from a generation without a link could come from the orphan.
-        assert!(is_fenced(cluster.peer(node), reported.member, Generation(reported.start.0 - 1)));
+        assert!(is_fenced(cluster.peer(node), identity.member, Generation(identity.start.0 - 1)));
     }
 }
 
 #[test]
 fn orphaned_actor_is_not_fenced_until_every_member_denies_it() {
-    for silent in [1, 2] {
+    for unresponsive in [1, 2] {
         let mut cluster = with_orphan();
         // Simulates a member that restarted as this actor while its old link still appears to be up. Such a member neither denies
         // the actor nor queries others about it.
         cluster.filter =
-            Box::new(move |to, message| to != silent || !matches!(message, Message::ActorAsk(_) | Message::ActorDenial(_)));
+            Box::new(move |to, message| to != unresponsive || !matches!(message, Message::ActorAsk(_) | Message::ActorDenial(_)));
         cluster.wait(90_000);
         assert!(
             (0..3).all(|node| cluster.peer(node).store().clock(PartitionId(0)).intervals(ORPHAN).len() == 1),
@@ -121,7 +121,7 @@ fn orphaned_actor_is_not_fenced_until_every_member_denies_it() {
         // The gap is sealed once that member denies the actor too.
         cluster.filter = Box::new(|_, _| true);
         cluster.wait(60_000);
-        assert!((0..3).all(|node| is_closed(&cluster, node)));
+        assert!((0..3).all(|node| is_sealed(&cluster, node)));
     }
 }
 
@@ -132,42 +132,42 @@ fn raising_a_fence_for_an_orphaned_actor_keeps_its_known_member() {
     let store = cluster.machines[0].peer.as_mut().expect("the peer is up").replica.store_mut();
     store.raise_fence(ORPHAN, member, Generation(5));
     store.raise_fence(ORPHAN, MemberId(0), Generation(u32::MAX));
-    let named = |cluster: &TestCluster| {
+    let fences = |cluster: &TestCluster| {
         let fences = cluster.peer(0).store().fences().map(|(actor, fence)| (actor, fence.member, fence.below));
         fences.collect::<Vec<_>>()
     };
-    assert_eq!(named(&cluster), [(ORPHAN, member, Generation(u32::MAX))]);
+    assert_eq!(fences(&cluster), [(ORPHAN, member, Generation(u32::MAX))]);
     cluster.wait(300);
     cluster.kill(0);
     cluster.start(0);
-    assert_eq!(named(&cluster), [(ORPHAN, member, Generation(u32::MAX))]);
+    assert_eq!(fences(&cluster), [(ORPHAN, member, Generation(u32::MAX))]);
 }
 
 #[test]
 fn actor_known_to_be_in_use_is_never_denied() {
     let mut cluster = TestCluster::new(3);
-    assert!(answer(&mut cluster, 0).is_some(), "no member has seen it");
+    assert!(denial_from(&mut cluster, 0).is_some(), "no member has seen it");
     // Peer 2 restarts as this actor and links to peer 0.
     let (third, start) = (cluster.id(2), cluster.peer(2).identity().start);
-    let back = Generation(start.0 + 5);
+    let restarted = Generation(start.0 + 5);
     cluster.step(0, Input::LinkDown { member: third });
-    cluster.step(0, Input::LinkUp { member: third, actor: ORPHAN, start: back });
-    assert_eq!(answer(&mut cluster, 0), None);
+    cluster.step(0, Input::LinkUp { member: third, actor: ORPHAN, start: restarted });
+    assert_eq!(denial_from(&mut cluster, 0), None);
     // The link closes, and then the actor's gossip record arrives.
     cluster.step(0, Input::LinkDown { member: third });
-    assert!(answer(&mut cluster, 0).is_some());
+    assert!(denial_from(&mut cluster, 0).is_some());
     let mut record = cluster.peer(2).env.cluster.gossip().own_record().clone();
-    (record.actor, record.start) = (ORPHAN, back);
-    let broadcasts = crate::message::Gossip::Tell { news: vec![crate::message::MemberUpdate::Record(Box::new(record))] };
+    (record.actor, record.start) = (ORPHAN, restarted);
+    let gossip = crate::message::Gossip::Tell { news: vec![crate::message::MemberUpdate::Record(Box::new(record))] };
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
-    cluster.step(0, Input::Message { from, start, message: Message::Gossip(Box::new(broadcasts)) });
-    assert_eq!(answer(&mut cluster, 0), None);
+    cluster.step(0, Input::Message { from, start, message: Message::Gossip(Box::new(gossip)) });
+    assert_eq!(denial_from(&mut cluster, 0), None);
     // A peer never denies its own actor.
     let own = cluster.peer(0).store().actor();
-    let ask = Message::ActorAsk(crate::message::ActorAsk { actor: own });
+    let query = Message::ActorAsk(crate::message::ActorAsk { actor: own });
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
-    peer.step(now, Input::Message { from, start, message: ask }, &mut outbox);
+    peer.step(now, Input::Message { from, start, message: query }, &mut outbox);
     assert!(!outbox.iter().any(|output| matches!(output, Output::Send { message: Message::ActorDenial(_), .. })));
 }
 
@@ -186,11 +186,11 @@ fn replaced_member_recovers_its_data_and_its_old_gaps_are_sealed() {
     let log = OpenOptions { wall_ms: cluster.now.wall_ms, seed: 99, ..cluster.options.log };
     cluster.machines[0].disk.wipe();
     replace(&cluster.machines[0].disk, &StoreOptions { log, ..cluster.options }.log, (founders[0].member, Generation(0)), &changes)
-        .expect("it is fresh");
+        .expect("the disk is empty");
     cluster.start(0);
     cluster.connect(0);
     cluster.wait(90_000);
-    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("expected a status") };
     assert_eq!((status.member.incomplete_partitions, status.member.alarms.clone()), (0, Vec::<String>::new()));
     assert_eq!(status.member.keys, cluster.peer(1).store().keys());
     for partition in (0..8).map(PartitionId) {

@@ -1,6 +1,6 @@
 //! Repair of corrupt hints.
 
-use super::corruption::{alarms, corrupt_value, held, options};
+use super::corruption::{alarms, corrupt_value, options, version_count};
 use super::*;
 use crate::storage::memory_disk::MemoryDisk;
 
@@ -36,7 +36,7 @@ fn corrupt_hint_is_repaired_and_delivered() {
         start_later(&mut cluster, owners[2]);
         cluster.wait(3_000);
         assert_eq!(cluster.peer(fallback).store().hints(), 0, "{value}: the hint was delivered");
-        assert_eq!(held(&mut cluster, owners[2], "key"), held(&mut cluster, owners[0], "key"), "{value}");
+        assert_eq!(version_count(&mut cluster, owners[2], "key"), version_count(&mut cluster, owners[0], "key"), "{value}");
         assert_eq!(alarms(&mut cluster, fallback), Vec::<String>::new());
         // The next startup skips the corrupt range.
         let actor = cluster.peer(fallback).identity().actor;
@@ -60,7 +60,7 @@ fn write_to_a_corrupt_hint_waits_for_repair_and_survives_a_restart() {
     assert_eq!((cluster.peer(fallback).store().digest(), cluster.peer(fallback).store().hints()), (digest, 1));
     start_later(&mut cluster, owners[2]);
     cluster.wait(3_000);
-    assert_eq!((cluster.peer(fallback).store().hints(), held(&mut cluster, owners[2], "key")), (0, 2));
+    assert_eq!((cluster.peer(fallback).store().hints(), version_count(&mut cluster, owners[2], "key")), (0, 2));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn superseded_corrupt_hint_is_delivered_as_a_context_only() {
     corrupt_value(&mut cluster, fallback, "needle");
     start_later(&mut cluster, owners[2]);
     cluster.wait(3_000);
-    assert_eq!((cluster.peer(fallback).store().hints(), held(&mut cluster, owners[2], "key")), (0, 0));
+    assert_eq!((cluster.peer(fallback).store().hints(), version_count(&mut cluster, owners[2], "key")), (0, 0));
     let partition = cluster.peer(owners[2]).env.cluster.partition_of(b"key");
     let store = cluster.machines[owners[2]].peer.as_mut().expect("the peer is up").replica.store_mut();
     let (entry, _) = store.read(partition, b"key").expect("the read succeeds");
@@ -94,28 +94,28 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     let fallback = owners[3];
     owners[..3].iter().for_each(|owner| cluster.kill(*owner));
     cluster.filter = Box::new(move |to, message| to == fallback || !matches!(message, Message::Apply(_)));
-    let Request::Put(one) = put("key", "\"needle\"", &NONE) else { panic!("a put") };
-    written(cluster.request(fallback, Request::Put(Put { w: Quorum::Exactly(1), ..one })));
+    let Request::Put(base) = put("key", "\"needle\"", &NONE) else { unreachable!() };
+    written(cluster.request(fallback, Request::Put(Put { w: Quorum::Exactly(1), ..base })));
     block_anti_entropy(&mut cluster);
     corrupt_value(&mut cluster, fallback, "needle");
-    let keeps = |cluster: &TestCluster| {
+    let target_count = |cluster: &TestCluster| {
         let peer = cluster.peer(fallback);
         peer.store().targets_of_hint(peer.env.cluster.partition_of(b"key"), b"key").len()
     };
-    let hint_targets = keeps(&cluster);
+    let hint_targets = target_count(&cluster);
     assert!(hint_targets >= 2, "the other fallback node would have held the remaining hints");
     start_later(&mut cluster, owners[0]);
     start_later(&mut cluster, owners[1]);
     cluster.wait(12_000);
-    assert_eq!((alarms(&mut cluster, fallback).len(), keeps(&cluster)), (0, hint_targets), "one owner has not responded");
+    assert_eq!((alarms(&mut cluster, fallback).len(), target_count(&cluster)), (0, hint_targets), "one owner has not responded");
     start_later(&mut cluster, owners[2]);
     cluster.wait(12_000);
     let reported = alarms(&mut cluster, fallback);
     assert!(reported.len() == 1 && reported[0].contains("\"key\""), "{reported:?}");
-    assert_eq!(keeps(&cluster), 0, "no hint remains to deliver");
+    assert_eq!(target_count(&cluster), 0, "no hint remains to deliver");
     cluster.kill(fallback);
     let disk = MemoryDisk::default();
     disk.restore(&cluster.machines[fallback].disk.clone_files());
-    let refused = Store::open(&disk, &options(&cluster, false)).err().map(|error| error.to_string());
-    assert!(refused.is_some_and(|reason| reason.contains("is corrupt at byte")), "lost data is not skipped");
+    let error = Store::open(&disk, &options(&cluster, false)).err().map(|error| error.to_string());
+    assert!(error.is_some_and(|reason| reason.contains("is corrupt at byte")), "lost data is not skipped");
 }

@@ -23,10 +23,10 @@ pub(super) fn options(cluster: &TestCluster, quarantine: bool) -> StoreOptions {
 }
 
 /// The path of a peer's first WAL segment, and an offset inside a key's record about halfway through.
-fn middle(cluster: &TestCluster, node: usize) -> (String, usize) {
+fn record_in_mid_wal(cluster: &TestCluster, node: usize) -> (String, usize) {
     let (path, bytes) = cluster.machines[node].disk.files("log/").swap_remove(0);
-    let place = bytes.windows(6).position(|some| some == b"key-20").expect("it has been written to");
-    (path, place)
+    let offset = bytes.windows(6).position(|window| window == b"key-20").expect("the segment has records");
+    (path, offset)
 }
 
 /// Starts a peer as `serve --quarantine` does.
@@ -36,7 +36,7 @@ fn start_with_quarantine(cluster: &mut TestCluster, node: usize) {
     cluster.options.log.quarantine = false;
 }
 
-pub(super) fn held(cluster: &mut TestCluster, node: usize, key: &str) -> usize {
+pub(super) fn version_count(cluster: &mut TestCluster, node: usize, key: &str) -> usize {
     let partition = cluster.peer(node).env.cluster.partition_of(key.as_bytes());
     let store = cluster.machines[node].peer.as_mut().expect("the peer is up").replica.store_mut();
     store.read(partition, key.as_bytes()).map_or(0, |(entry, _)| entry.versions().len())
@@ -45,12 +45,12 @@ pub(super) fn held(cluster: &mut TestCluster, node: usize, key: &str) -> usize {
 #[test]
 fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     let (mut cluster, keys) = with_one_down();
-    let (path, node) = middle(&cluster, 0);
+    let (path, offset) = record_in_mid_wal(&cluster, 0);
     let intact = cluster.machines[0].disk.files("log/");
-    cluster.machines[0].disk.flip(&path, node);
-    let refused =
+    cluster.machines[0].disk.flip(&path, offset);
+    let error =
         Store::open(&cluster.machines[0].disk, &options(&cluster, false)).map(drop).expect_err("the data is corrupt").to_string();
-    assert!(refused.contains("henge serve --quarantine") && refused.contains("is corrupt at byte"), "{refused}");
+    assert!(error.contains("henge serve --quarantine") && error.contains("is corrupt at byte"), "{error}");
 
     start_with_quarantine(&mut cluster, 0);
     let store = cluster.peer(0).store();
@@ -61,7 +61,7 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     let ended: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).collect();
     assert!(matches!(ended[..], [(actor, fence)] if actor != store.actor() && fence.below == Generation(u32::MAX)), "{ended:?}");
     // The clocks hold only the surviving dots, and not those of the deleted key.
-    let seen: u64 = partitions.map(|of| store.clock(of).dots().count() as u64).sum();
+    let seen: u64 = partitions.map(|partition| store.clock(partition).dots().count() as u64).sum();
     assert_eq!(seen, survivors);
     let moved = cluster.machines[0].disk.files("quarantine/");
     assert_eq!(moved.len(), intact.len(), "nothing is deleted");
@@ -69,7 +69,7 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     // The peer reports its partitions as incomplete, and reads stay correct. Block anti-entropy so that it does not recover.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     cluster.connect(0);
-    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("expected a status") };
     assert_eq!((status.member.incomplete_partitions, status.member.comparisons_needed), (8, 16));
     for key in &keys {
         assert_eq!(cluster.found(0, key).value, json("1"), "{key}");
@@ -83,7 +83,7 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     // The partitions are still incomplete after another restart.
     cluster.kill(0);
     cluster.start(0);
-    assert!((0..8).all(|of| !cluster.peer(0).store().is_complete(PartitionId(of))));
+    assert!((0..8).all(|partition| !cluster.peer(0).store().is_complete(PartitionId(partition))));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn quarantine_of_an_intact_store_changes_nothing() {
     let before = cluster.machines[0].disk.files("log/").len();
     start_with_quarantine(&mut cluster, 0);
     assert_eq!(cluster.peer(0).store().keys(), keys.len() as u64);
-    assert!((0..8).all(|of| cluster.peer(0).store().is_complete(PartitionId(of))));
+    assert!((0..8).all(|partition| cluster.peer(0).store().is_complete(PartitionId(partition))));
     assert!(cluster.machines[0].disk.files("quarantine/").is_empty());
     assert!(cluster.machines[0].disk.files("log/").len() >= before);
 }
@@ -100,18 +100,18 @@ fn quarantine_of_an_intact_store_changes_nothing() {
 #[test]
 fn quarantine_salvages_corruption_at_any_offset() {
     let (cluster, keys) = with_one_down();
-    let (path, _) = middle(&cluster, 0);
+    let (path, _) = record_in_mid_wal(&cluster, 0);
     let intact = cluster.machines[0].disk.clone_files();
-    let end = intact[&path].iter().rposition(|byte| *byte != 0).expect("it has been written to");
-    for node in (4_096..end).step_by(331) {
+    let end = intact[&path].iter().rposition(|byte| *byte != 0).expect("the segment has records");
+    for offset in (4_096..end).step_by(331) {
         cluster.machines[0].disk.restore(&intact);
-        cluster.machines[0].disk.flip(&path, node);
+        cluster.machines[0].disk.flip(&path, offset);
         match Store::open(&cluster.machines[0].disk, &options(&cluster, true)) {
             Ok((store, _)) => {
-                assert!(store.keys() <= keys.len() as u64 + 1 && store.keys() + 3 >= keys.len() as u64, "byte {node}")
+                assert!(store.keys() <= keys.len() as u64 + 1 && store.keys() + 3 >= keys.len() as u64, "byte {offset}")
             }
             // The corruption hit the membership record.
-            Err(error) => assert!(error.to_string().contains("--replace"), "byte {node}: {error}"),
+            Err(error) => assert!(error.to_string().contains("--replace"), "byte {offset}: {error}"),
         }
     }
     cluster.machines[0].disk.restore(&intact);
@@ -120,26 +120,26 @@ fn quarantine_salvages_corruption_at_any_offset() {
 #[test]
 fn interrupted_wal_rebuild_is_discarded_and_redone() {
     let (mut cluster, keys) = with_one_down();
-    let (path, node) = middle(&cluster, 0);
+    let (path, offset) = record_in_mid_wal(&cluster, 0);
     let first_mark = 4_096;
-    for node in [node, first_mark] {
+    for offset in [offset, first_mark] {
         let disk = cluster.machines[0].disk.clone();
         let intact = disk.clone_files();
-        disk.flip(&path, node);
+        disk.flip(&path, offset);
         let corrupt = disk.clone_files();
-        let (renewed, _) = Store::open(&disk, &options(&cluster, true)).expect("salvage succeeds");
-        let (survivors, actor) = (renewed.keys(), renewed.actor());
+        let (salvaged, _) = Store::open(&disk, &options(&cluster, true)).expect("salvage succeeds");
+        let (survivors, actor) = (salvaged.keys(), salvaged.actor());
         // The rebuilt WAL is on disk, but the `NODE` file does not refer to it yet.
-        let begun = disk.files("log/");
+        let rebuilt = disk.files("log/");
         disk.restore(&corrupt);
-        begun.into_iter().for_each(|(name, bytes)| disk.put(&name, bytes));
-        let refused = Store::open(&disk, &options(&cluster, false)).map(drop).expect_err("neither log counts");
-        assert!(refused.to_string().contains("henge serve --quarantine"), "byte {node}: {refused}");
+        rebuilt.into_iter().for_each(|(name, bytes)| disk.put(&name, bytes));
+        let error = Store::open(&disk, &options(&cluster, false)).map(drop).expect_err("neither WAL is usable");
+        assert!(error.to_string().contains("henge serve --quarantine"), "byte {offset}: {error}");
         cluster.now.wall_ms += 5_000;
         let (again, _) = Store::open(&disk, &options(&cluster, true)).expect("a second salvage succeeds");
-        assert_eq!(again.keys(), survivors, "byte {node}");
+        assert_eq!(again.keys(), survivors, "byte {offset}");
         assert!(survivors + 10 >= keys.len() as u64 && again.actor() == actor, "the seed is the same, so is the actor");
-        assert!((0..8).all(|of| !again.is_complete(PartitionId(of))));
+        assert!((0..8).all(|partition| !again.is_complete(PartitionId(partition))));
         disk.restore(&intact);
     }
 }
@@ -148,14 +148,14 @@ fn interrupted_wal_rebuild_is_discarded_and_redone() {
 fn quarantine_empties_a_data_directory_rejected_as_a_stale_copy() {
     let (mut cluster, _) = with_one_down();
     let (member, before) = (cluster.id(1), cluster.machines[0].disk.files("log/").len());
-    store_refusal(&cluster.machines[0].disk, "an old copy").expect("the entry is recorded");
+    store_refusal(&cluster.machines[0].disk, "an old copy").expect("the marker is written");
     start_with_quarantine(&mut cluster, 0);
     let store = cluster.peer(0).store();
     assert_eq!((store.keys(), store.is_complete(PartitionId(3))), (0, false));
     assert_ne!(store.member(), member);
-    let given_up: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).map(|(actor, _)| actor).collect();
+    let fenced: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).map(|(actor, _)| actor).collect();
     let ended: Vec<_> = cluster.peer(0).env.cluster.gossip().own_record().ended.iter().map(|ended| ended.actor).collect();
-    assert_eq!((given_up.len(), &ended), (1, &given_up), "the retired actor is known without gossip");
+    assert_eq!((fenced.len(), &ended), (1, &fenced), "the retired actor is known without gossip");
     let moved = cluster.machines[0].disk.files("quarantine/");
     assert_eq!(moved.len(), before + 1, "the WAL and the rejection marker");
     assert!(cluster.machines[0].disk.files("REFUSED").is_empty());
@@ -173,14 +173,14 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     let member = founders[0].member;
     let last = cluster.peer(1).newest_generation(member).expect("the handshake has completed");
     let disk = &cluster.machines[0].disk;
-    let old = Store::open(disk, &options(&cluster, false)).expect("it opens").0.actor();
+    let old = Store::open(disk, &options(&cluster, false)).expect("the store opens").0.actor();
     let occupied = replace(disk, &options(&cluster, false).log, (founders[1].member, Generation(0)), &changes);
     assert!(occupied.is_err_and(|error| error.to_string().contains("belongs to member")));
     disk.wipe();
     let outsider = replace(disk, &options(&cluster, false).log, (MemberId(5), Generation(0)), &changes);
     assert!(outsider.is_err_and(|error| error.to_string().contains("is not in the list of members")));
     for _ in 0..2 {
-        replace(disk, &options(&cluster, false).log, (member, last), &changes).expect("it is fresh, or replaced already");
+        replace(disk, &options(&cluster, false).log, (member, last), &changes).expect("replacing is idempotent");
     }
     // The generation must increase even though the wall clock has gone back.
     cluster.now.wall_ms -= 5_000;
@@ -188,7 +188,7 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     let store = cluster.peer(0).store();
     assert_eq!(store.generation(), Generation(last.0 + 1));
     assert_eq!((store.member(), store.keys()), (member, 0));
-    assert!(store.actor() != old && (0..8).all(|of| !store.is_complete(PartitionId(of))));
+    assert!(store.actor() != old && (0..8).all(|partition| !store.is_complete(PartitionId(partition))));
     cluster.connect(0);
     assert_eq!(cluster.peer(1).stale_copy_reason(&cluster.peer(0).identity()), None);
     for key in &keys {
@@ -197,14 +197,14 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     // An incomplete replica accepts writes normally, though it does not count towards W for a delete without a context.
     let receipt = cluster.put(0, "key-1", "2", &NONE);
     assert_eq!(receipt.acks.len(), 2);
-    assert_eq!(held(&mut cluster, 0, "key-1"), 1);
+    assert_eq!(version_count(&mut cluster, 0, "key-1"), 1);
 }
 
 #[test]
 fn pulls_from_both_other_owners_restore_completeness_durably() {
     let (mut cluster, _) = with_one_down();
-    let (path, node) = middle(&cluster, 0);
-    cluster.machines[0].disk.flip(&path, node);
+    let (path, offset) = record_in_mid_wal(&cluster, 0);
+    cluster.machines[0].disk.flip(&path, offset);
     start_with_quarantine(&mut cluster, 0);
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     cluster.connect(0);
@@ -222,10 +222,11 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
             )
         });
     }
-    let complete =
-        |cluster: &TestCluster| (0..3).map(|of| cluster.peer(0).store().is_complete(PartitionId(of))).collect::<Vec<_>>();
+    let complete = |cluster: &TestCluster| {
+        (0..3).map(|partition| cluster.peer(0).store().is_complete(PartitionId(partition))).collect::<Vec<_>>()
+    };
     assert_eq!(complete(&cluster), [false, true, true]);
-    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("expected a status") };
     assert_eq!(status.member.alarms.len(), 1, "one of the two partners was incomplete");
     assert!(status.member.alarms[0].contains("may be missing in 1 of"), "{:?}", status.member.alarms);
     assert_eq!((status.member.incomplete_partitions, status.member.comparisons_done), (6, 1));
@@ -239,8 +240,8 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
 fn fence_survives_a_restart_and_rejects_older_generations() {
     let mut cluster = TestCluster::new(3);
     let (actor, start, member) = {
-        let reported = cluster.peer(0).identity();
-        (reported.actor, reported.start, reported.member)
+        let identity = cluster.peer(0).identity();
+        (identity.actor, identity.start, identity.member)
     };
     let request =
         |below| Message::FenceAsk(crate::message::FenceAsk { operation: crate::message::OperationId(1), actor, member, below });
@@ -264,20 +265,20 @@ pub(super) fn corrupt_value(cluster: &mut TestCluster, node: usize, value: &str)
     cluster.start(node);
     cluster.connect(node);
     let found = cluster.machines[node].disk.files("log/").into_iter().find_map(|(path, bytes)| {
-        let place = bytes.windows(value.len()).position(|window| window == value.as_bytes())?;
-        Some((path, place))
+        let offset = bytes.windows(value.len()).position(|window| window == value.as_bytes())?;
+        Some((path, offset))
     });
-    let (path, place) = found.expect("it is in the log");
-    cluster.machines[node].disk.flip(&path, place + 2);
+    let (path, offset) = found.expect("the value is in the WAL");
+    cluster.machines[node].disk.flip(&path, offset + 2);
 }
 
-pub(super) fn read_at_one(cluster: &mut TestCluster, node: usize, key: &str) -> Reply {
-    let Request::Get(one) = get(key, "") else { panic!("a get") };
-    cluster.request(node, Request::Get(crate::message::Get { r: Quorum::Exactly(1), ..one }))
+pub(super) fn read_with_r1(cluster: &mut TestCluster, node: usize, key: &str) -> Reply {
+    let Request::Get(base) = get(key, "") else { unreachable!() };
+    cluster.request(node, Request::Get(crate::message::Get { r: Quorum::Exactly(1), ..base }))
 }
 
 pub(super) fn alarms(cluster: &mut TestCluster, node: usize) -> Vec<String> {
-    let Reply::Status(status) = cluster.request(node, Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(node, Request::Status) else { panic!("expected a status") };
     status.member.alarms.clone()
 }
 
@@ -288,15 +289,15 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
         cluster.put(0, key, value, &NONE);
         corrupt_value(&mut cluster, 0, "needle");
         let before = cluster.peer(0).store().summary(cluster.peer(0).env.cluster.partition_of(key.as_bytes()));
-        assert_eq!(held(&mut cluster, 0, key), 0, "the record is not cached");
-        let response = read_at_one(&mut cluster, 0, key);
+        assert_eq!(version_count(&mut cluster, 0, key), 0, "the record is not cached");
+        let response = read_with_r1(&mut cluster, 0, key);
         assert!(matches!(&response, Reply::Found(found) if found.value.is_some()), "{key}: {response:?}");
         assert_eq!(
             cluster.peer(0).store().summary(cluster.peer(0).env.cluster.partition_of(key.as_bytes())),
             before,
             "the same dots and bytes"
         );
-        assert!(held(&mut cluster, 0, key) > 0, "the record was rewritten");
+        assert!(version_count(&mut cluster, 0, key) > 0, "the record was rewritten");
         assert_eq!(alarms(&mut cluster, 0), Vec::<String>::new());
 
         // Later startups skip the corrupt range, and keep the same actor and all data.
@@ -310,7 +311,7 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
             let store = cluster.peer(0).store();
             assert_eq!((store.actor(), store.digest()), (actor, digest));
             assert!((0..8).all(|partition| store.is_complete(PartitionId(partition))));
-            let response = read_at_one(&mut cluster, 0, key);
+            let response = read_with_r1(&mut cluster, 0, key);
             assert!(matches!(&response, Reply::Found(found) if found.value.is_some()), "{key}: {response:?}");
         }
     }
@@ -323,7 +324,7 @@ fn repaired() -> TestCluster {
     cluster.put(0, "key", "\"needle-key\"", &NONE);
     cluster.put(0, "behind", "\"needle-behind\"", &NONE);
     corrupt_value(&mut cluster, 0, "needle-key");
-    assert!(matches!(read_at_one(&mut cluster, 0, "key"), Reply::Found(_)));
+    assert!(matches!(read_with_r1(&mut cluster, 0, "key"), Reply::Found(_)));
     cluster.wait(300);
     cluster
 }
@@ -336,7 +337,7 @@ fn reopened(cluster: &TestCluster) -> Result<Store, String> {
 }
 
 /// Deletes the checkpoint files to force a full WAL replay, and returns the startup error, if any.
-fn refused(cluster: &TestCluster) -> Option<String> {
+fn replay_error(cluster: &TestCluster) -> Option<String> {
     assert!(!cluster.machines[0].disk.files("checkpoint/").is_empty(), "a checkpoint follows each repair");
     cluster.machines[0].disk.forget("checkpoint/");
     reopened(cluster).err()
@@ -350,20 +351,20 @@ fn checkpoints_suffice(cluster: &TestCluster) -> bool {
 /// Flips a bit in the last occurrence of `bytes` in the WAL.
 fn flip_last(cluster: &TestCluster, bytes: &[u8]) {
     let files = cluster.machines[0].disk.files("log/");
-    let mut places =
+    let mut matches =
         files.iter().rev().filter_map(|(path, file)| Some((path, file.windows(bytes.len()).rposition(|window| window == bytes)?)));
-    let (path, node) = places.next().expect("it is in the log");
-    cluster.machines[0].disk.flip(path, node);
+    let (path, offset) = matches.next().expect("the value is in the WAL");
+    cluster.machines[0].disk.flip(path, offset);
 }
 
 #[test]
 fn startup_skips_only_repaired_ranges_with_an_intact_marker() {
-    assert_eq!(refused(&repaired()), None);
+    assert_eq!(replay_error(&repaired()), None);
 
     // Both the original record and its replacement are corrupt.
     let mut cluster = repaired();
     flip_last(&cluster, b"needle-key");
-    assert!(refused(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")));
+    assert!(replay_error(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")));
     cluster.kill(0);
     start_with_quarantine(&mut cluster, 0);
     assert!(cluster.peer(0).store().keys() == 2 && !cluster.peer(0).store().is_complete(PartitionId(0)));
@@ -373,14 +374,14 @@ fn startup_skips_only_repaired_ranges_with_an_intact_marker() {
         let cluster = repaired();
         flip_last(&cluster, other.as_bytes());
         assert!(checkpoints_suffice(&cluster), "{other}");
-        assert!(refused(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")), "{other}");
+        assert!(replay_error(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")), "{other}");
     }
 
     // The repair marker is corrupt.
     let cluster = repaired();
     let marker = repair_marker(&cluster);
     cluster.machines[0].disk.flip(&marker.0, marker.1 + 20);
-    assert!(refused(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")));
+    assert!(replay_error(&cluster).is_some_and(|reason| reason.contains("is corrupt at byte")));
 }
 
 /// The file and offset of the repair marker.
@@ -388,10 +389,10 @@ fn repair_marker(cluster: &TestCluster) -> (String, usize) {
     let files = cluster.machines[0].disk.files("log/");
     let is_marker = |record: &[u8]| record[4..8] == 77u32.to_le_bytes() && record[16] == 14;
     let found = files.iter().find_map(|(path, bytes)| {
-        let node = (4_096..bytes.len() - 88).step_by(8).find(|node| is_marker(&bytes[*node..]))?;
-        Some((path.clone(), node))
+        let offset = (4_096..bytes.len() - 88).step_by(8).find(|offset| is_marker(&bytes[*offset..]))?;
+        Some((path.clone(), offset))
     });
-    found.expect("a note")
+    found.expect("the WAL has a repair marker")
 }
 
 #[test]
@@ -411,15 +412,15 @@ fn repair_includes_neighbouring_keys_but_replay_cannot_skip_a_corrupt_delete() {
         corrupt_value(&mut cluster, 0, "needle-two");
         // Corrupt everything from there to the third value.
         let (path, bytes) = cluster.machines[0].disk.files("log/").swap_remove(0);
-        let place = |value: &str| bytes.windows(value.len()).position(|window| window == value.as_bytes()).expect("a value");
-        (place("dle-two")..place("needle-three") + 3).for_each(|node| cluster.machines[0].disk.flip(&path, node));
-        assert!(matches!(read_at_one(&mut cluster, 0, "two"), Reply::Found(_)));
+        let offset_of = |value: &str| bytes.windows(value.len()).position(|window| window == value.as_bytes()).expect("a value");
+        (offset_of("dle-two")..offset_of("needle-three") + 3).for_each(|offset| cluster.machines[0].disk.flip(&path, offset));
+        assert!(matches!(read_with_r1(&mut cluster, 0, "two"), Reply::Found(_)));
         cluster.wait(2_000);
-        assert!(held(&mut cluster, 0, "three") > 0, "the record was rewritten without being read");
+        assert!(version_count(&mut cluster, 0, "three") > 0, "the record was rewritten without being read");
         assert!(checkpoints_suffice(&cluster));
-        let refused = refused(&cluster);
-        assert_eq!(refused.is_some(), is_removed, "{refused:?}");
-        if let Some(reason) = refused {
+        let error = replay_error(&cluster);
+        assert_eq!(error.is_some(), is_removed, "{error:?}");
+        if let Some(reason) = error {
             assert!(reason.contains("is corrupt at byte"), "{reason}");
             cluster.kill(0);
             start_with_quarantine(&mut cluster, 0);
@@ -436,7 +437,7 @@ fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
     cluster.put(1, "key", "\"new\"", &NONE);
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     corrupt_value(&mut cluster, 0, "needle-old");
-    let Reply::Found(found) = read_at_one(&mut cluster, 0, "key") else { panic!("the item exists") };
+    let Reply::Found(found) = read_with_r1(&mut cluster, 0, "key") else { panic!("expected a value") };
     assert_eq!((found.value, found.conflicts), (json("\"new\""), vec![]));
     assert_eq!(alarms(&mut cluster, 0), Vec::<String>::new());
 }
@@ -445,12 +446,12 @@ fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
 fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, _| to == 0);
-    let Request::Put(one) = put("key", "\"needle-alone\"", &NONE) else { panic!("a put") };
-    cluster.request(0, Request::Put(Put { w: Quorum::Exactly(1), ..one }));
+    let Request::Put(base) = put("key", "\"needle-alone\"", &NONE) else { unreachable!() };
+    cluster.request(0, Request::Put(Put { w: Quorum::Exactly(1), ..base }));
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     corrupt_value(&mut cluster, 0, "needle-alone");
     cluster.kill(2);
-    read_at_one(&mut cluster, 0, "key");
+    read_with_r1(&mut cluster, 0, "key");
     cluster.wait(7_000);
     assert_eq!((alarms(&mut cluster, 0).len(), cluster.peer(0).store().keys()), (0, 1), "one owner has not responded");
     cluster.start(2);
@@ -465,22 +466,22 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
 }
 
 /// Sets up three owners of the document "key". While the first is down, the document is deleted, expires or gains a leaf, depending
-/// on `what`. The first then returns with a corrupt record while the third is down. With `alone`, the first also has an
-/// unreplicated leaf.
-fn with_corrupt_document(what: &str, alone: bool) -> TestCluster {
+/// on `change`. The first then returns with a corrupt record while the third is down. With `has_unreplicated_leaf`, the first also
+/// has an unreplicated leaf.
+fn with_corrupt_document(change: &str, has_unreplicated_leaf: bool) -> TestCluster {
     let mut cluster = TestCluster::new(3);
-    let Request::Put(one) = put("key", "{\"a\":\"needle\",\"b\":1}", &NONE) else { panic!("a put") };
-    let ttl_ms = if what == "expire" { 2_000 } else { 0 };
-    let receipt = written(cluster.request(1, Request::Put(Put { ttl_ms, w: Quorum::All, ..one })));
-    if alone {
+    let Request::Put(base) = put("key", "{\"a\":\"needle\",\"b\":1}", &NONE) else { unreachable!() };
+    let ttl_ms = if change == "expire" { 2_000 } else { 0 };
+    let receipt = written(cluster.request(1, Request::Put(Put { ttl_ms, w: Quorum::All, ..base })));
+    if has_unreplicated_leaf {
         cluster.filter = Box::new(|to, _| to == 0);
-        let Request::Update(one) = set("key", "c", "\"alone\"", &NONE) else { panic!("an update") };
-        written(cluster.request(0, Request::Update(Update { w: Quorum::Exactly(1), ..one })));
+        let Request::Update(base) = set("key", "c", "\"alone\"", &NONE) else { unreachable!() };
+        written(cluster.request(0, Request::Update(Update { w: Quorum::Exactly(1), ..base })));
         cluster.filter = Box::new(|_, _| true);
     }
     cluster.wait(300);
     cluster.kill(0);
-    match what {
+    match change {
         "expire" => cluster.wait(crate::limits::EXPIRY_GRACE_MS + 5_000),
         "remove" => drop(cluster.request(1, remove("key", "", &receipt.context))),
         _ => drop(written(cluster.request(1, set("key", "d", "2", &receipt.context)))),
@@ -497,30 +498,34 @@ fn with_corrupt_document(what: &str, alone: bool) -> TestCluster {
 
 #[test]
 fn one_owner_that_saw_every_dot_suffices_to_repair_a_document() {
-    for (what, keys) in [("remove", 0), ("expire", 0), ("add", 1)] {
-        let mut cluster = with_corrupt_document(what, false);
-        assert_eq!(cluster.peer(0).store().keys(), 1, "{what}");
-        let response = read_at_one(&mut cluster, 0, "key");
-        assert_eq!(matches!(response, Reply::Missing(_)), keys == 0, "{what}: {response:?}");
-        assert!(!matches!(response, Reply::Failed(_)), "{what}: {response:?}");
-        assert_eq!((cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()), (keys, 0), "{what}");
+    for (change, keys) in [("remove", 0), ("expire", 0), ("add", 1)] {
+        let mut cluster = with_corrupt_document(change, false);
+        assert_eq!(cluster.peer(0).store().keys(), 1, "{change}");
+        let response = read_with_r1(&mut cluster, 0, "key");
+        assert_eq!(matches!(response, Reply::Missing(_)), keys == 0, "{change}: {response:?}");
+        assert!(!matches!(response, Reply::Failed(_)), "{change}: {response:?}");
+        assert_eq!((cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()), (keys, 0), "{change}");
         // Startup can now skip the corrupt range.
         cluster.wait(2_000);
-        assert_eq!(refused(&cluster), None, "{what}");
+        assert_eq!(replay_error(&cluster), None, "{change}");
     }
 }
 
 #[test]
 fn unreplicated_corrupt_leaf_raises_an_alarm_only_after_all_owners_respond() {
-    for what in ["remove", "expire", "add"] {
-        let mut cluster = with_corrupt_document(what, true);
-        read_at_one(&mut cluster, 0, "key");
+    for change in ["remove", "expire", "add"] {
+        let mut cluster = with_corrupt_document(change, true);
+        read_with_r1(&mut cluster, 0, "key");
         cluster.wait(7_000);
-        assert_eq!((cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()), (1, 0), "{what}: one owner has not responded");
+        assert_eq!(
+            (cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()),
+            (1, 0),
+            "{change}: one owner has not responded"
+        );
         cluster.start(2);
         cluster.connect(2);
         cluster.wait(2_000);
         let reported = alarms(&mut cluster, 0);
-        assert!(reported.len() == 1 && reported[0].contains("\"key\""), "{what}: {reported:?}");
+        assert!(reported.len() == 1 && reported[0].contains("\"key\""), "{change}: {reported:?}");
     }
 }

@@ -50,13 +50,13 @@ impl TestCluster {
         let operation = OperationId(u64::MAX);
         let fetch = Fetch { operation, key: bytes(key), mode: FetchMode::Dots, hash: 0 };
         self.step(node, Input::Message { from: other, start, message: Message::Fetch(fetch) });
-        let of = |network: &(usize, (MemberId, Generation), Message)| match &network.2 {
+        let entry_of = |envelope: &(usize, (MemberId, Generation), Message)| match &envelope.2 {
             Message::Fetched(fetched) if fetched.operation == operation => Some(fetched.entry.clone()),
             _ => None,
         };
-        let place = self.network.iter().position(|network| of(network).is_some()).expect("an owner answers");
-        let network = self.network.remove(place).expect("the item exists");
-        unpack(&of(&network).expect("an entry")).expect("a packed entry")
+        let index = self.network.iter().position(|envelope| entry_of(envelope).is_some()).expect("an owner answers");
+        let envelope = self.network.remove(index).expect("the index is in range");
+        unpack(&entry_of(&envelope).expect("an entry")).expect("a packed entry")
     }
 }
 
@@ -71,13 +71,13 @@ fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
     let store = peer.replica.store_mut();
     assert!(store.read_dots(partition, &key).expect("the entry is stored").1 <= store.durable());
     let seen: DotSet = (1..=3).map(|counter| Dot { actor: Actor(77), counter }).collect();
-    let taken_over = store.merge_clock(partition, &seen);
-    assert!(taken_over > store.durable());
-    let removal = pack(&Entry::new(Vec::new(), seen));
+    let merged_lsn = store.merge_clock(partition, &seen);
+    assert!(merged_lsn > store.durable());
+    let delete = pack(&Entry::new(Vec::new(), seen));
     for key in [key, bytes("absent")] {
-        assert_eq!(store.read_dots(partition, &key).expect("the read succeeds").1, taken_over);
+        assert_eq!(store.read_dots(partition, &key).expect("the read succeeds").1, merged_lsn);
         // A redundant delete: its dots are already superseded, but that is not yet durable.
-        assert_eq!(store.apply(partition, &key, &removal, None).expect("the write is applied").position, taken_over);
+        assert_eq!(store.apply(partition, &key, &delete, None).expect("the write is applied").position, merged_lsn);
     }
 }
 
@@ -102,9 +102,9 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     cluster.wait(1_900);
     assert_eq!(cluster.differences(), [""; 0]);
     for node in 0..3 {
-        assert_eq!(cluster.peer(node).store().keys(), 70, "the deleted ones are gone, and did not come back");
+        assert_eq!(cluster.peer(node).store().keys(), 70, "deleted keys are not resurrected");
         assert_eq!(cluster.peer(node).env.stats.read_repairs(), 0, "no read has repaired anything");
-        let (partitions, in_sync) = cluster.peer(node).repair.anti_entropy.rounds.in_sync();
+        let (partitions, in_sync) = cluster.peer(node).repair.anti_entropy.scheduler.in_sync();
         assert_eq!((partitions, in_sync), (8, 8), "all replicas report being in sync");
     }
 }
@@ -112,8 +112,8 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
 #[test]
 fn periodic_round_repairs_dropped_writes() {
     let mut cluster = TestCluster::new(3);
-    let behind = cluster.owners("k")[2];
-    cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
+    let stale = cluster.owners("k")[2];
+    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
     let owner = cluster.owners("k")[0];
     cluster.put(owner, "k", "1", &NONE);
     cluster.put(owner, "l", "1", &NONE);
@@ -131,21 +131,21 @@ fn pull_request_is_satisfied_only_by_a_pull_that_starts_later() {
     cluster.wait(1_000);
     let (partition, partner) = (PartitionId(3), cluster.id(1));
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
-    let first = peer.repair.anti_entropy.rounds.request(partition, partner);
-    assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) < first);
+    let first = peer.repair.anti_entropy.scheduler.request(partition, partner);
+    assert!(peer.repair.anti_entropy.scheduler.finished(partition, partner) < first);
     cluster.wait(2_000);
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
-    assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) >= first);
-    let second = peer.repair.anti_entropy.rounds.request(partition, partner);
-    assert!(second > first && peer.repair.anti_entropy.rounds.finished(partition, partner) < second);
+    assert!(peer.repair.anti_entropy.scheduler.finished(partition, partner) >= first);
+    let second = peer.repair.anti_entropy.scheduler.request(partition, partner);
+    assert!(second > first && peer.repair.anti_entropy.scheduler.finished(partition, partner) < second);
     cluster.kill(1);
     cluster.wait(3_000);
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
-    assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) < second, "the partner is down");
+    assert!(peer.repair.anti_entropy.scheduler.finished(partition, partner) < second, "the partner is down");
     cluster.start(1);
     cluster.connect(1);
     cluster.wait(2_000);
-    assert!(cluster.peer(0).repair.anti_entropy.rounds.finished(partition, partner) >= second);
+    assert!(cluster.peer(0).repair.anti_entropy.scheduler.finished(partition, partner) >= second);
 }
 
 /// A key is written and deleted at `b` without reaching `a`. A delayed copy of the write arrives at `a` while it pulls from `b`.
@@ -174,14 +174,14 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
         !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, ExchangeMessage::Walked(_))))
     });
     let peer = cluster.machines[a].peer.as_mut().expect("the peer is up");
-    let wanted = peer.repair.anti_entropy.rounds.request(partition, from);
+    let ticket = peer.repair.anti_entropy.scheduler.request(partition, from);
     cluster.wait(1_200);
     cluster.step(a, Input::Message { from, start, message: late });
     assert!(cluster.entry_at(a, "{g}k").versions().len() == 1, "the message arrived");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(4_000);
-    assert!(cluster.peer(a).repair.anti_entropy.rounds.finished(partition, from) >= wanted);
-    assert_eq!(cluster.entry_at(a, "{g}k").versions(), [], "and is gone again");
+    assert!(cluster.peer(a).repair.anti_entropy.scheduler.finished(partition, from) >= ticket);
+    assert_eq!(cluster.entry_at(a, "{g}k").versions(), [], "the pull deletes the key again");
 }
 
 /// Dropping a partition loses the keys that a running pull has already matched, so that pull must not mark it complete.
@@ -196,7 +196,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     let partition = cluster.peer(a).env.cluster.partition_of(b"{g}");
     let all = cluster.peer(b).store().keys();
     assert_eq!(
-        (cluster.peer(a).repair.anti_entropy.rounds.in_sync(), cluster.peer(a).store().keys()),
+        (cluster.peer(a).repair.anti_entropy.scheduler.in_sync(), cluster.peer(a).store().keys()),
         ((8, 8), all),
         "test precondition"
     );
@@ -208,7 +208,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     });
     for partner in [b, 2] {
         let partner = cluster.id(partner);
-        cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.request(partition, partner);
+        cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.scheduler.request(partition, partner);
     }
     cluster.wait(1_200);
     cluster.machines[a].peer.as_mut().expect("the peer is up").drop_partition(partition);
@@ -219,7 +219,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     }
     assert_eq!(cluster.peer(a).store().keys(), all + 1);
     cluster.wait(5_000);
-    assert_eq!((cluster.differences(), cluster.peer(a).repair.anti_entropy.rounds.in_sync()), (vec![], (8, 8)));
+    assert_eq!((cluster.differences(), cluster.peer(a).repair.anti_entropy.scheduler.in_sync()), (vec![], (8, 8)));
 }
 
 #[test]
@@ -228,9 +228,9 @@ fn contexts_that_exceed_one_response_are_paged() {
     let (a, b) = (0, 1);
     let partition = cluster.peer(b).env.cluster.partition_of(b"{g}");
     let (from, start) = (cluster.id(2), cluster.peer(2).identity().start);
-    let outsider = |n: u64| Dot { actor: Actor(77), counter: Generation(5).base() + 2 * n + 1 };
+    let foreign_dot = |n: u64| Dot { actor: Actor(77), counter: Generation(5).base() + 2 * n + 1 };
     for n in 0..9_000 {
-        let entry = Entry::new(Vec::new(), [outsider(n)].into_iter().collect());
+        let entry = Entry::new(Vec::new(), [foreign_dot(n)].into_iter().collect());
         let key = bytes(&format!("{{g}}{n}"));
         let apply = Apply {
             operation: OperationId(0),
@@ -252,9 +252,9 @@ fn contexts_that_exceed_one_response_are_paged() {
         true
     });
     let from = cluster.id(b);
-    let wanted = cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.request(partition, from);
+    let ticket = cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.scheduler.request(partition, from);
     cluster.wait(2_000);
-    assert!(cluster.peer(a).repair.anti_entropy.rounds.finished(partition, from) >= wanted);
+    assert!(cluster.peer(a).repair.anti_entropy.scheduler.finished(partition, from) >= ticket);
     assert_eq!(cluster.peer(a).store().contexts(), 9_000);
     let pages = tapped.take().into_iter().filter(|(_, message)| {
         matches!(message, Message::Comparing(c) if matches!(&**c, ExchangeMessage::Compared(compared) if !compared.contexts.is_empty()))
@@ -263,7 +263,7 @@ fn contexts_that_exceed_one_response_are_paged() {
     assert!(pages >= 2, "{pages} pages");
     // The pulled context keeps its dots from being resurrected.
     let key = "{g}4711";
-    assert!(cluster.entry_at(a, key).context().contains(outsider(4_711)));
+    assert!(cluster.entry_at(a, key).context().contains(foreign_dot(4_711)));
 }
 
 /// Random writes and deletes under message loss, duplication, reordering and crashes. Anti-entropy alone must then converge all
@@ -301,10 +301,10 @@ fn nemesis_run(seed: u64) {
                 cluster.step(rng.random_range(0..3), Input::Request { from: Origin { client: 1, request: id }, request });
             }
             30..80 if !cluster.network.is_empty() => {
-                let node = rng.random_range(0..cluster.network.len());
+                let index = rng.random_range(0..cluster.network.len());
                 let (to, (from, start), message) = match rng.random_range(0..10) {
-                    0 => cluster.network[node].clone(),
-                    _ => cluster.network.remove(node).expect("the item exists"),
+                    0 => cluster.network[index].clone(),
+                    _ => cluster.network.remove(index).expect("the index is in range"),
                 };
                 if rng.random_range(0..10) > 0 {
                     cluster.step(to, Input::Message { from, start, message });
@@ -315,11 +315,11 @@ fn nemesis_run(seed: u64) {
                 let member = cluster.id(node);
                 let other = (node + 1 + rng.random_range(0..2)) % 3;
                 cluster.step(other, Input::LinkDown { member });
-                let (other, there) = (cluster.id(other), other);
+                let (other, other_node) = (cluster.id(other), other);
                 cluster.step(node, Input::LinkDown { member: other });
-                let (a, b) = (cluster.peer(node).identity(), cluster.peer(there).identity());
+                let (a, b) = (cluster.peer(node).identity(), cluster.peer(other_node).identity());
                 cluster.step(node, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
-                cluster.step(there, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
+                cluster.step(other_node, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
             }
             82..84 => {
                 // Crash and restart. Messages from the old generation may still be in flight, and may or may not be rejected.
@@ -347,7 +347,7 @@ fn nemesis_run(seed: u64) {
                     .expect("the peer is up")
                     .repair
                     .anti_entropy
-                    .rounds
+                    .scheduler
                     .request(partition, partner);
             }
             _ => {
@@ -368,7 +368,7 @@ fn nemesis_run(seed: u64) {
     }
     let dots = |entry: &Entry| entry.dots().collect::<DotSet>();
     for (key, entry) in &merged {
-        let key = std::str::from_utf8(key).expect("a text");
+        let key = std::str::from_utf8(key).expect("keys are UTF-8");
         for node in 0..3 {
             assert_eq!(dots(&cluster.entry_at(node, key)), dots(entry), "seed {seed}, {key} at {node}");
         }

@@ -17,14 +17,14 @@ impl TestCluster {
         }
     }
 
-    fn start_again(&mut self, node: usize) {
+    fn restart(&mut self, node: usize) {
         self.now.wall_ms += 2_000;
         self.start(node);
         self.connect(node);
     }
 
     /// Waits until all hints are delivered.
-    fn drain(&mut self) {
+    fn await_hint_delivery(&mut self) {
         for _ in 0..200 {
             let up: Vec<usize> = (0..self.machines.len()).filter(|node| self.machines[*node].peer.is_some()).collect();
             if up.iter().all(|node| self.peer(*node).store().hints() == 0) {
@@ -32,7 +32,7 @@ impl TestCluster {
             }
             self.wait(100);
         }
-        panic!("hints are still there after twenty seconds");
+        panic!("hints are undelivered after twenty seconds");
     }
 
     /// The number of live versions of a key at an owner.
@@ -59,25 +59,25 @@ fn writes_succeed_with_two_owners_down_and_hints_reach_them_later() {
     cluster.kill(owners[2]);
     let receipt = cluster.put(owners[0], "k", "1", &NONE);
     assert_eq!(receipt.acks.len(), 2);
-    assert_eq!(receipt.stood_in.len(), 1, "with W=2 one of the two was waited for: {receipt:?}");
+    assert_eq!(receipt.stood_in.len(), 1, "W=2 waits for one fallback node: {receipt:?}");
     assert_eq!((cluster.pending_hints(owners[3]), cluster.pending_hints(owners[4])), (vec![(owners[1], 1)], vec![(owners[2], 1)]));
 
     // The hint survives a restart of the fallback node.
     cluster.kill(owners[3]);
-    cluster.start_again(owners[3]);
+    cluster.restart(owners[3]);
     assert_eq!(cluster.pending_hints(owners[3]), [(owners[1], 1)]);
 
-    cluster.start_again(owners[1]);
+    cluster.restart(owners[1]);
     assert_eq!(cluster.pending_hints(owners[3]), []);
     assert_eq!(cluster.pending_hints(owners[4]), [(owners[2], 1)], "that member is still down");
-    cluster.start_again(owners[2]);
-    cluster.drain();
+    cluster.restart(owners[2]);
+    cluster.await_hint_delivery();
     for owner in &owners[..3] {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "p{owner}");
     }
     // Delivered hints do not reappear after a restart.
     cluster.kill(owners[4]);
-    cluster.start_again(owners[4]);
+    cluster.restart(owners[4]);
     assert_eq!(cluster.pending_hints(owners[4]), []);
 }
 
@@ -116,9 +116,9 @@ fn fallback_for_two_owners_counts_once() {
     let Request::Put(all) = put("k", "2", &NONE) else { unreachable!() };
     let failure = failed(cluster.request(owners[0], Request::Put(Put { w: Quorum::All, ..all })));
     assert_eq!(failure.kind, FailureKind::Unavailable, "two replicas are available, and three are required");
-    cluster.start_again(owners[1]);
-    cluster.start_again(owners[2]);
-    cluster.drain();
+    cluster.restart(owners[1]);
+    cluster.restart(owners[2]);
+    cluster.await_hint_delivery();
     assert_eq!((cluster.live_dots(owners[1], "k"), cluster.live_dots(owners[2], "k")), (1, 1));
 }
 
@@ -126,15 +126,15 @@ fn fallback_for_two_owners_counts_once() {
 fn fallback_and_its_hint_target_count_once() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
-    let (first, silent, away) = (owners[0], owners[1], owners[2]);
-    cluster.kill(away);
-    cluster.filter = Box::new(move |to, message| to != silent || !matches!(message, Message::Apply(_)));
+    let (first, unresponsive, down) = (owners[0], owners[1], owners[2]);
+    cluster.kill(down);
+    cluster.filter = Box::new(move |to, message| to != unresponsive || !matches!(message, Message::Apply(_)));
     let Request::Put(all) = put("k", "1", &NONE) else { unreachable!() };
     let id = cluster.begin(first, Request::Put(Put { w: Quorum::All, ..all }));
     // The owner returns mid-write and receives both the write and the hint. That makes three acks, but only two copies.
-    cluster.start_again(away);
+    cluster.restart(down);
     cluster.wait(600);
-    assert_eq!((cluster.live_dots(away, "k"), cluster.pending_hints(owners[3])), (1, vec![]));
+    assert_eq!((cluster.live_dots(down, "k"), cluster.pending_hints(owners[3])), (1, vec![]));
     assert!(!cluster.replies.contains_key(&id), "the unresponsive owner lacks the write");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(600);
@@ -174,9 +174,9 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
     }
     written(cluster.request(owners[0], set("k", "b", "3", &NONE)));
     written(cluster.request(owners[0], remove("k", "a", &context)));
-    cluster.start_again(owners[1]);
-    cluster.start_again(owners[2]);
-    cluster.drain();
+    cluster.restart(owners[1]);
+    cluster.restart(owners[2]);
+    cluster.await_hint_delivery();
     for owner in &owners[..3] {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "the delete also reached p{owner}");
     }
@@ -189,15 +189,15 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
 fn hint_updated_during_delivery_is_not_lost() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
-    let away = owners[1];
-    cluster.kill(away);
+    let down = owners[1];
+    cluster.kill(down);
     cluster.put(owners[0], "k", "1", &NONE);
     let fallback = if cluster.pending_hints(owners[3]).is_empty() { owners[4] } else { owners[3] };
     // The hint is delivered but its ack is lost. Meanwhile the fallback node adds a second version to it.
     cluster.filter = Box::new(move |to, message| !(to == fallback && matches!(message, Message::Applied(_))));
-    cluster.start_again(away);
-    assert_eq!((cluster.live_dots(away, "k"), cluster.pending_hints(fallback)), (1, vec![(away, 1)]));
-    let hint_targets = vec![cluster.id(away)];
+    cluster.restart(down);
+    assert_eq!((cluster.live_dots(down, "k"), cluster.pending_hints(fallback)), (1, vec![(down, 1)]));
+    let hint_targets = vec![cluster.id(down)];
     let (partition, key) = (cluster.peer(fallback).env.cluster.partition_of(b"k"), bytes("k"));
     let entry = {
         let peer = cluster.machines[fallback].peer.as_mut().expect("the peer is up");
@@ -211,15 +211,15 @@ fn hint_updated_during_delivery_is_not_lost() {
     let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);
     cluster.step(fallback, Input::Message { from, start, message: Message::Apply(apply) });
     cluster.filter = Box::new(|_, _| true);
-    cluster.drain();
-    assert_eq!(cluster.live_dots(away, "k"), 2, "both versions have arrived");
+    cluster.await_hint_delivery();
+    assert_eq!(cluster.live_dots(down, "k"), 2, "both versions have arrived");
 }
 
 #[test]
 fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
-    let bound = |cluster: &mut TestCluster, node: usize, count| {
+    let limit_hints = |cluster: &mut TestCluster, node: usize, count| {
         let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
         let bounds = StoreBounds { hint_bytes_max: 1 << 20, hints_max: count, ..StoreBounds::default() };
         peer.replica.store_mut().set_bounds(bounds);
@@ -233,7 +233,7 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
         .collect::<Vec<_>>();
     let first = if cluster.id(owners[3]) == preference_list[0] { owners[3] } else { owners[4] };
     let second = owners[3] + owners[4] - first;
-    bound(&mut cluster, first, 0);
+    limit_hints(&mut cluster, first, 0);
     assert!(cluster.status(first).member.hints_full);
     let all = |request| {
         let Request::Put(put) = request else { unreachable!() };
@@ -241,11 +241,11 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
     };
     written(cluster.request(owners[0], all(put("k", "1", &NONE))));
     assert_eq!((cluster.pending_hints(first), cluster.pending_hints(second)), (vec![], vec![(owners[1], 1)]));
-    bound(&mut cluster, second, 1);
+    limit_hints(&mut cluster, second, 1);
     cluster.kill(owners[2]);
     // Existing hints can still be updated.
     cluster.put(owners[0], "k", "2", &NONE);
-    bound(&mut cluster, second, 0);
+    limit_hints(&mut cluster, second, 0);
     let other =
         (0..).map(|n| format!("other{n}")).find(|key| cluster.owners(key)[..3] == owners[..3]).expect("there are many keys");
     let failure = failed(cluster.request(owners[0], put(&other, "1", &NONE)));
@@ -267,8 +267,8 @@ fn with_all_owners_down_a_fallback_coordinates_writes_that_need_no_read() {
         assert_eq!(failed(cluster.request(owners[3], refused)).kind, FailureKind::Unavailable);
     }
     written(cluster.request(owners[3], remove("k", "", &old)));
-    (0..3).for_each(|node| cluster.start_again(owners[node]));
-    cluster.drain();
+    (0..3).for_each(|node| cluster.restart(owners[node]));
+    cluster.await_hint_delivery();
     for owner in &owners[..3] {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "p{owner}");
     }
@@ -280,47 +280,48 @@ fn retry_at_a_fallback_after_hint_delivery_has_an_unknown_outcome() {
     let mut cluster = TestCluster::new(6);
     let owners = cluster.owners("k");
     (0..3).for_each(|node| cluster.kill(owners[node]));
-    let Request::Put(one) = put("k", "1", &NONE) else { unreachable!() };
+    let Request::Put(base) = put("k", "1", &NONE) else { unreachable!() };
     let retry = Retry { session: 5, number: 1, first: None };
-    let receipt = written(cluster.request(owners[3], Request::Put(Put { retry: Some(retry), ..one.clone() })));
-    let again = Request::Put(Put { retry: Some(Retry { first: Some(receipt.coordinator), ..retry }), ..one });
-    let node =
-        (0..6).find(|node| owners[3..].contains(node) && cluster.id(*node) == receipt.coordinator.member).expect("a stand-in");
+    let receipt = written(cluster.request(owners[3], Request::Put(Put { retry: Some(retry), ..base.clone() })));
+    let again = Request::Put(Put { retry: Some(Retry { first: Some(receipt.coordinator), ..retry }), ..base });
+    let node = (0..6)
+        .find(|node| owners[3..].contains(node) && cluster.id(*node) == receipt.coordinator.member)
+        .expect("a fallback node coordinated");
     assert_eq!(written(cluster.request(owners[5], again.clone())).dots, receipt.dots);
-    (0..3).for_each(|node| cluster.start_again(owners[node]));
-    cluster.drain();
+    (0..3).for_each(|node| cluster.restart(owners[node]));
+    cluster.await_hint_delivery();
     assert_eq!(failed(cluster.request(node, again)).kind, FailureKind::Unknown);
-    assert_eq!(cluster.live_dots(owners[0], "k"), 1, "and it is not written twice");
+    assert_eq!(cluster.live_dots(owners[0], "k"), 1, "the write is applied once");
 }
 
 #[test]
 fn hints_are_delivered_despite_message_loss_and_a_target_restart() {
     let mut cluster = TestCluster::new(5);
-    let away = 2;
-    cluster.kill(away);
+    let down = 2;
+    cluster.kill(down);
     let keys: Vec<String> = (0..300).map(|n| format!("key{n}")).collect();
     for key in &keys {
-        let node = cluster.owners(key).into_iter().find(|owner| *owner != away).expect("three owners");
+        let node = cluster.owners(key).into_iter().find(|owner| *owner != down).expect("three owners");
         cluster.put(node, key, "1", &NONE);
     }
-    let hint_targets: u64 = (0..5)
-        .filter(|node| *node != away)
+    let hints: u64 = (0..5)
+        .filter(|node| *node != down)
         .map(|node| cluster.pending_hints(node).iter().map(|backlog| backlog.1).sum::<u64>())
         .sum();
-    let owned: Vec<String> = keys.into_iter().filter(|key| cluster.owners(key)[..3].contains(&away)).collect();
-    assert!(owned.len() > 100 && hint_targets == owned.len() as u64, "{hint_targets} {}", owned.len());
+    let owned: Vec<String> = keys.into_iter().filter(|key| cluster.owners(key)[..3].contains(&down)).collect();
+    assert!(owned.len() > 100 && hints == owned.len() as u64, "{hints} {}", owned.len());
     // Drop about one delivery in three.
     let count = std::cell::Cell::new(0);
     cluster.filter = Box::new(move |_, message| {
         count.set(count.get() + 1);
         !(matches!(message, Message::Apply(_)) && count.get() % 3 == 0)
     });
-    cluster.start_again(away);
-    cluster.kill(away);
-    cluster.start_again(away);
-    cluster.drain();
+    cluster.restart(down);
+    cluster.kill(down);
+    cluster.restart(down);
+    cluster.await_hint_delivery();
     for key in &owned {
-        assert_eq!(cluster.live_dots(away, key), 1, "{key}");
+        assert_eq!(cluster.live_dots(down, key), 1, "{key}");
     }
 }
 
@@ -330,8 +331,8 @@ fn delivered_hint_is_synced_before_its_ack_even_in_sync_mode_never() {
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
     cluster.put(owners[0], "k", "1", &NONE);
-    cluster.start_again(owners[1]);
-    cluster.drain();
+    cluster.restart(owners[1]);
+    cluster.await_hint_delivery();
     let store = cluster.peer(owners[1]).store();
-    assert!(store.durable() >= store.appended(), "it was synced before it answered");
+    assert!(store.durable() >= store.appended(), "the hint is synced before its ack");
 }

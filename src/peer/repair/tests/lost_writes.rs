@@ -1,20 +1,20 @@
 //! Retries of writes whose first attempt the coordinator has lost or failed to apply.
 
-use super::corruption::{alarms, corrupt_value, read_at_one};
+use super::corruption::{alarms, corrupt_value, read_with_r1};
 use super::*;
 use crate::message::{Attempt, FailureKind};
 
 /// Runs a put that reaches only the first peer and ends with an unknown outcome. Returns its retry.
 fn unreplicated_first_attempt(cluster: &mut TestCluster, key: &str, json: &str, number: u64) -> Request {
-    let Request::Put(one) = put(key, json, &NONE) else { panic!("a put") };
+    let Request::Put(base) = put(key, json, &NONE) else { unreachable!() };
     let retry = Retry { session: 5, number, first: None };
-    let introduced = cluster.peer(0).identity();
-    let first = Attempt { member: introduced.member, start: introduced.start };
+    let identity = cluster.peer(0).identity();
+    let first = Attempt { member: identity.member, start: identity.start };
     cluster.filter = Box::new(|to, _| to == 0);
-    let one = Put { deadline_ms: 500, ..one };
-    let reply = cluster.request(0, Request::Put(Put { retry: Some(retry), ..one.clone() }));
+    let base = Put { deadline_ms: 500, ..base };
+    let reply = cluster.request(0, Request::Put(Put { retry: Some(retry), ..base.clone() }));
     assert_eq!(failed(reply).kind, FailureKind::Unknown);
-    Request::Put(Put { retry: Some(Retry { first: Some(first), ..retry }), ..one })
+    Request::Put(Put { retry: Some(Retry { first: Some(first), ..retry }), ..base })
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
     cluster.filter = Box::new(|to, message| to == 0 && !matches!(message, Message::Comparing(_)));
     corrupt_value(&mut cluster, 0, "needle-alone");
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
-    read_at_one(&mut cluster, 0, "key");
+    read_with_r1(&mut cluster, 0, "key");
     cluster.wait(7_000);
     assert_eq!(alarms(&mut cluster, 0).len(), 1, "the data was declared lost");
     // The dot is seen but not stored, which looks the same as superseded.
@@ -39,30 +39,30 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
 fn retry_applies_a_delete_that_the_local_replica_rejected() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "key", "\"needle\"", &NONE);
-    let Request::Remove(removal) = remove("key", "", &cluster.found(0, "key").context) else { panic!("a removal") };
-    let with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..removal.clone() });
+    let Request::Remove(delete) = remove("key", "", &cluster.found(0, "key").context) else { unreachable!() };
+    let attempt_with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..delete.clone() });
     // The record to delete is corrupt, and no other replica can be reached to repair it.
     cluster.filter = Box::new(|to, _| to == 0);
     corrupt_value(&mut cluster, 0, "needle");
-    assert_eq!(failed(cluster.request(0, with(None))).kind, FailureKind::Unknown);
+    assert_eq!(failed(cluster.request(0, attempt_with(None))).kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(2_000);
-    let introduced = cluster.peer(0).identity();
-    let first = Attempt { member: introduced.member, start: introduced.start };
-    let receipt = written(cluster.request(0, with(Some(first))));
+    let identity = cluster.peer(0).identity();
+    let first = Attempt { member: identity.member, start: identity.start };
+    let receipt = written(cluster.request(0, attempt_with(Some(first))));
     assert_eq!(receipt.covered.len(), 1);
     (0..3).for_each(|node| assert!(matches!(cluster.get(node, "key"), Reply::Missing(_)), "at {node}"));
 }
 
 #[test]
 fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
-    for (is_restarted, is_alone) in [(false, true), (true, true), (false, false)] {
+    for (is_restarted, is_dropped) in [(false, true), (true, true), (false, false)] {
         let mut cluster = TestCluster::new(3);
-        let again = unreplicated_first_attempt(&mut cluster, "key", "1", 1);
+        let retry = unreplicated_first_attempt(&mut cluster, "key", "1", 1);
         // End the generation so that its gaps can be sealed.
         cluster.kill(0);
         cluster.start(0);
-        if is_alone {
+        if is_dropped {
             let partition = cluster.peer(0).env.cluster.partition_of(b"key");
             cluster.machines[0].peer.as_mut().expect("the peer is up").drop_partition(partition);
             cluster.step(0, Input::Wake);
@@ -77,9 +77,9 @@ fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
             cluster.start(0);
             cluster.connect(0);
         }
-        let reply = cluster.request(0, again);
-        assert_eq!(matches!(cluster.get(1, "key"), Reply::Found(_)), !is_alone, "{is_restarted}");
-        match is_alone {
+        let reply = cluster.request(0, retry);
+        assert_eq!(matches!(cluster.get(1, "key"), Reply::Found(_)), !is_dropped, "{is_restarted}");
+        match is_dropped {
             true => {
                 let failure = failed(reply);
                 assert_eq!(failure.kind, FailureKind::Unknown, "{is_restarted}");

@@ -6,7 +6,7 @@ use crate::message::FailureKind;
 
 const NONE: Bytes = Bytes::new();
 
-fn set_for(key: &str, path: &str, json: &str, ttl_ms: u64) -> Request {
+fn set_with_ttl(key: &str, path: &str, json: &str, ttl_ms: u64) -> Request {
     match set(key, path, json, &NONE) {
         Request::Update(update) => Request::Update(Update { ttl_ms, ..update }),
         other => other,
@@ -31,12 +31,12 @@ fn an_absolute_expiry_is_exact_and_bounded() {
     let mut cluster = TestCluster::new(5);
     let time = cluster.now.wall_ms + 5_000;
     for node in 0..5 {
-        written(cluster.request(node, put_for("k", "1", TTL_ABSOLUTE | time)));
+        written(cluster.request(node, put_with_ttl("k", "1", TTL_ABSOLUTE | time)));
         assert!(matches!(cluster.get(0, "k"), Reply::Found(found) if found.expiry_ms == time));
         cluster.wait(10);
     }
     let increment = Request::Update(Update { ttl_ms: TTL_ABSOLUTE | time, ..Update::increment(bytes("n"), "", 1) });
-    for request in [put_for("k", "1", TTL_ABSOLUTE), put_for("k", "1", u64::MAX), increment] {
+    for request in [put_with_ttl("k", "1", TTL_ABSOLUTE), put_with_ttl("k", "1", u64::MAX), increment] {
         assert!(matches!(cluster.request(0, request), Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
     }
 }
@@ -54,7 +54,7 @@ fn an_expiry_in_the_past_ends_a_counter() {
 #[test]
 fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.request(0, put_for("short", "1", 5_000)));
+    written(cluster.request(0, put_with_ttl("short", "1", 5_000)));
     written(cluster.request(0, put("long", "2", &NONE)));
     assert_eq!(listed(&mut cluster), [bytes("long"), bytes("short")]);
     assert!(matches!(cluster.get(1, "short"), Reply::Found(_)));
@@ -75,9 +75,9 @@ fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
 #[test]
 fn expiry_survives_a_restart() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.request(0, put_for("plain", "1", 5_000)));
+    written(cluster.request(0, put_with_ttl("plain", "1", 5_000)));
     written(cluster.request(0, put("doc", r#"{"a":1}"#, &NONE)));
-    written(cluster.request(0, set_for("doc", "b", "2", 5_000)));
+    written(cluster.request(0, set_with_ttl("doc", "b", "2", 5_000)));
     cluster.machines.iter_mut().for_each(|machine| machine.peer = None);
     (0..3).for_each(|node| cluster.start(node));
     (0..3).for_each(|node| cluster.connect(node));
@@ -91,7 +91,7 @@ fn expiry_survives_a_restart() {
 #[test]
 fn write_without_a_ttl_clears_the_old_ttl() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.request(0, put_for("key", "1", 5_000)));
+    written(cluster.request(0, put_with_ttl("key", "1", 5_000)));
     written(cluster.request(0, put("key", "2", &NONE)));
     cluster.wait(EXPIRY_GRACE_MS + 7_000);
     assert!(matches!(cluster.get(0, "key"), Reply::Found(_)));
@@ -100,7 +100,7 @@ fn write_without_a_ttl_clears_the_old_ttl() {
 #[test]
 fn returning_replica_does_not_resurrect_an_expired_value() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.request(0, put_for("key", "1", 5_000)));
+    written(cluster.request(0, put_with_ttl("key", "1", 5_000)));
     let owner = cluster.owners("key")[0];
     cluster.machines[owner].peer = None;
     cluster.wait(EXPIRY_GRACE_MS + 7_000);
@@ -118,21 +118,21 @@ fn peer_with_a_jumped_or_unverified_clock_reclaims_nothing_early() {
     const YEARS_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
     let mut cluster = TestCluster::new(3);
     cluster.wait(5_000);
-    written(cluster.request(0, put_for("key", "1", 600_000)));
+    written(cluster.request(0, put_with_ttl("key", "1", 600_000)));
     let owner = cluster.owners("key")[0];
-    let right = cluster.now;
-    let later = |by_ms, wall_ms| Now { monotonic_ms: right.monotonic_ms + by_ms, wall_ms };
-    cluster.now = later(1_500, right.wall_ms + YEARS_MS);
+    let correct = cluster.now;
+    let later = |elapsed_ms, wall_ms| Now { monotonic_ms: correct.monotonic_ms + elapsed_ms, wall_ms };
+    cluster.now = later(1_500, correct.wall_ms + YEARS_MS);
     cluster.step(owner, Input::Wake);
-    assert_eq!(cluster.peer(owner).store().keys(), 1, "its clock was right a moment ago");
+    assert_eq!(cluster.peer(owner).store().keys(), 1, "a clock jump reclaims nothing");
     cluster.machines[owner].peer = None;
     cluster.start(owner);
-    for by_ms in [3_000, 5_000, 70_000] {
-        cluster.now = later(by_ms, right.wall_ms + YEARS_MS + by_ms);
+    for elapsed_ms in [3_000, 5_000, 70_000] {
+        cluster.now = later(elapsed_ms, correct.wall_ms + YEARS_MS + elapsed_ms);
         cluster.step(owner, Input::Wake);
         assert_eq!(cluster.peer(owner).store().keys(), 1, "no handshake since startup");
     }
-    cluster.now = later(70_000, right.wall_ms + 70_000);
+    cluster.now = later(70_000, correct.wall_ms + 70_000);
     cluster.connect(owner);
     cluster.wait(600_000 + EXPIRY_GRACE_MS);
     assert_eq!(keys(&cluster), [0, 0, 0], "expired keys are reclaimed once the clock is correct");
@@ -144,8 +144,8 @@ fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
     cluster.now.wall_ms -= 1_000_000_000;
     cluster.wait(2_000);
     cluster.now.wall_ms += 1_000_000_000;
-    written(cluster.request(0, put_for("key", "1", 5_000)));
-    assert!(cluster.peer(0).next_wake().is_some_and(|node| node <= cluster.now.monotonic_ms + 60_000));
+    written(cluster.request(0, put_with_ttl("key", "1", 5_000)));
+    assert!(cluster.peer(0).next_wake().is_some_and(|due_ms| due_ms <= cluster.now.monotonic_ms + 60_000));
     cluster.wait(2 * EXPIRY_GRACE_MS + 5_000);
     assert_eq!(keys(&cluster), [0]);
 }
@@ -153,7 +153,7 @@ fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
 #[test]
 fn excessive_ttl_is_rejected() {
     let mut cluster = TestCluster::new(3);
-    assert_eq!(failed(cluster.request(0, put_for("key", "1", u64::MAX))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(0, put_with_ttl("key", "1", u64::MAX))).kind, FailureKind::BadRequest);
 }
 
 /// Wakes each peer exactly when it asks, as the server does.
@@ -175,14 +175,14 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
     for (sync, value) in [(SyncMode::Never, "1"), (SyncMode::Always, r#"{"a":1,"b":2}"#)] {
         let mut cluster = TestCluster::with_sync(1, sync);
         for n in 0..10_000 {
-            written(cluster.request(0, put_for(&format!("k{n}"), value, 1_000)));
+            written(cluster.request(0, put_with_ttl(&format!("k{n}"), value, 1_000)));
         }
         run_timers(&mut cluster, EXPIRY_GRACE_MS);
         assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![10_000], 10_000));
-        let held = cluster.peer(0).store().trie_bytes();
+        let bytes_before = cluster.peer(0).store().trie_bytes();
         run_timers(&mut cluster, 2_000);
         assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![0], 0), "{value}");
-        assert!(cluster.peer(0).store().trie_bytes() < held / 10);
+        assert!(cluster.peer(0).store().trie_bytes() < bytes_before / 10);
     }
 }
 
@@ -190,7 +190,7 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
 fn reclaiming_advances_with_requests_when_no_timer_fires() {
     let mut cluster = TestCluster::with_sync(1, SyncMode::Never);
     for n in 0..5_000 {
-        written(cluster.request(0, put_for(&format!("k{n}"), "1", 1_000)));
+        written(cluster.request(0, put_with_ttl(&format!("k{n}"), "1", 1_000)));
     }
     cluster.wait(EXPIRY_GRACE_MS);
     while keys(&cluster) == [5_000] {

@@ -13,10 +13,10 @@ fn fill(cluster: &mut TestCluster, node: usize) {
         }
         cluster.put(node, &format!("other{n}"), &large, &NONE);
     }
-    panic!("the disk does not get full");
+    panic!("the disk never filled up");
 }
 
-fn has_space_again(cluster: &mut TestCluster, node: usize) {
+fn free_space(cluster: &mut TestCluster, node: usize) {
     cluster.machines[node].disk.set_full(false);
     cluster.wait(2_000);
     assert!(!cluster.peer(node).store().is_full());
@@ -44,7 +44,7 @@ fn write_forwarded_by_a_full_owner_is_deduplicated_through_any_peer() {
     let first = Some(attempt(&cluster, full));
     for is_full in [true, false] {
         if !is_full {
-            has_space_again(&mut cluster, full);
+            free_space(&mut cluster, full);
         }
         for node in [full, other, owners[2]] {
             assert_eq!(written(cluster.request(node, write_one(first))).dots, dots, "at {node}, full: {is_full}");
@@ -62,7 +62,7 @@ fn retry_stays_with_its_coordinator_after_the_disk_fills() {
     for first in [Some(attempt(&cluster, full)), None] {
         assert_eq!(written(cluster.request(full, write_one(first))).dots, dots);
     }
-    has_space_again(&mut cluster, full);
+    free_space(&mut cluster, full);
     assert_eq!(written(cluster.request(full, write_one(None))).dots, dots);
 }
 
@@ -88,8 +88,8 @@ fn two_full_owners_reject_a_write_without_looping_and_later_apply_it_once() {
         assert!(failed(cluster.request(node, write_one(first))).message.contains("is full"), "{node}");
     }
     assert_eq!(forwards.load(Ordering::Relaxed), 2, "each retry was forwarded to its original coordinator");
-    has_space_again(&mut cluster, 0);
-    has_space_again(&mut cluster, 1);
+    free_space(&mut cluster, 0);
+    free_space(&mut cluster, 1);
     let (first, again) = (write_one(None), write_one(Some(attempt(&cluster, 0))));
     let dots = written(cluster.request(0, first)).dots;
     assert_eq!(written(cluster.request(1, again)).dots, dots);
@@ -101,7 +101,7 @@ fn full_disks_accept_only_deletes() {
     written(cluster.request(0, put("k", "1", &NONE)));
     cluster.machines.iter().for_each(|machine| machine.disk.set_full(true));
     fill(&mut cluster, 0);
-    assert!((0..3).all(|node| cluster.peer(node).store().is_full()), "all of them have written the same");
+    assert!((0..3).all(|node| cluster.peer(node).store().is_full()), "all replicas filled up together");
     assert!(failed(cluster.request(0, put("k", "2", &NONE))).message.contains("is full"));
     assert!(cluster.peer(0).status(cluster.now).member.alarms[0].contains("is full"));
     written(cluster.request(0, remove("k", "", &NONE)));
@@ -112,11 +112,11 @@ fn full_disks_accept_only_deletes() {
 fn write_fails_fast_when_most_owners_are_full() {
     let mut cluster = TestCluster::new(3);
     [0, 1].iter().for_each(|node| fill(&mut cluster, *node));
-    let begun = cluster.now.monotonic_ms;
+    let started_ms = cluster.now.monotonic_ms;
     let failure = failed(cluster.request(2, put("k", "1", &NONE)));
     assert!(failure.kind == FailureKind::Unknown && failure.message.contains("is full"), "{failure:?}");
-    assert!(cluster.now.monotonic_ms - begun < 1_000);
-    has_space_again(&mut cluster, 0);
+    assert!(cluster.now.monotonic_ms - started_ms < 1_000);
+    free_space(&mut cluster, 0);
     written(cluster.request(2, put("k", "1", &NONE)));
 }
 
@@ -153,9 +153,9 @@ fn wal_waiting_for_disk_space_does_not_busy_loop() {
     (0..5).for_each(|n| drop(cluster.put(full, &format!("more{n}"), &large, &NONE)));
     assert!(cluster.peer(full).store().pending_bytes() > 0);
     cluster.wait(5_000);
-    let next = cluster.peer(full).next_wake().expect("the disk is tried again");
+    let next = cluster.peer(full).next_wake().expect("a disk retry is scheduled");
     assert!(next > cluster.now.monotonic_ms, "the timer fires in a busy loop");
-    has_space_again(&mut cluster, full);
+    free_space(&mut cluster, full);
     assert_eq!(cluster.peer(full).store().pending_bytes(), 0);
 }
 
@@ -163,14 +163,14 @@ fn wal_waiting_for_disk_space_does_not_busy_loop() {
 fn fallback_node_with_a_full_disk_still_delivers_hints() {
     let mut cluster = TestCluster::new(4);
     let owners = cluster.owners("k");
-    let (away, fallback) = (owners[2], owners[3]);
-    cluster.kill(away);
+    let (down, fallback) = (owners[2], owners[3]);
+    cluster.kill(down);
     let Request::Put(write) = put("k", "1", &NONE) else { unreachable!() };
     written(cluster.request(owners[0], Request::Put(Put { w: Quorum::All, ..write })));
     fill(&mut cluster, fallback);
     assert!(cluster.peer(fallback).store().hints() > 0);
-    cluster.start(away);
-    cluster.connect(away);
+    cluster.start(down);
+    cluster.connect(down);
     cluster.wait(20_000);
     let store = cluster.peer(fallback).store();
     assert!(store.is_full() && store.hints() == 0, "hints use space too");
@@ -183,7 +183,7 @@ fn shutdown_on_a_full_disk_finishes_once_space_returns_despite_a_frozen_wall_clo
     fill(&mut cluster, full);
     let peer = cluster.machines[full].peer.as_mut().expect("the peer is up");
     peer.stop();
-    let next = peer.next_wake().expect("the disk is tried again");
+    let next = peer.next_wake().expect("a disk retry is scheduled");
     assert!(next > cluster.now.monotonic_ms && !cluster.peer(full).is_drained());
     cluster.machines[full].disk.set_full(false);
     cluster.now = Now { monotonic_ms: next, ..cluster.now };

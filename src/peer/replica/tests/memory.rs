@@ -4,9 +4,9 @@ use crate::storage::StoreBounds;
 
 const MEMORY_BYTES: usize = 128 << 20;
 /// Driver overhead that leaves memory only for keys from other replicas.
-const SHORT: usize = MEMORY_BYTES / 32 * 27;
+const OVERHEAD_HIGH: usize = MEMORY_BYTES / 32 * 27;
 /// Driver overhead that leaves no memory for new keys.
-const USED_UP: usize = MEMORY_BYTES / 32 * 30;
+const OVERHEAD_CRITICAL: usize = MEMORY_BYTES / 32 * 30;
 
 impl TestCluster {
     /// Sets a peer's memory limit and reports `overhead` bytes of driver overhead.
@@ -18,7 +18,7 @@ impl TestCluster {
     }
 }
 
-fn put_with_ttl(key: &str) -> Request {
+fn expiring_put(key: &str) -> Request {
     let Request::Put(put) = put(key, "1", &NONE) else { unreachable!() };
     Request::Put(Put { ttl_ms: 60_000, ..put })
 }
@@ -28,8 +28,8 @@ fn low_memory_rejects_only_new_keys_and_expiries() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "old", "1", &NONE);
     cluster.put(0, "gone", "1", &NONE);
-    (0..3).for_each(|node| cluster.limit_memory(node, SHORT));
-    for refused in [put("new", "1", &NONE), set("new", "a.b", "1", &NONE), put_with_ttl("new"), put_with_ttl("old")] {
+    (0..3).for_each(|node| cluster.limit_memory(node, OVERHEAD_HIGH));
+    for refused in [put("new", "1", &NONE), set("new", "a.b", "1", &NONE), expiring_put("new"), expiring_put("old")] {
         let failure = failed(cluster.request(0, refused));
         assert_eq!(failure.kind, FailureKind::OutOfMemory);
         assert!(failure.message.contains("--memory"), "{}", failure.message);
@@ -47,12 +47,12 @@ fn low_memory_rejects_only_new_keys_and_expiries() {
 fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "old", "1", &NONE);
-    cluster.limit_memory(2, USED_UP);
+    cluster.limit_memory(2, OVERHEAD_CRITICAL);
     cluster.put(0, "old", "2", &NONE);
     cluster.put(0, "new", "1", &NONE);
     cluster.wait(70_000);
     assert_eq!([0, 1, 2].map(|node| cluster.peer(node).store().keys()), [2, 2, 1], "anti-entropy does not deliver it either");
-    cluster.limit_memory(2, SHORT);
+    cluster.limit_memory(2, OVERHEAD_HIGH);
     cluster.wait(70_000);
     assert_eq!(cluster.peer(2).store().keys(), 2, "repair still has headroom");
 }
@@ -63,8 +63,8 @@ fn cache_shrinks_under_memory_pressure() {
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
     cluster.limit_memory(0, 0);
     assert!(cluster.peer(0).store().memory().cached > 50_000);
-    cluster.limit_memory(0, USED_UP);
-    assert!(cluster.peer(0).store().memory().cached < 3_000, "the newest alone stays");
+    cluster.limit_memory(0, OVERHEAD_CRITICAL);
+    assert!(cluster.peer(0).store().memory().cached < 3_000, "only the newest record is cached");
     cluster.limit_memory(0, 0);
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");

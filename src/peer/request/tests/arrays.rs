@@ -126,7 +126,7 @@ fn concurrent_edits_at_two_coordinators_are_siblings_until_the_array_is_written_
         let retry = Some(Retry { session: 9, number: n as u64, first: None });
         (n, changed(set("k", &format!("tags.{n}"), "1", &NONE), |update| update.retry = retry))
     };
-    for _try in 0..2 {
+    for _attempt in 0..2 {
         write_concurrently(&mut cluster, [edit(0), edit(1)]);
         assert_siblings(&mut cluster, "tags", [r#"[1,"b","c"]"#, r#"["a",1,"c"]"#]);
     }
@@ -211,7 +211,7 @@ fn elements_are_read_and_written_with_one_owner_and_fallbacks() {
     cluster.put(order[0], "k", TAGS, &NONE);
     order[1..3].iter().for_each(|node| cluster.kill(*node));
     written(cluster.request(order[3], set("k", "tags.1", "1", &NONE)));
-    let Reply::Found(found) = cluster.request(order[0], get("k", "tags.1")) else { panic!("the element exists") };
+    let Reply::Found(found) = cluster.request(order[0], get("k", "tags.1")) else { panic!("expected a value") };
     assert_eq!(found.value, json("1"));
 }
 
@@ -221,8 +221,8 @@ fn edit_model(model: &mut Json, path: &[&str], new: Option<&Json>) -> Option<()>
     let removes = rest.is_empty() && new.is_none();
     match model {
         Json::Array(items) => {
-            let node = (0..items.len()).find(|node| node.to_string() == *name)?;
-            if removes { drop(items.remove(node)) } else { edit_model(&mut items[node], rest, new)? }
+            let index = (0..items.len()).find(|index| index.to_string() == *name)?;
+            if removes { drop(items.remove(index)) } else { edit_model(&mut items[index], rest, new)? }
         }
         Json::Object(members) if removes => drop(members.remove(*name)),
         _ if new.is_none() && model.get(name).is_none() => {}

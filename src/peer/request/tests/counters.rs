@@ -61,7 +61,7 @@ fn counter_sums_increments_and_keeps_one_version_per_coordinator() {
     written(cluster.request(1, increment("k", "", -50)));
     written(cluster.request(2, increment("k", "", 0)));
     let found = cluster.found(0, "k");
-    assert_eq!((found.value, found.dots.len()), (counter("5000"), 3), "the amounts of others are left alone");
+    assert_eq!((found.value, found.dots.len()), (counter("5000"), 3), "other actors' amounts are not compacted");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn nested_counter_reads_as_a_number_and_survives_other_patches() {
     }
     written(cluster.request(1, set("k", "name", "\"y\"", &NONE)));
     assert_eq!(cluster.found(0, "k").value, json(r#"{"name":"y","views":{"today":6}}"#));
-    let Reply::Found(found) = cluster.request(0, get("k", "views.today")) else { panic!("the value must exist") };
+    let Reply::Found(found) = cluster.request(0, get("k", "views.today")) else { panic!("expected a value") };
     assert_eq!(found.value, counter("6"));
 }
 
@@ -124,7 +124,7 @@ fn session_reads_its_increments_after_compaction() {
     for (receipt, r) in receipts.iter().zip([1, 1, 2]) {
         let Request::Get(mut get) = get("k", "") else { unreachable!() };
         (get.r, get.session) = (Quorum::Exactly(r), receipt.context.clone());
-        let Reply::Found(found) = cluster.request(lagging, Request::Get(get)) else { panic!("the value must exist") };
+        let Reply::Found(found) = cluster.request(lagging, Request::Get(get)) else { panic!("expected a value") };
         assert_eq!(found.value, counter("6"));
     }
 }
@@ -137,14 +137,14 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
     let context = written(cluster.request(owners[0], increment("k", "", 1))).context;
     let Request::Update(update) = increment("k", "", 10) else { unreachable!() };
-    let asked = |first| with_retry(Request::Update(Update { context: context.clone(), ..update.clone() }), 1, first);
-    let first = written(cluster.request(lagging, asked(None)));
-    let again = written(cluster.request(lagging, asked(Some(first.coordinator))));
+    let attempt = |first| with_retry(Request::Update(Update { context: context.clone(), ..update.clone() }), 1, first);
+    let first = written(cluster.request(lagging, attempt(None)));
+    let again = written(cluster.request(lagging, attempt(Some(first.coordinator))));
     assert_eq!((&again.dots, &again.context), (&first.dots, &first.context));
     let Request::Get(get) = get("k", "") else { unreachable!() };
     let Reply::Found(found) = cluster.request(lagging, Request::Get(Get { r: Quorum::Exactly(1), session: again.context, ..get }))
     else {
-        panic!("the value must exist")
+        panic!("expected a value")
     };
     assert_eq!(found.value, counter("11"));
 }
@@ -205,15 +205,15 @@ fn compacting_an_unreplicated_compaction_does_not_double_count() {
         cluster.filter = Box::new(|_, _| true);
         // The amount on the replica that missed both must not be added to the compacted total.
         let author = cluster.id(owners[0]);
-        let away = owners[0];
-        cluster.filter = Box::new(move |to, _| to != away);
+        let down = owners[0];
+        cluster.filter = Box::new(move |to, _| to != down);
         let Request::Get(get) = get("k", "") else { unreachable!() };
-        let hashes = [owners[1], owners[2]].map(|node| match cluster.request(node, Request::Get(get.clone())) {
+        let totals = [owners[1], owners[2]].map(|node| match cluster.request(node, Request::Get(get.clone())) {
             Reply::Found(found) => found.value,
             other => panic!("{author:?}: {other:?}"),
         });
         cluster.filter = Box::new(|_, _| true);
-        assert_eq!(hashes, [counter(&(111 * (n + 1)).to_string()), counter(&(111 * (n + 1)).to_string())]);
+        assert_eq!(totals, [counter(&(111 * (n + 1)).to_string()), counter(&(111 * (n + 1)).to_string())]);
     }
 }
 
@@ -314,11 +314,11 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
     for node in owners.iter().take(3) {
         written(cluster.request(*node, increment("k", "", 1)));
     }
-    let node = cluster.now.wall_ms + 5_000;
-    written(cluster.request(owners[1], Request::Expire(Expire::of(bytes("k"), node))));
+    let expiry_ms = cluster.now.wall_ms + 5_000;
+    written(cluster.request(owners[1], Request::Expire(Expire::of(bytes("k"), expiry_ms))));
     written(cluster.request(owners[0], increment("k", "", 1)));
     let found = cluster.found(owners[2], "k");
-    assert_eq!((found.value, found.expiry_ms), (counter("4"), node), "an increment keeps the TTL");
+    assert_eq!((found.value, found.expiry_ms), (counter("4"), expiry_ms), "an increment keeps the TTL");
     cluster.wait(5_000);
     assert!(matches!(cluster.get(owners[2], "k"), Reply::Missing(_)));
     written(cluster.request(owners[0], increment("k", "", 7)));
@@ -331,7 +331,7 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
     assert_eq!(cluster.found(owners[0], "k").expiry_ms, 0);
     cluster.wait(crate::limits::EXPIRY_GRACE_MS + 3_000);
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"));
-    assert_eq!(cluster.found(owners[0], "k").dots.len(), 1, "all else has been dropped");
+    assert_eq!(cluster.found(owners[0], "k").dots.len(), 1, "expired versions are reclaimed");
 }
 
 #[test]

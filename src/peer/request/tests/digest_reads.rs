@@ -10,14 +10,14 @@ fn make_quiescent(cluster: &mut TestCluster, node: usize, key: &str) {
     cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
 }
 
-fn confirms(cluster: &mut TestCluster) -> Vec<(usize, usize)> {
-    let sent_log = cluster.take_sent();
-    assert!(!sent_log.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is fetched");
-    let hashes = |(to, message): &(usize, Message)| match message {
+fn digest_requests(cluster: &mut TestCluster) -> Vec<(usize, usize)> {
+    let sent = cluster.take_sent();
+    assert!(!sent.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is fetched");
+    let size_of_request = |(to, message): &(usize, Message)| match message {
         Message::Confirm(confirm) => Some((*to, confirm.sums.len())),
         _ => None,
     };
-    sent_log.iter().filter_map(hashes).collect()
+    sent.iter().filter_map(size_of_request).collect()
 }
 
 #[test]
@@ -29,18 +29,18 @@ fn reads_of_a_batch_share_one_digest_request() {
     cluster.sent_log = Some(Vec::new());
     let ids = submit_batch(&mut cluster, 0, ["a", "b", "c", "d", "a"].map(|key| get(key, "")));
     for (id, key) in ids.iter().zip(["a", "b", "c", "d", "a"]) {
-        let Some(Reply::Found(found)) = cluster.replies.remove(id) else { panic!("{key} is there") };
+        let Some(Reply::Found(found)) = cluster.replies.remove(id) else { panic!("{key} was not found") };
         assert_eq!((found.value, found.answered, found.agreed), (json(&format!("\"{key}\"")), 2, 2));
         assert!(!found.context.is_empty());
     }
-    let asked = confirms(&mut cluster);
-    assert!(matches!(asked[..], [(1 | 2, 5)]), "{asked:?}");
-    let Request::Get(one) = get("a", "") else { unreachable!() };
-    let all = Request::Get(Get { r: Quorum::All, ..one });
+    let requests = digest_requests(&mut cluster);
+    assert!(matches!(requests[..], [(1 | 2, 5)]), "{requests:?}");
+    let Request::Get(base) = get("a", "") else { unreachable!() };
+    let all = Request::Get(Get { r: Quorum::All, ..base });
     assert!(matches!(cluster.request(0, all), Reply::Found(Found { answered: 3, agreed: 3, .. })));
-    let mut asked = confirms(&mut cluster);
-    asked.sort_unstable();
-    assert_eq!(asked, [(1, 1), (2, 1)]);
+    let mut requests = digest_requests(&mut cluster);
+    requests.sort_unstable();
+    assert_eq!(requests, [(1, 1), (2, 1)]);
     assert_eq!(cluster.peer(0).load().operations, 0);
 }
 
@@ -68,23 +68,23 @@ fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
     cluster.put(0, "k", "1", &NONE);
     make_quiescent(&mut cluster, 0, "k");
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
-    let silent = cluster.begin(0, get("k", ""));
-    assert_eq!((cluster.replies.contains_key(&silent), cluster.peer(0).load().operations), (false, 1));
-    let due = cluster.peer(0).next_wake().expect("it waits for an answer");
+    let timed_out = cluster.begin(0, get("k", ""));
+    assert_eq!((cluster.replies.contains_key(&timed_out), cluster.peer(0).load().operations), (false, 1));
+    let due = cluster.peer(0).next_wake().expect("the round has a timer");
     assert!(due <= cluster.now.monotonic_ms + 250, "due in {} ms", due - cluster.now.monotonic_ms);
     cluster.wait(250);
-    assert!(matches!(cluster.replies.get(&silent), Some(Reply::Found(_))));
+    assert!(matches!(cluster.replies.get(&timed_out), Some(Reply::Found(_))));
     cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
-    let cut = cluster.begin(0, get("k", ""));
-    assert!(!cluster.replies.contains_key(&cut));
+    let disconnected = cluster.begin(0, get("k", ""));
+    assert!(!cluster.replies.contains_key(&disconnected));
     cluster.kill(1);
-    if !cluster.replies.contains_key(&cut) {
+    if !cluster.replies.contains_key(&disconnected) {
         // The request went to the other owner.
         cluster.start(1);
         cluster.connect(1);
         cluster.kill(2);
     }
-    assert!(matches!(cluster.replies.get(&cut), Some(Reply::Found(_))));
+    assert!(matches!(cluster.replies.get(&disconnected), Some(Reply::Found(_))));
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
         (0..24).for_each(|_| assert_eq!(cluster.found(0, "k").agreed, 2));
         cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
         let id = cluster.begin(0, get("k", ""));
-        pass(&mut cluster, 10, &[]);
-        assert!(matches!(cluster.replies.remove(&id), Some(Reply::Found(_))), "the {lost}th that was lost");
+        advance(&mut cluster, 10, &[]);
+        assert!(matches!(cluster.replies.remove(&id), Some(Reply::Found(_))), "lost request {lost}");
         cluster.filter = Box::new(|_, _| true);
         cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
     }
@@ -109,8 +109,8 @@ fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
     cluster.put(0, "k", "1", &NONE);
     let (from, start) = (cluster.id(0), cluster.peer(0).identity().start);
     let partition = cluster.peer(1).env.cluster.partition_of(b"k");
-    let sum = cluster.peer(1).store().summary(partition).1;
-    let hashes = vec![(partition, sum), (partition, sum ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
+    let hash = cluster.peer(1).store().summary(partition).1;
+    let hashes = vec![(partition, hash), (partition, hash ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
     cluster.sent_log = Some(Vec::new());
     let message = Message::Confirm(Confirm { operation: OperationId(7), sums: hashes });
     cluster.step(1, Input::Message { from, start, message });

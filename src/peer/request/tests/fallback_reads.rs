@@ -69,7 +69,7 @@ fn plain_value_held_only_by_fallbacks_is_found_through_any_peer() {
     for node in [order[3], order[4]] {
         let failure = failed(cluster.get(node, "k"));
         assert_eq!(failure.kind, FailureKind::Unavailable, "absence cannot be confirmed without a quorum");
-        let Reply::Found(found) = request_with_hints(&mut cluster, node, get("k", ""), &hint()) else { panic!("it is found") };
+        let Reply::Found(found) = request_with_hints(&mut cluster, node, get("k", ""), &hint()) else { panic!("expected a value") };
         assert_eq!((found.value, found.answered, found.agreed, found.stood_in), (json("7"), 2, 1, 2));
         let path = failed(request_with_hints(&mut cluster, node, get("k", "a"), &hint()));
         assert_eq!(path.kind, FailureKind::Unavailable);
@@ -81,11 +81,11 @@ fn hint_is_read_repaired_to_the_coordinating_owner() {
     let (mut cluster, order) = five_peers();
     cluster.kill(order[1]);
     cluster.kill(order[2]);
-    let Reply::Found(found) = request_with_hints(&mut cluster, order[0], get("k", ""), &hint()) else { panic!("it is found") };
+    let Reply::Found(found) = request_with_hints(&mut cluster, order[0], get("k", ""), &hint()) else { panic!("expected a value") };
     assert_eq!((found.value, found.stood_in), (json("7"), 1));
     let partition = cluster.peer(order[0]).env.cluster.partition_of(b"k");
-    assert_eq!(cluster.peer(order[0]).store().summary(partition).0, 1, "it was behind, and is repaired");
-    assert_eq!(cluster.peer(order[3]).store().keys(), 0, "a fallback node is not");
+    assert_eq!(cluster.peer(order[0]).store().summary(partition).0, 1, "the stale owner is repaired");
+    assert_eq!(cluster.peer(order[3]).store().keys(), 0, "a fallback node is not repaired");
 }
 
 #[test]
@@ -95,9 +95,9 @@ fn fallbacks_are_not_queried_while_r_owners_are_live() {
     assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)));
     cluster.kill(order[2]);
     assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)), "two complete owners confirm it");
-    let asked = cluster.take_sent().into_iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
-    let asked: Vec<usize> = asked.map(|(to, _)| to).collect();
-    assert!(!asked.is_empty() && asked.iter().all(|to| order[..3].contains(to)), "{asked:?}");
+    let queried = cluster.take_sent().into_iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
+    let queried: Vec<usize> = queried.map(|(to, _)| to).collect();
+    assert!(!queried.is_empty() && queried.iter().all(|to| order[..3].contains(to)), "{queried:?}");
 }
 
 #[test]
@@ -114,11 +114,11 @@ fn session_reads_an_undelivered_hint_after_all_owners_return() {
         cluster.connect(*owner);
     }
     let read = |session: &Bytes| {
-        let Request::Get(one) = get("k", "") else { panic!("a get") };
-        Request::Get(crate::message::Get { session: session.clone(), ..one })
+        let Request::Get(base) = get("k", "") else { unreachable!() };
+        Request::Get(crate::message::Get { session: session.clone(), ..base })
     };
     assert!(matches!(cluster.request(order[0], read(&NONE)), Reply::Missing(_)), "no owner has it yet");
-    let Reply::Found(found) = cluster.request(order[0], read(&receipt.context)) else { panic!("it is found") };
+    let Reply::Found(found) = cluster.request(order[0], read(&receipt.context)) else { panic!("expected a value") };
     assert_eq!((found.value, found.dots, found.stood_in), (json("1"), receipt.dots, 0));
     // Read repair gave the coordinator a copy, so kill it too.
     [order[0], order[3], order[4]].iter().for_each(|node| cluster.kill(*node));

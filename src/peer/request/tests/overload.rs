@@ -19,10 +19,10 @@ fn retransmissions_stay_within_budget_until_a_link_reconnects() {
     let ids: Vec<u64> = (0..REQUESTS).map(|n| cluster.begin(0, put(&format!("k{n}"), "1", &NONE))).collect();
     assert_eq!(sent(&mut cluster), 2 * REQUESTS);
     cluster.wait(1_000);
-    let again = sent(&mut cluster);
+    let resent = sent(&mut cluster);
     let max = RESEND_BURST as usize + REQUESTS * RESEND_PERCENT as usize / 100;
-    assert!((1..=2 * max).contains(&again), "{again} were sent again, of {REQUESTS} to two others that waited for four checks");
-    assert!(cluster.replies.is_empty(), "two of three have to have it");
+    assert!((1..=2 * max).contains(&resent), "{resent} retransmissions for {REQUESTS} writes");
+    assert!(cluster.replies.is_empty(), "no write has reached its quorum");
     // Reconnecting resends everything, because the old link may have lost messages.
     cluster.filter = Box::new(|_, _| true);
     cluster.connect(0);

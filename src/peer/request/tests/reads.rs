@@ -5,29 +5,29 @@ use crate::message::FailureKind;
 fn read_repairs_stale_replicas() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    let behind = owners[2];
-    cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
+    let stale = owners[2];
+    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
     cluster.put(owners[0], "k", r#"{"a":1}"#, &NONE);
     cluster.filter = Box::new(|_, _| true);
     let Request::Get(all) = get("k", "") else { unreachable!() };
     let Reply::Found(found) = cluster.request(owners[0], Request::Get(Get { r: Quorum::All, ..all })) else {
-        panic!("the item exists")
+        panic!("expected a value")
     };
     assert_eq!((found.answered, found.agreed), (3, 2));
-    let partition = cluster.peer(behind).env.cluster.partition_of(b"k");
+    let partition = cluster.peer(stale).env.cluster.partition_of(b"k");
     let hashes: Vec<_> = (0..3).map(|node| cluster.peer(node).store().summary(partition)).collect();
-    assert!(hashes[0].0 == 1 && hashes.iter().all(|sum| *sum == hashes[0]), "{hashes:?}");
+    assert!(hashes[0].0 == 1 && hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
 }
 
 #[test]
 fn a_value_that_only_the_other_replica_holds_is_fetched() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    let behind = owners[0];
-    cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
+    let stale = owners[0];
+    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
     cluster.put(owners[1], "k", r#"{"a":1,"b":"two"}"#, &NONE);
     cluster.filter = Box::new(|_, _| true);
-    assert_eq!(cluster.found(behind, "k").value, json(r#"{"a":1,"b":"two"}"#));
+    assert_eq!(cluster.found(stale, "k").value, json(r#"{"a":1,"b":"two"}"#));
 }
 
 #[test]
@@ -36,20 +36,20 @@ fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
     let owners = cluster.owners("k");
     // Through an owner, and through a peer that forwards.
     for node in [owners[0], owners[4]] {
-        let (Request::Put(one), Request::Get(all)) = (put("k", "1", &NONE), get("k", "")) else { unreachable!() };
+        let (Request::Put(base), Request::Get(all)) = (put("k", "1", &NONE), get("k", "")) else { unreachable!() };
         let Reply::Missing(missing) =
             cluster.request(node, Request::Get(Get { key: bytes("other"), wants_context: false, ..all.clone() }))
         else {
-            panic!("nothing is there")
+            panic!("expected a miss")
         };
-        let receipt = written(cluster.request(node, Request::Put(Put { wants_context: false, ..one })));
+        let receipt = written(cluster.request(node, Request::Put(Put { wants_context: false, ..base })));
         let Reply::Found(found) = cluster.request(node, Request::Get(Get { wants_context: false, ..all })) else {
-            panic!("the item exists")
+            panic!("expected a value")
         };
         assert_eq!((&missing.context, &receipt.context, &found.context), (&NONE, &NONE, &NONE));
-        let wanted = cluster.found(node, "k");
-        assert!(!wanted.context.is_empty() && wanted.dots == receipt.dots);
-        assert_eq!(Found { context: NONE, ..wanted }, found);
+        let with_context = cluster.found(node, "k");
+        assert!(!with_context.context.is_empty() && with_context.dots == receipt.dots);
+        assert_eq!(Found { context: NONE, ..with_context }, found);
     }
 }
 
@@ -57,21 +57,21 @@ fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
 fn session_reads_its_own_writes() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    let behind = owners[0];
-    cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
+    let stale = owners[0];
+    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
     let receipt = cluster.put(owners[1], "k", "1", &NONE);
     let session = |context: &Bytes| {
-        let Request::Get(one) = get("k", "") else { unreachable!() };
-        Request::Get(Get { r: Quorum::Exactly(1), session: context.clone(), ..one })
+        let Request::Get(base) = get("k", "") else { unreachable!() };
+        Request::Get(Get { r: Quorum::Exactly(1), session: context.clone(), ..base })
     };
-    assert!(matches!(cluster.request(behind, session(&NONE)), Reply::Missing(_)), "R=1 alone is allowed to be behind");
-    let Reply::Found(found) = cluster.request(behind, session(&receipt.context)) else { panic!("the item exists") };
+    assert!(matches!(cluster.request(stale, session(&NONE)), Reply::Missing(_)), "R=1 without a session may be stale");
+    let Reply::Found(found) = cluster.request(stale, session(&receipt.context)) else { panic!("expected a value") };
     assert_eq!(found.value, json("1"));
     cluster.kill(owners[1]);
     cluster.kill(owners[2]);
-    let partition = cluster.peer(behind).env.cluster.partition_of(b"k");
-    if cluster.peer(behind).store().summary(partition).0 == 0 {
-        assert_eq!(failed(cluster.request(behind, session(&receipt.context))).kind, FailureKind::Unavailable);
+    let partition = cluster.peer(stale).env.cluster.partition_of(b"k");
+    if cluster.peer(stale).store().summary(partition).0 == 0 {
+        assert_eq!(failed(cluster.request(stale, session(&receipt.context))).kind, FailureKind::Unavailable);
     }
 }
 
@@ -79,7 +79,7 @@ fn session_reads_its_own_writes() {
 fn context_of_a_path_read_supersedes_only_that_path() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":{"x":1,"y":2},"b":3}"#, &NONE);
-    let Reply::Found(found) = cluster.request(1, get("k", "a")) else { panic!("the item exists") };
+    let Reply::Found(found) = cluster.request(1, get("k", "a")) else { panic!("expected a value") };
     assert_eq!(found.value, json(r#"{"x":1,"y":2}"#));
     cluster.put(2, "k", "5", &found.context);
     let whole = cluster.found(0, "k");
@@ -99,7 +99,7 @@ fn a_scan_lists_live_keys_in_order_and_resumes() {
     let mut seen = Vec::new();
     loop {
         let list = List { prefix: bytes("user:"), after, limit: 7, r: Quorum::Default, deadline_ms: 0 };
-        let Reply::Listed(page) = cluster.request(2, Request::List(list)) else { panic!("a page") };
+        let Reply::Listed(page) = cluster.request(2, Request::List(list)) else { panic!("expected a page") };
         assert!(page.keys.len() <= 7);
         seen.extend(page.keys);
         after = page.resume_after;
@@ -114,12 +114,12 @@ fn a_scan_lists_live_keys_in_order_and_resumes() {
 fn scan_finds_keys_missing_from_one_replica() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    let behind = owners[0];
-    cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
+    let stale = owners[0];
+    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
     cluster.put(owners[1], "k", "1", &NONE);
     cluster.filter = Box::new(|_, _| true);
     let list = List { prefix: NONE, after: NONE, limit: 10, r: Quorum::Default, deadline_ms: 0 };
-    let Reply::Listed(page) = cluster.request(behind, Request::List(list)) else { panic!("a page") };
+    let Reply::Listed(page) = cluster.request(stale, Request::List(list)) else { panic!("expected a page") };
     assert_eq!(page.keys, [bytes("k")]);
 }
 
@@ -133,7 +133,7 @@ fn last_writer_wins_affects_only_the_response() {
     cluster.put(1, "k", "3", &context);
     let Request::Get(lww) = get("k", "") else { unreachable!() };
     let Reply::Found(found) = cluster.request(2, Request::Get(Get { last_writer_wins: true, ..lww })) else {
-        panic!("the item exists")
+        panic!("expected a value")
     };
     assert_eq!((found.value, found.hidden, found.conflicts.len()), (json("3"), 1, 0));
     assert_eq!(cluster.found(2, "k").conflicts.len(), 1, "nothing was dropped");

@@ -24,7 +24,7 @@ fn pages(cluster: &mut TestCluster, limit: u32) -> Vec<Vec<Bytes>> {
 fn a_small_limit_takes_no_more_round_trips_over_expired_keys() {
     let mut cluster = TestCluster::new(5);
     for n in 0..2_500 {
-        written(cluster.request(0, put_for(&format!("k{n}"), "1", 1_000)));
+        written(cluster.request(0, put_with_ttl(&format!("k{n}"), "1", 1_000)));
     }
     cluster.put(0, "z", "1", &NONE);
     cluster.wait(1_000);
@@ -46,8 +46,8 @@ fn a_scan_fails_over_when_an_owner_goes_down() {
     cluster.filter = Box::new(|_, message| !matches!(message, Message::ScanAsk(_)));
     cluster.take_sent();
     let id = cluster.begin(0, list(NONE, 10));
-    let (asked, _) = cluster.take_sent().into_iter().find(|(_, message)| matches!(message, Message::ScanAsk(_))).unwrap();
+    let (queried, _) = cluster.take_sent().into_iter().find(|(_, message)| matches!(message, Message::ScanAsk(_))).unwrap();
     cluster.filter = Box::new(|_, _| true);
-    cluster.kill(asked);
+    cluster.kill(queried);
     assert!(matches!(&cluster.replies[&id], Reply::Listed(page) if page.keys == ["k"]));
 }

@@ -19,7 +19,7 @@ fn with_context(request: Request, context: &Bytes) -> Request {
 fn members(found: &Found) -> Vec<Bytes> {
     match &found.value {
         Some(Value::Set(members)) => members.iter().collect(),
-        other => panic!("no set: {other:?}"),
+        other => panic!("expected a set: {other:?}"),
     }
 }
 
@@ -63,7 +63,7 @@ fn member_added_and_removed_in_one_request_is_added() {
     written(cluster.request(0, elements("k", "tags", &[b"a"], &[])));
     written(cluster.request(1, elements("k", "tags", &[b"a"], &[b"a"])));
     assert_eq!(cluster.found(0, "k").value, json(r#"{"tags":["a"]}"#));
-    let Reply::Found(found) = cluster.request(2, get("k", "tags")) else { panic!("the value must exist") };
+    let Reply::Found(found) = cluster.request(2, get("k", "tags")) else { panic!("expected a value") };
     assert_eq!(found.value, Some(Value::Set(Members::new([b"a"]))));
 }
 
@@ -93,20 +93,27 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":1,"b":{"c":[1]}}"#, &NONE);
     cluster.wait(1_000);
-    let node = cluster.now.wall_ms + 10_000;
-    let receipt = written(expire(&mut cluster, 1, "k", node));
+    let expiry_ms = cluster.now.wall_ms + 10_000;
+    let receipt = written(expire(&mut cluster, 1, "k", expiry_ms));
     assert_eq!((receipt.dots.len(), receipt.covered.len()), (2, 2));
     let found = cluster.found(2, "k");
-    assert_eq!((found.value, found.expiry_ms, found.dots), (json(r#"{"a":1,"b":{"c":[1]}}"#), node, receipt.dots));
+    assert_eq!((found.value, found.expiry_ms, found.dots), (json(r#"{"a":1,"b":{"c":[1]}}"#), expiry_ms, receipt.dots));
     // Setting an expiry keeps the versions' timestamps, so values written after the original still sort later.
-    let mine = cluster.owners("k")[0];
-    let partition = cluster.peer(mine).env.cluster.partition_of(b"k");
-    let entry =
-        cluster.machines[mine].peer.as_mut().expect("up").replica.store_mut().read(partition, b"k").expect("the read succeeds").0;
+    let owner = cluster.owners("k")[0];
+    let partition = cluster.peer(owner).env.cluster.partition_of(b"k");
+    let entry = cluster.machines[owner]
+        .peer
+        .as_mut()
+        .expect("the peer is up")
+        .replica
+        .store_mut()
+        .read(partition, b"k")
+        .expect("the read succeeds")
+        .0;
     assert!(entry.versions().iter().all(|version| version.time.wall_ms() + 1_000 <= cluster.now.wall_ms));
     written(cluster.request(0, set("k", "a", "2", &NONE)));
     let found = cluster.found(2, "k");
-    assert_eq!(found.expiry_ms, node, "the first part that expires");
+    assert_eq!(found.expiry_ms, expiry_ms, "the earliest expiry of any leaf");
     cluster.wait(10_000);
     assert_eq!(cluster.found(2, "k").value, json(r#"{"a":2}"#));
     let again = cluster.now.wall_ms + 10_000;
@@ -120,12 +127,12 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
 #[test]
 fn expire_reports_a_missing_key_and_a_past_time_hides_the_key() {
     let mut cluster = TestCluster::new(3);
-    let node = cluster.now.wall_ms + 10_000;
-    assert!(matches!(expire(&mut cluster, 0, "k", node), Reply::Missing(_)));
+    let expiry_ms = cluster.now.wall_ms + 10_000;
+    assert!(matches!(expire(&mut cluster, 0, "k", expiry_ms), Reply::Missing(_)));
     assert!(matches!(expire(&mut cluster, 0, "k", 0), Reply::Missing(_)));
     written(cluster.request(0, elements("k", "", &[b"a", b"b"], &[])));
-    written(expire(&mut cluster, 1, "k", node));
-    assert_eq!(cluster.found(2, "k").expiry_ms, node);
+    written(expire(&mut cluster, 1, "k", expiry_ms));
+    assert_eq!(cluster.found(2, "k").expiry_ms, expiry_ms);
     written(expire(&mut cluster, 1, "k", 1));
     assert!(matches!(cluster.get(2, "k"), Reply::Missing(_)));
     assert!(matches!(expire(&mut cluster, 0, "k", 0), Reply::Missing(_)), "the value is not resurrected");
@@ -142,21 +149,22 @@ fn expire_at_a_stale_owner_sees_acknowledged_writes() {
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
     cluster.put(owners[0], "k", "2", &NONE);
     cluster.filter = Box::new(|_, _| true);
-    let node = cluster.now.wall_ms + 10_000;
-    written(expire(&mut cluster, lagging, "k", node));
+    let expiry_ms = cluster.now.wall_ms + 10_000;
+    written(expire(&mut cluster, lagging, "k", expiry_ms));
     let found = cluster.found(owners[1], "k");
-    assert_eq!((found.value, found.expiry_ms, found.conflicts.len()), (json("2"), node, 0));
+    assert_eq!((found.value, found.expiry_ms, found.conflicts.len()), (json("2"), expiry_ms, 0));
 }
 
 #[test]
 fn retried_expire_is_applied_once() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    let node = cluster.now.wall_ms + 10_000;
-    let with =
-        |first| Request::Expire(Expire { retry: Some(Retry { session: 3, number: 1, first }), ..Expire::of(bytes("k"), node) });
-    let first = written(cluster.request(0, with(None)));
-    let again = written(cluster.request(0, with(Some(first.coordinator))));
+    let expiry_ms = cluster.now.wall_ms + 10_000;
+    let attempt_with = |first| {
+        Request::Expire(Expire { retry: Some(Retry { session: 3, number: 1, first }), ..Expire::of(bytes("k"), expiry_ms) })
+    };
+    let first = written(cluster.request(0, attempt_with(None)));
+    let again = written(cluster.request(0, attempt_with(Some(first.coordinator))));
     assert_eq!(first.dots, again.dots);
-    assert_eq!(cluster.found(1, "k").expiry_ms, node);
+    assert_eq!(cluster.found(1, "k").expiry_ms, expiry_ms);
 }

@@ -18,16 +18,16 @@ fn any_peer_explains_a_key_with_its_owners_and_their_versions() {
     let order = cluster.owners("k");
     cluster.put(order[0], "k", "1", &NONE);
     for node in 0..5 {
-        let reported = explained(cluster.request(node, why("k", "")));
-        assert_eq!((reported.partition, reported.partitions), (cluster.peer(0).env.cluster.partition_of(b"k").0, 8));
+        let report = explained(cluster.request(node, why("k", "")));
+        assert_eq!((report.partition, report.partitions), (cluster.peer(0).env.cluster.partition_of(b"k").0, 8));
         let owners: Vec<MemberId> =
-            reported.replicas.iter().filter(|replica| replica.is_owner).map(|replica| replica.member).collect();
+            report.replicas.iter().filter(|replica| replica.is_owner).map(|replica| replica.member).collect();
         assert_eq!(owners, order[..3].iter().map(|node| cluster.id(*node)).collect::<Vec<_>>());
-        assert_eq!((reported.replicas.len(), reported.versions.len()), (5, 1));
-        let version = &reported.versions[0];
+        assert_eq!((report.replicas.len(), report.versions.len()), (5, 1));
+        let version = &report.versions[0];
         assert_eq!((version.fate, version.held_by.len()), (Fate::Shown, 3));
         assert_eq!(version.author, Some(cluster.id(order[0])));
-        assert!(reported.quorums.iter().flat_map(|would| &would.choices).all(|choice| choice.same && choice.says == Says::Found));
+        assert!(report.quorums.iter().flat_map(|quorum| &quorum.choices).all(|choice| choice.same && choice.says == Says::Found));
     }
 }
 
@@ -38,22 +38,22 @@ fn down_owner_is_reported_without_waiting() {
     cluster.put(order[0], "k", "1", &NONE);
     cluster.kill(order[1]);
     let id = cluster.begin(order[0], why("k", ""));
-    let reported = explained(cluster.replies.remove(&id).expect("all reachable members responded immediately"));
-    let down = &reported.replicas[1];
+    let report = explained(cluster.replies.remove(&id).expect("all reachable members responded immediately"));
+    let down = &report.replicas[1];
     assert!(!down.is_live && down.held.is_none());
-    assert_eq!(reported.quorums[2].choices.len(), 1);
-    assert_eq!(reported.quorums[2].choices[0].says, Says::Unreachable);
+    assert_eq!(report.quorums[2].choices.len(), 1);
+    assert_eq!(report.quorums[2].choices[0].says, Says::Unreachable);
 }
 
 #[test]
 fn unresponsive_owner_is_reported_without_state_at_the_deadline() {
     let mut cluster = TestCluster::new(3);
     let order = cluster.owners("k");
-    let silent = order[2];
-    cluster.filter = Box::new(move |to, message| to != silent || matches!(message, Message::Gossip(_)));
-    let reported = explained(cluster.request(order[0], why("k", "")));
-    assert!(reported.replicas[2].is_live && reported.replicas[2].held.is_none());
-    assert!(reported.versions.is_empty());
+    let unresponsive = order[2];
+    cluster.filter = Box::new(move |to, message| to != unresponsive || matches!(message, Message::Gossip(_)));
+    let report = explained(cluster.request(order[0], why("k", "")));
+    assert!(report.replicas[2].is_live && report.replicas[2].held.is_none());
+    assert!(report.versions.is_empty());
 }
 
 #[test]

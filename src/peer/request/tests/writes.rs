@@ -140,7 +140,7 @@ fn a_lost_message_is_sent_again() {
     assert!(cluster.replies.is_empty());
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(300);
-    written(cluster.replies.remove(&id).expect("it was sent again"));
+    written(cluster.replies.remove(&id).expect("the write was resent"));
 }
 
 #[test]
@@ -148,25 +148,25 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
     let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
     let retry = Retry { session: 5, number: 1, first: None };
-    let with = |retry| {
+    let attempt_with = |retry| {
         let Request::Put(put) = put("k", "1", &NONE) else { unreachable!() };
         Request::Put(Put { retry: Some(retry), ..put })
     };
-    let receipt = written(cluster.request(first, with(retry)));
+    let receipt = written(cluster.request(first, attempt_with(retry)));
     cluster.put(first, "k", "2", &receipt.context);
     let again = Retry { first: Some(receipt.coordinator), ..retry };
     // A retry sent to another peer is forwarded to the original coordinator.
-    let second = written(cluster.request((first + 1) % 3, with(again)));
+    let second = written(cluster.request((first + 1) % 3, attempt_with(again)));
     assert_eq!(second.dots, receipt.dots);
-    assert_eq!(cluster.found(0, "k").value, json("2"), "the value that came after is still there");
+    assert_eq!(cluster.found(0, "k").value, json("2"), "the later write survives");
     // The dedup entry is in the WAL, so it survives a restart.
     cluster.kill(first);
     cluster.now.wall_ms += 2_000;
     cluster.start(first);
     cluster.connect(first);
-    assert_eq!(written(cluster.request(first, with(again))).dots, receipt.dots);
-    let unreplicated = Retry { number: 2, ..again };
-    assert_eq!(failed(cluster.request(first, with(unreplicated))).kind, FailureKind::Unknown);
+    assert_eq!(written(cluster.request(first, attempt_with(again))).dots, receipt.dots);
+    let unrecorded = Retry { number: 2, ..again };
+    assert_eq!(failed(cluster.request(first, attempt_with(unrecorded))).kind, FailureKind::Unknown);
     let other = Request::Put(Put {
         key: bytes("k"),
         body: Body::Json(bytes("9")),
@@ -187,12 +187,12 @@ fn receipt_of_a_retry_includes_the_client_context() {
     cluster.put(0, "k", r#"{"a":1,"b":1}"#, &NONE);
     let seen = cluster.found(0, "k").context;
     let retry = Retry { session: 5, number: 1, first: None };
-    let with = |retry| {
+    let attempt_with = |retry| {
         let Request::Update(update) = set("k", "a", "2", &seen) else { unreachable!() };
         Request::Update(crate::message::Update { retry: Some(retry), ..update })
     };
-    let first = written(cluster.request(0, with(retry)));
-    let again = written(cluster.request(0, with(Retry { first: Some(first.coordinator), ..retry })));
+    let first = written(cluster.request(0, attempt_with(retry)));
+    let again = written(cluster.request(0, attempt_with(Retry { first: Some(first.coordinator), ..retry })));
     assert_eq!(again.dots, first.dots);
     cluster.request(0, set("k", "b", "2", &again.context));
     assert_eq!(cluster.found(1, "k").value, json(r#"{"a":2,"b":2}"#), "the old `b` was seen before the patch of `a`");
@@ -203,7 +203,7 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let retry = Retry { session: 5, number: 1, first: None };
-    let with = |retry| {
+    let attempt_with = |retry| {
         let Request::Update(update) = set("k", "b", "2", &NONE) else { unreachable!() };
         Request::Update(crate::message::Update { retry: Some(retry), ..update })
     };
@@ -211,19 +211,19 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
     cluster.begin(owners[1], set("k", "b", "1", &NONE));
     cluster.now.wall_ms += 1_000;
-    cluster.begin(owners[0], with(retry));
-    let (coordinator, start) = (owners[0], cluster.peer(owners[0]).identity());
+    cluster.begin(owners[0], attempt_with(retry));
+    let (coordinator, identity) = (owners[0], cluster.peer(owners[0]).identity());
     cluster.filter = Box::new(move |to, _| to == coordinator);
     cluster.wait(1_000);
     cluster.filter = Box::new(|_, _| true);
-    let first = Some(Attempt { member: start.member, start: start.start });
-    let receipt = written(cluster.request(owners[0], with(Retry { first, ..retry })));
+    let first = Some(Attempt { member: identity.member, start: identity.start });
+    let receipt = written(cluster.request(owners[0], attempt_with(Retry { first, ..retry })));
     assert_eq!(receipt.covered.len(), 1);
     assert_eq!(cluster.found(owners[2], "k").value, json(r#"{"b":2}"#));
 }
 
 /// A delete of `k` without a context, with the given sequence number.
-fn removal(number: u64, first: Option<Attempt>) -> Request {
+fn blind_delete(number: u64, first: Option<Attempt>) -> Request {
     let Request::Remove(remove) = remove("k", "", &NONE) else { unreachable!() };
     Request::Remove(Remove { retry: Some(Retry { session: 5, number, first }), ..remove })
 }
@@ -246,14 +246,14 @@ fn retried_delete_without_context_removes_earlier_writes_despite_clock_skew() {
     cluster.now.wall_ms -= 120_000;
     // The first attempt reaches no other replica, and the client retries as if its connection had failed.
     cluster.filter = Box::new(move |to, message| to == coordinator || !matches!(message, Message::Apply(_)));
-    let first = cluster.begin(coordinator, removal(1, None));
-    let again = cluster.begin(coordinator, removal(1, attempt(&cluster, coordinator)));
-    let by_another = cluster.begin(owners[1], removal(1, attempt(&cluster, coordinator)));
+    let first = cluster.begin(coordinator, blind_delete(1, None));
+    let again = cluster.begin(coordinator, blind_delete(1, attempt(&cluster, coordinator)));
+    let forwarded = cluster.begin(owners[1], blind_delete(1, attempt(&cluster, coordinator)));
     cluster.wait(600);
-    assert!([first, again, by_another].iter().all(|id| !cluster.replies.contains_key(id)), "no replica has applied it yet");
+    assert!([first, again, forwarded].iter().all(|id| !cluster.replies.contains_key(id)), "no replica has applied it yet");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(600);
-    let receipts = [first, again, by_another].map(|id| written(cluster.replies.remove(&id).expect("all of them are answered")));
+    let receipts = [first, again, forwarded].map(|id| written(cluster.replies.remove(&id).expect("every attempt gets a reply")));
     assert_eq!(receipts[0].covered.len(), 1);
     assert!(receipts.iter().all(|receipt| *receipt == receipts[0]), "the write was applied once");
     (0..3).for_each(|node| assert!(matches!(cluster.get(node, "k"), Reply::Missing(_))));
@@ -264,19 +264,19 @@ fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[1], "k", "1", &NONE);
-    let receipt = written(cluster.request(owners[0], removal(1, None)));
+    let receipt = written(cluster.request(owners[0], blind_delete(1, None)));
     // This write's timestamp precedes the delete.
     cluster.now.wall_ms -= 60_000;
     cluster.put(owners[1], "k", "2", &NONE);
-    let again = removal(1, Some(receipt.coordinator));
+    let again = blind_delete(1, Some(receipt.coordinator));
     assert_eq!(written(cluster.request(owners[0], again.clone())), receipt);
     assert_eq!(written(cluster.request(owners[2], again.clone())), receipt, "also through another peer");
     cluster.wait(10_000);
     assert_eq!(written(cluster.request(owners[0], again.clone())), receipt, "also much later");
     assert_eq!(cluster.found(owners[0], "k").value, json("2"));
-    let Request::Remove(more) = again.clone() else { unreachable!() };
-    let more = Request::Remove(Remove { w: Quorum::All, ..more });
-    assert_eq!(failed(cluster.request(owners[0], more)).kind, FailureKind::Unknown, "two have acknowledged it, and not three");
+    let Request::Remove(stricter) = again.clone() else { unreachable!() };
+    let stricter = Request::Remove(Remove { w: Quorum::All, ..stricter });
+    assert_eq!(failed(cluster.request(owners[0], stricter)).kind, FailureKind::Unknown, "the first attempt met only W=2");
     // The WAL does not record whether the delete was acknowledged.
     cluster.kill(owners[0]);
     cluster.now.wall_ms += 62_000;
@@ -284,7 +284,7 @@ fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
     cluster.connect(owners[0]);
     assert_eq!(failed(cluster.request(owners[0], again)).kind, FailureKind::Unknown);
     assert_eq!(cluster.found(owners[0], "k").value, json("2"));
-    written(cluster.request(owners[0], removal(2, None)));
+    written(cluster.request(owners[0], blind_delete(2, None)));
     assert!(matches!(cluster.get(owners[1], "k"), Reply::Missing(_)), "a new delete removes the value");
 }
 
@@ -294,14 +294,14 @@ fn retry_of_a_delete_with_an_unknown_outcome_deletes_nothing() {
     let owners = cluster.owners("k");
     let coordinator = owners[0];
     cluster.filter = Box::new(move |to, message| to == coordinator || !matches!(message, Message::Apply(_)));
-    assert_eq!(failed(cluster.request(coordinator, removal(1, None))).kind, FailureKind::Unknown);
+    assert_eq!(failed(cluster.request(coordinator, blind_delete(1, None))).kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
     cluster.now.wall_ms -= 60_000;
     cluster.put(owners[1], "k", "2", &NONE);
-    let again = removal(1, attempt(&cluster, coordinator));
+    let again = blind_delete(1, attempt(&cluster, coordinator));
     assert_eq!(failed(cluster.request(coordinator, again)).kind, FailureKind::Unknown);
     assert_eq!(cluster.found(coordinator, "k").value, json("2"));
-    let receipt = written(cluster.request(coordinator, removal(2, None)));
+    let receipt = written(cluster.request(coordinator, blind_delete(2, None)));
     assert_eq!(receipt.covered.len(), 1, "a new delete removes the value");
 }
 
@@ -309,12 +309,12 @@ fn retry_of_a_delete_with_an_unknown_outcome_deletes_nothing() {
 fn stale_coordinator_catches_up_with_the_context_before_patching() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    let behind = owners[0];
-    cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
+    let stale = owners[0];
+    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
     cluster.put(owners[1], "k", r#"{"a":1,"b":1}"#, &NONE);
-    let Reply::Found(found) = cluster.request(owners[1], get("k", "")) else { panic!("the item exists") };
+    let Reply::Found(found) = cluster.request(owners[1], get("k", "")) else { panic!("expected a value") };
     cluster.filter = Box::new(|_, _| true);
-    let receipt = written(cluster.request(behind, set("k", "a", "2", &found.context)));
+    let receipt = written(cluster.request(stale, set("k", "a", "2", &found.context)));
     assert_eq!(receipt.covered.len(), 1);
     for node in 0..3 {
         assert_eq!(cluster.found(node, "k").value, json(r#"{"a":2,"b":1}"#));
@@ -325,15 +325,15 @@ fn stale_coordinator_catches_up_with_the_context_before_patching() {
 fn receipt_of_a_patch_keeps_the_client_context_for_other_paths() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    let behind = owners[0];
+    let stale = owners[0];
     cluster.put(owners[1], "k", r#"{"a":1,"b":1}"#, &NONE);
     let seen = cluster.found(owners[1], "k").context;
     // The patch of `b` does not reach this owner, a later one of `a` does.
-    cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
+    cluster.filter = Box::new(move |to, message| !(to == stale && matches!(message, Message::Apply(_))));
     let first = written(cluster.request(owners[1], set("k", "b", "2", &seen)));
     cluster.filter = Box::new(|_, _| true);
     let second = written(cluster.request(owners[1], set("k", "a", "2", &first.context)));
-    cluster.request(behind, set("k", "b", "3", &second.context));
+    cluster.request(stale, set("k", "b", "3", &second.context));
     assert_eq!(cluster.found(owners[2], "k").value, json(r#"{"a":2,"b":3}"#), "its client had seen `b` before");
 }
 
@@ -387,11 +387,11 @@ fn concurrent_writes_without_context_do_not_both_get_superseded() {
     let second = cluster.begin(owners[1], put("k", "2", &NONE));
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(1_000);
-    let receipts = [first, second].map(|id| written(cluster.replies.remove(&id).expect("it was sent again")));
+    let receipts = [first, second].map(|id| written(cluster.replies.remove(&id).expect("the write was resent")));
     assert!(receipts.iter().filter(|receipt| !receipt.covered.is_empty()).count() <= 1, "{receipts:?}");
     let found = cluster.found(owners[2], "k");
-    let left = found.value.map_or_else(|| found.conflicts[0].values.len(), |_| 1);
-    assert!(left >= 1, "one of the two acknowledged values is there");
+    let survivors = found.value.map_or_else(|| found.conflicts[0].values.len(), |_| 1);
+    assert!(survivors >= 1, "one of the two acknowledged values survives");
 }
 
 #[test]
@@ -413,7 +413,7 @@ fn every_kind_of_write_is_applied_locally_before_its_batch_ends() {
     let mut cluster = TestCluster::new(3);
     let context = cluster.put(0, "k", "1", &NONE).context;
     let (now, peer) = (cluster.now, cluster.peer_mut(0));
-    for request in [put("k", "2", &context), put_for("k", "{}", 9_000), set("k", "a", "3", &NONE), remove("k", "", &NONE)] {
+    for request in [put("k", "2", &context), put_with_ttl("k", "{}", 9_000), set("k", "a", "3", &NONE), remove("k", "", &NONE)] {
         let before = peer.store().appended();
         peer.handle(now, &mut Input::Request { from: Origin { client: 1, request: 99 }, request }, &[], &mut Vec::new());
         assert!(peer.store().appended() > before);
