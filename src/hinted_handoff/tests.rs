@@ -113,7 +113,7 @@ fn unacknowledged_hints_time_out_and_are_resent() {
         fixture.send();
         fixture.now = fixture.handoff.next_wake().expect("a retry is scheduled");
     }
-    assert!(fixture.operations > 2, "they are sent again");
+    assert!(fixture.operations > 2, "the hints are resent");
 }
 
 #[test]

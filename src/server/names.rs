@@ -1,4 +1,4 @@
-//! Unique display names. Member names are fixed when a cluster is formed and may repeat.
+//! Unique display names. Member names are fixed when they join the cluster and may repeat.
 
 use crate::message::Status;
 use crate::ring::{Founder, MemberId};
@@ -9,7 +9,7 @@ pub(crate) struct DisplayNames(BTreeMap<MemberId, String>);
 
 impl DisplayNames {
     pub(crate) fn new(members: &[Founder]) -> DisplayNames {
-        let mut names: BTreeMap<MemberId, String> = members.iter().map(|founder| (founder.member, founder.name.clone())).collect();
+        let mut names: BTreeMap<MemberId, String> = members.iter().map(|known| (known.member, known.name.clone())).collect();
         // The second pass, with whole ids, resolves collisions that the first one leaves.
         for digits in [8, 32] {
             let mut uses = BTreeMap::<String, usize>::new();
@@ -28,7 +28,7 @@ impl DisplayNames {
     /// Renames the other members that `status` mentions.
     pub(crate) fn apply(&self, status: &mut Status) {
         status.links.iter_mut().for_each(|link| link.name = self.name_of(link.member));
-        status.member.debts.iter_mut().for_each(|debt| debt.name = self.name_of(debt.member));
+        status.member.debts.iter_mut().for_each(|backlog| backlog.name = self.name_of(backlog.member));
     }
 }
 
@@ -46,7 +46,7 @@ mod tests {
             weight: 1,
         });
         let names = DisplayNames::new(&members);
-        let names = members.map(|founder| names.name_of(founder.member));
+        let names = members.map(|known| names.name_of(known.member));
         assert_eq!(names[..2], ["solo", "data-a0000000"]);
         assert_ne!(names[2], names[3]);
     }

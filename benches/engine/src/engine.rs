@@ -6,7 +6,7 @@ use henge::ring::{Change, ClusterId, Founder, PartitionId};
 use henge::server::disk::DiskThreads;
 use henge::server::file_disk::FileDisk;
 use henge::storage::{DiskDone, DiskEvent, DiskJob, OpenFiles, OpenOptions, Store, StoreError, StoreOptions, execute};
-use henge::vclock::{Kind, Path, DotSet, Timestamp, Version};
+use henge::vclock::{DotSet, Kind, Path, Timestamp, Version};
 use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

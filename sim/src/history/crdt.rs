@@ -118,8 +118,8 @@ pub fn read(key: KeyId, value: Option<&Value>) -> Result<CrdtValue, String> {
             let sum: i128 =
                 std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or("the counter is not a number")?;
             let digit = |n: usize| (sum >> (DIGIT * n as u32)) as u64 & ((1 << DIGIT) - 1);
-            let is_whole = sum >= 0 && sum >> (DIGIT * CLIENTS as u32) == 0;
-            is_whole
+            let is_in_range = sum >= 0 && sum >> (DIGIT * CLIENTS as u32) == 0;
+            is_in_range
                 .then(|| CrdtValue::Digits(std::array::from_fn(digit)))
                 .ok_or_else(|| format!("{sum} is not a sum of increments"))
         }
@@ -130,8 +130,8 @@ pub fn read(key: KeyId, value: Option<&Value>) -> Result<CrdtValue, String> {
 /// Whether a response may count an increment twice, by including both an amount and the compacted amount that absorbed it. Only
 /// amounts of the same actor and generation are compacted together.
 pub fn may_count_twice(dots: &[Dot]) -> bool {
-    let starts: BTreeSet<_> = dots.iter().map(|dot| (dot.actor, dot.generation())).collect();
-    starts.len() < dots.len()
+    let generations: BTreeSet<_> = dots.iter().map(|dot| (dot.actor, dot.generation())).collect();
+    generations.len() < dots.len()
 }
 
 /// The counter or set operation in a request, if any.

@@ -125,8 +125,8 @@ pub struct Read {
 pub struct History {
     writes: Vec<Write>,
     reads: Vec<Read>,
-    of_value: BTreeMap<ValueId, (WriteId, usize)>,
-    of_key: BTreeMap<KeyId, Vec<WriteId>>,
+    by_value: BTreeMap<ValueId, (WriteId, usize)>,
+    by_key: BTreeMap<KeyId, Vec<WriteId>>,
     /// Values whose only copy was on a lost disk, with the time of the loss (microseconds).
     lost: BTreeMap<ValueId, u64>,
 }
@@ -136,10 +136,10 @@ impl History {
     pub fn invoke(&mut self, write: Write) -> WriteId {
         let id = WriteId(self.writes.len());
         for (leaf, (_, value)) in write.values.iter().enumerate() {
-            let is_new = self.of_value.insert(*value, (id, leaf)).is_none();
+            let is_new = self.by_value.insert(*value, (id, leaf)).is_none();
             assert!(is_new, "every value is written once");
         }
-        self.of_key.entry(write.key).or_default().push(id);
+        self.by_key.entry(write.key).or_default().push(id);
         self.writes.push(write);
         id
     }
@@ -183,13 +183,13 @@ impl History {
 
     /// The writes of a key.
     pub fn of_key(&self, key: KeyId) -> impl Iterator<Item = &Write> {
-        self.of_key.get(&key).into_iter().flatten().map(|id| self.write(*id))
+        self.by_key.get(&key).into_iter().flatten().map(|id| self.write(*id))
     }
 
     /// Records the expiry observed in a version of `value` (Unix milliseconds, 0 for never). Fails unless it is consistent with the
     /// write's TTL and the same for all values of the write and all their copies.
     pub fn record_expiry(&mut self, value: ValueId, expiry_ms: u64) -> Result<(), String> {
-        let Some((id, _)) = self.of_value.get(&value) else { return Ok(()) };
+        let Some((id, _)) = self.by_value.get(&value) else { return Ok(()) };
         let expiry = &mut self.writes[id.0].expiry;
         let is_valid = match expiry.ttl_ms {
             0 => expiry_ms == 0,
@@ -207,7 +207,7 @@ impl History {
 
     /// The write that produced `value` and the value's path, or `None` if it was never written.
     pub fn write_of(&self, value: ValueId) -> Option<(&Write, &str)> {
-        let (id, leaf) = self.of_value.get(&value)?;
+        let (id, leaf) = self.by_value.get(&value)?;
         let write = self.write(*id);
         Some((write, &write.values[*leaf].0))
     }
@@ -271,11 +271,11 @@ pub fn contains(outer: &str, inner: &str) -> bool {
 /// Extracts value ids: each `v` followed by digits, at the start of the text or after a quotation mark.
 pub fn values_in(text: &[u8]) -> Values {
     let mut found = Values::new();
-    for at in 0..text.len() {
-        let begins = at == 0 || text[at - 1] == b'"';
-        let digits = text[at + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-        if begins && text[at] == b'v' && digits > 0 {
-            let number = std::str::from_utf8(&text[at + 1..at + 1 + digits]).ok().and_then(|digits| digits.parse().ok());
+    for offset in 0..text.len() {
+        let is_start = offset == 0 || text[offset - 1] == b'"';
+        let digits = text[offset + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+        if is_start && text[offset] == b'v' && digits > 0 {
+            let number = std::str::from_utf8(&text[offset + 1..offset + 1 + digits]).ok().and_then(|digits| digits.parse().ok());
             found.extend(number.map(ValueId));
         }
     }

@@ -23,7 +23,7 @@ const OPERATIONS_MAX: usize = 200;
 /// Maximum wake-ups per millisecond of a peer's clock. More indicates a busy loop.
 const WAKES_MAX: u32 = 50;
 /// Maximum hint size per key: several siblings of the workload's largest value.
-const HINT_BYTES_OF_KEY_MAX: u64 = 64 << 10;
+const HINT_BYTES_PER_KEY_MAX: u64 = 64 << 10;
 
 impl World {
     /// The owners of a partition.
@@ -69,10 +69,10 @@ impl World {
                 let has_gaps = clock.runs().any(|(actor, intervals)| {
                     intervals.iter().filter(|interval| interval.first <= self.base_of(actor)).count() > 1
                 });
-                let is_over = |context: &DotSet| {
+                let has_ended_generation = |context: &DotSet| {
                     context.runs().any(|(actor, intervals)| intervals.iter().any(|interval| interval.first <= self.base_of(actor)))
                 };
-                let contexts = peer.store().contexts_of(partition).filter(|context| is_over(context)).count();
+                let contexts = peer.store().contexts_of(partition).filter(|context| has_ended_generation(context)).count();
                 (has_gaps || contexts > 0)
                     .then(|| format!("{} of partition {}: {contexts} contexts, clock {clock:?}", node.name, partition.0))
             })
@@ -183,10 +183,10 @@ impl World {
             ("pulls that wait for the disk", load.settling as u64, PULLS_AWAITING_SYNC_MAX as u64),
             ("dedup table entries", load.retries as u64, writes.min(DEDUP_ENTRIES_MAX) as u64),
             ("hints", load.hints as u64, keys.min(HINTS_MAX as u64)),
-            ("bytes of hints", load.hint_bytes, HINT_BYTES_MAX.min(keys * HINT_BYTES_OF_KEY_MAX)),
+            ("bytes of hints", load.hint_bytes, HINT_BYTES_MAX.min(keys * HINT_BYTES_PER_KEY_MAX)),
         ];
-        let over = measured.iter().find(|(_, value, bound)| value > bound);
-        if let Some((what, value, bound)) = over {
+        let exceeded = measured.iter().find(|(_, value, bound)| value > bound);
+        if let Some((what, value, bound)) = exceeded {
             let what = format!("{} has {value} {what}, above the limit of {bound}", node.name);
             self.violations.push(Violation::new("h", what));
         }

@@ -91,14 +91,14 @@ impl World {
         self.after(delay, Event::Deliver { from, start, to, session, frame });
     }
 
-    /// Returns the `base_delay` delay (microseconds), occasionally multiplied by a slow-message fault.
+    /// Returns `base_delay` (microseconds), occasionally multiplied by a slow-message fault.
     pub(crate) fn delay(&mut self, base_delay: u64, description: impl FnOnce(&World) -> String) -> u64 {
         let Some(mut injection) = self.message_fault(Kind::SlowMessage, self.plan.network.tail) else { return base_delay };
         self.record(injection.name, description);
         base_delay * injection.rng.log_uniform(1, 100)
     }
 
-    /// Draws a message fault with probability `probability`.
+    /// Draws a message fault with the given probability.
     fn message_fault(&mut self, kind: Kind, probability: f64) -> Option<Injection> {
         if self.schedule.chance(kind, probability) { self.schedule.next_injection(kind) } else { None }
     }

@@ -16,7 +16,7 @@ use henge::storage::Store;
 use henge::vclock::Dot;
 
 /// Polling interval while a disaster waits for the cluster to recover (microseconds).
-const WAIT: u64 = 250_000;
+const POLL_INTERVAL: u64 = 250_000;
 
 impl World {
     /// True if a disk may be lost.
@@ -57,7 +57,7 @@ impl World {
     pub(super) fn on_disaster(&mut self) {
         self.resolve_latent_damage();
         if !self.is_ready_for_disaster() {
-            return self.after(WAIT, Event::Fault(Fault::Disaster));
+            return self.after(POLL_INTERVAL, Event::Fault(Fault::Disaster));
         }
         let Some(mut injection) = self.schedule.next_injection(Kind::Disaster).map(Box::new) else {
             return self.schedule(Fault::Disaster);
@@ -82,8 +82,8 @@ impl World {
     /// Fires an armed disaster at `source` when `puller` starts walking its Merkle trie.
     pub(super) fn fire_armed_disaster(&mut self, puller: usize, source: MemberId, message: &Message) {
         if self.armed_disaster.is_some()
-            && let Message::Comparing(comparing) = message
-            && matches!(**comparing, ExchangeMessage::Walk(_))
+            && let Message::Comparing(exchange) = message
+            && matches!(**exchange, ExchangeMessage::Walk(_))
             && let Some(node) = self.index_of(source)
             && let Some((kind, mut injection)) = self.armed_disaster.take()
         {
@@ -102,7 +102,7 @@ impl World {
         let is_tolerable =
             || self.nodes[n].is_member && self.is_ready_for_disaster() && self.ring_survives(&[self.nodes[n].member]);
         if self.plan.ring.is_some() && !is_tolerable() {
-            return self.after(WAIT, Event::Fault(Fault::Disaster));
+            return self.after(POLL_INTERVAL, Event::Fault(Fault::Disaster));
         }
         match kind {
             Disaster::Old => {
@@ -110,7 +110,7 @@ impl World {
                 let delay = injection.rng.log_uniform(300_000, 3_000_000);
                 return self.after(delay, Event::DiskRollback { node: n, name: injection.name });
             }
-            Disaster::Wiped => self.lose_disk_in(n, Some(injection.name)),
+            Disaster::Wiped => self.wipe_disk(n, Some(injection.name)),
             Disaster::DroppedCopy => {
                 if self.drop_copy(n, &mut injection.rng) {
                     self.record_disaster(n, kind, Some(injection.name));
@@ -133,8 +133,8 @@ impl World {
             Disaster::BadRecord => {
                 let is_record = injection.rng.chance(0.7);
                 let node = &mut self.nodes[n];
-                let is_done = is_record && node.damage_record(&mut injection.rng) || node.damage_log(&mut injection.rng);
-                if is_done {
+                let is_damaged = is_record && node.damage_record(&mut injection.rng) || node.damage_log(&mut injection.rng);
+                if is_damaged {
                     self.record_disaster(n, kind, Some(injection.name));
                 }
             }
@@ -148,16 +148,16 @@ impl World {
             return;
         }
         if !self.is_ready_for_disaster() {
-            return self.after(WAIT, Event::DiskRollback { node: n, name });
+            return self.after(POLL_INTERVAL, Event::DiskRollback { node: n, name });
         }
         if self.nodes[n].snapshot_generation >= self.nodes[n].start {
             // A rollback within one generation is undetectable.
             self.go_down(n, Down::Kill);
-            return self.after(WAIT, Event::DiskRollback { node: n, name });
+            return self.after(POLL_INTERVAL, Event::DiskRollback { node: n, name });
         }
         // So is one that reuses a generation number, which can happen when several restarts per second run ahead of the clock.
         if u64::from(self.nodes[n].start.0) >= self.nodes[n].now(self.time).wall_ms / 1_000 {
-            return self.after(WAIT, Event::DiskRollback { node: n, name });
+            return self.after(POLL_INTERVAL, Event::DiskRollback { node: n, name });
         }
         self.record_disaster(n, Disaster::Old, Some(name));
         self.go_down(n, Down::Kill);
@@ -167,20 +167,20 @@ impl World {
 
     /// Replaces a peer's disk with an empty one.
     pub(crate) fn lose_disk(&mut self, n: usize) {
-        self.lose_disk_in(n, None);
+        self.wipe_disk(n, None);
     }
 
     /// Corrupts a peer's record of `key`. Returns false if that is impossible or would look like a torn write.
     pub(crate) fn damage_record_of(&mut self, n: usize, key: KeyId) -> bool {
         let (partition, mut rng) = (self.partition(key), self.rng_for(Stream::Downs, n));
-        let is_done = self.nodes[n].damage_record_of(partition, &key_name(key), &mut rng);
-        if is_done {
+        let is_damaged = self.nodes[n].damage_record_of(partition, &key_name(key), &mut rng);
+        if is_damaged {
             self.record_disaster(n, Disaster::BadRecord, None);
         }
-        is_done
+        is_damaged
     }
 
-    fn lose_disk_in(&mut self, n: usize, name: Option<OccurrenceId>) {
+    fn wipe_disk(&mut self, n: usize, name: Option<OccurrenceId>) {
         self.record_disaster(n, Disaster::Wiped, name);
         self.go_down(n, Down::PowerCut);
         self.replace_disk(n);
@@ -243,18 +243,18 @@ impl World {
     pub(super) fn record_lost_values(&mut self, n: usize) {
         let others: Vec<(usize, &Node, Option<&Store>)> = (0..self.nodes.len())
             .zip(&self.nodes)
-            .map(|(at, node)| (at, node, durable_store(node)))
+            .map(|(index, node)| (index, node, durable_store(node)))
             .filter(|other| other.0 != n && other.1.is_member && !other.1.is_lost)
             .collect();
         let is_held = |partition: u16, dot: Dot, key: KeyId| {
             let (name, owners) = (key_name(key), self.owners(key));
             let has_seen = |store: &Store| store.clock(PartitionId(partition)).contains(dot);
-            others
-                .iter()
-                .any(|(at, node, store)| node.shadow.has_acked(&name, dot) || (owners.contains(at) && store.is_some_and(has_seen)))
+            others.iter().any(|(index, node, store)| {
+                node.shadow.has_acked(&name, dot) || (owners.contains(index) && store.is_some_and(has_seen))
+            })
         };
-        let lost = self.dots.all().filter(|(partition, dot, named)| !is_held(*partition, *dot, named.key));
-        let lost: Vec<_> = lost.map(|(_, _, named)| named.value).collect();
+        let lost = self.dots.all().filter(|(partition, dot, info)| !is_held(*partition, *dot, info.key));
+        let lost: Vec<_> = lost.map(|(_, _, info)| info.value).collect();
         lost.into_iter().for_each(|value| self.history.record_lost(value, self.time));
     }
 

@@ -13,7 +13,7 @@ use crate::plan::schedule::{Injection, Kind};
 use henge::storage::{Call, DiskJob};
 
 /// Failure rate multiplier for writes and syncs outside the WAL, which are rare.
-const RARE: f64 = 10.0;
+const NON_WAL_FACTOR: f64 = 10.0;
 /// A failing startup fails within this many disk calls.
 const FIRST_CALLS: u64 = 60;
 /// Retry delay after a startup fails on a full disk (microseconds).
@@ -49,7 +49,9 @@ impl World {
             | DiskJob::StoreImage(_)
             | DiskJob::StoreManifest(_)
             | DiskJob::Copy(_)
-            | DiskJob::Drop(_) => self.draw_failed_write(n, RARE).or_else(|| self.draw_failed_sync(n, RARE, true)),
+            | DiskJob::Drop(_) => {
+                self.draw_failed_write(n, NON_WAL_FACTOR).or_else(|| self.draw_failed_sync(n, NON_WAL_FACTOR, true))
+            }
         };
         if let Some(call) = call {
             self.nodes[n].disk.fail_next(Some(call));
@@ -90,13 +92,14 @@ impl World {
         self.draw_disk_fault(Kind::FailedRead, self.plan.disk_faults.failed_reads, n, "failed read").map(|_| Call::Read)
     }
 
-    fn draw_failed_write(&mut self, n: usize, times: f64) -> Option<Call> {
-        self.draw_disk_fault(Kind::FailedWrite, times * self.plan.disk_faults.failed_writes, n, "failed write").map(|_| Call::Write)
+    fn draw_failed_write(&mut self, n: usize, factor: f64) -> Option<Call> {
+        self.draw_disk_fault(Kind::FailedWrite, factor * self.plan.disk_faults.failed_writes, n, "failed write")
+            .map(|_| Call::Write)
     }
 
     /// Also draws whether a power cut follows the restart.
-    fn draw_failed_sync(&mut self, n: usize, times: f64, is_synced: bool) -> Option<Call> {
-        let probability = if is_synced { times * self.plan.disk_faults.failed_syncs } else { 0.0 };
+    fn draw_failed_sync(&mut self, n: usize, factor: f64, is_synced: bool) -> Option<Call> {
+        let probability = if is_synced { factor * self.plan.disk_faults.failed_syncs } else { 0.0 };
         let mut injection = self.draw_disk_fault(Kind::FailedSync, probability, n, "failed sync")?;
         let is_cut = injection.rng.chance(self.plan.disk_faults.power_cut_after_failed_sync);
         let delay = injection.rng.log_uniform(1_000, 2_000_000);
@@ -163,7 +166,7 @@ impl World {
         self.schedule_full_disk();
         let Some(Injection { name, mut rng }) = self.schedule.next_injection(Kind::FullDisk) else { return };
         let n = rng.below(self.nodes.len() as u64) as usize;
-        let left = *rng.pick(&[0, 0, 100, 5_000, 20_000]);
+        let free_bytes = *rng.pick(&[0, 0, 100, 5_000, 20_000]);
         let length = rng.log_uniform(200_000, 4_000_000);
         if !self.disks_may_fail() || self.nodes[n].capacity.is_some() {
             return;
@@ -171,9 +174,10 @@ impl World {
         self.stats.count_fault("full disk");
         self.record(name, |world| format!("the disk of {} is full for {} ms", world.nodes[n].name, length / 1_000));
         let node = &mut self.nodes[n];
-        node.capacity = Some(node.disk.used() + left);
+        node.capacity = Some(node.disk.used() + free_bytes);
         node.reset_disk_faults();
-        self.trace.event(self.time, format_args!("full {n} {left}"), || format!("the disk of {} is full", self.nodes[n].name));
+        self.trace
+            .event(self.time, format_args!("full {n} {free_bytes}"), || format!("the disk of {} is full", self.nodes[n].name));
         self.after(length, Event::FreeDisk { node: n });
     }
 

@@ -59,13 +59,13 @@ impl World {
     /// Whether a later write may have superseded this expired value. A causal context includes stored values that were hidden from
     /// the client because they had expired.
     fn may_be_superseded_while_hidden(&self, expired: &Write, path: &str) -> bool {
-        let by = |later: &Write| if self.clocks_jumped { u64::MAX } else { EPOCH_MS + later.invoked / 1_000 + 1 };
+        let latest_wall_ms = |later: &Write| if self.clocks_jumped { u64::MAX } else { EPOCH_MS + later.invoked / 1_000 + 1 };
         let covers = |later: &&Write| {
             later.context.is_some()
                 && later.outcome != Outcome::Refused
                 && later.invoked > expired.invoked
                 && later.scope.may_replace(path)
-                && expired.may_have_expired(by(later))
+                && expired.may_have_expired(latest_wall_ms(later))
         };
         self.history.of_key(expired.key).any(|later| covers(&later))
     }
@@ -73,13 +73,13 @@ impl World {
     /// Oracle x: until some clock passes its purge time, an acknowledged value is either superseded or held by an owner, even if
     /// hidden.
     fn check_no_early_purge(&mut self, key: KeyId, held: &Values) {
-        let wall_ms = self.latest_wall().saturating_sub(EXPIRY_GRACE_MS.min(EXPIRY_GRACE_MS));
+        let wall_ms = self.latest_wall().saturating_sub(EXPIRY_GRACE_MS);
         // An expired value that was superseded while hidden still explains the absence of the values that it superseded.
         let written = self.history.of_key(key).flat_map(|write| write.values.iter().map(move |value| (write, value)));
         let unseen =
             written.filter(|(write, (path, _))| self.may_be_superseded_while_hidden(write, path)).map(|(_, (_, value))| *value);
-        let gone: Values = held.iter().copied().chain(unseen).collect();
-        let explained = explained(&self.history, (key, ""), &gone, u64::MAX, wall_ms);
+        let accounted_for: Values = held.iter().copied().chain(unseen).collect();
+        let explained = explained(&self.history, (key, ""), &accounted_for, u64::MAX, wall_ms);
         let acked = self.history.of_key(key).filter(|write| write.is_acked());
         let missing: Vec<_> = acked.flat_map(|write| &write.values).filter(|(_, value)| !explained.contains(value)).collect();
         if let Some((path, value)) = missing.first() {

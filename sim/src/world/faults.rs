@@ -222,9 +222,9 @@ impl World {
         let what = match fault {
             ClockFault::Jump => {
                 let years = 10 * 365 * 24 * 3_600 * 1_000;
-                let by = *rng.pick(&[0, 1_000, -1_000, 120_000, -120_000, years, -years]);
-                clock.set_wall_offset(time, by);
-                format!("wall clock is off by {by} ms")
+                let offset_ms = *rng.pick(&[0, 1_000, -1_000, 120_000, -120_000, years, -years]);
+                clock.set_wall_offset(time, offset_ms);
+                format!("wall clock is off by {offset_ms} ms")
             }
             ClockFault::Rate => {
                 let rate = *rng.pick(&[500, 900, TRUE_RATE, 1_100, 2_000]);

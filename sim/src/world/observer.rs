@@ -29,7 +29,7 @@ impl World {
                 if let [PeerRequest::Get(name)] = &requests[..]
                     && let Some(key) = key_of(name)
                 {
-                    self.check_shown(n, key, &forwarded.reply);
+                    self.check_unexpired(n, key, &forwarded.reply);
                 }
             }
             Message::Applied(applied) if applied.refused.is_none() => requests.into_iter().for_each(|request| match request {
@@ -68,7 +68,7 @@ impl World {
         if !self.routes_since(epoch, key).all(|route| route.owners().contains(&self.nodes[n].member)) {
             return;
         }
-        self.check_shown(n, key, reply);
+        self.check_unexpired(n, key, reply);
         let Reply::Written(receipt) = reply else { return };
         let member = self.nodes[n].member;
         if receipt.acks.iter().any(|ack| ack.member == member) {
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Oracle x: a response contains no value that has expired on the responder's clock. Must be called as the response is sent.
-    fn check_shown(&mut self, n: usize, key: KeyId, reply: &Reply) {
+    fn check_unexpired(&mut self, n: usize, key: KeyId, reply: &Reply) {
         let Reply::Found(found) = reply else { return };
         let wall_ms = self.nodes[n].now(self.time).wall_ms;
         let values = self.dots.values(self.partition(key).0, &found.dots);

@@ -15,13 +15,13 @@ pub(super) enum Stream {
 }
 
 /// First RNG stream numbers for links and, below, process lifetimes.
-const LINKS: u64 = 1 << 57;
-const LIVES: u64 = 1 << 58;
+const LINK_STREAM: u64 = 1 << 57;
+const PROCESS_STREAM: u64 = 1 << 58;
 
 impl World {
     /// The RNG for `stream` in the peer's current incarnation, which lasts until its next successful startup.
     pub(super) fn rng_for(&self, stream: Stream, n: usize) -> SimRng {
-        SimRng::new(self.plan.seed, LIVES + ((stream as u64) << 52) + ((n as u64) << 40) + self.nodes[n].incarnation)
+        SimRng::new(self.plan.seed, PROCESS_STREAM + ((stream as u64) << 52) + ((n as u64) << 40) + self.nodes[n].incarnation)
     }
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct LinkRngs {
 
 impl LinkRngs {
     pub(super) fn new(seed: u64, peers: usize) -> LinkRngs {
-        LinkRngs { peers, streams: (0..(peers * peers) as u64).map(|link| SimRng::new(seed, LINKS + link)).collect() }
+        LinkRngs { peers, streams: (0..(peers * peers) as u64).map(|link| SimRng::new(seed, LINK_STREAM + link)).collect() }
     }
 
     pub(super) fn link(&mut self, from: usize, to: usize) -> &mut SimRng {

@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// May isolate a pulling peer (`puller`) and its source (`source`), whose disk is about to be damaged, from all other peers.
+    /// May isolate `puller` and its `source`, whose disk is about to be damaged, from all other peers.
     pub(super) fn isolate_exchange(&mut self, puller: usize, source: usize) {
         if self.plan.triggers.isolates_exchanges
             && let Some(mut injection) = self.schedule.next_injection(Kind::IsolatedExchange)
@@ -94,16 +94,16 @@ impl World {
     /// Makes a peer drop an owned partition that no peer is pulling from it. Returns whether it did.
     pub(super) fn drop_copy(&mut self, n: usize, rng: &mut SimRng) -> bool {
         let member = self.nodes[n].member;
-        let is_asked = |world: &World, partition: PartitionId| {
+        let is_being_pulled = |world: &World, partition: PartitionId| {
             world.nodes.iter().filter_map(|node| node.peer.as_ref()).any(|peer| peer.is_pulling(partition, member))
         };
         // Held acknowledgements, and local ones counted for writes in progress, would refer to the dropped copy.
-        let is_at_rest = |node: &Node| node.held.is_empty() && node.peer.as_ref().is_some_and(|peer| peer.load().operations == 0);
-        let is_up = is_at_rest(&self.nodes[n]) && !self.nodes[n].stopping;
+        let is_idle = |node: &Node| node.held.is_empty() && node.peer.as_ref().is_some_and(|peer| peer.load().operations == 0);
+        let is_up = is_idle(&self.nodes[n]) && !self.nodes[n].stopping;
         let owned: Vec<PartitionId> = self
             .partitions()
             .into_iter()
-            .filter(|partition| self.owners_of(*partition).contains(&n) && !is_asked(self, *partition))
+            .filter(|partition| self.owners_of(*partition).contains(&n) && !is_being_pulled(self, *partition))
             .filter(|partition| self.nodes[n].peer.as_ref().is_some_and(|peer| peer.store().is_loaded(*partition)))
             .collect();
         if !is_up || owned.is_empty() {

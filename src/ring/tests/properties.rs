@@ -21,7 +21,7 @@ fn formed(partitions: u16, replicas: u8, founders: Vec<Founder>) -> Change {
     Change::Formed { cluster: ClusterId(7), secret: [9; 16], partitions, replicas, placement_rule: 1, founders }
 }
 
-fn three() -> Vec<Founder> {
+fn three_founders() -> Vec<Founder> {
     (1..=3).map(|id| founder(id, 0, 1)).collect()
 }
 
@@ -163,7 +163,7 @@ const GOLDEN: [[u16; 5]; 8] = [
 
 #[test]
 fn members_are_found_by_id_and_keys_by_partition() {
-    let placement = Placement::from_changes(&[formed(256, 3, three())]).unwrap();
+    let placement = Placement::from_changes(&[formed(256, 3, three_founders())]).unwrap();
     assert_eq!(placement.index_of(MemberId(2)), Some(MemberIndex(1)));
     assert_eq!(placement.index_of(MemberId(4)), None);
     assert_eq!(placement.partition(b"{a}b"), placement.partition(b"a"));
@@ -192,7 +192,7 @@ fn a_larger_number_of_partitions_is_advised_when_slots_are_few() {
 
 #[test]
 fn invalid_change_list_is_rejected() {
-    let valid = || formed(256, 3, three());
+    let valid = || formed(256, 3, three_founders());
     let error_for = |changes: &[Change]| Placement::from_changes(changes).unwrap_err();
     assert_eq!(error_for(&[]), PlacementError::NotFormed);
     assert_eq!(error_for(&[valid(), valid()]), PlacementError::FormedAgain { at: 1 });
@@ -200,10 +200,10 @@ fn invalid_change_list_is_rejected() {
     let newer = Change::Formed { cluster, secret, partitions, replicas, placement_rule: 2, founders };
     assert_eq!(error_for(&[newer]), PlacementError::UnknownRule(2));
     for partitions in [0, 3, 255, 8_192, u16::MAX] {
-        assert_eq!(error_for(&[formed(partitions, 3, three())]), PlacementError::Partitions(partitions));
+        assert_eq!(error_for(&[formed(partitions, 3, three_founders())]), PlacementError::Partitions(partitions));
     }
     for replicas in [0, limits::REPLICAS_MAX + 1, u8::MAX] {
-        assert_eq!(error_for(&[formed(256, replicas, three())]), PlacementError::Replicas(replicas));
+        assert_eq!(error_for(&[formed(256, replicas, three_founders())]), PlacementError::Replicas(replicas));
     }
     assert_eq!(error_for(&[formed(256, 3, Vec::new())]), PlacementError::Members(0));
     let too_many = (0..=limits::MEMBERS_MAX as u128).map(|id| founder(id, 0, 1)).collect();
@@ -213,7 +213,7 @@ fn invalid_change_list_is_rejected() {
 #[test]
 fn invalid_member_is_rejected() {
     let error_for = |change: &dyn Fn(&mut Founder)| {
-        let mut founders = three();
+        let mut founders = three_founders();
         change(&mut founders[2]);
         Placement::from_changes(&[formed(256, 3, founders)]).unwrap_err()
     };

@@ -132,13 +132,13 @@ impl World {
         let partition = self.partition(key).0;
         let mut shown = values_of(found.value.as_ref());
         found.conflicts.iter().flat_map(|conflict| &conflict.values).for_each(|value| shown.extend(values_of(Some(value))));
-        let named = self.dots.values(partition, &found.dots);
+        let from_dots = self.dots.values(partition, &found.dots);
         let all_known = found.dots.iter().all(|dot| self.dots.is_known(partition, *dot));
         self.stats.conflicts += u64::from(!found.conflicts.is_empty());
         self.stats.versions_max = self.stats.versions_max.max(found.dots.len() as u64);
-        let hides = found.hidden > 0;
-        self.violations.extend(all_known.then(|| dots::check_response(key, &shown, &named, hides)).flatten());
-        shown.extend(named);
+        let has_hidden = found.hidden > 0;
+        self.violations.extend(all_known.then(|| dots::check_response(key, &shown, &from_dots, has_hidden)).flatten());
+        shown.extend(from_dots);
         // Fallback nodes hold only hints, so regular reads count only owners.
         self.on_read(c, shown, found.context, (found.answered, found.stood_in));
     }
