@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::ring_changes;
+use super::{replica_repair, ring_changes};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,15 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 20] = [
+pub const DIRECTED: [Directed; 28] = [
+    Directed { rule: Rule::HoleClock, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
+    Directed { rule: Rule::HoleFill, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
+    Directed { rule: Rule::WholeAfterOne, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
+    Directed { rule: Rule::CompleteSent, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
+    Directed { rule: Rule::HintOverwritten, name: "only a hint holds two siblings", run: replica_repair::siblings_only_in_hint },
+    Directed { rule: Rule::HintDropped, name: "a hint delivery is lost", run: replica_repair::siblings_only_in_hint },
+    Directed { rule: Rule::WalkOneWay, name: "an owner misses a delete", run: replica_repair::missed_delete },
+    Directed { rule: Rule::BlindPatch, name: "an owner patches a leaf that it missed", run: replica_repair::patch_at_stale_owner },
     Directed {
         rule: Rule::StaleArrayEdit,
         name: "each coordinator edits an array after missing the previous write",
@@ -178,7 +186,7 @@ fn is_between(pair: (usize, usize), from: usize, to: usize) -> bool {
 }
 
 /// Three keys of one partition.
-fn colocated_keys(world: &World) -> [KeyId; 3] {
+pub(super) fn colocated_keys(world: &World) -> [KeyId; 3] {
     let together = |first: &KeyId| {
         let same: Vec<KeyId> = world.keys().filter(|key| world.partition(*key) == world.partition(*first)).take(3).collect();
         <[KeyId; 3]>::try_from(same).ok()

@@ -52,17 +52,17 @@ fn find_key(world: &World, target: &[usize], is_wanted: impl Fn(&[usize], &[usiz
     world.keys().find(is_wanted).expect("the keys cover most partitions")
 }
 
-fn block(world: &mut World, is_blocked: impl Fn(usize, usize, &Message) -> bool + 'static) {
+pub(super) fn block(world: &mut World, is_blocked: impl Fn(usize, usize, &Message) -> bool + 'static) {
     world.intercept(move |from, to, message| if is_blocked(from, to, message) { Action::Drop } else { Action::Send });
 }
 
-fn expect(world: &mut World, oracle: &'static str, holds: bool, otherwise: &str) {
+pub(super) fn expect(world: &mut World, oracle: &'static str, holds: bool, otherwise: &str) {
     if !holds {
         world.violations.push(Violation::new(oracle, otherwise));
     }
 }
 
-fn finish(mut world: World) -> Vec<Violation> {
+pub(super) fn finish(mut world: World) -> Vec<Violation> {
     world.stop_intercepting();
     world.heal_and_check();
     world.violations

@@ -190,6 +190,11 @@ impl Workload {
 
     fn set(&mut self, key: KeyId, quorum: Quorum) -> Operation {
         let path = *self.rng.pick(&LEAVES);
+        self.set_path(key, path, quorum)
+    }
+
+    /// Sets one path of a document.
+    pub fn set_path(&mut self, key: KeyId, path: &str, quorum: Quorum) -> Operation {
         let (json, values) = if path == "c" && self.rng.chance(0.5) {
             let values = vec![self.value("c.x"), self.value("c.y")];
             (format!(r#"{{"x":"{}","y":"{}"}}"#, values[0].1, values[1].1), values)
