@@ -1,5 +1,5 @@
-//! `cargo sim mutants`: mutation testing. Each mutant in `henge::broken` breaks one rule of the store and must be detected by a
-//! random seed, a directed run or a model; the report states which.
+//! `cargo sim mutants`: mutation testing. Each mutant in `henge::broken` breaks one rule of the store and must be detected by its
+//! model or directed run, or by a random seed if it has neither; the report states which.
 //!
 //! Mutants exist only in builds with `--cfg henge_broken`. Any other build compiles that one (`sim::tooling::build`) and forwards
 //! the command to it. Each mutant runs in its own process, so that a failed assertion also counts as detection.
@@ -14,7 +14,7 @@ pub use forwarding::{mutants, replay_directed, with_mutant};
 /// Options of `mutants`.
 #[cfg_attr(not(henge_broken), expect(dead_code, reason = "the other build reads it, from the same command line"))]
 pub struct MutantOptions {
-    /// Maximum seeds per mutant.
+    /// Maximum seeds for a mutant without a model or directed run.
     pub seeds: u64,
     /// The mutants to run; all if empty.
     pub only: Vec<String>,
@@ -68,13 +68,15 @@ mod enabled {
     use super::{ExitCode, MutantOptions};
     use crate::cli::seeds::{cores, finish};
     use henge::broken::{Rule, break_rule};
+    use rustix::process::Signal;
     use sim::model::{self, Failure};
     use sim::plan::EnvBug;
     use sim::runner::batch::{install_panic_hook, run_seeds};
     use sim::runner::case::run;
     use sim::runner::ledger::LedgerEntry;
-    use sim::scenarios::directed::DIRECTED;
-    use std::process::Command;
+    use sim::scenarios::directed::{DIRECTED, Directed};
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::{Command, ExitStatus};
     use std::time::Instant;
 
     /// Seeds that must pass with no mutant enabled.
@@ -208,20 +210,17 @@ mod enabled {
             };
             print!("{}", String::from_utf8_lossy(&output.stdout));
             let stderr = String::from_utf8_lossy(&output.stderr);
-            let is_valid = match output.status.code() {
-                Some(0) => true,
-                // An assertion failed. A release build aborts and has no exit code.
-                None | Some(PANICKED) if name != "none" => {
-                    println!("{}", panic_row(name, &stderr));
-                    true
-                }
-                _ => false,
-            };
+            let is_found_by_assertion = name != "none" && has_panicked(output.status);
+            if is_found_by_assertion {
+                println!("{}", panic_row(name, &stderr));
+            }
+            let is_valid = output.status.success() || is_found_by_assertion;
             line.planted_tried += u64::from(name != "none");
             line.planted_found += u64::from(name != "none" && is_valid);
             if !is_valid {
                 eprint!("{stderr}");
                 line.add_violations([match name {
+                    name if output.status.signal().is_some() => format!("the process for {name} ended with {}", output.status),
                     "none" => "the control failed: a violation occurred without a mutant".to_string(),
                     name => format!("the mutant {name} was not found"),
                 }]);
@@ -230,6 +229,11 @@ mod enabled {
         line.seconds = started.elapsed().as_secs();
         println!("\n{} of {} mutants found", line.planted_found, line.planted_tried);
         finish(&line, &line.violated, options.json)
+    }
+
+    /// A release build aborts on a panic. Other signals, such as an out-of-memory kill, say nothing about the mutant.
+    fn has_panicked(status: ExitStatus) -> bool {
+        status.code() == Some(PANICKED) || status.signal() == Some(Signal::ABORT.as_raw())
     }
 
     fn panic_row(name: &str, stderr: &str) -> String {
@@ -249,38 +253,39 @@ mod enabled {
         if let Some((_, case)) = model::MUTANTS.iter().find(|(known, _)| *known == rule) {
             return run_model(name, case);
         }
-        let module = module_of(name);
+        let mut runs = DIRECTED.iter().filter(|directed| directed.rule == rule).peekable();
+        let is_found = match runs.peek() {
+            Some(_) => runs.all(|directed| run_directed(name, directed)),
+            None => search_seeds(name, rule, seeds),
+        };
+        if is_found { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+
+    /// Prints the row for a directed run, and returns whether it detects the mutant.
+    fn run_directed(name: &str, directed: &Directed) -> bool {
+        let started = Instant::now();
+        let found = (0..DIRECTED_SEEDS).find_map(|seed| Some((seed, (directed.run)(seed, false).into_iter().next()?)));
+        let (module, seconds) = (module_of(name), started.elapsed().as_secs_f64());
+        let Some((seed, violation)) = found.filter(|(_, violation)| violation.oracle != "scenario") else {
+            println!("| {name} | {module} | NOT by its directed run: {} | | {seconds:.1} | |", directed.name);
+            return false;
+        };
+        let description = truncate(&violation.to_string());
+        println!("| {name} | {module} | directed, seed {seed}: {} | | {seconds:.1} | {description} |", directed.name);
+        true
+    }
+
+    /// Prints the row for a search of random seeds, and returns whether one detects the mutant.
+    fn search_seeds(name: &str, rule: Rule, seeds: u64) -> bool {
         let started = Instant::now();
         let found = first_detection(rule, seeds);
-        let seconds = started.elapsed().as_secs_f64();
-        let mut is_found = found.is_some();
-        if let Some((seed, description)) = found {
-            println!("| {name} | {module} | seed {seed} | {} | {seconds:.1} | {} |", seed + 1, truncate(&description));
-        }
-        for directed in DIRECTED.iter().filter(|directed| directed.rule == rule) {
-            let started = Instant::now();
-            let violation = (0..DIRECTED_SEEDS).find_map(|seed| Some((seed, (directed.run)(seed, false).into_iter().next()?)));
-            let seconds = started.elapsed().as_secs_f64();
-            let tried = if is_found { String::new() } else { format!("none of {seeds}") };
-            match violation.filter(|(_, violation)| violation.oracle != "scenario") {
-                Some((seed, violation)) => {
-                    is_found = true;
-                    let description = truncate(&violation.to_string());
-                    println!(
-                        "| {name} | {module} | directed, seed {seed}: {} | {tried} | {seconds:.1} | {description} |",
-                        directed.name
-                    );
-                }
-                None => {
-                    println!("| {name} | {module} | NOT by its directed run: {} | {tried} | {seconds:.1} | |", directed.name);
-                    return ExitCode::FAILURE;
-                }
-            }
-        }
-        if !is_found {
+        let (module, seconds) = (module_of(name), started.elapsed().as_secs_f64());
+        let Some((seed, description)) = found else {
             println!("| {name} | {module} | NOT FOUND | none of {seeds} | {seconds:.1} | |");
-        }
-        if is_found { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+            return false;
+        };
+        println!("| {name} | {module} | seed {seed} | {} | {seconds:.1} | {} |", seed + 1, truncate(&description));
+        true
     }
 
     fn run_model(name: &str, case: &str) -> ExitCode {
