@@ -180,7 +180,7 @@ async fn a_member_that_joined_later_can_be_replaced() {
 #[tokio::test]
 async fn up_grows_its_cluster_and_follows_changes_made_from_outside() {
     let folder = Folder::new("membership-up");
-    let base = free_base_port(4);
+    let base = free_base_port(5);
     let second = format!("127.0.0.1:{}", base + 2);
     let up = async |name: &str, flags: &[&str], banner: &str| {
         let (base, dir) = (base.to_string(), folder.path().join("data").display().to_string());
@@ -210,8 +210,10 @@ async fn up_grows_its_cluster_and_follows_changes_made_from_outside() {
     outsider.stop().await;
     stop(grown).await;
 
+    // Only --peers admits an empty directory.
+    std::fs::create_dir(folder.path().join("data/peer-5")).unwrap();
     let again = up("again", &[], "back: 3 peers").await;
-    assert_contains(&again.stderr(), &["peer-1 is no longer a member", "outsider"]);
+    assert_contains(&again.stderr(), &["peer-1 is no longer a member", "outsider", "peer-5 is not a member"]);
     check_documents(&second).await;
     stop(again).await;
 }

@@ -8,7 +8,7 @@ use super::options::{PeerOptions, format_sync, parse_memory, parse_sync};
 use super::signals::{StopSignals, ignore_reload_signals};
 use super::size::format_size;
 use super::{Exit, Global, cgroup, cluster, output};
-use crate::client::{Client, Options};
+use crate::client::{Client, ClientError, Options};
 use crate::gateway::http::AllowedHost;
 use crate::limits;
 use crate::message::{Status, SyncMode};
@@ -202,7 +202,10 @@ async fn start(args: &Args, peers: &mut [PeerProcess], options: Options, json: b
     let mut statuses = wait_until_linked(&client, peers, &members).await?;
     if !joiners.is_empty() {
         output::eprint_line(format!("adding {} to the cluster", plural(joiners.len(), "peer")));
-        cluster::grow(&members, joiners.clone(), &options).await?;
+        cluster::grow(&members, joiners.clone(), &options).await.map_err(|Exit { code, message }| Exit {
+            code,
+            message: message.map(|message| format!("{message}; without --peers, `henge up` starts the cluster as it is")),
+        })?;
         members.extend(joiners);
         statuses = wait_until_linked(&client, peers, &members).await?;
     }
@@ -221,7 +224,7 @@ async fn wait_until_listening(peer: &mut PeerProcess, options: &Options) -> Resu
         let connected = Client::connect(std::slice::from_ref(&peer.spec.address), options.clone()).await;
         match connected {
             Ok(_) => return check_alive(peer),
-            Err(crate::client::ClientError::Unreachable { .. }) => sleep(POLL_INTERVAL).await,
+            Err(ClientError::Unreachable { .. } | ClientError::Lost { .. }) => sleep(POLL_INTERVAL).await,
             Err(error) => return Err(error.into()),
         }
         check_alive(peer)?;

@@ -55,7 +55,10 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, options: &Opti
         if config.is_participant(me.member) {
             members.push(me.address.clone());
         } else if ring.is_none() || config.epoch == 0 {
-            joiners.push(me.address.clone());
+            match args.peers {
+                Some(_) => joiners.push(me.address.clone()),
+                None => output::eprint_line(format!("note: {} is not a member; see `henge cluster join --help`", me.name)),
+            }
         }
     }
     if config.epoch == 0 {
@@ -74,7 +77,8 @@ fn check_absent(args: &Args, config: &RingConfig, started: &[RingReport]) -> Res
     let omitted: Vec<_> =
         existing_numbers(args).into_iter().filter(|number| *number > args.peers.unwrap_or(PEERS_MAX)).map(peer_name).collect();
     for Founder { member, name, address, .. } in &absent {
-        if config.epoch == 0 || absent.len() == members.len() || omitted.contains(name) {
+        let is_moved = started.iter().any(|peer| peer.me.member == *member);
+        if (config.epoch == 0 && (is_moved || args.peers.is_some())) || absent.len() == members.len() || omitted.contains(name) {
             let (verb, count, first) =
                 (if config.epoch == 0 { "was formed with" } else { "has" }, members.len(), &members[0].address);
             let message = format!(
@@ -83,7 +87,7 @@ fn check_absent(args: &Args, config: &RingConfig, started: &[RingReport]) -> Res
             );
             return Err(Exit::new(Exit::REFUSED, message));
         }
-        if started.iter().all(|peer| peer.me.member != *member) {
+        if !is_moved {
             output::eprint_line(format!("note: {name} ({address}) is also a member, but `henge up` does not run it"));
         }
     }
