@@ -51,7 +51,7 @@ async fn attempt(me: &str, seeds: &[String], options: &Options) -> Result<bool, 
     let intent = Intent::Join(vec![me.to_string()]);
     if let Some(plan) = prepare(&intent, Consent::default(), &survey.contacts(), options).await? {
         let plan = propose(plan, &intent, options).await?;
-        tracing::info!(through = %plan.contacts[0], bytes = plan.total(|transfer| transfer.bytes), "joining the cluster");
+        tracing::info!(through = %plan.contacts[0], bytes = plan.total(|transfer| transfer.bytes), "the cluster has accepted this peer");
         plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     }
     Ok(false)

@@ -146,7 +146,8 @@ fn removal(survey: &Survey, lost: BTreeSet<MemberId>) -> Result<Command, Exit> {
     check_dead(survey, &lost)?;
     if !has_majority(survey) {
         let message = format!(
-            "no majority of the members is reachable (down: {}); start them, or run `henge cluster recover --force` if they are lost",
+            "no majority of the members is reachable (down: {}); \
+             start them, or run `henge cluster recover --force` if they are lost",
             survey.names(survey.down())
         );
         return Err(Exit::new(Exit::UNAVAILABLE, message));

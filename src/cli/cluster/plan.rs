@@ -133,7 +133,9 @@ impl Plan {
             Command::Recover(_) if has_majority(survey) => {
                 warn("a majority is up, and will refuse a recovery if it can vote; use `henge cluster remove`");
             }
-            Command::Recover(_) => warn("if the lost members still run, or restart out of reach, the cluster splits in two"),
+            Command::Recover(_) => {
+                warn("if the lost members still run, for example behind a network partition, the cluster splits in two")
+            }
             Command::Cancel if self.members.iter().any(|row| row.action == "remove") => {
                 warn("the joiners exit, and need an empty --dir to join again");
             }

@@ -87,7 +87,8 @@ pub(super) fn plan_json(plan: &Plan) -> serde_json::Value {
 pub(super) fn progress_text(change: &RingChange) -> String {
     let rollback = if change.rollback { "rolling back, " } else { "" };
     let mut text = format!("{rollback}phase {} ({} of {})", change.phase, change.step, Phase::ALL.len());
-    if change.pulls_total > 0 {
+    // Members that have not reported their pulls yet are missing from the total, so 100% would mislead.
+    if change.pulls_done < change.pulls_total {
         text += &format!(", {}% done", 100 * change.pulls_done / change.pulls_total);
     }
     // While a member is down, the others are usually waiting for it too.

@@ -7,11 +7,11 @@ use crate::cli::output::duration_text;
 use crate::cli::{Exit, output};
 use crate::client::Options;
 use crate::gateway::json::RingChange;
-use crate::membership::{RingConfig, Snapshot, Transition};
+use crate::membership::{Progress, RingConfig, RingReport, Snapshot, Transition};
 use crate::ring::{Founder, MemberId};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -45,7 +45,7 @@ pub(super) async fn wait(started: &RingConfig, contacts: Vec<String>, options: &
             if let Some(outcome) = outcome(started, config) {
                 return conclude(outcome, epoch, json);
             }
-            RingChange::of(&report).map_or(Ok(()), |change| display.show(epoch, &change))?;
+            display.show(epoch, report)?;
         }
         contacts.push_back(address);
         sleep(POLL_INTERVAL).await;
@@ -95,6 +95,8 @@ struct ProgressDisplay {
     bar: ProgressBar,
     /// The epoch shown, when it was first seen, and the pulls done by then.
     phase: Option<(u64, Instant, u64)>,
+    /// The furthest progress seen in that epoch. Members learn of each other's with different delays.
+    pulls: BTreeMap<MemberId, Progress>,
     last_line: Option<(Instant, String)>,
 }
 
@@ -102,19 +104,26 @@ impl ProgressDisplay {
     fn new(json: bool) -> ProgressDisplay {
         let bar = if json { ProgressBar::hidden() } else { ProgressBar::new(1) };
         bar.set_style(ProgressStyle::with_template("{bar:20} {msg}").expect("the template is valid"));
-        ProgressDisplay { json, bar, phase: None, last_line: None }
+        ProgressDisplay { json, bar, phase: None, pulls: BTreeMap::new(), last_line: None }
     }
 
-    fn show(&mut self, epoch: u64, change: &RingChange) -> Result<(), Exit> {
+    fn show(&mut self, epoch: u64, mut report: RingReport) -> Result<(), Exit> {
         if self.phase.is_some_and(|(shown, ..)| shown != epoch) {
             (self.phase, self.last_line) = (None, None);
+            self.pulls.clear();
         }
+        for seen in &mut report.members {
+            let known = self.pulls.entry(seen.member.member).or_default();
+            *known = std::cmp::max_by_key(*known, seen.progress, |progress| (progress.done, progress.total));
+            seen.progress = *known;
+        }
+        let Some(change) = RingChange::of(&report) else { return Ok(()) };
         let (_, since, done_before) = *self.phase.get_or_insert((epoch, Instant::now(), change.pulls_done));
         let left = change.pulls_total.saturating_sub(change.pulls_done);
         let eta_ms =
             (since.elapsed().as_millis() as u64).saturating_mul(left).checked_div(change.pulls_done.saturating_sub(done_before));
         let eta_ms = eta_ms.filter(|_| left > 0 && change.down.is_empty());
-        let state = progress_text(change);
+        let state = progress_text(&change);
         let text = eta_ms.map_or_else(|| state.clone(), |ms| format!("{state}; ETA {}", duration_text(ms)));
         if !self.bar.is_hidden() {
             self.bar.set_length(change.pulls_total.max(1));

@@ -43,7 +43,7 @@ pub(super) async fn ready(State(state): State<AppState>, request: Request) -> Ha
     }
 }
 
-/// True once a member's departure is certain. That is two phases before it refuses requests, which gives load balancers some notice.
+/// True once a member's departure is certain: two phases before it refuses requests, to give load balancers some notice.
 fn is_departing(config: &RingConfig, member: MemberId) -> bool {
     !config.is_participant(member) || (config.is_leaving(member) && config.phase() >= Some(Phase::Switch))
 }
