@@ -136,7 +136,7 @@ impl Topology {
     pub fn plan(&self, formed: &Change, command: &Command, consent: Consent) -> Result<Topology, PlanError> {
         let config = self.config().after(command)?;
         let size = |config: &RingConfig| config.survivors(config.target()).len();
-        let (members, replicas) = (size(&config), self.old().replicas_wanted());
+        let (members, replicas) = (size(&config), self.old().configured_replicas());
         if members == 0 {
             return Err(PlanError::NoMemberLeft);
         }

@@ -42,13 +42,13 @@ pub enum Phase {
     Prepare,
     /// Writes need a quorum in both layouts.
     DualWrite,
-    /// Target owners pull from all old owners. The last phase in which the change can be cancelled.
+    /// New owners pull from all old owners. The last phase in which the change can be cancelled.
     Copy,
     /// Reads go to the target owners.
     Switch,
     /// Writes and hints go to the target owners only.
     Release,
-    /// Target owners pull from the former owners once more, for hints and unacknowledged writes that reached only those.
+    /// New owners pull from the former owners once more, for hints and unacknowledged writes that reached only those.
     Drain,
 }
 

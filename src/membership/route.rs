@@ -3,6 +3,7 @@
 use super::{Phase, PlanError, RingConfig};
 use crate::broken::mutant;
 use crate::ring::{Change, Founder, MemberId, PartitionId, Placement, PlacementError};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The old and target owners of one partition, and their roles in the current phase.
@@ -78,12 +79,16 @@ impl Route {
         self.old.contains(&member) || self.target.contains(&member)
     }
 
-    /// The members from which `me` must pull before this phase can end. A retained owner pulls too: going from ABC to A, it would
-    /// otherwise miss a write on BC.
-    pub fn sources(&self, me: MemberId) -> impl Iterator<Item = MemberId> {
-        let mut pulls = self.target.contains(&me);
-        mutant!(RetainedOwnerIdle, pulls &= !self.old.contains(&me));
-        self.old.iter().copied().filter(move |source| match self.phase {
+    /// The members from which `me` must pull before this phase can end.
+    ///
+    /// A write keeps its number of copies if a new owner replaces each former one. Retained owners pull only where that is not so:
+    /// going from ABC to A would otherwise lose a write on BC. An owner that is out of space thus does not stall a join.
+    pub fn sources(&self, me: MemberId, evicted: &BTreeSet<MemberId>) -> impl Iterator<Item = MemberId> {
+        let mut is_shrinking = self.target.len() < self.old.len();
+        mutant!(RetainedOwnerIdle, is_shrinking = false);
+        let has_lost_owner = self.target.iter().any(|owner| evicted.contains(owner));
+        let pulls = self.target.contains(&me) && (is_shrinking || has_lost_owner || !self.old.contains(&me));
+        self.old.iter().copied().filter(|source| !evicted.contains(source)).filter(move |source| match self.phase {
             Some(Phase::Copy) => pulls && *source != me,
             Some(Phase::Drain) => pulls && !self.target.contains(source),
             _ => false,

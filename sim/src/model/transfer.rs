@@ -182,7 +182,7 @@ impl Transfer {
             writers: Set::of(route.writers()).and(participants),
             holders: Set::of(config.participants().filter(|member| route.is_holder(*member))),
             fallbacks: Set::of(config.participants().filter(is_fallback)),
-            sources: std::array::from_fn(|id| Set::of(route.sources(Id(id as u8).member())).and(participants)),
+            sources: std::array::from_fn(|id| Set::of(route.sources(Id(id as u8).member(), &config.evicted))),
             advanced: None,
             commanded: Vec::new(),
             remaining,

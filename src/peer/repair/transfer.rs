@@ -29,6 +29,7 @@ impl AntiEntropy {
     /// Reschedules everything for a new configuration. `is_finished` means that its pulls were completed before a restart.
     pub fn on_new_epoch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, is_finished: bool) {
         let (cluster, now_ms) = (cx.cluster, cx.now.monotonic_ms);
+        let Some(topology) = cluster.topology() else { return };
         let owned = cluster.partitions().filter(|partition| cluster.is_owner(*partition));
         let pairs: BTreeSet<(PartitionId, MemberId)> =
             owned.flat_map(|partition| cluster.other_owners(partition).map(move |other| (partition, other))).collect();
@@ -42,7 +43,7 @@ impl AntiEntropy {
         (self.transfer, self.orphans) = (Transfer::default(), OrphanDetector::default());
         for partition in cluster.partitions().filter(|_| !is_finished) {
             mutant!(CopySkipped, break);
-            let sources = cluster.route(partition).sources(cluster.me()).filter(|source| cluster.is_member(*source));
+            let sources = cluster.route(partition).sources(cluster.me(), &topology.config().evicted);
             self.transfer.require(&mut self.scheduler, partition, sources.collect());
         }
         for partition in cluster.partitions() {
