@@ -85,7 +85,7 @@ impl RingConfig {
             (Command::Upgrade(protocol), None) if *protocol <= self.protocol => return Err(PlanError::Unchanged),
             (Command::Upgrade(protocol), None) => next.protocol = *protocol,
             (Command::Cancel, None) => return Err(PlanError::NothingToCancel),
-            (Command::Cancel, Some(phase)) if phase > Phase::Copy => return Err(PlanError::TooLateToCancel(phase)),
+            (Command::Cancel, Some(phase)) if !self.can_cancel() => return Err(PlanError::TooLateToCancel(phase)),
             (Command::Cancel, Some(_)) if self.is_removal() => return Err(PlanError::RemovalIsFinal),
             (Command::Cancel, Some(_)) => next.cancel(),
             (Command::Remove(lost) | Command::Recover(lost), phase) => {
@@ -101,12 +101,25 @@ impl RingConfig {
                 match phase {
                     None => next.settle_on(self.members.clone()),
                     // Start over, so that no data is moved to the newly lost members.
-                    Some(phase) if phase <= Phase::Copy && (is_forced || self.is_removal()) => next.cancel(),
+                    Some(_) if self.can_cancel() && (is_forced || self.is_removal()) => next.cancel(),
                     Some(_) => {}
                 }
             }
         }
         Ok(next)
+    }
+
+    fn can_cancel(&self) -> bool {
+        self.phase().is_some_and(|phase| phase <= Phase::Copy) && !self.is_rollback()
+    }
+
+    /// Turns around after the switch. The opposite change has a phase with the same readers, writers and holders.
+    fn reverse(&mut self) {
+        if let Some(transition) = &mut self.transition {
+            std::mem::swap(&mut self.members, &mut transition.target);
+            transition.phase = if transition.phase == Phase::Switch { Phase::DualWrite } else { Phase::Prepare };
+            transition.is_rollback = true;
+        }
     }
 
     /// True if the change in progress does nothing but drop evicted members.
@@ -134,7 +147,14 @@ impl Topology {
     /// # Errors
     /// If the command does not apply in this state, is invalid, or has a risk that `consent` does not cover.
     pub fn plan(&self, formed: &Change, command: &Command, consent: Consent) -> Result<Topology, PlanError> {
-        let config = self.config().after(command)?;
+        let mut config = self.config().after(command)?;
+        // Completing the change would drop the last replicas of a partition whose target owners are all gone.
+        let is_gone = |owners: &[MemberId]| owners.iter().all(|owner| config.evicted.contains(owner));
+        let is_stranded = self.routes().iter().any(|route| is_gone(route.target()) && !is_gone(route.old()));
+        let can_return = self.routes().iter().all(|route| is_gone(route.target()) || !is_gone(route.old()));
+        if config.phase() >= Some(Phase::Switch) && !config.is_rollback() && is_stranded && can_return {
+            config.reverse();
+        }
         let size = |config: &RingConfig| config.survivors(config.target()).len();
         let (members, replicas) = (size(&config), self.old().configured_replicas());
         if members == 0 {
@@ -144,8 +164,7 @@ impl Topology {
         if *command == Command::Cancel {
             return Ok(next);
         }
-        let is_before_switch = next.config().phase() <= Some(Phase::Copy);
-        if is_before_switch && next.routes().iter().any(|route| !next.has_write_quorum(route.target())) {
+        if next.config().can_cancel() && next.routes().iter().any(|route| !next.has_write_quorum(route.target())) {
             return Err(PlanError::CancelFirst);
         }
         if members < size(self.config()).min(usize::from(replicas)) && !consent.fewer_replicas {

@@ -29,7 +29,7 @@ pub struct Transition {
     pub phase: Phase,
     /// The members of the target layout, sorted by id.
     pub target: Vec<Founder>,
-    /// True if this undoes a cancelled change, with the two layouts swapped.
+    /// True if this undoes a change that was cancelled or has lost its target, with the two layouts swapped.
     pub is_rollback: bool,
 }
 
@@ -122,7 +122,13 @@ impl RingConfig {
     /// The members of which a majority chooses the next configuration. Joiners do not vote while the change can be cancelled, so
     /// their failure cannot prevent that.
     pub fn voters(&self) -> BTreeSet<MemberId> {
-        self.serving().iter().map(|member| member.member).filter(|member| !self.evicted.contains(member)).collect()
+        let serving: BTreeSet<MemberId> =
+            self.serving().iter().map(|member| member.member).filter(|member| !self.evicted.contains(member)).collect();
+        if serving.is_empty() && self.is_rollback() { self.participants().collect() } else { serving }
+    }
+
+    pub(super) fn is_rollback(&self) -> bool {
+        self.transition.as_ref().is_some_and(|transition| transition.is_rollback)
     }
 
     /// The configuration that follows once every participant has finished this phase. `None` if no change is in progress.

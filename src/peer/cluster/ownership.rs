@@ -64,6 +64,11 @@ impl Cluster {
         self.route(partition).owners()
     }
 
+    /// The recipients of a partition's writes that have not been evicted.
+    pub fn member_writers(&self, partition: PartitionId) -> impl Iterator<Item = MemberId> {
+        self.route(partition).writers().filter(|writer| self.is_member(*writer))
+    }
+
     /// The owners from which this peer can pull.
     pub fn other_owners(&self, partition: PartitionId) -> impl Iterator<Item = MemberId> {
         self.owners_of(partition).iter().copied().filter(|owner| *owner != self.me && self.is_member(*owner))

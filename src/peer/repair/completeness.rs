@@ -44,7 +44,15 @@ impl AntiEntropy {
         if !cx.cluster.is_writer(partition) || !cx.cluster.is_member(cx.cluster.me()) {
             return;
         }
-        let sources: Vec<MemberId> = cx.cluster.other_owners(partition).collect();
+        let mut sources: Vec<MemberId> = cx.cluster.other_owners(partition).collect();
+        // Former owners cannot vouch for this replica, but it must not give up on writes that they may still have.
+        let route = cx.cluster.route(partition);
+        sources.extend(
+            route
+                .old()
+                .iter()
+                .filter(|former| !route.owners().contains(former) && **former != cx.cluster.me() && cx.cluster.is_member(**former)),
+        );
         let progress = replica.store_mut().record_pull_from(partition, partner, cx.cluster.owners_of(partition).len(), &sources);
         match progress {
             CompletenessProgress::Restored => self.gap_sealing.on_cluster_change(cx.now.monotonic_ms),

@@ -3,14 +3,13 @@
 use crate::broken::mutant;
 use crate::hinted_handoff::{Delivery, Handoff, delivery_message};
 use crate::message::{Applied, DebtStatus, Lsn, Message, OperationId};
+use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
-use crate::peer::{Now, Output};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Store, StoreError};
 use bytes::Bytes;
-use smallvec::smallvec;
 
 /// Readdressing does not fill the send window, so it needs its own bound.
 const HINTS_PER_BATCH_MAX: usize = 1_024;
@@ -84,7 +83,7 @@ impl HintSender {
         let wall_ms = cx.cluster.is_clock_trusted(cx.now).then_some(cx.now.wall_ms);
         match delivery_message(replica.store_mut(), id, &delivery, wall_ms)? {
             Some(apply) => {
-                cx.outbox.push(Output::Send { to: smallvec![delivery.member], message: Message::Apply(apply), after: Lsn(0) });
+                replica.respond(cx, delivery.member, Message::Apply(apply), Lsn(0));
                 mutant!(HintDropped, self.on_hint_delivered(replica, delivery.member, id));
             }
             // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
@@ -96,11 +95,9 @@ impl HintSender {
     /// Replaces a target that has been evicted, or no longer gets writes, with all members that do.
     fn readdress(&mut self, cx: &Cx<'_>, replica: &mut Replica, id: OperationId, delivery: &Delivery) -> Result<(), StoreError> {
         let (cluster, partition) = (cx.cluster, delivery.partition);
-        let mut targets: Vec<MemberId> =
-            cluster.route(partition).writers().filter(|writer| cluster.is_member(*writer) && *writer != cluster.me()).collect();
-        // With every owner evicted, the operator has accepted the partition's loss. The hint waits for new owners unless it would
-        // hold up the change that appoints them.
-        if !cluster.is_confirmed() || !cluster.is_member(cluster.me()) || (targets.is_empty() && cluster.is_fallback(partition)) {
+        let mut targets: Vec<MemberId> = cluster.member_writers(partition).collect();
+        // With every owner evicted, the hint waits for new ones, which may include this peer.
+        if !cluster.is_confirmed() || targets.is_empty() {
             self.handoff.cancel(id);
             return Ok(());
         }

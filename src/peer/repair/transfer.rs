@@ -18,7 +18,11 @@ impl Repair {
     /// True if this peer has moved all the data that the current phase requires.
     pub fn is_phase_finished(&self, cluster: &Cluster, replica: &Replica) -> bool {
         let Progress { done, total } = self.anti_entropy.transfer_progress();
-        let is_stranded = |partition| !cluster.is_fallback(partition) && replica.store().has_hints_in(partition);
+        let is_stranded = |partition| {
+            !cluster.is_fallback(partition)
+                && replica.store().has_hints_in(partition)
+                && cluster.member_writers(partition).next().is_some()
+        };
         let mut has_stranded_hints = cluster.partitions().any(is_stranded);
         mutant!(LeaverKeepsHints, has_stranded_hints = false);
         done == total && !has_stranded_hints && !self.anti_entropy.has_replicas_to_drop()

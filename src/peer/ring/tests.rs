@@ -229,3 +229,30 @@ fn nothing_is_stored_while_a_member_runs_protocol_1() {
     assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("upgrade every peer")));
     assert!((0..3).all(|node| ring.cluster.peer(node).store().ring_state().is_none()));
 }
+
+#[test]
+fn a_change_turns_around_if_its_whole_target_is_lost() {
+    for phase in [Phase::Switch, Phase::Release, Phase::Drain] {
+        let mut ring = Ring::new(3, 3);
+        ring.commit(0, ring.reshape(&[3, 4, 5]));
+        ring.until(|ring| ring.config(0).phase() == Some(phase));
+        let lost = [3, 4, 5].map(|node| ring.cluster.id(node));
+        [3, 4, 5].into_iter().for_each(|node| ring.cluster.kill(node));
+        ring.commit(0, Command::Recover(lost.into()));
+        ring.settle_on(&[0, 1, 2]);
+        ring.check_all(1, 0);
+    }
+}
+
+#[test]
+fn hints_outlive_the_eviction_of_all_their_targets() {
+    let mut ring = Ring::new(5, 0);
+    let order = ring.cluster.owners("k0");
+    let (owners, survivors) = order.split_at(3);
+    let lost = owners.iter().map(|node| ring.cluster.id(*node)).collect();
+    owners.iter().for_each(|node| ring.cluster.kill(*node));
+    ring.write_all(survivors[0], 1);
+    ring.commit(survivors[0], Command::Recover(lost));
+    ring.settle_on(survivors);
+    ring.check_all(survivors[1], 1);
+}
