@@ -19,6 +19,9 @@ const POLL_MS: u64 = 50;
 /// Interval between retransmissions, which also refresh the other members' progress.
 const RETRANSMIT_MS: u64 = 500;
 
+/// Messages beyond this many are dropped while the disk is stalled. Retransmission makes up for them.
+const HELD_MAX: usize = 8 * crate::limits::MEMBERS_MAX;
+
 /// An action for the driver that protocol 1 does not have. The state that it depends on is already durable.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -116,7 +119,13 @@ impl RingControl {
         if self.stored.as_ref() != Some(agent.state()) {
             (self.stored, self.stored_at) = (Some(agent.state().clone()), store.set_ring_state(agent.state()));
         }
-        self.held.extend(agent.take_messages().into_iter().map(|(to, message)| (self.stored_at, RingOutput::Send { to, message })));
+        self.held.extend(
+            agent
+                .take_messages()
+                .into_iter()
+                .take(HELD_MAX.saturating_sub(self.held.len()))
+                .map(|(to, message)| (self.stored_at, RingOutput::Send { to, message })),
+        );
         let is_removed = !agent.config().is_participant(store.member());
         let is_busy = has_other_work || self.command.is_some() || !agent.is_idle();
         self.poll_ms = (is_busy && !is_removed).then_some(now.monotonic_ms + POLL_MS);
@@ -127,9 +136,12 @@ impl RingControl {
         }
     }
 
-    /// Queues a reply behind the stored state.
+    /// Queues a reply behind the stored state. Nothing relies on a report, so that is sent even if the disk is stalled.
     pub fn reply(&mut self, to: Origin, reply: AdminReply) {
-        self.held.push_back((self.stored_at, RingOutput::Reply { to, reply }));
+        match reply {
+            AdminReply::Report(_) => self.held.push_front((Lsn(0), RingOutput::Reply { to, reply })),
+            _ => self.held.push_back((self.stored_at, RingOutput::Reply { to, reply })),
+        }
     }
 
     /// Tells the driver of a new member list once it is durable.
