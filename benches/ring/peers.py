@@ -15,7 +15,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 # Long enough to catch only hangs.
-TIMEOUT_S = 600
+TIMEOUT_S = 1200
 # Peers must not inherit settings from the shell.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("HENGE_")}
 

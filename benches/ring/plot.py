@@ -18,11 +18,11 @@ def plot(traffic: Traffic, changes: list[str], title: str, output: Path) -> None
     upper.plot(times, rates, label="successful")
     upper.plot(times, [window.failed / (window.end - window.start) for window in windows], color="tab:red", label="failed")
     upper.set(ylabel="requests/s", ylim=(-0.05 * max(rates), 1.25 * max(rates)))
-    upper.legend(loc="center left")
+    upper.legend(loc=(0.01, 0.1), ncols=2)
     lower.plot(times, [p99_ms([window]) or float("nan") for window in windows])
     lower.set(xlabel="seconds", ylabel="p99 latency (ms)", ylim=(0, None), xlim=(0, windows[-1].end))
-    for name, (start, end) in traffic.stages.items():
-        upper.text((start + end) / 2, 0.9, name, ha="center", transform=upper.get_xaxis_transform())
+    for name in changes:
+        upper.text(sum(traffic.stages[name]) / 2, 0.9, f"{name} peers", ha="center", transform=upper.get_xaxis_transform())
     for axes in (upper, lower):
         axes.grid(axis="y", alpha=0.3)
         for name in changes:

@@ -137,16 +137,18 @@ class Benchmark:
         rate = round(min(self.capacity.values()) / 2)
         note(f"open loop at {rate:,} requests/s, half of the lowest capacity")
         with Traffic(self.generator, cluster, self.keys, VALUE_BYTES, rate) as traffic:
+            time.sleep(self.steady_s / 2)
             for size in (START, PEAK, END):
                 if size != START:
                     with traffic.stage(f"{len(cluster.members)} to {size}"):
                         self.resize(cluster, size)
-                # Keeps the cleanup after a change out of the steady values.
-                time.sleep(self.steady_s / 3)
+                    # Former owners drop and compact their copies after the change has ended.
+                    with traffic.stage(f"cleanup at {size}"):
+                        time.sleep(self.steady_s / 2)
                 with traffic.stage(f"{size} peers"):
                     time.sleep(self.steady_s)
         changes = [f"{START} to {PEAK}", f"{PEAK} to {END}"]
-        self.judge_traffic(traffic, changes)
+        self.judge_traffic(traffic, [*changes, f"cleanup at {PEAK}", f"cleanup at {END}"])
         plot(traffic, changes, f"{self.keys:,} keys, {rate:,} requests/s offered, half of them writes", output)
         self.sample_memory(cluster)
         self.wait_for_copies(cluster)
