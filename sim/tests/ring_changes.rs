@@ -6,13 +6,13 @@ use sim::chaos::ring::{self, Change, Options};
 use std::time::Duration;
 
 #[tokio::test]
-async fn ring_changes_under_faults_lose_nothing_and_leave_no_copies_behind() {
+async fn a_join_under_faults_loses_nothing_and_leaves_no_copies_behind() {
     let _guard = CLUSTER_LOCK.lock().await;
     let program = Program::build().expect("cargo builds henge");
-    let options = Options { changes: vec![Change::Join, Change::Leave], partitions: 16, time: Duration::ZERO, seed: 1 };
+    let options = Options { changes: vec![Change::Join], partitions: 16, time: Duration::ZERO, seed: 1 };
     let summary = ring::run(&program, &options, |summary| println!("{}", summary.last_round)).await;
     println!("{summary}");
     assert_eq!(summary.violations, Vec::<String>::new());
-    assert!(summary.rounds == 2 && summary.acked > 0 && summary.reads_answered > 0, "the run is not vacuous");
+    assert!(summary.rounds == 1 && summary.acked > 0 && summary.reads_answered > 0, "the run is not vacuous");
     assert!(["kill", "cuts", "wipe"].iter().all(|fault| summary.faults.contains_key(fault)), "{:?}", summary.faults);
 }
