@@ -56,6 +56,7 @@ pub(super) struct AntiEntropy {
     transfer: Transfer,
     /// Replicas of partitions that this peer no longer holds.
     to_drop: VecDeque<PartitionId>,
+    next_drop_ms: u64,
     is_ring_settled: bool,
 }
 
@@ -71,6 +72,7 @@ impl AntiEntropy {
             doubtful: BTreeSet::new(),
             transfer: Transfer::default(),
             to_drop: VecDeque::new(),
+            next_drop_ms: 0,
             is_ring_settled: true,
         }
     }

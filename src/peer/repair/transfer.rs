@@ -11,8 +11,8 @@ use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use std::collections::BTreeSet;
 
-/// Dropping a replica walks its index, so only a few are dropped between batches of requests.
-const DROPS_PER_POLL: usize = 4;
+/// Dropping a replica walks its index, so drops are spread out: each key adds this delay (microseconds).
+const DROP_PAUSE_US_PER_KEY: u64 = 10;
 
 impl Repair {
     /// True if this peer has moved all the data that the current phase requires.
@@ -86,13 +86,17 @@ impl AntiEntropy {
         if !cluster.is_confirmed() || !cluster.is_member(cluster.me()) || !replica.store().accepts_deletes() {
             return;
         }
-        for _ in 0..DROPS_PER_POLL.min(self.to_drop.len()) {
+        for _ in 0..self.to_drop.len() {
+            if now.monotonic_ms < self.next_drop_ms {
+                return;
+            }
             let Some(partition) = self.to_drop.pop_front() else { return };
             // A queued task may be serving a pull, which would take the missing keys for deleted.
             let is_in_use = replica.has_waiting_in(partition) || replica.store().has_hints_in(partition);
             if is_in_use {
                 self.to_drop.push_back(partition);
             } else {
+                self.next_drop_ms = now.monotonic_ms + replica.store().summary(partition).0 * DROP_PAUSE_US_PER_KEY / 1_000;
                 self.drop_partition(now, replica, partition);
                 self.doubtful.remove(&partition);
             }

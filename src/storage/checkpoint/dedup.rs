@@ -4,7 +4,7 @@ use crate::limits::{DEDUP_ENTRIES_MAX, DEDUP_TTL_MS};
 use crate::ring::PartitionId;
 use crate::storage::log::record::{DedupRecord, Record};
 use bytes::{Buf, BufMut, BytesMut};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::iter;
 
 /// Recent dedup entries, oldest first: as many as the coordinator keeps, plus up to one page (`Page`). Every write adds an entry,
@@ -13,6 +13,10 @@ use std::iter;
 pub(in crate::storage) struct DedupLog {
     pages: VecDeque<Page>,
     count: usize,
+    /// The number of entries ever appended.
+    appended: u64,
+    /// For each removed partition, the value of `appended` at its removal.
+    removed_at: BTreeMap<PartitionId, u64>,
 }
 
 #[derive(Debug)]
@@ -73,6 +77,7 @@ impl DedupLog {
             page.wall_ms = dedup_entry.wall_ms;
         }
         self.count += 1;
+        self.appended += 1;
         let is_evictable = |page: &Page, count: usize| {
             count - page.count >= DEDUP_ENTRIES_MAX || page.wall_ms.saturating_add(DEDUP_TTL_MS) < dedup_entry.wall_ms
         };
@@ -81,16 +86,9 @@ impl DedupLog {
         }
     }
 
-    /// Removes a partition's entries.
+    /// Hides a partition's entries until they are evicted. A ring change removes hundreds of partitions, so this must not scan.
     pub(in crate::storage) fn remove_partition(&mut self, partition: PartitionId) {
-        for page in &mut self.pages {
-            let mut kept = Page::new(page.wall_ms);
-            for (row_partition, row) in page.rows().filter(|(row_partition, _)| *row_partition != partition) {
-                kept.push(row_partition, |out| out.put_slice(row));
-            }
-            self.count -= page.count - kept.count;
-            *page = kept;
-        }
+        self.removed_at.insert(partition, self.appended);
     }
 
     /// Approximate memory use in bytes.
@@ -100,7 +98,9 @@ impl DedupLog {
 
     /// The encoded entries, each a record kind and body.
     pub(in crate::storage) fn encoded(&self) -> impl Iterator<Item = &[u8]> {
-        self.pages.iter().flat_map(Page::rows).map(|(_, row)| row)
+        let rows = (self.appended - self.count as u64..).zip(self.pages.iter().flat_map(Page::rows));
+        rows.filter(|(number, (partition, _))| self.removed_at.get(partition).is_none_or(|at| number >= at))
+            .map(|(_, (_, row))| row)
     }
 }
 
