@@ -264,6 +264,9 @@ pub const PULL_THROTTLE_OPERATIONS: usize = 32;
 pub const PULL_BYTES_PER_SECOND: u64 = 32 << 20;
 /// Each requested key or prefix also uses up this much of the share (microseconds), which bounds the CPU time spent on small values.
 pub const PULL_PAUSE_US_PER_ITEM: u64 = 25;
+/// A ring change backs off when responses slow down, by at most this much per key or prefix (microseconds), which leaves
+/// each peer over 4,000 a second.
+pub const TRANSFER_PAUSE_US_PER_ITEM_MAX: u64 = 200;
 /// Timeout before a pull resends a request (milliseconds). Doubles on each attempt.
 pub const PULL_TIMEOUT_MS: u64 = 2_000;
 /// A pull fails after this many unanswered attempts at one request.

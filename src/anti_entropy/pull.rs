@@ -128,6 +128,8 @@ struct PendingRequest {
     prefixes: Vec<Nibbles>,
     sent_ms: u64,
     attempts: u32,
+    /// The number of keys or prefixes.
+    items: u64,
 }
 
 impl Pull {
@@ -249,8 +251,14 @@ impl Pull {
             prefixes,
             sent_ms: now_ms,
             attempts: 1,
+            items: count,
         });
         PullAction::Ask(message, count)
+    }
+
+    /// When the outstanding request was sent (monotonic milliseconds), and its number of keys or prefixes.
+    pub(super) fn outstanding(&self) -> Option<(u64, u64)> {
+        self.request.as_ref().map(|request| (request.sent_ms, request.items))
     }
 
     /// When the outstanding request times out (monotonic milliseconds).

@@ -18,6 +18,8 @@ pub(crate) struct Pulls {
     /// Finished pulls whose results are not yet durable.
     pending_sync: VecDeque<FinishedPull>,
     throttle: Throttle,
+    /// While a ring change yields to clients: the shortest response time of each source (milliseconds).
+    best_ms: Option<BTreeMap<MemberId, u64>>,
 }
 
 #[derive(Debug)]
@@ -118,7 +120,12 @@ impl Pulls {
 
     /// Throttles pulls while many client requests are in flight.
     pub fn set_client_load(&mut self, requests: usize) {
-        self.throttle.set_busy(requests >= PULL_THROTTLE_OPERATIONS);
+        self.throttle.set_busy(requests >= PULL_THROTTLE_OPERATIONS || self.best_ms.is_some());
+    }
+
+    /// Throttles pulls regardless of local load. A joiner coordinates nothing, but its pulls compete with its sources' clients.
+    pub fn yield_to_clients(&mut self, is_yielding: bool) {
+        self.best_ms = is_yielding.then(|| self.best_ms.take().unwrap_or_default());
     }
 
     /// Advances the next ready pull, if the limits allow. `outstanding` counts the requests in flight.
@@ -151,6 +158,11 @@ impl Pulls {
             return None;
         }
         self.throttle.charge(now_ms, 0, response.approx_bytes());
+        if let (Some(best_ms), Some((sent_ms, items))) = (&mut self.best_ms, pull.outstanding()) {
+            let elapsed_ms = now_ms.saturating_sub(sent_ms);
+            let best_ms = best_ms.entry(from).and_modify(|best_ms| *best_ms = elapsed_ms.min(*best_ms)).or_insert(elapsed_ms);
+            self.throttle.charge_delay(now_ms, items, elapsed_ms - *best_ms);
+        }
         Some(pull)
     }
 

@@ -31,6 +31,8 @@ pub struct PullScheduler {
 #[derive(Clone, Copy, Default, Debug)]
 struct PairState {
     is_running: bool,
+    /// Pulled only on demand, not by the round or as a follow-up.
+    is_temporary: bool,
     /// Highest ticket served by the pull that is running or waiting to become durable.
     started_ticket: u64,
     /// Highest completed ticket.
@@ -99,14 +101,17 @@ impl PullScheduler {
     /// Replaces the set of pairs, keeping the state of those that remain.
     pub fn set_pairs(&mut self, now_ms: u64, pairs: impl IntoIterator<Item = (PartitionId, MemberId)>) {
         let old = std::mem::take(&mut self.pairs);
-        self.pairs = pairs.into_iter().map(|pair| (pair, old.get(&pair).copied().unwrap_or_default())).collect();
+        self.pairs = pairs
+            .into_iter()
+            .map(|pair| (pair, PairState { is_temporary: false, ..old.get(&pair).copied().unwrap_or_default() }))
+            .collect();
         self.requested.retain(|(_, pair)| self.pairs.contains_key(pair));
         self.burst_ms = now_ms + EXCHANGE_BURST_MS;
     }
 
-    /// Adds a pair until the next [`PullScheduler::set_pairs`].
+    /// Adds a pair for on-demand pulls until the next [`PullScheduler::set_pairs`].
     pub(crate) fn add_pair(&mut self, partition: PartitionId, partner: MemberId) {
-        self.pairs.entry((partition, partner)).or_default();
+        self.pairs.entry((partition, partner)).or_insert(PairState { is_temporary: true, ..PairState::default() });
     }
 
     /// Discards the transfer totals of former members.
@@ -172,6 +177,7 @@ impl PullScheduler {
             }
         }
         if now_ms >= self.burst_ms {
+            let can_start = |pair: &Pair, state: &PairState| can_start(pair, state) && !state.is_temporary;
             let quota = self.burst_quota(now_ms);
             self.burst_ms = now_ms + EXCHANGE_BURST_MS;
             // The round goes first. Under constant writes the same pairs need a follow-up every time, and would take all the slots.

@@ -1,6 +1,6 @@
 //! Rate limit for anti-entropy while the peer is busy with client requests.
 
-use crate::limits::{PULL_BYTES_PER_SECOND, PULL_PAUSE_US_PER_ITEM};
+use crate::limits::{PULL_BYTES_PER_SECOND, PULL_PAUSE_US_PER_ITEM, TRANSFER_PAUSE_US_PER_ITEM_MAX};
 
 /// Turns finished work into a delay before the next request. Only work done while busy is charged, so a repair that ran at full
 /// speed on an idle peer does not stall when clients arrive.
@@ -27,6 +27,13 @@ impl Throttle {
         }
     }
 
+    /// Charges for a response that was `excess_ms` slower than its link's best. As in LEDBAT (RFC 6817), delay shows that the
+    /// source, the link or this peer is contended. The cap keeps a minimum rate.
+    pub fn charge_delay(&mut self, now_ms: u64, items: u64, excess_ms: u64) {
+        let cost_us = (excess_ms * 2_000).min(items * TRANSFER_PAUSE_US_PER_ITEM_MAX);
+        self.resume_us = self.resume_us.max(now_ms * 1_000) + cost_us;
+    }
+
     /// The earliest time for the next request (monotonic milliseconds).
     pub fn resume_ms(&self) -> u64 {
         self.resume_us / 1_000
@@ -36,6 +43,16 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn delay_slows_a_transfer_down_to_a_minimum_rate() {
+        let pause_ms = |excess_ms| {
+            let mut throttle = Throttle::default();
+            throttle.charge_delay(0, 100, excess_ms);
+            throttle.resume_ms()
+        };
+        assert_eq!([0, 3, 60_000].map(pause_ms), [0, 6, TRANSFER_PAUSE_US_PER_ITEM_MAX / 10]);
+    }
 
     #[test]
     fn work_done_while_idle_causes_no_delay() {

@@ -92,7 +92,7 @@ pub struct Status {
     pub can_vote: bool,
     /// Its votes on the next configuration.
     pub votes: Acceptor<RingConfig>,
-    /// For display only.
+    /// Advisory; it may be outdated.
     pub progress: Progress,
 }
 
@@ -103,6 +103,8 @@ pub struct Progress {
     pub done: u32,
     /// Required.
     pub total: u32,
+    /// True if it is serving clients, to whom all participants' pulls then yield.
+    pub has_clients: bool,
 }
 
 /// A linked peer.
@@ -218,10 +220,16 @@ impl Agent {
     pub fn adopt(&mut self, config: RingConfig) {
         if config.epoch > self.config().epoch && self.config().is_participant(self.me) {
             self.state = RingState::new(config, self.state.voter);
-            (self.round, self.survivors, self.progress) = (None, None, Progress::default());
+            (self.round, self.survivors, self.progress) = (None, None, Progress { done: 0, total: 0, ..self.progress });
             self.recover_votes();
             self.broadcast_status();
         }
+    }
+
+    /// True if any participant was serving clients at its last report.
+    pub fn has_clients(&self) -> bool {
+        self.progress.has_clients
+            || self.links.values().filter_map(|link| link.status.as_ref()).any(|status| status.progress.has_clients)
     }
 
     /// Sets the progress that later reports show.

@@ -3,7 +3,7 @@
 use super::ring::RingOutput;
 use super::{Now, Origin, Output, Peer, State};
 use crate::broken::mutant;
-use crate::membership::{AdminReply, AdminRequest, Control, Phase, RingConfig, RingState, Snapshot, Topology};
+use crate::membership::{AdminReply, AdminRequest, Control, Phase, Progress, RingConfig, RingState, Snapshot, Topology};
 use crate::message::Lsn;
 use crate::ring::{Change, MemberId};
 use crate::vclock::Generation;
@@ -133,7 +133,8 @@ impl Peer {
     pub(super) fn poll_ring(&mut self, now: Now, outbox: &mut Vec<Output>) {
         self.follow_agent(now, outbox);
         let cx = &mut self.env.cx(now, outbox);
-        let progress = self.repair.anti_entropy.transfer_progress();
+        let (done, total) = self.repair.anti_entropy.transfer_progress();
+        let progress = Progress { done, total, has_clients: cx.stats.has_clients(now) };
         let mut has_old_requests = self.requests.has_requests_of_earlier_epochs();
         mutant!(OldRequestsIgnored, has_old_requests = false);
         let is_finished =
@@ -147,6 +148,7 @@ impl Peer {
         }
         // A sole voter decides at once.
         self.follow_agent(now, outbox);
+        self.repair.anti_entropy.yield_to_clients(self.ring.agent().is_some_and(|agent| agent.has_clients()));
         self.ring.persist(now, self.replica.store_mut(), self.repair.anti_entropy.has_replicas_to_drop());
         // The drop must follow its configuration in the WAL.
         self.repair.anti_entropy.drop_former_replicas(now, &self.env.cluster, &mut self.replica);

@@ -10,6 +10,8 @@ const ALARMS_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct Stats {
     counts: RequestCounts,
+    /// The last sample for `has_clients`: its time (monotonic milliseconds), the request count and the result.
+    sample: (u64, u64, bool),
     read_repairs: u64,
     /// Number of reads served with the help of fallback nodes.
     fallback_reads: u64,
@@ -22,6 +24,7 @@ impl Stats {
     pub fn new(now: Now) -> Stats {
         Stats {
             counts: RequestCounts::default(),
+            sample: (now.monotonic_ms, 0, false),
             read_repairs: 0,
             fallback_reads: 0,
             started_ms: now.monotonic_ms,
@@ -36,6 +39,18 @@ impl Stats {
     #[inline]
     pub fn counts_mut(&mut self) -> &mut RequestCounts {
         &mut self.counts
+    }
+
+    /// True if this peer coordinated more than a trickle of requests between the last two samples, which this call takes.
+    pub fn has_clients(&mut self, now: Now) -> bool {
+        const SAMPLE_MS: u64 = 250;
+        const REQUESTS_PER_SECOND_MIN: u64 = 20;
+        let RequestCounts { puts, removes, updates, gets, lists, .. } = self.counts;
+        let (requests, elapsed_ms) = (puts + removes + updates + gets + lists, now.monotonic_ms.saturating_sub(self.sample.0));
+        if elapsed_ms >= SAMPLE_MS {
+            self.sample = (now.monotonic_ms, requests, requests - self.sample.1 >= elapsed_ms * REQUESTS_PER_SECOND_MIN / 1_000);
+        }
+        self.sample.2
     }
 
     /// Counts the read repairs of a finished quorum read, and whether it used fallback nodes.

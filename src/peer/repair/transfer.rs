@@ -3,7 +3,7 @@
 use super::{AntiEntropy, Repair};
 use crate::anti_entropy::{OrphanDetector, Pull, Transfer};
 use crate::broken::mutant;
-use crate::membership::{Phase, Progress};
+use crate::membership::Phase;
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -17,7 +17,7 @@ const DROP_PAUSE_US_PER_KEY: u64 = 10;
 impl Repair {
     /// True if this peer has moved all the data that the current phase requires.
     pub fn is_phase_finished(&self, cluster: &Cluster, replica: &Replica) -> bool {
-        let Progress { done, total } = self.anti_entropy.transfer_progress();
+        let (done, total) = self.anti_entropy.transfer_progress();
         let is_stranded = |partition| {
             !cluster.is_fallback(partition)
                 && replica.store().has_hints_in(partition)
@@ -72,9 +72,14 @@ impl AntiEntropy {
         self.is_ring_settled = is_settled;
     }
 
-    pub fn transfer_progress(&self) -> Progress {
+    /// The number of finished and of required pulls.
+    pub fn transfer_progress(&self) -> (u32, u32) {
+        self.transfer.progress()
+    }
+
+    pub fn yield_to_clients(&mut self, has_clients: bool) {
         let (done, total) = self.transfer.progress();
-        Progress { done, total }
+        self.pulls.yield_to_clients(has_clients && done < total);
     }
 
     pub fn has_replicas_to_drop(&self) -> bool {

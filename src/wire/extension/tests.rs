@@ -69,7 +69,7 @@ fn admin_requests_match_the_golden_file() {
 
 #[test]
 fn admin_replies_match_the_golden_file() {
-    let progress = Progress { done: 3, total: 4 };
+    let progress = Progress { done: 3, total: 4, has_clients: true };
     let report = RingReport {
         me: founder(1),
         ring: Some(snapshot()),
@@ -90,7 +90,8 @@ fn admin_replies_match_the_golden_file() {
 
 #[test]
 fn control_messages_match_the_golden_file() {
-    let (ballot, config, progress) = (Ballot { round: 2, actor: Actor(6) }, snapshot().config, Progress { done: 3, total: 4 });
+    let (ballot, config, progress) =
+        (Ballot { round: 2, actor: Actor(6) }, snapshot().config, Progress { done: 3, total: 4, has_clients: true });
     let probe = Status {
         recipient: Actor(5),
         epoch: 0,
