@@ -147,7 +147,7 @@ impl Write {
     /// Starts a round: sends the entry to the owners and fallback nodes. If `me` is one of them, its copy is returned instead, for
     /// the coordinator to apply before it prepares another write. A coordinator that holds a replica always gets a copy, even if
     /// it has just ceased to be an owner.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn start(
         &mut self,
         (me, is_holder): (MemberId, bool),
@@ -175,7 +175,7 @@ impl Write {
         self.send_to_owners(self.tally.missing().filter(|owner| *owner != me).collect(), id, effects);
     }
 
-    #[inline]
+    #[inline(always)]
     fn send_to_owners(&self, mut owners: Recipients, id: OperationId, effects: &mut Effects) {
         // Sorted, so that writes to different partitions with the same owners can be batched.
         owners.sort_unstable();
@@ -208,6 +208,7 @@ impl Write {
         self.slow_path = Some(slow_path);
     }
 
+    #[inline(always)]
     fn apply(&self, operation: OperationId, hint_targets: &[MemberId]) -> Apply {
         let naming = if hint_targets.is_empty() { self.plan.naming.clone() } else { DotReport::Nothing };
         Apply {

@@ -62,8 +62,11 @@ impl Chunk {
         self.used += used;
     }
 
-    #[inline]
+    #[inline(always)]
     fn push_varint(&mut self, number: u64) {
+        if number < 0x80 {
+            return self.push([number as u8], 1);
+        }
         let (varint, used) = encode(number);
         self.push(varint, used);
     }

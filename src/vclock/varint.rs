@@ -51,6 +51,7 @@ pub(super) fn take(bytes: &mut &[u8]) -> Result<u64, PackError> {
 }
 
 /// Decodes a multi-byte varint.
+#[inline(always)]
 fn take_long(bytes: &mut &[u8]) -> Result<u64, PackError> {
     let mut padded = [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1];
     let encoded = match bytes.first_chunk() {

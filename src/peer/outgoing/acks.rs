@@ -19,7 +19,7 @@ pub(in crate::peer) struct PendingAck {
 
 impl Outgoing {
     /// Queues the response to one write, for sending once the WAL is durable up to `after`.
-    #[inline]
+    #[inline(always)]
     pub fn queue_ack(&mut self, to: MemberId, applied: Applied, after: Lsn, can_coalesce: bool) {
         // Coalesce only with the latest ack, so that two responses to one operation stay in order.
         match self.acks.iter_mut().rfind(|last| last.to == to) {

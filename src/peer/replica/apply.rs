@@ -47,7 +47,7 @@ impl Replica {
     }
 
     /// Applies a valid write and returns its ack. If it has to wait or fails, the response is sent to `from` later instead.
-    #[inline]
+    #[inline(always)]
     pub fn apply_in_order(
         &mut self,
         cx: &mut Cx<'_>,
@@ -107,7 +107,7 @@ impl Replica {
     }
 
     /// Stores an entry as an owner, or as a hint, and advances the hybrid clock past it.
-    #[inline]
+    #[inline(always)]
     fn try_apply(
         &mut self,
         cx: &mut Cx<'_>,
@@ -137,7 +137,7 @@ impl Replica {
     }
 
     /// Queues the ack of a write. A read repair, which belongs to no operation, gets none.
-    #[inline]
+    #[inline(always)]
     pub fn acknowledge(&mut self, cx: &mut Cx<'_>, to: MemberId, apply: &Apply, WriteAck { applied, after }: WriteAck) {
         if apply.operation == OperationId(0) {
             return;

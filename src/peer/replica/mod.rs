@@ -179,7 +179,7 @@ impl Replica {
     }
 
     /// Succeeds if work on a key may run now. Starts loading the partition's index if necessary.
-    #[inline]
+    #[inline(always)]
     pub fn check_ready(&mut self, partition: PartitionId, key: &Bytes) -> Result<(), Blocked> {
         let has_queue = self.has_waiting() && self.is_held(&(partition, key.clone()));
         if !has_queue && self.store.ensure_loaded(partition) { Ok(()) } else { Err(Blocked::NotReady) }

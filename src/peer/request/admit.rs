@@ -70,7 +70,7 @@ impl Requests {
     }
 
     /// The checks common to reads and writes. Returns the key's partition.
-    #[inline]
+    #[inline(always)]
     fn admit_key(&self, cluster: &Cluster, replica: &Replica, key: &[u8], lookup: LookupHint) -> Result<PartitionId, Rejection> {
         self.check_serving(cluster, replica)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
@@ -283,6 +283,7 @@ fn check_ttl(cx: &Cx<'_>, ttl_ms: u64, is_absolute: bool) -> Result<(), Rejectio
     }
 }
 
+#[inline(always)]
 fn quorum(cluster: &Cluster, quorum: Quorum, partition: PartitionId, name: &str) -> Result<usize, Rejection> {
     let replicas = cluster.owners_of(partition).len();
     quorum_size(quorum, replicas, name).map_err(|message| Rejection(FailureKind::BadRequest, message, 0))

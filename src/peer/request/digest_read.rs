@@ -105,7 +105,7 @@ impl DigestReads {
 impl Requests {
     /// Serves a read locally (R = 1), adds it to a digest round, or else starts a quorum read. `lookup` is the prefetched lookup,
     /// if any.
-    #[inline]
+    #[inline(always)]
     pub fn read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams, lookup: LookupHint) {
         if params.must_see.is_none() && cx.cluster.is_owner(params.partition) {
             if params.r == 1 {

@@ -51,7 +51,7 @@ impl From<Rejection> for NotPrepared {
 }
 
 impl PendingWrite {
-    #[inline]
+    #[inline(always)]
     fn read_state(&self, store: &mut Store, is_holder: bool, lookup: LookupHint) -> Result<LocalState, StoreError> {
         let (partition, key) = (self.partition, &self.key);
         let is_plain = is_holder && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
@@ -132,6 +132,7 @@ impl Requests {
         Ok(())
     }
 
+    #[inline(always)]
     fn continue_write(
         &mut self,
         cx: &mut Cx<'_>,
@@ -283,7 +284,7 @@ impl Requests {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn prepare_plain(
     cx: &mut Cx<'_>,
     replica: &mut Replica,

@@ -12,7 +12,7 @@ use crate::storage::{DedupEntry, LookupHint};
 
 impl Requests {
     /// Starts a round of a write: queues it for the other replicas and applies it locally, together with its dedup entry.
-    #[inline]
+    #[inline(always)]
     pub(super) fn replicate(
         &mut self,
         cx: &mut Cx<'_>,

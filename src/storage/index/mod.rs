@@ -232,13 +232,14 @@ impl Index {
 
     /// Adds a record to the live bytes.
     #[inline(always)]
+    #[inline(always)]
     fn retain(&mut self, partition: PartitionId, location: Location) {
         self.usage.add(location);
         self.partition_mut(partition).add_record_bytes(location.bytes_max() as u64);
     }
 
     /// Subtracts a replaced slot's record from the live bytes and returns its location.
-    #[inline]
+    #[inline(always)]
     fn release(&mut self, partition: PartitionId, old: Option<Slot>) -> Option<Location> {
         let old = old.map(location_of)?;
         self.usage.remove(old);

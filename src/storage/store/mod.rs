@@ -335,6 +335,7 @@ impl Store {
 
     /// The key's state if it qualifies for the fast path: absent or a single plain version, with no explicit context. `lookup` is a
     /// lookup hint.
+    #[inline(always)]
     pub fn plain_state(&self, partition: PartitionId, key: &Bytes, lookup: LookupHint) -> Option<PlainKeyState> {
         let state = self.index.partition(partition);
         if !state.contexts().is_empty() && state.contexts().contains_key(key) {

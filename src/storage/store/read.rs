@@ -73,7 +73,7 @@ impl Store {
     }
 
     /// A key's slot and, if available, its position in the trie. Uses the lookup hint `lookup` if still valid.
-    #[inline]
+    #[inline(always)]
     pub(super) fn slot_at(&self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<(Slot, Option<LeafRef>)> {
         let trie = self.index.partition(partition).trie();
         match lookup.leaf.and_then(|leaf| Some((trie.at(&leaf)?, Some(leaf)))) {
