@@ -145,6 +145,8 @@ class Benchmark:
                     # Former owners drop and compact their copies after the change has ended.
                     with traffic.stage(f"cleanup at {size}"):
                         time.sleep(self.steady_s / 2)
+                # A window shared with the cleanup would inflate the steady value.
+                time.sleep(WARM_UP_S)
                 with traffic.stage(f"{size} peers"):
                     time.sleep(self.steady_s)
         changes = [f"{START} to {PEAK}", f"{PEAK} to {END}"]
