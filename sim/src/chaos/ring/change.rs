@@ -1,6 +1,7 @@
 //! The kinds of ring changes, and the faults injected while each one runs.
 
 use super::operator::{Operator, Outcome};
+use super::{FOUNDERS, PEERS};
 use crate::chaos::cluster::name;
 use crate::chaos::nemesis::faults::Kind;
 use crate::chaos::nemesis::injector::Injector;
@@ -20,9 +21,9 @@ const FAULTS: &[Kind] = &[Kind::Kill, Kind::Cuts];
 /// A kind of ring change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Change {
-    /// One or two peers join.
+    /// Up to three peers join.
     Join,
-    /// A member leaves.
+    /// Up to three members leave.
     Leave,
     /// A member gets another weight and zone.
     Set,
@@ -55,7 +56,8 @@ impl Change {
         injector.rng.shuffle(&mut members);
         injector.count(self.name());
         let spares = (0..injector.cluster.len()).filter(|peer| !members.contains(peer)).collect();
-        let mut run = Execution { operator: Operator::at(injector, members[0]), injector, members, spares, leaver: None, log };
+        let mut run =
+            Execution { operator: Operator::at(injector, members[0]), injector, members, spares, leavers: Vec::new(), log };
         run.delay_links();
         match self {
             Change::Join => run.join().await,
@@ -79,22 +81,23 @@ struct Execution<'a, 'b> {
     /// The members expected after the change. The first three are members before it too.
     members: Vec<usize>,
     spares: Vec<usize>,
-    leaver: Option<usize>,
+    leavers: Vec<usize>,
     log: &'a mut Vec<String>,
 }
 
 impl Execution<'_, '_> {
     async fn join(&mut self) -> Result<(), String> {
-        let count = self.spares.len().min(self.injector.rng.between(1, 2) as usize);
+        // If only one owner of a partition changes, the other two hide most mistakes.
+        let count = self.spares.len().min(PEERS - FOUNDERS);
         self.commit(self.join_command(count)).await?;
         self.members.extend(&self.spares[..count]);
         self.finish_under(FAULTS_WITH_WIPE).await.map(drop)
     }
 
     async fn leave(&mut self) -> Result<(), String> {
-        let leaver = self.members.pop().ok_or("no member is left")?;
-        self.leaver = Some(leaver);
-        self.commit(format!("leave {}", name(leaver))).await?;
+        self.leavers = self.members.split_off(FOUNDERS.min(self.members.len() - 1));
+        let names: Vec<String> = self.leavers.iter().copied().map(name).collect();
+        self.commit(format!("leave {}", names.join(" "))).await?;
         self.finish_under(FAULTS_WITH_WIPE).await.map(drop)
     }
 
@@ -194,7 +197,8 @@ impl Execution<'_, '_> {
         schedule.sort_by_key(|(phase, _)| *phase);
         for (phase, kind) in schedule {
             // A leaver may be gone by the time that it would be replaced.
-            let mut victims: Vec<usize> = self.members.iter().copied().chain(self.leaver.filter(|_| kind != Kind::Wipe)).collect();
+            let mut victims: Vec<usize> =
+                self.members.iter().chain(self.leavers.iter().filter(|_| kind != Kind::Wipe)).copied().collect();
             self.injector.rng.shuffle(&mut victims);
             victims.truncate(if kind == Kind::Cuts { self.injector.rng.between(1, 2) as usize } else { 1 });
             let names: Vec<String> = victims.iter().copied().map(name).collect();
@@ -230,7 +234,7 @@ impl Execution<'_, '_> {
         sleep(downtime).await;
         let started = self.injector.cluster.start(self.injector.program, peer).await;
         // A leaver exits if the change has ended meanwhile. If it exits for another reason, the change stalls.
-        if self.leaver == Some(peer) { Ok(()) } else { started }
+        if self.leavers.contains(&peer) { Ok(()) } else { started }
     }
 
     async fn isolate(&self, side: &[usize]) -> Result<(), String> {
