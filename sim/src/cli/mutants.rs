@@ -89,12 +89,13 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because the first few dozen seeds detect them.
-    const QUICK: [&str; 43] = [
+    const QUICK: [&str; 44] = [
         "absolute_expiry_late",
         "ack_early",
         "add_context",
         "clock_unreplayed",
         "context_unmerged",
+        "copy_skipped",
         "counts_alone",
         "cover_half",
         "covers_unseen",

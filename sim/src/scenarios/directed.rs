@@ -93,8 +93,8 @@ pub const DIRECTED: [Directed; 28] = [
         name: "a peer leaves while it coordinates a slow write",
         run: ring_changes::coordinator_leaves,
     },
-    Directed { rule: Rule::CopySkipped, name: "all members are replaced while pulls are blocked", run: ring_changes::slow_copy },
-    Directed { rule: Rule::GainedComplete, name: "a joiner holds a replica that it cannot copy yet", run: ring_changes::slow_copy },
+    Directed { rule: Rule::CopySkipped, name: "all owners are replaced while pulls are blocked", run: ring_changes::slow_copy },
+    Directed { rule: Rule::GainedComplete, name: "a member gains a replica that it cannot copy yet", run: ring_changes::slow_copy },
     Directed {
         rule: Rule::HintAbandoned,
         name: "the only copy of a write is a hint for a leaver",

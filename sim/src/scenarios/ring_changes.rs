@@ -182,7 +182,7 @@ pub(super) fn forwarder_becomes_owner(seed: u64, print_trace: bool) -> Vec<Viola
     finish(world)
 }
 
-/// Peer 3 overwrites a value, but the write stays in the network until that peer has been removed.
+/// Peer 3 overwrites a value, but the write stays in the network until that peer has been evicted.
 pub(super) fn write_from_evicted_member(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_ring(seed, print_trace, 4);
     let key = find_key(&world, &[0, 1, 2], |old, _| old.contains(&3) && old.contains(&0));
@@ -193,16 +193,20 @@ pub(super) fn write_from_evicted_member(seed: u64, print_trace: bool) -> Vec<Vio
     wait(&mut world, 3 * SECOND);
     let removal = Command::Remove([world.nodes[3].member].into());
     commit(&mut world, removal);
-    world.wait_until("the change ends", World::is_ring_stable);
-    wait(&mut world, 60 * SECOND);
-    let late = world.take_held_messages();
+    let dots =
+        |world: &mut World| world.fetch_entry(0, &key_name(key), FetchMode::Dots).map(|entry| entry.dots().collect::<Vec<_>>());
+    wait(&mut world, SECOND / 100);
+    let (before, late) = (dots(&mut world), world.take_held_messages());
     world.deliver_held(late);
+    wait(&mut world, SECOND / 10);
+    let is_unchanged = dots(&mut world) == before;
+    expect(&mut world, "r", is_unchanged, "an evicted member has changed a key");
     finish(world)
 }
 
 pub(super) fn slow_copy(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let mut world = start_ring(seed, print_trace, 3);
-    let (client, key) = (world.add_scripted_client(), KeyId(0));
+    let mut world = start_ring(seed, print_trace, 4);
+    let (client, key) = (world.add_scripted_client(), find_key(&world, &[3, 4, 5], |old, _| !old.contains(&3)));
     request(&mut world, client, 0, |workload| workload.put_plain(key, Quorum::All));
     block(&mut world, |_, _, message| exchange_partition(message).is_some());
     begin_change(&mut world, &[3, 4, 5]);

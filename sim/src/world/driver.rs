@@ -285,7 +285,10 @@ impl World {
         self.nodes[n].shadow = shadow;
         let mut rng = self.rng_for(Stream::Downs, n);
         self.nodes[n].go_down(how, &mut rng);
-        self.break_connections(n);
+        // A removed peer has answered its clients before it stops.
+        if !(self.nodes[n].is_retired && how == Down::Clean) {
+            self.break_connections(n);
+        }
         for other in (0..self.nodes.len()).filter(|other| *other != n) {
             self.network.set_considered_up(n, other, false);
             self.break_link(n, other, 2_000_000);

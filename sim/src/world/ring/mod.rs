@@ -12,6 +12,7 @@ use crate::oracle::epochs::Epochs;
 use crate::oracle::{Violation, placement};
 use handover::Handover;
 use henge::membership::{RingConfig, Route, Topology};
+use henge::message::SyncMode;
 use henge::ring::Founder;
 use operators::PendingCommand;
 use std::collections::BTreeMap;
@@ -80,7 +81,7 @@ impl World {
         }
     }
 
-    /// Whether a peer has chosen this epoch alone and would still forget it in a crash.
+    /// Whether a peer has chosen this epoch alone and would still forget it in a crash. Other sync modes have no crashes.
     fn is_tentative(&mut self, n: usize, epoch: u64) -> bool {
         let node = &self.nodes[n];
         let (Some(peer), Some(previous)) = (&node.peer, node.epoch.and_then(|epoch| self.ring.epochs.get(epoch))) else {
@@ -93,7 +94,8 @@ impl World {
             .filter_map(|voter| self.index_of(voter))
             .all(|voter| voter == n || self.nodes[voter].is_lost);
         let lsn = node.tentative_epoch.filter(|known| known.0 == epoch).map_or(peer.store().appended(), |known| known.1);
-        let is_tentative = is_alone && self.ring.epochs.get(epoch).is_none() && peer.durable_lsn() < lsn;
+        let is_tentative =
+            is_alone && self.plan.sync == SyncMode::Always && self.ring.epochs.get(epoch).is_none() && peer.durable_lsn() < lsn;
         self.nodes[n].tentative_epoch = is_tentative.then_some((epoch, lsn));
         is_tentative
     }
@@ -138,6 +140,9 @@ impl World {
                 1 => self.join_reserve(),
                 _ => break,
             }
+        }
+        if !self.violations.is_empty() {
+            return;
         }
         self.idle_until = self.time;
         self.poll_until(SETTLE_TIMEOUT, "r", "removed peers stop", |world| {
