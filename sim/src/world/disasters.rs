@@ -63,7 +63,7 @@ impl World {
             return self.schedule(Fault::Disaster);
         };
         let rng = &mut injection.rng;
-        let n = rng.below(self.nodes.len() as u64) as usize;
+        let n = *rng.pick(&(0..self.nodes.len()).filter(|n| self.nodes[*n].is_member).collect::<Vec<_>>());
         let kind = *rng.pick(&self.plan.disasters.kinds);
         let is_dropped = rng.chance(self.plan.triggers.dropped_copies);
         let kind = if is_dropped { Disaster::DroppedCopy } else { kind };

@@ -1,7 +1,7 @@
 //! Oracle r, for data: reads switch, and former owners drop their replicas, only after the new owners hold the data durably.
 //!
-//! When Copy or Drain ends, every target owner must have seen each dot that a source had acknowledged when the phase began. Those
-//! dots then count as acknowledged by the target owner, so oracle a′ checks them at its restarts.
+//! When Copy or Drain ends, every new owner must have seen each dot that a source had acknowledged when the phase began. Those
+//! dots then count as acknowledged by the new owner, so oracle a′ checks them at its restarts.
 
 use crate::history::{KeyId, crdt, key_name};
 use crate::oracle::Violation;
@@ -29,7 +29,18 @@ impl World {
             let route = self.route_in(topology, key);
             let sources = route.old().iter().copied().filter(|owner| phase == Phase::Copy || !route.target().contains(owner));
             let acked: Vec<Dot> = sources.filter_map(intact).flat_map(|n| self.nodes[n].shadow.seen(&key_name(key))).collect();
-            dots.extend(route.target().iter().copied().filter_map(intact).map(|n| (n, key, acked.clone())));
+            // A retained owner needs no copy if each former owner is replaced.
+            let is_shrinking =
+                route.target().iter().filter(|owner| topology.config().is_participant(**owner)).count() < route.old().len();
+            dots.extend(
+                route
+                    .target()
+                    .iter()
+                    .copied()
+                    .filter(|owner| is_shrinking || !route.old().contains(owner))
+                    .filter_map(intact)
+                    .map(|n| (n, key, acked.clone())),
+            );
         }
         Some(Handover { phase, disks_lost: self.disks_lost, dots })
     }

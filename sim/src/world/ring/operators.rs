@@ -75,7 +75,10 @@ impl World {
         victims.truncate(if action == RingAction::LoseMajority { victims.len().div_ceil(2) } else { 1 });
         // Such a joiner holds nothing that is needed, and the change cannot reach the switch without it.
         let is_harmless = action == RingAction::LoseJoiner && config.phase() < Some(Phase::Copy);
-        if victims.is_empty() || rng.chance(0.5) || !(is_harmless || self.can_lose(&victims)) {
+        if victims.is_empty()
+            || (action != RingAction::LoseMajority && rng.chance(0.5))
+            || !(is_harmless || self.can_lose(&victims))
+        {
             return false;
         }
         self.stats.count_fault(&format!("ring: {action:?}"));
