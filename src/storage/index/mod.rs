@@ -232,7 +232,6 @@ impl Index {
 
     /// Adds a record to the live bytes.
     #[inline(always)]
-    #[inline(always)]
     fn retain(&mut self, partition: PartitionId, location: Location) {
         self.usage.add(location);
         self.partition_mut(partition).add_record_bytes(location.bytes_max() as u64);
