@@ -127,7 +127,9 @@ impl World {
             let nodes = lost_in(self, &config);
             let lost: BTreeSet<MemberId> = nodes.iter().map(|n| self.nodes[*n].member).collect();
             let voters = config.voters();
-            if voters.difference(&lost).count() <= voters.len() / 2 {
+            // A rebuilt member cannot recover its votes while another is lost.
+            let can_vote = |node: &&Node| voters.contains(&node.member) && !node.is_lost && node.voter == Some(node.actor);
+            if self.nodes.iter().filter(can_vote).count() <= voters.len() / 2 {
                 nodes.into_iter().for_each(|n| self.retire(n));
                 self.propose(n, Command::Recover(lost));
             } else if !lost.is_empty() && (rng.chance(0.3) || !self.propose(n, Command::Remove(lost))) {
