@@ -81,6 +81,28 @@ impl Requests {
         partition: PartitionId,
         write: Option<&WriteRequest<'_>>,
     ) -> Result<Option<MemberId>, Rejection> {
+        let Some(target) = self.choose_coordinator(cx, replica, to, partition, write)? else { return Ok(None) };
+        let first = write.and_then(|write| self.first_coordinator(cx.cluster, replica, &write.retry?));
+        if first.is_some_and(|first| first.member == cx.cluster.me()) {
+            // This peer was rebuilt or is no longer an owner, and any other coordinator would apply the write again.
+            let message = format!(
+                "{} received the first attempt and cannot coordinate the retry: read the key to see whether the write took effect",
+                cx.cluster.config().name
+            );
+            return Err(Rejection(FailureKind::Unknown, message, 0));
+        }
+        Ok(Some(target))
+    }
+
+    #[inline]
+    fn choose_coordinator(
+        &self,
+        cx: &Cx<'_>,
+        replica: &Replica,
+        to: ReplyTo,
+        partition: PartitionId,
+        write: Option<&WriteRequest<'_>>,
+    ) -> Result<Option<MemberId>, Rejection> {
         let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
         let is_write = write.is_some();
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
