@@ -145,7 +145,8 @@ async fn write_one(client: &Client, number: usize, written: &mut WriteCounts) {
     loop {
         let failure = match client.put(put(&key(number), json(&document(number)))).await {
             Ok(receipt) => {
-                assert!(receipt.acks.len() >= 2, "acknowledged by a majority of three: {receipt:?}");
+                let replicas = client.known_ring().map_or(3, |ring| usize::from(ring.replicas));
+                assert!(receipt.acks.len() > replicas / 2, "acknowledged by a majority: {receipt:?}");
                 written.acknowledged += 1;
                 return;
             }

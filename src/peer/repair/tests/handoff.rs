@@ -24,7 +24,7 @@ impl TestCluster {
     }
 
     /// Waits until all hints are delivered.
-    fn await_hint_delivery(&mut self) {
+    fn wait_for_hint_delivery(&mut self) {
         for _ in 0..200 {
             let up: Vec<usize> = (0..self.machines.len()).filter(|node| self.machines[*node].peer.is_some()).collect();
             if up.iter().all(|node| self.peer(*node).store().hints() == 0) {
@@ -71,7 +71,7 @@ fn writes_succeed_with_two_owners_down_and_hints_reach_them_later() {
     assert_eq!(cluster.pending_hints(owners[3]), []);
     assert_eq!(cluster.pending_hints(owners[4]), [(owners[2], 1)], "that member is still down");
     cluster.restart(owners[2]);
-    cluster.await_hint_delivery();
+    cluster.wait_for_hint_delivery();
     for owner in &owners[..3] {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "p{owner}");
     }
@@ -118,7 +118,7 @@ fn fallback_for_two_owners_counts_once() {
     assert_eq!(failure.kind, FailureKind::Unavailable, "two replicas are available, and three are required");
     cluster.restart(owners[1]);
     cluster.restart(owners[2]);
-    cluster.await_hint_delivery();
+    cluster.wait_for_hint_delivery();
     assert_eq!((cluster.live_dots(owners[1], "k"), cluster.live_dots(owners[2], "k")), (1, 1));
 }
 
@@ -176,7 +176,7 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
     written(cluster.request(owners[0], remove("k", "a", &context)));
     cluster.restart(owners[1]);
     cluster.restart(owners[2]);
-    cluster.await_hint_delivery();
+    cluster.wait_for_hint_delivery();
     for owner in &owners[..3] {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "the delete also reached p{owner}");
     }
@@ -211,7 +211,7 @@ fn hint_updated_during_delivery_is_not_lost() {
     let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);
     cluster.step(fallback, Input::Message { from, start, message: Message::Apply(apply) });
     cluster.filter = Box::new(|_, _| true);
-    cluster.await_hint_delivery();
+    cluster.wait_for_hint_delivery();
     assert_eq!(cluster.live_dots(down, "k"), 2, "both versions have arrived");
 }
 
@@ -268,7 +268,7 @@ fn with_all_owners_down_a_fallback_coordinates_writes_that_need_no_read() {
     }
     written(cluster.request(owners[3], remove("k", "", &old)));
     (0..3).for_each(|node| cluster.restart(owners[node]));
-    cluster.await_hint_delivery();
+    cluster.wait_for_hint_delivery();
     for owner in &owners[..3] {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "p{owner}");
     }
@@ -289,7 +289,7 @@ fn retry_at_a_fallback_after_hint_delivery_has_an_unknown_outcome() {
         .expect("a fallback node coordinated");
     assert_eq!(written(cluster.request(owners[5], again.clone())).dots, receipt.dots);
     (0..3).for_each(|node| cluster.restart(owners[node]));
-    cluster.await_hint_delivery();
+    cluster.wait_for_hint_delivery();
     assert_eq!(failed(cluster.request(node, again)).kind, FailureKind::Unknown);
     assert_eq!(cluster.live_dots(owners[0], "k"), 1, "the write is applied once");
 }
@@ -319,7 +319,7 @@ fn hints_are_delivered_despite_message_loss_and_a_target_restart() {
     cluster.restart(down);
     cluster.kill(down);
     cluster.restart(down);
-    cluster.await_hint_delivery();
+    cluster.wait_for_hint_delivery();
     for key in &owned {
         assert_eq!(cluster.live_dots(down, key), 1, "{key}");
     }
@@ -332,7 +332,7 @@ fn delivered_hint_is_synced_before_its_ack_even_in_sync_mode_never() {
     cluster.kill(owners[1]);
     cluster.put(owners[0], "k", "1", &NONE);
     cluster.restart(owners[1]);
-    cluster.await_hint_delivery();
+    cluster.wait_for_hint_delivery();
     let store = cluster.peer(owners[1]).store();
     assert!(store.durable() >= store.appended(), "the hint is synced before its ack");
 }
