@@ -28,6 +28,8 @@ const UNDECIDED: u64 = 5_000_000;
 #[derive(Default)]
 pub(crate) struct Ring {
     pub epochs: Epochs,
+    /// Topologies that a sole voter used before they were durable. Requests may have run in them.
+    tentative: Vec<Topology>,
     /// The handover of the current phase.
     handover: Option<Handover>,
     /// Unanswered commands, by request id.
@@ -62,6 +64,9 @@ impl World {
         let Some(topology) = topology.filter(|topology| Some(topology.config().epoch) != node.epoch).cloned() else { return };
         let config = topology.config();
         if self.is_tentative(n, config.epoch) {
+            if self.ring.tentative.iter().all(|known| known.config() != config) {
+                self.ring.tentative.push(topology);
+            }
             return;
         }
         let node = &self.nodes[n];

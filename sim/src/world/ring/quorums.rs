@@ -20,7 +20,8 @@ impl World {
 
     /// The key's routes from `epoch` on.
     pub(in crate::world) fn routes_since(&self, epoch: u64, key: KeyId) -> impl Iterator<Item = &Route> {
-        self.ring.epochs.since(epoch).map(move |topology| self.route_in(topology, key))
+        let tentative = self.ring.tentative.iter().filter(move |topology| topology.config().epoch >= epoch);
+        self.ring.epochs.since(epoch).chain(tentative).map(move |topology| self.route_in(topology, key))
     }
 
     /// Checks a receipt, and returns the W for quorum overlap guarantees, which count only owners.
