@@ -282,6 +282,8 @@ impl Write {
         // Count the copies that remain after hint delivery: a fallback node and its hint target are one.
         let copies = |owners: &[MemberId]| {
             let hinted = slow_path.fallbacks.additional_acks(|owner| self.tally.has_answered(owner) || !owners.contains(&owner));
+            // Reads may switch layouts at any time, so a write that needs owners needs them in both.
+            let hinted = if self.concern.needs_owners && slow_path.joint.is_some() { 0 } else { hinted };
             owners.iter().filter(|owner| self.tally.has_answered(**owner)).count() + hinted
         };
         let joint = slow_path.joint.iter().flatten().map(|(owners, w)| (copies(owners), *w));

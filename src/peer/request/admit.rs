@@ -108,7 +108,7 @@ impl Requests {
         let route = cx.cluster.route(partition);
         check_write_quorum(cx.cluster, partition, route.owners(), concern)?;
         if let Some(owners) = route.joint_owners() {
-            let concern = WriteConcern { w: capped_quorum_size(write.w, owners.len()), needs_owners: false, ..concern };
+            let concern = WriteConcern { w: capped_quorum_size(write.w, owners.len()), ..concern };
             check_write_quorum(cx.cluster, partition, owners, concern)?;
         }
         let is_expiry = matches!(intent, Intent::Expire { .. });

@@ -3,7 +3,7 @@
 //! A client cannot tell in which epoch its request ran. A response must be valid in one of the epochs in use since the request
 //! began, and the history records the weakest guarantee among those. A fixed ring has one epoch, so nothing is weakened there.
 
-use crate::history::{KeyId, Values, Write};
+use crate::history::{KeyId, Write};
 use crate::oracle::Violation;
 use crate::oracle::receipts::{self, Participants};
 use crate::world::World;
@@ -46,9 +46,7 @@ impl World {
         };
         let in_route = |route: &Route| -> Result<usize, Violation> {
             let w = in_layout(route, route.owners(), write)?;
-            // A blind delete learns its context from the serving owners. In the other layout, hints count.
-            let with_context = || Write { context: Some(Values::new()), ..write.clone() };
-            route.joint_owners().map_or(Ok(w), |joint| Ok(w.min(in_layout(route, joint, &with_context())?)))
+            route.joint_owners().map_or(Ok(w), |joint| Ok(w.min(in_layout(route, joint, write)?)))
         };
         let results = self.routes_since(epoch, write.key).map(in_route);
         results.min_by_key(|result| *result.as_ref().unwrap_or(&usize::MAX)).expect("the cluster is formed")
