@@ -74,8 +74,10 @@ impl Tally {
     }
 
     /// True if `member` has responded.
+    #[inline]
     pub fn has_answered(&self, member: MemberId) -> bool {
-        self.group.iter().enumerate().any(|(index, other)| *other == member && self.answered & (1 << index) != 0)
+        self.answered != 0
+            && self.group.iter().enumerate().any(|(index, other)| *other == member && self.answered & (1 << index) != 0)
     }
 
     /// Members that have not responded, in order.

@@ -172,7 +172,9 @@ impl Write {
 
     /// Sends the entry to the owners that have not acknowledged it, except `me`.
     pub fn send_to_others(&self, me: MemberId, id: OperationId, effects: &mut Effects) {
-        self.send_to_owners(self.tally.missing().filter(|owner| *owner != me).collect(), id, effects);
+        let mut others = Recipients::new();
+        self.tally.missing().filter(|owner| *owner != me).for_each(|owner| others.push(owner));
+        self.send_to_owners(others, id, effects);
     }
 
     #[inline(always)]

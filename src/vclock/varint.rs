@@ -95,6 +95,7 @@ fn pack_septets(low: u64) -> u64 {
 
 /// Decodes a count of items of at least `bytes_each` bytes. Rejects counts that the remaining input cannot hold, which bounds
 /// allocations by the input size.
+#[inline(always)]
 pub(super) fn take_count(bytes: &mut &[u8], bytes_each: usize) -> Result<usize, PackError> {
     let count = take(bytes)?;
     let max_count = bytes.len() / bytes_each;

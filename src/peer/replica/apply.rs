@@ -66,8 +66,11 @@ impl Replica {
             );
             return None;
         }
-        let ready = self.check_ready(partition, &apply.key);
-        match ready.and_then(|()| Ok(self.try_apply(cx, from, (partition, lookup), apply, dedup_entry)?)) {
+        let applied = match self.check_ready(partition, &apply.key) {
+            Ok(()) => self.try_apply(cx, from, (partition, lookup), apply, dedup_entry).map_err(Into::into),
+            Err(blocked) => Err(blocked),
+        };
+        match applied {
             Ok(ack) => Some(ack),
             Err(blocked) => {
                 let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new));
