@@ -53,10 +53,20 @@ pub struct Cli {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
-    command: Command,
+    command: AnyCommand,
 }
 
-/// The commands.
+// `Command` is public and exhaustive, so new commands go here.
+#[derive(Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "there is one per process")]
+enum AnyCommand {
+    #[command(flatten)]
+    Original(Command),
+    /// Add, remove and reweight the peers of a running cluster
+    Cluster(cluster::Args),
+}
+
+/// The commands of the first release.
 #[derive(Subcommand)]
 pub enum Command {
     /// Start a local cluster
@@ -69,8 +79,6 @@ pub enum Command {
     Check(check::Args),
     /// Bootstrap a cluster from running peers
     Form(form::Args),
-    /// Add, remove and reweight the peers of a running cluster
-    Cluster(cluster::Args),
     /// Write a value: JSON becomes a document, other text a string
     Put(put::Args),
     /// Read a value
@@ -137,13 +145,16 @@ pub fn main() -> u8 {
 async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
     let global = &cli.global;
     let matches = matches.subcommand().map_or(matches, |(_, matches)| matches);
-    match cli.command {
+    let command = match cli.command {
+        AnyCommand::Original(command) => command,
+        AnyCommand::Cluster(args) => return cluster::run(args, global).await,
+    };
+    match command {
         Command::Up(args) => up::run(args, global).await,
         Command::Serve(args) => serve::run(args, matches, global).await,
         Command::Config(args) => config::run(args, matches, global).await,
         Command::Check(args) => check::run(args, global).await,
         Command::Form(args) => form::run(args, global).await,
-        Command::Cluster(args) => cluster::run(args, global).await,
         Command::Put(args) => put::run(args, global).await,
         Command::Get(args) => get::run(args, global).await,
         Command::Query(args) => query::run(args, global).await,
