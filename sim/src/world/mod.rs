@@ -46,7 +46,7 @@ use bytes::Bytes;
 use henge::peer::{Input, Origin, Output};
 use henge::ring::{Change, MemberId, PartitionId, Placement};
 use henge::vclock::{DotSet, Generation};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A run with more events is considered livelocked. Scaled up for large clusters.
 const EVENTS_MAX: u64 = 3_000_000;
@@ -138,6 +138,8 @@ pub struct World {
     pub(crate) crdts: CrdtHistory,
     pub(crate) dots: Dots,
     dots_of_key: BTreeMap<KeyId, DotSet>,
+    /// The keys whose reads a node has forwarded. Its responses may reflect another clock.
+    relayed_reads: BTreeSet<(usize, KeyId)>,
     pub(crate) violations: Vec<Violation>,
     pub(crate) ring: Ring,
     /// The placement that serves reads in the newest epoch.
@@ -210,6 +212,7 @@ impl World {
             crdts: CrdtHistory::default(),
             dots: Dots::default(),
             dots_of_key: BTreeMap::new(),
+            relayed_reads: BTreeSet::new(),
             violations: Vec::new(),
             ring: Ring::default(),
             placement: None,

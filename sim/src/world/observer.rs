@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::node::requests::PeerRequest;
 use crate::oracle::{Violation, expiry};
 use bytes::Bytes;
-use henge::message::{Fetch, FetchMode, Message, OperationId, Reply};
+use henge::message::{Fetch, FetchMode, Message, OperationId, Reply, Request};
 use henge::peer::{Input, Origin, Output};
 use henge::ring::MemberId;
 use henge::storage::DiskJob;
@@ -23,6 +23,11 @@ impl World {
                     if let (Ok(entry), Some(key)) = (unpack(&apply.entry), key_of(&apply.key)) {
                         self.record_versions(key, &entry);
                     }
+                }
+            }
+            Message::Forward(forward) => {
+                if let Request::Get(get) = &forward.request {
+                    self.relayed_reads.extend(key_of(&get.key).map(|key| (n, key)));
                 }
             }
             Message::Forwarded(forwarded) => {
@@ -68,7 +73,9 @@ impl World {
         if !self.routes_since(epoch, key).all(|route| route.owners().contains(&self.nodes[n].member)) {
             return;
         }
-        self.check_unexpired(n, key, reply);
+        if !self.relayed_reads.contains(&(n, key)) {
+            self.check_unexpired(n, key, reply);
+        }
         let Reply::Written(receipt) = reply else { return };
         let member = self.nodes[n].member;
         if receipt.acks.iter().any(|ack| ack.member == member) {
