@@ -2,7 +2,7 @@
 //!
 //! A frontend only translates between its protocol and the `message` requests that native clients use, which it submits through
 //! [`LocalClient::call`](crate::server::LocalClient::call). All protocols therefore have the same guarantees (docs/consistency.md).
-//! Each connection runs in its own task; [`accept`] limits their number, and each frontend limits their memory.
+//! Each connection runs in its own task; `accept` limits their number, and each frontend limits their memory.
 
 mod accept;
 mod compat;

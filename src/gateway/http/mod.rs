@@ -1,6 +1,6 @@
 //! The HTTP frontend. The API is documented in docs/http.md and `openapi.json`.
 //!
-//! [`connection`] handles timeouts, header limits and shutdown; [`routes`] handles routing and authentication. The handlers share
+//! `connection` handles timeouts, header limits and shutdown; `routes` handles routing and authentication. The handlers share
 //! modules for keys and paths, query strings, contexts, preconditions, bodies and errors.
 
 mod array_patch;

@@ -1,7 +1,7 @@
 //! The Redis frontend (RESP 2 and 3). docs/redis.md lists the supported commands and how they differ from Redis.
 //!
-//! [`framing`] parses commands, [`command`] dispatches them, [`queue`] orders a connection's commands by key dependencies, and
-//! [`response`] encodes responses.
+//! [`framing`] parses commands, `command` dispatches them, `queue` orders a connection's commands by key dependencies, and
+//! `response` encodes responses.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
