@@ -11,7 +11,7 @@ const STREAM: u64 = 41;
 /// Founders and spares. A removed machine is not used again.
 const MACHINES: usize = 8;
 
-/// What an operator does.
+/// An operator action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RingAction {
     /// Joins up to three peers.
