@@ -249,6 +249,39 @@ pub enum Rule {
     EvictedHeard = 157,
     /// A newly gained, empty replica counts as complete.
     GainedComplete = 158,
+    // transactions
+    /// A register accepts a batch despite a higher promise.
+    StaleBatchAccepted = 160,
+    /// A batch that a recovering replica copied counts as its vote.
+    CopiedVoteCounts = 161,
+    /// A replica that has lost data or votes counts towards a round's quorums.
+    RecoveringVotes = 162,
+    /// During a ring change, a round needs a majority only in the layout that serves reads.
+    RoundInOneLayout = 163,
+    /// A new proposer does not commit the batch that it finds accepted.
+    BatchUnrecovered = 164,
+    /// A quorum need not include its proposer's synced vote.
+    OwnVoteOptional = 165,
+    /// A replica serves a round's read despite a higher promise.
+    ReadIgnoresBallot = 166,
+    /// A round evaluates conditions on the proposer's replica alone.
+    RoundReadsLocally = 167,
+    /// A batch counts as committed after one replica has applied it.
+    CommitOnOne = 168,
+    /// A vote is sent before it is durable.
+    VoteUnsynced = 169,
+    /// A new or recovering owner does not adopt the other holders' votes.
+    RegisterUncopied = 170,
+    /// Clock gaps are sealed without first deciding the partition's accepted batch.
+    SealsOverBatch = 171,
+    /// A preempted proposer evaluates its transactions again although their batch was chosen.
+    PreemptedRerun = 172,
+    /// A round does not write back a key on which the replicas differed.
+    ReadNotWrittenBack = 173,
+    /// A round does not delete the versions that it treated as expired.
+    ExpiredKept = 174,
+    /// A delete without a context takes effect before it has collected the versions to delete.
+    DeleteBeforeProbe = 175,
 }
 
 impl Rule {
@@ -367,6 +400,22 @@ impl Rule {
         ("forward_unrecorded", "peer", Rule::ForwardUnrecorded),
         ("evicted_heard", "peer", Rule::EvictedHeard),
         ("gained_complete", "peer", Rule::GainedComplete),
+        ("stale_batch_accepted", "consensus", Rule::StaleBatchAccepted),
+        ("copied_vote_counts", "consensus", Rule::CopiedVoteCounts),
+        ("recovering_votes", "consensus", Rule::RecoveringVotes),
+        ("round_in_one_layout", "consensus", Rule::RoundInOneLayout),
+        ("batch_unrecovered", "consensus", Rule::BatchUnrecovered),
+        ("own_vote_optional", "consensus", Rule::OwnVoteOptional),
+        ("read_ignores_ballot", "peer", Rule::ReadIgnoresBallot),
+        ("round_reads_locally", "peer", Rule::RoundReadsLocally),
+        ("commit_on_one", "peer", Rule::CommitOnOne),
+        ("vote_unsynced", "peer", Rule::VoteUnsynced),
+        ("register_uncopied", "peer", Rule::RegisterUncopied),
+        ("seals_over_batch", "peer", Rule::SealsOverBatch),
+        ("preempted_rerun", "peer", Rule::PreemptedRerun),
+        ("read_not_written_back", "coordinator", Rule::ReadNotWrittenBack),
+        ("expired_kept", "coordinator", Rule::ExpiredKept),
+        ("delete_before_probe", "coordinator", Rule::DeleteBeforeProbe),
     ];
 }
 

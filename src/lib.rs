@@ -48,6 +48,8 @@ pub mod storage;
 #[cfg_attr(doc, doc(hidden))]
 pub mod gossip;
 
+#[doc(hidden)]
+pub mod consensus;
 #[cfg_attr(doc, doc(hidden))]
 pub mod coordinator;
 

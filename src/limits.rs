@@ -89,6 +89,17 @@ pub const REQUEST_DEADLINE_MS_MAX: u64 = 60_000;
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 16_384;
 /// Suggested client backoff after `Overloaded` (milliseconds).
 pub const RETRY_AFTER_MS: u32 = 50;
+
+/// Operations in one transaction, and in the transactions of one consensus round. A round is evaluated without yielding.
+pub const TRANSACTION_OPERATIONS_MAX: usize = 256;
+/// Size of a transaction: enough to compare one value of the maximum size and to write another.
+pub const TRANSACTION_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + (32 << 10);
+/// Total size of the transactions that a peer is proposing or has forwarded. More are rejected as overload.
+pub const TRANSACTION_BYTES_IN_FLIGHT_MAX: usize = 64 << 20;
+/// A round takes no further transaction once its writes and results reach this size.
+pub const ROUND_BYTES_TARGET: usize = 1 << 20;
+/// Size of the keys that a round reads, and of its writes and results. Each must fit a frame.
+pub const ROUND_BYTES_MAX: usize = FRAME_BYTES_MAX - (2 << 20);
 /// Minimum hedge delay (milliseconds). A shorter timer costs more than it saves.
 pub const HEDGE_MS_MIN: u64 = 2;
 /// Maximum hedge delay (milliseconds). By then lost messages are resent anyway.

@@ -15,6 +15,14 @@ pub struct Ballot {
     pub actor: Actor,
 }
 
+impl Ballot {
+    /// The same proposer's ballot in the following round.
+    #[must_use]
+    pub fn next(self) -> Ballot {
+        Ballot { round: self.round.saturating_add(1), ..self }
+    }
+}
+
 /// An acceptor's votes. They must be durable before any response that reflects them is sent.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Acceptor<V> {
@@ -22,9 +30,14 @@ pub struct Acceptor<V> {
     accepted: Option<(Ballot, V)>,
 }
 
+impl<V> Acceptor<V> {
+    /// An acceptor that has not voted.
+    pub const NEW: Acceptor<V> = Acceptor { promised: None, accepted: None };
+}
+
 impl<V> Default for Acceptor<V> {
     fn default() -> Acceptor<V> {
-        Acceptor { promised: None, accepted: None }
+        Acceptor::NEW
     }
 }
 
@@ -60,7 +73,12 @@ impl<V: Clone> Acceptor<V> {
         }
     }
 
-    fn accepted_ballot(&self) -> Option<Ballot> {
+    pub(crate) fn value_mut(&mut self) -> Option<&mut V> {
+        self.accepted.as_mut().map(|(_, value)| value)
+    }
+
+    /// The ballot of the value accepted last.
+    pub fn accepted_ballot(&self) -> Option<Ballot> {
         self.accepted.as_ref().map(|(ballot, _)| *ballot)
     }
 }

@@ -3,16 +3,19 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod compat;
+mod etag;
 mod exchange;
 mod fence;
 mod gossip;
 mod peer;
 mod reply;
 mod request;
+mod transaction;
 mod why;
 
 #[doc(hidden)]
 pub use compat::*;
+pub use etag::{ETag, ParseETagError};
 #[doc(hidden)]
 pub use exchange::{
     Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, Prefix, Step, Walk, Walked,
@@ -33,4 +36,5 @@ pub use reply::{
     TypedError, Value, ViewState,
 };
 pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, Update};
+pub use transaction::{Condition, Expiry, KeyOperation, KeyResult, Mutation, Transaction, TransactionOutcome, TransactionReply};
 pub use why::{Choice, Explained, Fate, Held, Judged, Replica, ReplicaDiagnostics, Says, Why, Would};

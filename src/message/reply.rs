@@ -87,7 +87,7 @@ use super::request::Attempt;
 pub use crate::vclock::{Conflict, Members, Typed, TypedError, Value};
 
 /// The result of a read that found a value.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Found {
     /// The value, without its conflicting paths; `None` if the whole value is in conflict.
     pub value: Option<Value>,

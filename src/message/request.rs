@@ -92,7 +92,7 @@ pub struct Attempt {
 }
 
 /// A value to write: opaque bytes, bytes with a content type, or JSON text, which is stored as a document.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Body {
     /// Opaque bytes.
     Bytes(Bytes),

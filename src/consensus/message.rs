@@ -1,0 +1,77 @@
+//! Messages between peers about transactions. Any may be lost or repeated. Commits travel as ordinary `Apply` messages.
+
+use super::Batch;
+use crate::membership::paxos::{Acceptor, Ballot};
+use crate::message::{Failure, OperationId, Transaction, TransactionReply};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A message on a link of protocol 3 or later.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the variants describe their fields")]
+pub enum ConsensusMessage {
+    /// Asks an owner to propose a client's transaction. It is ignored unless its id exceeds those of the sender's earlier ones.
+    Forward { id: OperationId, transaction: Transaction },
+    /// The response for the client.
+    Forwarded { id: OperationId, reply: TransactionReply },
+    /// The transaction was not started, and another owner may be able to propose it.
+    Declined { id: OperationId, failure: Failure },
+    /// Paxos phase 1.
+    Prepare { partition: u16, ballot: Ballot },
+    /// The ballot is promised.
+    Promise { partition: u16, votes: Acceptor<Batch>, is_voter: bool },
+    /// Paxos phase 2.
+    Accept { partition: u16, ballot: Ballot, batch: Batch },
+    /// The batch is accepted, and the proposer's next ballot is promised.
+    Accepted { partition: u16, ballot: Ballot, is_voter: bool },
+    /// The response to `Prepare`, `Accept` or `Read` if a higher ballot is promised.
+    Rejected { partition: u16, promised: Ballot },
+    /// The batch of this ballot is committed, and its writes can be freed. There is no response.
+    Settle { partition: u16, ballot: Ballot },
+    /// Reads keys.
+    Read(ReadRequest),
+    /// The keys. After they were read, no higher ballot had been promised.
+    ReadResult(ReadResponse),
+    /// Asks for a register. It is ignored by a peer in another ring epoch.
+    Survey { partition: u16, id: OperationId, epoch: u64 },
+    /// The register.
+    SurveyResult { partition: u16, id: OperationId, votes: Acceptor<Batch> },
+}
+
+/// See [`ConsensusMessage::Read`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ReadRequest {
+    /// The keys' partition.
+    pub partition: u16,
+    /// Echoed in the response.
+    pub id: OperationId,
+    /// The proposer's ballot.
+    pub ballot: Ballot,
+    /// The keys, each with the hash of its state at the proposer (0 if absent), if known.
+    pub keys: Vec<(Bytes, Option<u64>)>,
+    /// True if writes that need space may follow. A full replica then refuses now, before a batch is chosen that it cannot apply.
+    pub adds_data: bool,
+}
+
+/// See [`ConsensusMessage::ReadResult`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ReadResponse {
+    /// The keys' partition.
+    pub partition: u16,
+    /// The id of the request.
+    pub id: OperationId,
+    /// Whether the replica was a voter throughout.
+    pub is_voter: bool,
+    /// As many of the keys as fit, in order, with `None` where the hash matches; or the reason for a refusal.
+    pub states: Result<Vec<Option<KeyState>>, String>,
+}
+
+/// The synced state of a key at a replica.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct KeyState {
+    /// The hash of its live versions; 0 if it has none.
+    pub hash: u64,
+    /// The packed entry, with its context filled from the partition clock.
+    pub entry: Bytes,
+}

@@ -1,0 +1,20 @@
+//! Paxos among the owners of a partition, which orders its transactions. See `docs/transactions.md`.
+//!
+//! Each partition has one [`Register`], which holds the latest [`Batch`] of writes until a majority has applied it. The keys
+//! themselves carry no consensus state, so a deleted key leaves nothing behind. Any owner may propose. Accepting a ballot also
+//! promises the proposer's next one, so an uncontested proposer prepares only once.
+
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod message;
+mod proposer;
+mod quorum;
+mod register;
+
+pub use message::{ConsensusMessage, KeyState, ReadRequest, ReadResponse};
+pub use proposer::{Proposer, Stage};
+pub use quorum::Votes;
+pub use register::{Batch, Delta, Register};
+
+/// The protocol version that introduced transactions.
+pub const PROTOCOL_TRANSACTIONS: u16 = 3;

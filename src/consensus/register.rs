@@ -1,0 +1,153 @@
+//! The durable consensus state of one replica.
+
+use crate::broken::mutant;
+use crate::membership::paxos::{Acceptor, Ballot};
+use crate::vclock::Actor;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The number of distinct proposers that a batch remembers.
+const HISTORY_MAX: usize = 4;
+
+/// A write to one key. Applying it again has no effect, because its dots are then known.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Delta {
+    /// The key.
+    pub key: Bytes,
+    /// A packed entry (`vclock::pack`).
+    pub entry: Bytes,
+}
+
+/// The value of one Paxos instance: writes computed from a state that contains all earlier batches.
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
+pub struct Batch {
+    /// For each recent proposer, the original ballot of its last batch up to this one. Ascending.
+    history: Vec<Ballot>,
+    fencing_token: u64,
+    deltas: Vec<Delta>,
+}
+
+impl Batch {
+    /// The batch that follows this one, first proposed under `ballot`.
+    pub fn followed_by(&self, ballot: Ballot, fencing_token: u64, deltas: Vec<Delta>) -> Batch {
+        let mut history: Vec<Ballot> =
+            self.history.iter().copied().filter(|earlier| earlier.actor != ballot.actor).chain([ballot]).collect();
+        history.drain(..history.len().saturating_sub(HISTORY_MAX));
+        Batch { history, fencing_token, deltas }
+    }
+
+    /// The writes, in order. Empty once the batch is *settled*: known to be applied on a majority.
+    pub fn deltas(&self) -> &[Delta] {
+        &self.deltas
+    }
+
+    /// The highest fencing token issued up to this batch.
+    pub fn fencing_token(&self) -> u64 {
+        self.fencing_token
+    }
+
+    /// Whether a proposer's last batch, first proposed under `ballot`, is this one or precedes it. `None` if too many other
+    /// proposers have succeeded since.
+    pub fn includes(&self, ballot: Ballot) -> Option<bool> {
+        let is_remembered = self.history.len() < HISTORY_MAX || self.history[0] <= ballot;
+        is_remembered.then(|| self.history.contains(&ballot))
+    }
+
+    pub(super) fn settle(&mut self) {
+        self.deltas = Vec::new();
+    }
+}
+
+/// A replica's votes. They must be synced before any message that reflects them is sent.
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
+pub struct Register {
+    votes: Acceptor<Batch>,
+    is_recovering: bool,
+}
+
+impl Register {
+    /// The register of a partition that has seen no transaction and no data loss. It is not stored.
+    pub const BLANK: Register = Register { votes: Acceptor::NEW, is_recovering: false };
+
+    /// The promise and the accepted batch.
+    pub fn votes(&self) -> &Acceptor<Batch> {
+        &self.votes
+    }
+
+    /// The highest ballot seen; `None` if this replica has never voted.
+    pub fn promised(&self) -> Option<Ballot> {
+        self.votes.promised()
+    }
+
+    /// The writes that may be chosen but not yet applied on a majority.
+    pub fn unsettled(&self) -> &[Delta] {
+        self.votes.value().map_or(&[], Batch::deltas)
+    }
+
+    /// True if the replica may lack votes or committed writes. It still takes part in rounds, but is not a *voter*.
+    pub fn is_recovering(&self) -> bool {
+        self.is_recovering
+    }
+
+    /// Marks the start or the end of recovery.
+    pub fn set_recovering(&mut self, is_recovering: bool) {
+        self.is_recovering = is_recovering;
+    }
+
+    /// Phase 1.
+    ///
+    /// # Errors
+    /// The higher ballot that has been promised.
+    pub fn prepare(&mut self, ballot: Ballot) -> Result<(), Ballot> {
+        self.votes.promise(ballot);
+        self.promised().filter(|promised| *promised > ballot).map_or(Ok(()), Err)
+    }
+
+    /// Phase 2, together with phase 1 of the proposer's next ballot. Idempotent.
+    ///
+    /// # Errors
+    /// The higher ballot that has been promised.
+    pub fn accept(&mut self, ballot: Ballot, batch: Batch) -> Result<(), Ballot> {
+        mutant!(StaleBatchAccepted, self.votes = Acceptor::NEW);
+        self.votes.accept(ballot, batch);
+        if self.votes.accepted_ballot() == Some(ballot) {
+            self.prepare(ballot.next())
+        } else {
+            Err(self.promised().unwrap_or(ballot))
+        }
+    }
+
+    /// Frees the writes once the batch of `ballot` is applied on a majority. No quorum can adopt an older batch after that.
+    pub fn settle(&mut self, ballot: Ballot) {
+        if self.votes.accepted_ballot() <= Some(ballot) {
+            self.votes.value_mut().into_iter().for_each(Batch::settle);
+        }
+    }
+
+    /// Adopts the merged votes of all other holders, and preempts their rounds. A copied batch must not count as a vote for it,
+    /// because this replica may have promised a higher ballot without reporting it.
+    pub fn adopt(&mut self, others: &Acceptor<Batch>) {
+        self.votes.merge(others);
+        mutant!(CopiedVoteCounts, return);
+        if let Some(promised) = self.promised() {
+            self.votes.promise(Ballot { actor: Actor(0), ..promised.next() });
+        }
+    }
+
+    /// Frees the batch of a partition that has moved away. The promise stays, so that this store never reuses a ballot.
+    pub fn retire(&mut self) {
+        let promised = self.promised();
+        *self = Register { votes: Acceptor::NEW, is_recovering: true };
+        promised.into_iter().for_each(|ballot| self.votes.promise(ballot));
+    }
+
+    /// The stored form.
+    pub fn encode(&self) -> Vec<u8> {
+        rmp_serde::to_vec(self).expect("a register is plain data")
+    }
+
+    /// The inverse of [`Register::encode`].
+    pub fn decode(bytes: &[u8]) -> Option<Register> {
+        rmp_serde::from_slice(bytes).ok()
+    }
+}

@@ -1,0 +1,216 @@
+//! Transactions: read keys of one partition, test them and write, as one linearizable operation.
+
+use super::{Body, ETag, Failure, Found, Receipt};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Operations that run in order, each on the result of the last. If one fails or its condition is false, none has any effect.
+///
+/// All keys must be equal or share a `{hash tag}`. A transaction needs a majority of their owners, and is always synced.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Transaction {
+    /// 1 to `limits::TRANSACTION_OPERATIONS_MAX` operations, of at most `limits::TRANSACTION_BYTES_MAX` bytes in all.
+    pub operations: Vec<KeyOperation>,
+    /// Timeout in milliseconds; 0 for the default.
+    pub deadline_ms: u32,
+}
+
+/// One step of a [`Transaction`].
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyOperation {
+    /// The key.
+    pub key: Bytes,
+    /// The dotted path that is tested and returned; empty for the whole key. A mutation has its own path.
+    pub path: String,
+    /// All must hold.
+    pub conditions: Vec<Condition>,
+    /// The write, if any. It supersedes every sibling in its way.
+    pub mutation: Option<Mutation>,
+    /// Whether to return the previous value.
+    pub wants_value: bool,
+    /// Whether that value's conflicts are resolved by last-writer-wins.
+    pub last_writer_wins: bool,
+}
+
+/// A test of a value. An expired value is absent. Tests of contents, type and expiry apply to the last writer's sibling.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Condition {
+    /// There is no value.
+    Absent,
+    /// There is a value.
+    Present,
+    /// There is a value with one of these tags.
+    Matches(Vec<ETag>),
+    /// There is no value with one of these tags.
+    NoneMatches(Vec<ETag>),
+    /// There is a value whose bytes, JSON text or decimal digits are these.
+    Equals(Bytes),
+    /// The opposite of `Equals`.
+    Differs(Bytes),
+    /// The value is absent or is not a set.
+    NotASet,
+    /// The value is absent or is not a counter.
+    NotACounter,
+    /// There is a value that expires before this time. With [`Expiry::Never`], one that expires at all.
+    ExpiresBefore(Expiry),
+    /// There is a value that outlives this time.
+    ExpiresAfter(Expiry),
+    /// There is a value that never expires.
+    Persistent,
+}
+
+/// The write of a [`KeyOperation`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Mutation {
+    /// Replaces the whole value.
+    Put(Body, Expiry),
+    /// Deletes the subtree at a dotted path, or the key if that is empty.
+    Delete(String),
+    /// Sets a dotted path to a JSON text.
+    Set(String, Bytes, Expiry),
+    /// Applies an RFC 7396 merge patch.
+    Merge(Bytes, Expiry),
+    /// Changes the expiry of the key, if it exists. A time in the past deletes it.
+    Expire(Expiry),
+    /// Appends to the value's bytes, and keeps its content type and expiry. A document or counter becomes bytes.
+    Append(Bytes),
+    /// Adds to a value that is a decimal `i64`, or to 0 if there is none, and keeps its content type and expiry. A counter becomes
+    /// bytes. Any other value, or an overflow, is a `BadRequest`.
+    Add(i64),
+}
+
+/// When a value expires.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Expiry {
+    /// It does not.
+    Never,
+    /// This many milliseconds after the transaction is evaluated, by its proposer's clock.
+    After(u64),
+    /// At this time, in Unix milliseconds.
+    At(u64),
+    /// When the current value does.
+    Keep,
+}
+
+/// The response to a [`Transaction`]. Only after `FailureKind::Unknown` may a failed one take effect, at most once.
+pub type TransactionReply = Result<TransactionOutcome, Failure>;
+
+/// The result of a transaction that was evaluated.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TransactionOutcome {
+    /// One result per operation, up to and including that with a false condition.
+    pub results: Vec<KeyResult>,
+    /// The index of the false condition in the last operation that has a result. Nothing was written then.
+    pub failed_condition: Option<u32>,
+    /// Higher than the tokens of all earlier transactions on these keys; 0 if nothing was written.
+    pub fencing_token: u64,
+}
+
+/// The result of a [`KeyOperation`].
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyResult {
+    /// The tag at the operation's path before the mutation; `None` if there was no value.
+    pub previous_etag: Option<ETag>,
+    /// That value, with a context, if it was requested.
+    pub previous: Option<Found>,
+    /// The tag at the operation's path afterwards.
+    pub etag: Option<ETag>,
+    /// Present if the mutation was applied. It lists no acks if there was nothing to change.
+    pub receipt: Option<Receipt>,
+    /// The new length after [`Mutation::Append`], or the sum after [`Mutation::Add`].
+    pub number: Option<i64>,
+}
+
+impl Transaction {
+    /// A transaction with the default timeout.
+    pub fn new(operations: impl IntoIterator<Item = KeyOperation>) -> Transaction {
+        Transaction { operations: operations.into_iter().collect(), deadline_ms: 0 }
+    }
+
+    /// True if it has no mutation, and so can always be repeated.
+    pub fn is_read_only(&self) -> bool {
+        self.operations.iter().all(|operation| operation.mutation.is_none())
+    }
+
+    /// The size that counts towards `limits::TRANSACTION_BYTES_MAX`. It exceeds the encoded size of the operations.
+    pub fn bytes(&self) -> usize {
+        self.operations.iter().map(KeyOperation::bytes).sum()
+    }
+}
+
+impl KeyOperation {
+    /// An operation that only reports the key's tag.
+    pub fn new(key: impl Into<Bytes>) -> KeyOperation {
+        KeyOperation { key: key.into(), ..KeyOperation::default() }
+    }
+
+    /// Tests and returns a dotted path instead of the whole key.
+    #[must_use]
+    pub fn at(self, path: impl Into<String>) -> KeyOperation {
+        KeyOperation { path: path.into(), ..self }
+    }
+
+    /// Adds a condition.
+    #[must_use]
+    pub fn when(mut self, condition: Condition) -> KeyOperation {
+        self.conditions.push(condition);
+        self
+    }
+
+    /// Sets the mutation.
+    #[must_use]
+    pub fn then(self, mutation: Mutation) -> KeyOperation {
+        KeyOperation { mutation: Some(mutation), ..self }
+    }
+
+    /// Requests the previous value.
+    #[must_use]
+    pub fn returning_value(self) -> KeyOperation {
+        KeyOperation { wants_value: true, ..self }
+    }
+
+    /// True if the operation may need more space.
+    pub(crate) fn adds_data(&self) -> bool {
+        !matches!(self.mutation, None | Some(Mutation::Delete(_)))
+    }
+
+    fn bytes(&self) -> usize {
+        const OVERHEAD: usize = 64;
+        let conditions = self.conditions.iter().map(|condition| match condition {
+            Condition::Matches(tags) | Condition::NoneMatches(tags) => OVERHEAD * (1 + tags.len()),
+            Condition::Equals(value) | Condition::Differs(value) => OVERHEAD + value.len(),
+            _ => OVERHEAD,
+        });
+        let mutation = match &self.mutation {
+            Some(
+                Mutation::Put(Body::Bytes(value) | Body::Json(value), _) | Mutation::Merge(value, _) | Mutation::Append(value),
+            ) => value.len(),
+            Some(Mutation::Put(Body::Typed(typed), _)) => typed.as_packed().len(),
+            Some(Mutation::Set(path, json, _)) => path.len() + json.len(),
+            Some(Mutation::Delete(path)) => path.len(),
+            Some(Mutation::Expire(_) | Mutation::Add(_)) | None => 0,
+        };
+        OVERHEAD + self.key.len() + self.path.len() + conditions.sum::<usize>() + mutation
+    }
+}
+
+impl Expiry {
+    /// The expiry for a time to live in milliseconds, where 0 means never.
+    pub fn from_ttl(ttl_ms: u64) -> Expiry {
+        if ttl_ms == 0 { Expiry::Never } else { Expiry::After(ttl_ms) }
+    }
+}
+
+impl TransactionOutcome {
+    /// True if every condition held.
+    pub fn succeeded(&self) -> bool {
+        self.failed_condition.is_none()
+    }
+}
