@@ -231,6 +231,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let view = GlobalState {
         membership: &[],
         ring_state: None,
+        registers: &Default::default(),
         fences: &fences,
         members: &members,
         repaired: &[range].into(),

@@ -24,10 +24,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// Offset of the first block.
 pub(in crate::storage) const HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"HENGECHK";
-/// The format version of a file without a ring state.
-const VERSION: u32 = 1;
+/// The format version of a file without a ring state or registers.
+pub(super) const VERSION: u32 = 1;
 /// The format version of a file with a ring state, which a format 1 reader must refuse instead of discarding it as corrupt.
 pub(super) const VERSION_RING_STATE: u32 = 2;
+/// The format version of a file with registers.
+pub(super) const VERSION_REGISTERS: u32 = 3;
 
 /// The type of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,7 +88,7 @@ pub(in crate::storage) enum BadFile {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version of henge.
-    #[error("format version {0}, but this program supports only versions up to {VERSION_RING_STATE}")]
+    #[error("format version {0}, but this program supports only versions up to {VERSION_REGISTERS}")]
     Version(u32),
     /// Corrupt or inconsistent contents.
     #[error("{0}")]
@@ -181,7 +183,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
     }
     let mut reader = Reader::new(&bytes[8..]);
     let version = reader.u32().ok_or_else(no_header)?;
-    if !(VERSION..=VERSION_RING_STATE).contains(&version) {
+    if !(VERSION..=VERSION_REGISTERS).contains(&version) {
         return Err(BadFile::Version(version));
     }
     let mut read = || {

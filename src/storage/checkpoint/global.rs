@@ -1,15 +1,16 @@
 //! The checkpoint file for store-wide state, encoded as WAL records.
 //!
 //! ```text
-//! records  as in a batch: Membership, RingState, Fence, Member, and one Entry with an empty key and entry per dedup entry
+//! records  as in a batch: Membership, RingState, Register, Fence, Member, and one Entry without key and entry per dedup entry
 //! gaps     per repaired range: segment u32 · from u64 · to u64 · first u64 · next u64
 //! ```
 
 use super::dedup::DedupLog;
-use super::file::{BadFile, Header, VERSION_RING_STATE, Writer, block, corrupt};
+use super::file::{BadFile, Header, VERSION, VERSION_REGISTERS, VERSION_RING_STATE, Writer, block, corrupt};
 use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::Change;
+use crate::storage::index::registers::Registers;
 use crate::storage::io::varint::{Reader, put_slice};
 use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::record::{Batch, Record};
@@ -22,21 +23,37 @@ use std::collections::BTreeSet;
 pub(in crate::storage) struct GlobalState<'a> {
     pub membership: &'a [Change],
     pub ring_state: Option<&'a RingState>,
+    pub registers: &'a Registers,
     pub fences: &'a Fences,
     pub members: &'a Members,
     pub repaired: &'a BTreeSet<CorruptRange>,
     pub dedup: &'a DedupLog,
 }
 
+impl GlobalState<'_> {
+    /// The oldest format that can hold this state.
+    fn version(&self) -> u32 {
+        if !self.registers.is_empty() {
+            VERSION_REGISTERS
+        } else if self.ring_state.is_some() {
+            VERSION_RING_STATE
+        } else {
+            VERSION
+        }
+    }
+}
+
 /// Encodes a snapshot of the store-wide state.
 pub(in crate::storage) fn encode_global(header: &Header, global: &GlobalState<'_>) -> Bytes {
-    let mut writer =
-        if global.ring_state.is_some() { Writer::with_version(header, VERSION_RING_STATE) } else { Writer::new(header) };
+    let mut writer = Writer::with_version(header, global.version());
     writer.rows(block::RECORDS, global.membership.iter().enumerate(), |out, (index, change)| {
         let change = rmp_serde::to_vec(change).expect("a membership change always serializes");
         Batch::push(out, &Record::Membership { index: index as u32, change: &change });
     });
     writer.rows(block::RECORDS, global.ring_state.iter(), |out, state| Batch::push(out, &Record::ring_state(&state.encode())));
+    writer.rows(block::RECORDS, global.registers.iter(), |out, (partition, register)| {
+        Batch::push(out, &Record::register(partition, &register.encode()));
+    });
     writer.rows(block::RECORDS, global.fences.iter(), |out, (actor, fence)| {
         Batch::push(out, &Record::Fence { actor: *actor, member: fence.member, below: fence.below });
     });

@@ -1,8 +1,8 @@
 //! Checkpoints, which bound WAL replay at startup.
 //!
 //! A checkpoint consists of one file (an "image") per *part*, and a *manifest* that lists them. Each partition is a part, and so
-//! are the store-wide tables: membership, fences and the dedup table. [`schedule::parts_of`] maps records to parts; a record can
-//! modify more than one.
+//! are the store-wide tables: membership, registers, fences and the dedup table. [`schedule::parts_of`] maps records to parts; a
+//! record can modify more than one.
 //!
 //! * A file is an atomic snapshot of its part's in-memory state at some LSN. It *reflects* that LSN and all later ones before the
 //!   next record that modifies the part.

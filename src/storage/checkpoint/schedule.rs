@@ -354,8 +354,8 @@ impl Checkpoints {
         let (header, contents, spare) = match part.checked_sub(1) {
             None => {
                 let header = self.header(FileKind::Global, writer, position);
-                let (membership, ring_state) = (index.membership(), index.ring_state());
-                let view = GlobalState { membership, ring_state, fences, members, repaired, dedup: &self.dedup };
+                let (membership, ring_state, registers) = (index.membership(), index.ring_state(), index.registers());
+                let view = GlobalState { membership, ring_state, registers, fences, members, repaired, dedup: &self.dedup };
                 let spare = encode_global(&header, &GlobalState { dedup: &DedupLog::default(), ..view });
                 (header, encode_global(&header, &view), Some(spare))
             }

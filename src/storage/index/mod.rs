@@ -1,9 +1,10 @@
-//! The in-memory index: the membership list, and each partition's trie, clock and contexts.
+//! The in-memory index: the membership list, and each partition's trie, clock, contexts and register.
 
 mod aliases;
 pub(super) mod expiry;
 pub(super) mod hints;
 pub(super) mod partition;
+pub(super) mod registers;
 pub(super) mod usage;
 pub(super) mod watches;
 
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use expiry::Expiry;
 use hints::{Hint, Hints};
 use partition::Partition;
+use registers::Registers;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -31,6 +33,7 @@ pub(super) struct Index {
     membership: Vec<Change>,
     ring_state: Option<RingState>,
     partitions: Vec<Partition>,
+    registers: Registers,
     /// Hints for owners that are down.
     hints: Hints,
     /// The expiry index: keys ordered by their earliest expiry time, in Unix milliseconds.
@@ -72,6 +75,15 @@ impl Index {
     #[inline]
     pub fn hints_mut(&mut self) -> &mut Hints {
         &mut self.hints
+    }
+
+    #[inline]
+    pub fn registers(&self) -> &Registers {
+        &self.registers
+    }
+
+    pub fn registers_mut(&mut self) -> &mut Registers {
+        &mut self.registers
     }
 
     /// All authors, indexed by alias.
@@ -126,7 +138,7 @@ impl Index {
         &mut self.partitions[usize::from(partition.0)]
     }
 
-    /// Drops a partition's state, including its hints.
+    /// Drops a partition's state, including its hints but not its register.
     pub fn clear(&mut self, partition: PartitionId) {
         let state = &mut self.partitions[usize::from(partition.0)];
         for (key, expiry) in state.expiries() {

@@ -20,11 +20,14 @@ pub(in crate::storage) struct FlushPolicy {
     active_ms: u64,
     /// True if any other record has been appended since `active_ms`.
     is_active: bool,
+    /// True if a synced batch is followed by a mark once the log is idle.
+    has_idle_marks: bool,
 }
 
 impl FlushPolicy {
     pub fn new(mode: SyncMode) -> FlushPolicy {
-        FlushPolicy { mode, sync_wanted: Lsn(0), written_ms: 0, synced_ms: 0, active_ms: 0, is_active: false }
+        let has_idle_marks = mode != SyncMode::Never;
+        FlushPolicy { mode, sync_wanted: Lsn(0), written_ms: 0, synced_ms: 0, active_ms: 0, is_active: false, has_idle_marks }
     }
 
     #[inline]
@@ -48,6 +51,11 @@ impl FlushPolicy {
         self.sync_wanted = self.sync_wanted.max(position);
     }
 
+    /// Writes idle marks in mode `never` too. Without one, recovery would discard a corrupt vote in the last batch as a torn write.
+    pub fn enable_idle_marks(&mut self) {
+        self.has_idle_marks = true;
+    }
+
     /// The next batch, if one is due.
     pub fn take_write(&mut self, log: &mut Log, monotonic_ms: u64) -> Option<LogWrite> {
         let due = match self.mode {
@@ -59,7 +67,7 @@ impl FlushPolicy {
         if !sync && self.is_lazy(log) && monotonic_ms < self.written_ms + LAZY_BATCH_MS {
             return None;
         }
-        let idle = self.mode != SyncMode::Never && monotonic_ms >= self.written_ms + IDLE_MARK_MS;
+        let idle = self.has_idle_marks && monotonic_ms >= self.written_ms + IDLE_MARK_MS;
         let write = match log.take_write(sync) {
             None if idle => log.take_idle_mark(),
             write => write,
@@ -90,8 +98,7 @@ impl FlushPolicy {
         let batch = (log.pending_bytes() > 0).then_some(self.written_ms + LAZY_BATCH_MS);
         let sync = match self.mode {
             SyncMode::Interval(interval_ms) if progress.durable < log.last() => Some(self.synced_ms + u64::from(interval_ms)),
-            SyncMode::Never => None,
-            _ => log.needs_idle_mark().then_some(self.written_ms + IDLE_MARK_MS),
+            _ => (self.has_idle_marks && log.needs_idle_mark()).then_some(self.written_ms + IDLE_MARK_MS),
         };
         batch.into_iter().chain(sync).min()
     }

@@ -6,7 +6,7 @@ use super::corrupt_range::CorruptRange;
 use super::frame::FRAME_BYTES;
 use super::moves::Moves;
 use crate::message::Lsn;
-use crate::ring::MemberId;
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::io::varint::{Reader, StackBuffer, put_slice, put_varint};
 use crate::vclock::{Actor, Generation};
 use bytes::{BufMut, BytesMut};
@@ -31,10 +31,20 @@ pub(in crate::storage) mod kind {
     pub const MOVED: u8 = 15;
     /// Since format 2. A kind of its own makes a format 1 reader refuse the log as newer instead of invalid.
     pub const RING_STATE: u8 = 16;
+    /// Since format 3.
+    pub const REGISTER: u8 = 17;
 }
 
 /// The index of the [`Record::Membership`] that holds the ring state.
 pub(in crate::storage) const RING_STATE_INDEX: u32 = 1;
+/// The index of the [`Record::Membership`] that holds the register of partition 0. The other partitions follow.
+pub(in crate::storage) const FIRST_REGISTER_INDEX: u32 = 1 << 16;
+pub(in crate::storage) const LAST_REGISTER_INDEX: u32 = FIRST_REGISTER_INDEX + u16::MAX as u32;
+
+/// The partition whose register has this index.
+pub(in crate::storage) fn register_partition(index: u32) -> PartitionId {
+    PartitionId((index - FIRST_REGISTER_INDEX) as u16)
+}
 
 /// A log record. Decoding is zero-copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,11 +103,11 @@ pub enum Record<'a> {
         /// The key.
         key: &'a [u8],
     },
-    /// The cluster's formation, or a ring state that replaces the previous one.
+    /// The cluster's formation, or consensus state that replaces the previous record with the same index.
     Membership {
-        /// 0 for the formation, 1 for a ring state.
+        /// 0 for the formation, 1 for the ring state, 65,536 + n for the register of partition n.
         index: u32,
-        /// The encoded formation or ring state.
+        /// The encoded formation, ring state or register.
         change: &'a [u8],
     },
     /// All earlier records of this partition and epoch are void.
@@ -282,6 +292,11 @@ impl<'a> Record<'a> {
         Record::Membership { index: RING_STATE_INDEX, change: encoded }
     }
 
+    /// The record for a partition's encoded register.
+    pub(in crate::storage) fn register(partition: PartitionId, encoded: &'a [u8]) -> Record<'a> {
+        Record::Membership { index: FIRST_REGISTER_INDEX + u32::from(partition.0), change: encoded }
+    }
+
     fn kind(&self) -> u8 {
         match self {
             Record::Entry { .. } => kind::ENTRY,
@@ -290,6 +305,7 @@ impl<'a> Record<'a> {
             Record::Hint { .. } => kind::HINT,
             Record::HintPaid { .. } => kind::HINT_DELIVERED,
             Record::Membership { index: RING_STATE_INDEX, .. } => kind::RING_STATE,
+            Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => kind::REGISTER,
             Record::Membership { .. } => kind::MEMBERSHIP,
             Record::PartitionDropped { .. } => kind::PARTITION_DROPPED,
             Record::Mark { .. } => kind::MARK,
@@ -346,6 +362,10 @@ impl<'a> Record<'a> {
                 out.put_slice(key);
             }
             Record::Membership { index: RING_STATE_INDEX, change } => out.put_slice(change),
+            Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
+                put_varint(out, register_partition(index).0.into());
+                out.put_slice(change);
+            }
             Record::Membership { index, change } => {
                 put_varint(out, index.into());
                 out.put_slice(change);
@@ -397,6 +417,7 @@ impl<'a> Record<'a> {
             kind::HINT_DELIVERED => decode_hint_delivered(&mut reader),
             kind::MEMBERSHIP => reader.varint_u32().map(|index| Record::Membership { index, change: reader.rest() }),
             kind::RING_STATE => Some(Record::Membership { index: RING_STATE_INDEX, change: body }),
+            kind::REGISTER => reader.varint_u16().map(|partition| Record::register(PartitionId(partition), reader.rest())),
             kind::PARTITION_DROPPED => reader
                 .partition_and_epoch()
                 .filter(|_| reader.is_empty())
@@ -577,12 +598,16 @@ impl<'a> DedupRecord<'a> {
 }
 
 impl Reader<'_> {
+    fn varint_u16(&mut self) -> Option<u16> {
+        u16::try_from(self.varint()?).ok()
+    }
+
     fn varint_u32(&mut self) -> Option<u32> {
         u32::try_from(self.varint()?).ok()
     }
 
     fn partition_and_epoch(&mut self) -> Option<(u16, u32)> {
-        Some((u16::try_from(self.varint()?).ok()?, self.varint_u32()?))
+        Some((self.varint_u16()?, self.varint_u32()?))
     }
 }
 

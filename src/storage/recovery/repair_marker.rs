@@ -71,7 +71,7 @@ fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<CorruptRange> {
     }
 }
 
-/// A digest of the state that replay must restore: entries, clocks, contexts, hints, fences and the ring state.
+/// A digest of the state that replay must restore: entries, clocks, contexts, hints, fences, the ring state and the registers.
 ///
 /// Dots in the partition clock are excluded from contexts, because in-memory contexts are stripped lazily.
 pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
@@ -113,6 +113,10 @@ pub(in crate::storage) fn digest(index: &Index, fences: &Fences) -> u64 {
     }
     if let Some(state) = index.ring_state() {
         hasher.put(&mut state.encode());
+    }
+    for (partition, register) in index.registers().iter() {
+        hasher.write(&partition.0.to_le_bytes());
+        hasher.put(&mut register.encode());
     }
     hasher.finish()
 }

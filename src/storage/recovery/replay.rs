@@ -8,6 +8,7 @@ use super::partial::PartialPartition;
 use super::repair_marker::digest;
 use super::scan::{Recovered, ScanBounds, read_log};
 use crate::broken::mutant;
+use crate::consensus::Register;
 use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::{self, PartitionId};
@@ -20,7 +21,9 @@ use crate::storage::log::corrupt_range::CorruptRange;
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
-use crate::storage::log::record::{Batch, DedupRecord, RING_STATE_INDEX, Record};
+use crate::storage::log::record::{
+    Batch, DedupRecord, FIRST_REGISTER_INDEX, LAST_REGISTER_INDEX, RING_STATE_INDEX, Record, register_partition,
+};
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::meta::dedup::DedupEntry;
@@ -283,6 +286,12 @@ impl Replay {
             Record::Membership { index: RING_STATE_INDEX, change } => {
                 let state = RingState::decode(change).ok_or("its ring state cannot be decoded")?;
                 self.index.as_mut().ok_or("it comes before the membership list")?.set_ring_state(state);
+                Ok(())
+            }
+            Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
+                let register = Register::decode(change).ok_or("its register cannot be decoded")?;
+                let partition = register_partition(*index);
+                self.index(partition)?.registers_mut().insert(partition, register, Lsn(0));
                 Ok(())
             }
             Record::Membership { change, .. } => {

@@ -2,6 +2,8 @@
 //!
 //! Each key keeps its latest readable record. That may not be the last one written, so only its live dots and explicit context are
 //! used. The partition clock, and the deletions it implies, are discarded (mutants `hole_clock`, `hole_fill`).
+//!
+//! Registers are discarded too. Every partition of the rebuilt store is incomplete, so it recovers its votes from the other owners.
 
 use crate::broken::mutant;
 use crate::membership::RingState;
@@ -13,7 +15,7 @@ use crate::storage::io::window::Window;
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
-use crate::storage::log::record::{Malformed, RING_STATE_INDEX, Record};
+use crate::storage::log::record::{FIRST_REGISTER_INDEX, LAST_REGISTER_INDEX, Malformed, RING_STATE_INDEX, Record};
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
 use crate::storage::meta::members::Members;
@@ -77,6 +79,7 @@ impl Salvaged {
     fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) {
         match record {
             Record::Membership { index: RING_STATE_INDEX, change } => self.offer_ring_state(position, change),
+            Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
             Record::Membership { index, change } => drop(self.changes.entry(*index).or_insert_with(|| change.to_vec())),
             Record::Fence { actor, member, below } => {
                 let (_, known) = self.fences.entry(*actor).or_insert((*member, *below));
@@ -129,6 +132,7 @@ impl Salvaged {
     fn apply(&mut self, record: &Record<'_>, location: (SegmentInfo, u64), position: Lsn) {
         match record {
             Record::Membership { index: RING_STATE_INDEX, change } => self.offer_ring_state(position, change),
+            Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
             Record::Membership { index, change } => drop(self.changes.insert(*index, change.to_vec())),
             Record::Entry { partition, key, entry, gone, .. } => {
                 mutant!(HoleClock, self.remember_clock(*partition, entry, gone));

@@ -9,6 +9,7 @@ mod memory;
 mod meta;
 pub(super) mod open;
 pub(super) mod read;
+mod registers;
 mod repair;
 mod ring;
 mod space;
@@ -220,9 +221,9 @@ impl Store {
         (count, sum)
     }
 
-    /// The LSN of a partition's last record. Its contents are durable once that LSN is.
+    /// The LSN of a partition's last record. Its contents and its register are durable once that LSN is.
     pub fn changed_at(&self, partition: PartitionId) -> Lsn {
-        self.checkpoints.last(usize::from(partition.0) + 1)
+        self.checkpoints.last(usize::from(partition.0) + 1).max(self.index.registers().changed_at(partition))
     }
 
     /// True if this generation can issue `count` more dots in the partition.

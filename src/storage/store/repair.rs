@@ -123,10 +123,15 @@ impl Store {
         digest(&self.index, &self.fences)
     }
 
-    /// Logs the current ring state, clocks, completeness states, fences and member records.
+    /// Logs the current ring state, registers, clocks, completeness states, fences and member records.
     fn append_metadata(&mut self) {
         if let Some(encoded) = self.ring_state().map(RingState::encode) {
             self.append(&Record::ring_state(&encoded));
+        }
+        let registers: Vec<PartitionId> = self.index.registers().iter().map(|(partition, _)| partition).collect();
+        for partition in registers {
+            let encoded = self.register(partition).encode();
+            self.append(&Record::register(partition, &encoded));
         }
         for partition in (0..self.index.partitions().len()).map(|index| PartitionId(index as u16)) {
             let state = self.index.partition(partition);
