@@ -12,6 +12,7 @@
 //! | [`history`] | the record of client operations |
 //! | [`workload`] | request generators |
 //! | [`oracle`] | invariant checkers |
+//! | [`linearizability`] | the history of transactions and its checker |
 //! | [`trace`] | the event trace and its fingerprint |
 //! | [`node`] | one simulated machine: peer, disk and clocks |
 //! | [`world`] | the event loop: drives nodes and clients, injects faults, calls the oracles |
@@ -38,6 +39,8 @@ pub mod history;
 pub mod workload;
 
 pub mod oracle;
+
+pub mod linearizability;
 
 pub mod trace;
 

@@ -1,0 +1,150 @@
+//! Runs stateright's `LinearizabilityTester` on one group of keys.
+//!
+//! The tester backtracks without memoization or a limit, so the reference object adds both by rejecting steps. A rejected step can
+//! never make an incorrect history pass.
+//!
+//! The tester does not let it reject the step of a call that never returns. Such a call therefore returns, with any result, after
+//! the last event. That is equivalent: taking effect after everything else cannot be told from never taking effect.
+
+use super::spec::State;
+use super::{Call, Status};
+use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// The tester recurses once per call, and copies the remaining history at each level.
+const CALLS_MAX: usize = 512;
+
+#[derive(Clone, Copy)]
+pub(super) enum Tokens {
+    Checked,
+    Ignored,
+}
+
+pub(super) enum Verdict {
+    Linearizable,
+    Undecided,
+    /// No order explains the replies up to this event.
+    Violated {
+        at: u64,
+    },
+}
+
+/// Indices into [`Search::calls`].
+type CallSet = BTreeSet<usize>;
+
+/// A set of calls that have been ordered, and the state that they lead to.
+type Position = (CallSet, Rc<State>);
+
+/// The data that all branches share.
+struct Search<'a> {
+    /// The calls that returned, in that order, followed by the unknown ones.
+    calls: Vec<&'a Call>,
+    tokens: Tokens,
+    steps_left: Cell<u64>,
+    /// The longest prefix of `calls` that a branch has ordered.
+    explained: Cell<usize>,
+    /// For each combination of remaining calls and state, the sets of unknown calls with which it was reached.
+    visited: RefCell<BTreeMap<Position, Vec<CallSet>>>,
+}
+
+/// The tester's reference object: the result of one partial order.
+#[derive(Clone)]
+struct Branch<'a> {
+    search: &'a Search<'a>,
+    state: Rc<State>,
+    /// Calls that returned and are not ordered yet.
+    remaining: CallSet,
+    /// Unknown calls that took effect.
+    assumed: CallSet,
+}
+
+pub(super) fn run(group: &[&Call], tokens: Tokens, steps: u64) -> Verdict {
+    let mut returned: Vec<(u64, &Call)> = group.iter().filter_map(|&call| Some((call.returned()?.0, call))).collect();
+    returned.sort_by_key(|&(at, _)| at);
+    let unknown = group.iter().filter(|call| matches!(call.status, Status::Unknown) && !call.transaction.is_read_only());
+    let calls: Vec<&Call> = returned.iter().map(|&(_, call)| call).chain(unknown.copied()).collect();
+    if calls.len() > CALLS_MAX {
+        return Verdict::Undecided;
+    }
+    let search = Search { calls, tokens, steps_left: Cell::new(steps), explained: Cell::new(0), visited: RefCell::default() };
+    let root = Branch { search: &search, state: Rc::default(), remaining: (0..returned.len()).collect(), assumed: CallSet::new() };
+    if tester(root).is_consistent() {
+        Verdict::Linearizable
+    } else if search.steps_left.get() == 0 {
+        Verdict::Undecided
+    } else {
+        Verdict::Violated { at: returned[search.explained.get()].0 }
+    }
+}
+
+/// Replays the history on few threads. The tester tries threads in order, so unknown calls get the last ones.
+fn tester(root: Branch<'_>) -> LinearizabilityTester<usize, Branch<'_>> {
+    let mut busy_until: Vec<u64> = Vec::new();
+    let mut events = Vec::new();
+    for (index, call) in root.search.calls.iter().enumerate() {
+        let returned_at = call.returned().map(|(at, _)| at);
+        let idle = returned_at.and_then(|_| busy_until.iter().position(|&until| until < call.invoked_at));
+        let thread = idle.unwrap_or_else(|| {
+            busy_until.push(0);
+            busy_until.len() - 1
+        });
+        busy_until[thread] = returned_at.unwrap_or(u64::MAX);
+        events.extend([(call.invoked_at, thread, Some(index)), (busy_until[thread], thread, None)]);
+    }
+    events.sort_unstable();
+    let mut tester = LinearizabilityTester::new(root);
+    for (_, thread, invocation) in events {
+        let recorded = match invocation {
+            Some(index) => tester.on_invoke(thread, index),
+            None => tester.on_return(thread, ()),
+        };
+        recorded.expect("the calls of a thread do not overlap");
+    }
+    tester
+}
+
+impl Branch<'_> {
+    fn step(&mut self, index: usize) -> Option<()> {
+        let Search { calls, tokens, steps_left, explained, .. } = self.search;
+        steps_left.set(steps_left.get().checked_sub(1)?);
+        let transaction = &calls[index].transaction;
+        self.state = Rc::new(match (calls[index].returned(), tokens) {
+            (Some((_, outcome)), Tokens::Checked) => self.state.after(transaction, outcome)?.with_token(transaction, outcome)?,
+            (Some((_, outcome)), Tokens::Ignored) => self.state.after(transaction, outcome)?,
+            (None, _) => self.state.after_unknown(transaction)?,
+        });
+        if !self.remaining.remove(&index) {
+            self.assumed.insert(index);
+        }
+        if let Some(&first) = self.remaining.first() {
+            explained.set(explained.get().max(first));
+        }
+        Some(())
+    }
+
+    /// False if another branch got here with a subset of the unknown calls: it has every continuation that this one has.
+    fn visit(&self) -> bool {
+        let mut visited = self.search.visited.borrow_mut();
+        let earlier = visited.entry((self.remaining.clone(), self.state.clone())).or_default();
+        let is_new = !earlier.iter().any(|assumed| assumed.is_subset(&self.assumed));
+        if is_new {
+            earlier.push(self.assumed.clone());
+        }
+        is_new
+    }
+}
+
+impl SequentialSpec for Branch<'_> {
+    type Op = usize;
+    type Ret = ();
+
+    fn invoke(&mut self, _: &usize) {
+        unreachable!("the tester only invokes calls that never return");
+    }
+
+    fn is_valid_step(&mut self, &index: &usize, _: &()) -> bool {
+        self.remaining.is_empty() || (self.step(index).is_some() && self.visit())
+    }
+}
