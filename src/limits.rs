@@ -94,6 +94,8 @@ pub const RETRY_AFTER_MS: u32 = 50;
 pub const TRANSACTION_OPERATIONS_MAX: usize = 256;
 /// Size of a transaction: enough to compare one value of the maximum size and to write another.
 pub const TRANSACTION_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + (32 << 10);
+/// MessagePack values in a client's transaction frame. One byte can decode to a whole condition, so size alone is a weak bound.
+pub const TRANSACTION_ELEMENTS_MAX: u64 = 1 << 16;
 /// Total size of the transactions that a peer is proposing or has forwarded. More are rejected as overload.
 pub const TRANSACTION_BYTES_IN_FLIGHT_MAX: usize = 64 << 20;
 /// A round takes no further transaction once its writes and results reach this size.

@@ -277,13 +277,19 @@ impl<'a> BodyReader<'a> {
 
 /// Returns the input after the first `values` values, or `None` if they are malformed or truncated. A count of pending values
 /// replaces recursion; it is bounded because each value takes at least one byte.
-pub(super) fn skip_values(mut bytes: &[u8], values: u64) -> Option<&[u8]> {
+pub(super) fn skip_values(bytes: &[u8], values: u64) -> Option<&[u8]> {
+    skip_bounded(bytes, values, u64::MAX)
+}
+
+/// Like `skip_values`, but fails as soon as the values, including nested ones, are known to outnumber `budget`.
+pub(super) fn skip_bounded(mut bytes: &[u8], values: u64, mut budget: u64) -> Option<&[u8]> {
     let mut pending = values;
     while pending > 0 {
-        if pending > bytes.len() as u64 {
+        if pending > budget.min(bytes.len() as u64) {
             return None;
         }
         pending -= 1;
+        budget -= 1;
         let (&marker, rest) = bytes.split_first()?;
         bytes = rest;
         // Width of the length field, values and bytes per unit of length, and fixed extra bytes.

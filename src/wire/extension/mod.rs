@@ -1,8 +1,11 @@
 //! Frames added after protocol version 1. Each may be sent only on a connection that negotiated its version or a newer one.
 
+pub(super) mod transaction;
+
 use super::frame::write_numbered_frame;
 use super::{Frame, WireError, positional, printable};
-use crate::limits::MEMBERSHIP_BODY_BYTES_MAX;
+use crate::consensus::PROTOCOL_TRANSACTIONS;
+use crate::limits::{FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX};
 use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
 use bytes::BytesMut;
 use serde::Serialize;
@@ -15,21 +18,29 @@ use serde::de::DeserializeOwned;
 pub enum ExtensionKind {
     /// An [`AdminRequest`], on a client connection.
     AdminRequest = 27,
+    /// A [`Transaction`](crate::message::Transaction), on a client connection.
+    Transaction = 28,
     /// An [`AdminReply`], on a client connection.
     AdminReply = 42,
+    /// A [`TransactionReply`](crate::message::TransactionReply), on a client connection.
+    TransactionReply = 43,
     /// A [`Control`] message, on a link.
     Control = 96,
+    /// A [`ConsensusMessage`](crate::consensus::ConsensusMessage), on a link.
+    Consensus = 97,
 }
 
 impl ExtensionKind {
     /// Every kind, in numeric order.
-    pub const ALL: &[ExtensionKind] = &[ExtensionKind::AdminRequest, ExtensionKind::AdminReply, ExtensionKind::Control];
+    pub const ALL: &[ExtensionKind] =
+        &[Self::AdminRequest, Self::Transaction, Self::AdminReply, Self::TransactionReply, Self::Control, Self::Consensus];
 
     /// Whether a connection with this negotiated version may carry the kind.
     #[inline]
     pub fn is_in(self, protocol: u16) -> bool {
         match self {
-            ExtensionKind::AdminRequest | ExtensionKind::AdminReply | ExtensionKind::Control => protocol >= PROTOCOL_RING_CHANGES,
+            Self::AdminRequest | Self::AdminReply | Self::Control => protocol >= PROTOCOL_RING_CHANGES,
+            Self::Transaction | Self::TransactionReply | Self::Consensus => protocol >= PROTOCOL_TRANSACTIONS,
         }
     }
 
@@ -37,6 +48,14 @@ impl ExtensionKind {
     #[inline]
     pub fn matches(self, frame: &Frame, protocol: u16) -> bool {
         frame.kind() == self as u8 && self.is_in(protocol)
+    }
+
+    fn body_bytes_max(self) -> usize {
+        match self {
+            Self::AdminRequest | Self::AdminReply | Self::Control => MEMBERSHIP_BODY_BYTES_MAX,
+            Self::Transaction => REQUEST_FRAME_BYTES_MAX,
+            Self::TransactionReply | Self::Consensus => FRAME_BYTES_MAX,
+        }
     }
 }
 
@@ -104,7 +123,7 @@ fn encode(kind: ExtensionKind, id: u64, value: &impl Serialize, out: &mut BytesM
 fn decode<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {
     let decoded = match frame.parts() {
         _ if frame.kind() != kind as u8 => Err(format!("it has kind {}", frame.kind())),
-        (body, _) if body.len() > MEMBERSHIP_BODY_BYTES_MAX => Err(format!("its body exceeds {MEMBERSHIP_BODY_BYTES_MAX} bytes")),
+        (body, _) if body.len() > kind.body_bytes_max() => Err(format!("its body exceeds {} bytes", kind.body_bytes_max())),
         (body, []) => positional::parse::<(T,)>(body).map(|(value,)| value),
         _ => Err("unexpected payload".to_string()),
     };

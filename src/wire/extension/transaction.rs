@@ -1,0 +1,62 @@
+//! The frames of protocol 3: transactions, and the consensus messages that order them.
+
+use super::{ExtensionError, ExtensionKind, decode, encode};
+use crate::consensus::ConsensusMessage;
+use crate::limits::TRANSACTION_ELEMENTS_MAX;
+use crate::message::{Transaction, TransactionReply};
+use crate::wire::body_reader::skip_bounded;
+use crate::wire::{Frame, WireError};
+use bytes::BytesMut;
+
+/// Appends a transaction to a send buffer. The reply echoes `id`.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_transaction(id: u64, transaction: &Transaction, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::Transaction, id, transaction, out)
+}
+
+/// Decodes a transaction. Its keys, paths and values are not validated.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed.
+pub fn decode_transaction(frame: &Frame) -> Result<Transaction, ExtensionError> {
+    let kind = ExtensionKind::Transaction;
+    if skip_bounded(frame.body(), 1, TRANSACTION_ELEMENTS_MAX).is_none() {
+        let what = format!("its body is malformed, or has more than {TRANSACTION_ELEMENTS_MAX} elements");
+        return Err(ExtensionError { kind, what });
+    }
+    decode(kind, frame)
+}
+
+/// Appends the reply to transaction `id` to a send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::TransactionReply, id, reply, out)
+}
+
+/// Decodes the reply to a transaction.
+///
+/// # Errors
+/// If the frame has another kind or is malformed.
+pub fn decode_transaction_reply(frame: &Frame) -> Result<TransactionReply, ExtensionError> {
+    decode(ExtensionKind::TransactionReply, frame)
+}
+
+/// Appends a consensus message to a send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_consensus(message: &ConsensusMessage, out: &mut BytesMut) -> Result<(), WireError> {
+    encode(ExtensionKind::Consensus, 0, message, out)
+}
+
+/// Decodes a consensus message. Its partition and entries are not validated. It shares no memory with the receive buffer.
+///
+/// # Errors
+/// If the frame has another kind or is malformed. The caller must close the link.
+pub fn decode_consensus(frame: &Frame) -> Result<ConsensusMessage, ExtensionError> {
+    decode(ExtensionKind::Consensus, frame)
+}
