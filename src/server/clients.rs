@@ -6,7 +6,9 @@ use super::handshake::{self, Established};
 use super::reader::FrameReader;
 use crate::limits;
 use crate::message::{Failure, FailureKind};
-use crate::wire::{ExtensionKind, Frame, RefusalCode, Refused, WireError, decode_admin_request, decode_request};
+use crate::wire::{
+    ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, WireError, decode_admin_request, decode_request, decode_transaction,
+};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -98,19 +100,22 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: u64, p
 
 /// Fails only if the stream is unusable after this frame.
 fn submit_request(driver: &mut Driver, frame: &Frame, client: u64, protocol: u16) -> Result<(), WireError> {
-    if ExtensionKind::AdminRequest.matches(frame, protocol) {
+    if ExtensionKind::Transaction.matches(frame, protocol) {
+        driver.on_transaction(client, frame.id(), decode_transaction(frame).map_err(bad_request));
+    } else if ExtensionKind::AdminRequest.matches(frame, protocol) {
         match decode_admin_request(frame) {
             Ok(request) => driver.on_admin(client, frame.id(), request),
-            Err(error) => {
-                let failure = Failure { kind: FailureKind::BadRequest, message: error.to_string(), retry_after_ms: 0 };
-                driver.fail_request(client, frame.id(), failure);
-            }
+            Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
-        return Ok(());
-    }
-    match decode_request(frame) {
-        Ok(request) => driver.on_request(client, protocol, frame.id(), request),
-        Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?),
+    } else {
+        match decode_request(frame) {
+            Ok(request) => driver.on_request(client, protocol, frame.id(), request),
+            Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?),
+        }
     }
     Ok(())
+}
+
+fn bad_request(error: ExtensionError) -> Failure {
+    Failure { kind: FailureKind::BadRequest, message: error.to_string(), retry_after_ms: 0 }
 }

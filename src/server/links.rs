@@ -10,7 +10,7 @@ use crate::limits;
 use crate::peer::NodeIdentity;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use crate::wire::{ExtensionKind, RefusalCode, decode_control, decode_message};
+use crate::wire::{ExtensionKind, RefusalCode, decode_consensus, decode_control, decode_message};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -64,7 +64,9 @@ fn submit_frames(
             }
             return Err(refused.message);
         }
-        if ExtensionKind::Control.matches(&frame, protocol) {
+        if ExtensionKind::Consensus.matches(&frame, protocol) {
+            driver.on_consensus(member, generation, decode_consensus(&frame).map_err(|error| error.to_string())?);
+        } else if ExtensionKind::Control.matches(&frame, protocol) {
             driver.on_control(member, generation, decode_control(&frame).map_err(|error| error.to_string())?);
         } else {
             driver.on_message(member, generation, decode_message(&frame).map_err(|error| error.to_string())?);

@@ -6,7 +6,7 @@
 use super::driver::{Driver, SharedDriver};
 use crate::limits;
 use crate::membership::RingReport;
-use crate::message::{Failure, FailureKind, Reply, Request};
+use crate::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use std::collections::HashMap;
 use std::future::Future;
 use std::pin::Pin;
@@ -50,6 +50,8 @@ struct Lifecycle {
 pub(super) enum Call {
     /// A client request.
     Request(&'static str, Request, oneshot::Sender<Reply>),
+    /// A transaction.
+    Transaction(&'static str, Transaction, oneshot::Sender<TransactionReply>),
     /// This peer's metrics.
     Metrics(oneshot::Sender<String>),
     /// This peer's memory use and key counts.
@@ -93,12 +95,17 @@ impl LocalClient {
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
         if self.calls.send(Call::Request(self.name, request, responder)).await.is_err() {
-            return stopping(FailureKind::Unavailable, "nothing was done");
+            return Reply::Failed(not_submitted());
         }
-        reply.await.unwrap_or_else(|_| match is_write {
-            true => stopping(FailureKind::Unknown, "it is not known whether the write took effect"),
-            false => stopping(FailureKind::Unavailable, "no result is available"),
-        })
+        reply.await.unwrap_or_else(|_| Reply::Failed(unanswered(is_write)))
+    }
+
+    /// Like [`LocalClient::call`], for a transaction.
+    pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
+        let (responder, reply) = oneshot::channel();
+        let is_write = !transaction.is_read_only();
+        self.calls.send(Call::Transaction(self.name, transaction, responder)).await.map_err(|_| not_submitted())?;
+        reply.await.map_err(|_| unanswered(is_write))?
     }
 
     /// This peer's metrics, as OpenMetrics text. `None` once it has stopped.
@@ -149,8 +156,19 @@ impl LocalClient {
     }
 }
 
-fn stopping(kind: FailureKind, outcome: &str) -> Reply {
-    Reply::Failed(Failure { kind, message: format!("this peer is stopping; {outcome}; try another peer"), retry_after_ms: 0 })
+fn not_submitted() -> Failure {
+    stopping(FailureKind::Unavailable, "nothing was done")
+}
+
+fn unanswered(is_write: bool) -> Failure {
+    match is_write {
+        true => stopping(FailureKind::Unknown, "it is not known whether the write took effect"),
+        false => stopping(FailureKind::Unavailable, "no result is available"),
+    }
+}
+
+fn stopping(kind: FailureKind, outcome: &str) -> Failure {
+    Failure { kind, message: format!("this peer is stopping; {outcome}; try another peer"), retry_after_ms: 0 }
 }
 
 /// Receives the calls of all frontends.
@@ -160,12 +178,24 @@ pub(super) type Calls = mpsc::Receiver<Call>;
 pub(super) fn frontend_channel(bytes_max: usize) -> (Calls, Frontends) {
     let (sender, calls) = mpsc::channel(limits::FRAMES_PER_BATCH_MAX);
     let (lifecycle, _) = watch::channel(Lifecycle::default());
-    (calls, Frontends { replies: HashMap::new(), last_id: 0, lifecycle, sender, open: Vec::new(), bytes_max })
+    (
+        calls,
+        Frontends {
+            replies: HashMap::new(),
+            transactions: HashMap::new(),
+            last_id: 0,
+            lifecycle,
+            sender,
+            open: Vec::new(),
+            bytes_max,
+        },
+    )
 }
 
 /// The driver's state for all frontends, including their pending responses.
 pub(super) struct Frontends {
     replies: HashMap<u64, oneshot::Sender<Reply>>,
+    transactions: HashMap<u64, oneshot::Sender<TransactionReply>>,
     last_id: u64,
     lifecycle: watch::Sender<Lifecycle>,
     sender: mpsc::Sender<Call>,
@@ -201,9 +231,21 @@ impl Frontends {
         }
     }
 
+    fn add_transaction(&mut self, responder: oneshot::Sender<TransactionReply>) -> u64 {
+        self.last_id += 1;
+        self.transactions.insert(self.last_id, responder);
+        self.last_id
+    }
+
+    pub(super) fn reply_to_transaction(&mut self, request: u64, reply: TransactionReply) {
+        if let Some(responder) = self.transactions.remove(&request) {
+            let _ = responder.send(reply);
+        }
+    }
+
     /// Whether no response is pending.
     pub(super) fn is_empty(&self) -> bool {
-        self.replies.is_empty()
+        self.replies.is_empty() && self.transactions.is_empty()
     }
 
     /// Signals the frontends to stop accepting clients.
@@ -214,6 +256,7 @@ impl Frontends {
     /// Signals the frontends to close all connections.
     pub(super) fn disconnect_all(&mut self) {
         self.replies.clear();
+        self.transactions.clear();
         self.lifecycle.send_modify(|lifecycle| lifecycle.disconnects += 1);
     }
 }
@@ -232,6 +275,10 @@ fn dispatch(driver: &mut Driver, call: Call) {
         Call::Request(frontend, request, responder) => {
             let id = driver.frontends.add(responder);
             driver.on_frontend_request(id, frontend, request);
+        }
+        Call::Transaction(frontend, transaction, responder) => {
+            let id = driver.frontends.add_transaction(responder);
+            driver.on_frontend_transaction(id, frontend, transaction);
         }
         // The caller may have stopped waiting.
         Call::Metrics(responder) => drop(responder.send(driver.metrics())),

@@ -1,28 +1,33 @@
 //! The driver's state: the peer and the destinations of its outputs. One thread owns it, and the socket tasks borrow it.
 
+mod batch;
 mod ring;
+mod signals;
+mod transactions;
+
+pub(super) use signals::Signals;
 
 use super::clock::Clock;
 use super::connection::{BufferBudget, Connection, queue_for_all};
 use super::disk::DiskThreads;
 use super::local_client::{Frontends, Usage};
-use super::metrics::{self, Queues, RequestId, RequestMetrics, slot_key};
+use super::metrics::{self, Queues, RequestMetrics, slot_key};
 use super::pending_outputs::PendingOutputs;
 use crate::limits;
 use crate::membership::{AdminReply, PROTOCOL};
-use crate::message::{Failure, FailureKind, Lsn, Message, OperationOwner, Recipients, Reply, Request};
-use crate::peer::{HandshakeVerdict, Input, LookupHints, NodeIdentity, Origin, Output, Peer};
+use crate::message::{Failure, FailureKind, Lsn, Message, Recipients, Reply, Request};
+use crate::peer::{HandshakeVerdict, Input, NodeIdentity, Origin, Output, Peer};
 use crate::ring::MemberId;
-use crate::storage::DiskDone;
 use crate::vclock::Generation;
 use crate::wire::{self, WireError};
+use batch::Queued;
 use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, SlotMap};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 /// The driver, shared by the tasks of one thread. Never borrow it across an await.
 pub(super) type SharedDriver = Rc<RefCell<Driver>>;
@@ -33,8 +38,8 @@ pub(super) struct Driver {
     me: MemberId,
     pub(super) clock: Clock,
     pub(super) signals: Rc<Signals>,
-    /// Inputs for the next batch, in arrival order, each with its frontend's name (used only for requests).
-    inbox: Vec<(Input, &'static str)>,
+    /// Inputs for the next batch, in arrival order.
+    inbox: Vec<Queued>,
     /// Size of the pending batch, in `Input::parts`.
     batch_size: usize,
     outbox: Vec<Output>,
@@ -67,24 +72,6 @@ pub(super) struct Driver {
     pub(super) partial_frames: BufferBudget,
 }
 
-/// Notifications for the background tasks.
-#[derive(Default)]
-pub(super) struct Signals {
-    flush: Notify,
-    flush_due: Cell<bool>,
-    /// The membership list has changed.
-    pub(super) members: Notify,
-    /// A link closed, so its dialler should reconnect.
-    pub(super) link_down: Notify,
-    /// The process must stop: immediately if `halted` is set, otherwise gracefully.
-    pub(super) stop: Notify,
-    halted: RefCell<Option<String>>,
-    /// The reason for a requested restart.
-    restart_reason: RefCell<Option<String>>,
-    /// Whether other peers refused the data directory as stale or cloned.
-    pub(super) is_stale: Cell<bool>,
-}
-
 /// The server's shutdown phase.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -106,49 +93,6 @@ struct LinkState {
     generation: Generation,
     /// The negotiated protocol version.
     protocol: u16,
-}
-
-impl Signals {
-    /// Schedules the flusher to run after the tasks that are already runnable.
-    pub(super) fn request_flush(&self) {
-        if !self.flush_due.replace(true) {
-            self.flush.notify_one();
-        }
-    }
-
-    pub(super) async fn flush_requested(&self) {
-        self.flush.notified().await;
-    }
-
-    /// Stops the process immediately, with a message for the operator.
-    pub(super) fn halt(&self, reason: String) {
-        self.halted.borrow_mut().get_or_insert(reason);
-        self.stop.notify_one();
-    }
-
-    /// Halts because other peers refused the data directory as stale or cloned.
-    pub(super) fn halt_stale(&self, reason: String) {
-        self.is_stale.set(true);
-        self.halt(reason);
-    }
-
-    /// Requests a graceful restart.
-    pub(super) fn request_restart(&self, reason: String) {
-        if self.restart_reason.borrow().is_none() {
-            tracing::warn!("{reason}: restarting this peer");
-            *self.restart_reason.borrow_mut() = Some(reason);
-            self.stop.notify_one();
-        }
-    }
-
-    /// The reason for a requested restart, if any.
-    pub(super) fn restart_reason(&self) -> Option<String> {
-        self.restart_reason.borrow().clone()
-    }
-
-    pub(super) fn halted(&self) -> Option<String> {
-        self.halted.borrow().clone()
-    }
 }
 
 impl Driver {
@@ -190,97 +134,10 @@ impl Driver {
         }
     }
 
-    /// Adds an input to the pending batch, and runs the batch if it is full.
-    fn enqueue(&mut self, input: Input, frontend: &'static str) {
-        self.batch_size += input.parts();
-        self.inbox.push((input, frontend));
-        match self.batch_size < limits::INPUTS_PER_BATCH_MAX {
-            true => self.signals.request_flush(),
-            false => self.run_batch(),
-        }
-    }
-
-    /// Whether the pending batch is non-empty but small enough to be worth a brief wait for more.
-    pub(super) fn has_small_batch(&self) -> bool {
-        (1..limits::SMALL_BATCH_INPUTS).contains(&self.batch_size)
-    }
-
-    /// Queues a message received on a link.
-    pub(super) fn on_message(&mut self, from: MemberId, generation: Generation, message: Message) {
-        self.enqueue(Input::Message { from, start: generation, message }, NATIVE);
-    }
-
-    /// Queues a disk completion.
-    pub(super) fn on_disk_done(&mut self, done: DiskDone) {
-        self.enqueue(Input::Disk(done), NATIVE);
-    }
-
-    /// Adds an input and runs the batch immediately.
-    pub(super) fn step(&mut self, input: Input) {
-        self.inbox.push((input, NATIVE));
-        self.run_batch();
-    }
-
-    /// Runs one batch: the peer handles each pending input in order, then flushes their effects together.
-    fn run_batch(&mut self) {
-        let mut inbox = std::mem::take(&mut self.inbox);
-        let batch_size = std::mem::take(&mut self.batch_size);
-        if self.phase == Phase::Stopping {
-            // Nothing may be appended after the clean-shutdown marker, so keep only the WAL's own completions.
-            inbox.retain(|(input, _)| matches!(input, Input::Disk(DiskDone::Written(_) | DiskDone::Prepared(_))));
-        }
-        if !inbox.is_empty() && self.signals.halted.borrow().is_none() {
-            let now = self.clock.now();
-            self.request_metrics.refresh_clock();
-            let mut lookup_hints = match batch_size {
-                0..=1 => LookupHints::default(),
-                _ => self.peer.prefetch(inbox.iter().map(|(input, _)| input)),
-            };
-            for (input, frontend) in &mut inbox {
-                match input {
-                    Input::Request { from, request } => {
-                        let id = RequestId { member: self.me, operation: self.peer.upcoming_operation() };
-                        *from = self.request_metrics.begin(*from, frontend, request, id);
-                    }
-                    Input::Message { from, message, .. } => self.trace(*from, message),
-                    _ => {}
-                }
-                let lookup_hints = lookup_hints.next_for(input);
-                self.peer.handle(now, input, lookup_hints, &mut self.outbox);
-                if matches!(self.outbox.last(), Some(Output::Halt { .. })) {
-                    // Inputs after a halt must get no response.
-                    break;
-                }
-            }
-            self.peer.flush(now, &mut self.outbox);
-            self.execute_outputs();
-        }
-        inbox.clear();
-        self.inbox = inbox;
-    }
-
-    /// Logs a message that belongs to a client request, under the coordinator's request ID.
-    fn trace(&self, from: MemberId, message: &Message) {
-        if !tracing::enabled!(tracing::Level::DEBUG) {
-            return;
-        }
-        let Some((kind, coordinator, operations)) = message.client_operations() else { return };
-        let member = if coordinator == OperationOwner::Sender { from } else { self.me };
-        for operation in operations {
-            let request = RequestId { member, operation };
-            match message {
-                Message::Forward(_) => {
-                    let local_id = RequestId { member: self.me, operation: self.peer.upcoming_operation() };
-                    tracing::debug!(%request, ?from, goes_on_as = %local_id, "forward");
-                }
-                _ => tracing::debug!(%request, ?from, "{kind}"),
-            }
-        }
-    }
-
     /// Executes the peer's outputs and releases held ones whose LSN is now durable.
     pub(super) fn execute_outputs(&mut self) {
         self.request_metrics.refresh_clock();
+        self.execute_transaction_outputs();
         let released = self.peer.durable_lsn();
         let mut outbox = std::mem::take(&mut self.outbox);
         for output in &mut outbox {
@@ -385,7 +242,7 @@ impl Driver {
         }
         if let Some(state) = self.clients.get_mut(slot_key(client)) {
             state.in_flight += 1;
-            self.enqueue(Input::Request { from: Origin { client, request: id }, request }, NATIVE);
+            self.enqueue(Queued::Input(Input::Request { from: Origin { client, request: id }, request }, NATIVE));
         }
     }
 
@@ -397,7 +254,7 @@ impl Driver {
         if let Some(failure) = self.redirection(&request, PROTOCOL) {
             return self.frontends.reply(id, Reply::Failed(failure));
         }
-        self.enqueue(Input::Request { from: Origin { client: FRONTEND_CLIENT_ID, request: id }, request }, frontend);
+        self.enqueue(Queued::Input(Input::Request { from: Origin { client: FRONTEND_CLIENT_ID, request: id }, request }, frontend));
     }
 
     /// This peer's metrics, as OpenMetrics text.

@@ -111,12 +111,7 @@ impl Driver {
         // The Rust client of protocol 1 fetches the ring again only on `NotFormed`, and gives up at its second `Unavailable`.
         let is_in_ring = self.peer.topology()?.config().serving().iter().any(|founder| founder.member == self.me);
         let needs_ring = protocol < PROTOCOL_RING_CHANGES && !is_in_ring && !is_retry;
-        let kind = if needs_ring { FailureKind::NotFormed } else { FailureKind::Unavailable };
-        Some(Failure {
-            kind,
-            message: "this peer is leaving the cluster; nothing was done; try another peer".into(),
-            retry_after_ms: 0,
-        })
+        Some(departure_failure(if needs_ring { FailureKind::NotFormed } else { FailureKind::Unavailable }))
     }
 
     fn send_control(&mut self, to: MemberId, message: &Control) {
@@ -137,4 +132,8 @@ impl Driver {
             drop(responder.send(reply));
         }
     }
+}
+
+pub(super) fn departure_failure(kind: FailureKind) -> Failure {
+    Failure { kind, message: "this peer is leaving the cluster; nothing was done; try another peer".into(), retry_after_ms: 0 }
 }

@@ -6,7 +6,7 @@
 use super::requests::{Labels, LatencyHistogram, OutcomeLabels, RequestMetrics, Series};
 use crate::membership::{MemberReport, Phase, RingReport};
 use crate::message::{Status, ViewState};
-use crate::peer::{Load, Now, Peer};
+use crate::peer::{Load, Now, Peer, TransactionStats};
 use crate::ring::MemberId;
 use crate::server::disk::DiskMetrics;
 use crate::server::names::DisplayNames;
@@ -108,6 +108,7 @@ pub(in crate::server) fn render(
     names.apply(&mut status);
     requests(&mut scrape, request_metrics);
     queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
+    transactions(&mut scrape, peer.transaction_stats());
     contents(&mut scrape, &status);
     on_disk(&mut scrape, peer.store());
     repair(&mut scrape, &status);
@@ -175,6 +176,23 @@ fn queue_depths(scrape: &mut Scrape, queues: &Queues, status: &Status, load: Loa
     scrape.gauge("retries_remembered", "Writes in the dedup table", load.retries as u64);
     scrape.gauge("healings", "Corrupt records being repaired from other owners", load.healings as u64);
     scrape.gauge("pulls", "Anti-entropy exchanges in progress", load.pulls as u64);
+}
+
+fn transactions(scrape: &mut Scrape, stats: TransactionStats) {
+    let outcomes = [
+        ("succeeded", stats.succeeded),
+        ("condition_failed", stats.condition_failed),
+        ("unknown", stats.unknown),
+        ("failed", stats.failed),
+    ];
+    let outcomes = outcomes.map(|(outcome, count)| (outcome.to_string(), count));
+    scrape.counters("transactions", "Completed transactions of this peer's clients, by outcome", "outcome", outcomes);
+    scrape.counter("consensus_prepares", "Prepare phases that this peer started", stats.prepares);
+    scrape.counter("consensus_batches", "Batches of writes that this peer proposed", stats.batches);
+    scrape.counter("consensus_preemptions", "Rounds interrupted by another proposer", stats.preemptions);
+    scrape.counter("consensus_undecided", "Batches with an unknown outcome, which may leave clock gaps", stats.undecided);
+    scrape.gauge("partitions_recovering", "Partitions that cannot vote on transactions yet", stats.recovering_partitions);
+    scrape.gauge("partitions_unsettled", "Partitions with a batch that is not known to be committed", stats.unsettled_partitions);
 }
 
 fn contents(scrape: &mut Scrape, status: &Status) {

@@ -1,6 +1,8 @@
 //! Request metrics by kind, frontend and outcome, and the slow request log.
 
-use crate::message::{Expire, Get, List, OperationId, Put, Remove, Reply, Request, Update, Why};
+use crate::message::{
+    Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, Transaction, TransactionReply, Update, Why,
+};
 use crate::peer::Origin;
 use crate::ring::MemberId;
 use bytes::Bytes;
@@ -116,10 +118,11 @@ const BUCKETS_NS: [u64; BUCKETS.len()] = {
 };
 
 /// Values of the `outcome` label.
-const OUTCOMES: [&str; 13] = [
+const OUTCOMES: [&str; 14] = [
     "done",
     "siblings",
     "missing",
+    "condition_failed",
     "bad_request",
     "too_large",
     "bad_context",
@@ -187,7 +190,23 @@ impl RequestMetrics {
 
     /// Starts tracking a request. Returns a unique origin to which the peer addresses its response.
     pub(in crate::server) fn begin(&mut self, from: Origin, frontend: &'static str, request: &Request, id: RequestId) -> Origin {
-        let (kind, key) = kind_and_key(request);
+        self.track(from, frontend, kind_and_key(request), id)
+    }
+
+    /// Like `begin`, for a transaction. It is logged with its first key.
+    pub(in crate::server) fn begin_transaction(
+        &mut self,
+        from: Origin,
+        frontend: &'static str,
+        transaction: &Transaction,
+        id: RequestId,
+    ) -> Origin {
+        let key = transaction.operations.first().map(|operation| operation.key.clone());
+        self.track(from, frontend, ("transaction", key.unwrap_or_default()), id)
+    }
+
+    #[inline]
+    fn track(&mut self, from: Origin, frontend: &'static str, (kind, key): (&'static str, Bytes), id: RequestId) -> Origin {
         tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
         let series = self.series_index(Labels { kind, door: frontend });
         let tracked = InFlight { from, series, key, id, started_ns: self.now, ready_ns: None };
@@ -203,12 +222,29 @@ impl RequestMetrics {
 
     /// Records a completed request. Returns the client's own origin, or `None` if it has disconnected.
     pub(in crate::server) fn end(&mut self, origin: Origin, reply: &Reply) -> Option<Origin> {
-        let InFlight { from, series, key, id, started_ns, ready_ns } = self.in_flight.remove(slot_key(origin.request))?;
-        let outcome = outcome(reply);
+        let from = self.finish(origin, outcome(reply))?;
         if let Reply::Found(found) = reply {
-            self.siblings += u64::from(!found.conflicts.is_empty());
-            self.hidden += u64::from(found.hidden);
+            self.count_siblings(found);
         }
+        Some(from)
+    }
+
+    /// Like `end`, for a transaction.
+    pub(in crate::server) fn end_transaction(&mut self, origin: Origin, reply: &TransactionReply) -> Option<Origin> {
+        let from = self.finish(origin, transaction_outcome(reply))?;
+        let results = reply.iter().flat_map(|outcome| &outcome.results);
+        results.filter_map(|result| result.previous.as_ref()).for_each(|found| self.count_siblings(found));
+        Some(from)
+    }
+
+    fn count_siblings(&mut self, found: &Found) {
+        self.siblings += u64::from(!found.conflicts.is_empty());
+        self.hidden += u64::from(found.hidden);
+    }
+
+    #[inline]
+    fn finish(&mut self, origin: Origin, outcome: usize) -> Option<Origin> {
+        let InFlight { from, series, key, id, started_ns, ready_ns } = self.in_flight.remove(slot_key(origin.request))?;
         // A response that was never held spent no time waiting for local durability.
         let elapsed = self.now - started_ns;
         let quorum = ready_ns.map_or(elapsed, |ready_ns| ready_ns - started_ns);
@@ -288,9 +324,21 @@ fn outcome(reply: &Reply) -> usize {
     match reply {
         Reply::Found(found) if !found.conflicts.is_empty() => 1,
         Reply::Missing(_) => 2,
-        Reply::Failed(failure) => 2 + failure.kind as usize,
+        Reply::Failed(failure) => failure_outcome(failure),
         _ => 0,
     }
+}
+
+fn transaction_outcome(reply: &TransactionReply) -> usize {
+    match reply {
+        Ok(outcome) if outcome.succeeded() => 0,
+        Ok(_) => 3,
+        Err(failure) => failure_outcome(failure),
+    }
+}
+
+fn failure_outcome(failure: &Failure) -> usize {
+    3 + failure.kind as usize
 }
 
 /// A truncated, escaped key for logs.
@@ -301,7 +349,7 @@ fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Failure, FailureKind};
+    use crate::message::FailureKind;
 
     #[test]
     fn the_latency_sum_outlasts_64_bits() {
@@ -325,7 +373,7 @@ mod tests {
                 "{name}"
             );
         }
-        assert_eq!(request_metrics.series[0].outcome_counts().count(), OUTCOMES.len() - 3);
+        assert_eq!(request_metrics.series[0].outcome_counts().count(), OUTCOMES.len() - 4);
     }
 
     #[test]
