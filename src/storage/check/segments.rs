@@ -9,9 +9,9 @@ use crate::storage::log::record::Record;
 use crate::storage::log::segment::{
     HEADER_BYTES, LOG_DIR, SegmentInfo, cold_segments, decode_header, header_copies, number, parse_file_name, segment_path,
 };
+use crate::storage::log::torn_write::search;
 use crate::storage::maintenance::compaction::ColdSegment;
 use crate::storage::maintenance::compaction::cold::for_each_record;
-use crate::storage::recovery::torn_write::search;
 
 /// The result of scanning a segment.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -8,6 +8,7 @@ use super::location::Location;
 use super::reader::read_record;
 use super::record::kind;
 use super::segment::{HEADER_BYTES, SegmentInfo, header_copies, segment_path};
+use super::torn_write::search;
 use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::io::window::Window;
@@ -49,8 +50,8 @@ pub struct ScanSegment {
     pub segment: SegmentInfo,
     /// The following segments, in order. The first one with records determines where this one ends.
     pub later: Vec<SegmentInfo>,
-    /// True if the log continued in the first of `later`. Otherwise a segment in between is gone, and bytes after the last intact
-    /// record may never have been durable.
+    /// True if the log continued in the first of `later`. Otherwise a segment in between may be gone, and a bad record counts
+    /// as corrupt only if a later mark proves that it was durable.
     pub is_followed: bool,
     /// The durable LSN. Later records are ignored, since they may be partly written.
     pub until: Lsn,
@@ -150,9 +151,12 @@ pub(in crate::storage) fn scan_segment<D: Disk>(disk: &D, job: &ScanSegment) -> 
                         break;
                     }
                 }
-                // These bytes may never have been durable: the segment in which the log continued has been dropped.
-                Err(_) if !job.is_followed && !job.later.is_empty() => break,
                 Err(_) => {
+                    // If the segment in which the log continued has been dropped, these bytes may never have been durable.
+                    let is_end_known = job.is_followed || job.later.is_empty();
+                    if !is_end_known && search(&mut window, segment, cursor.at, cursor.expected)?.proof.is_none() {
+                        break;
+                    }
                     cursor.bad_from = Some(cursor.at);
                     cursor.at += UNIT as u64;
                 }

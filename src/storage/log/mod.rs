@@ -13,5 +13,6 @@ pub(super) mod reader;
 pub(super) mod record;
 pub(super) mod segment;
 mod tail;
+pub(super) mod torn_write;
 pub(super) mod unsynced;
 pub(super) mod writer;

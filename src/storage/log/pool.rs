@@ -19,6 +19,8 @@ pub(super) struct SegmentPool {
     segments: BTreeMap<u32, SegmentInfo>,
     /// The first LSN of each segment that has been active.
     firsts: BTreeMap<u32, Lsn>,
+    /// No segment above this ID has been dropped. Gaps in the IDs there are numbers that cold segments have taken.
+    contiguous_from: u32,
     /// Obsolete segments kept for recycling.
     spare: Vec<SegmentInfo>,
     /// Upcoming segments in order, ready or not.
@@ -57,6 +59,7 @@ impl SegmentPool {
         let mut pool = SegmentPool {
             segments: resume.segments.into_iter().map(|segment| (segment.id, segment)).collect(),
             firsts: resume.firsts,
+            contiguous_from: resume.newest,
             spare: Vec::new(),
             ready: upcoming.back().map_or(resume.newest, |segment| segment.id),
             full_until: upcoming.is_empty().then_some(0),
@@ -94,6 +97,18 @@ impl SegmentPool {
     /// A segment's first LSN, if it has been active.
     pub fn first_of(&self, id: u32) -> Option<Lsn> {
         self.firsts.get(&id).copied()
+    }
+
+    /// True if a later segment exists and none in between can have been dropped.
+    pub fn is_followed(&self, id: u32) -> bool {
+        self.starting_at(id + 1).next().is_some_and(|next| next.id == id + 1 || id >= self.contiguous_from)
+    }
+
+    /// Records that recovery found every record after `position`, so that none of their segments is missing.
+    pub fn note_replayed_after(&mut self, position: Lsn) {
+        if let Some((id, _)) = self.firsts.iter().rfind(|(_, first)| first.0 <= position.0 + 1) {
+            self.contiguous_from = *id;
+        }
     }
 
     /// Total size of all segments, including spares.
@@ -207,6 +222,7 @@ impl SegmentPool {
     pub fn release(&mut self, id: u32, may_recycle: bool) -> bool {
         let segment = self.segments.remove(&id).expect("the segment exists");
         self.firsts.remove(&id);
+        self.contiguous_from = self.contiguous_from.max(id);
         let is_kept = may_recycle && segment.size == self.bytes_max && self.spare.len() < SPARE_MAX;
         if is_kept {
             self.spare.push(segment);

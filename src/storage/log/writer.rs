@@ -301,6 +301,11 @@ impl Log {
         self.pool.bytes_max()
     }
 
+    /// Records that recovery found every record after `position`. Call before any segment is released.
+    pub(in crate::storage) fn note_replayed_after(&mut self, position: Lsn) {
+        self.pool.note_replayed_after(position)
+    }
+
     /// Allocates a number for a cold segment.
     #[inline]
     pub(in crate::storage) fn allocate_segment_number(&mut self) -> u32 {
@@ -462,7 +467,7 @@ impl Log {
     /// stopping.
     pub fn scan_job(&self, segment: u32) -> Option<ScanSegment> {
         let later: Vec<_> = self.pool.starting_at(segment + 1).collect();
-        let is_followed = later.first().is_some_and(|later| later.id == segment + 1);
+        let is_followed = self.pool.is_followed(segment);
         // A segment that is only planned has no file yet.
         let segment = self.pool.get(segment).filter(|segment| segment.id <= self.pool.ready())?;
         (self.stop == Stop::Running).then_some(ScanSegment {

@@ -8,4 +8,3 @@ pub(super) mod repair_marker;
 pub(super) mod replay;
 pub(super) mod salvage;
 pub(super) mod scan;
-pub(super) mod torn_write;

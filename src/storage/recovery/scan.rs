@@ -14,7 +14,6 @@
 //! crash during recovery does not change the result of the next one.
 
 use super::repair_marker::{RepairMarkers, find_markers};
-use super::torn_write::{Evidence, search};
 use crate::broken::mutant;
 use crate::message::Lsn;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
@@ -28,6 +27,7 @@ use crate::storage::log::record::{Malformed, Record};
 use crate::storage::log::segment::{
     BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, is_reused, parse_file_name, segment_path,
 };
+use crate::storage::log::torn_write::{Evidence, search};
 use crate::vclock::Generation;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -8,6 +8,7 @@ use crate::limits::{
 };
 use crate::message::{Lsn, SyncMode};
 use crate::ring::{MemberId, PartitionId};
+use crate::storage::checkpoint::Manifest;
 use crate::storage::checkpoint::reader::remove_obsolete;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
@@ -123,7 +124,7 @@ impl Store {
         let startup = begin(disk, &options.log)?;
         let Replayed { mut replay, recovered, manifest, corruption, is_checkpoint_corrupt } =
             replay_log(disk, &startup.identity).map_err(OpenError::from)?;
-        let opened = complete(disk, &options.log, startup, recovered)?;
+        let mut opened = complete(disk, &options.log, startup, recovered)?;
         if let Some(reason) = replay.invalid {
             return Err(StoreOpenError::Senseless(reason));
         }
@@ -134,6 +135,7 @@ impl Store {
         quarantine(disk, identity.start, &corruption.files).map_err(OpenError::from)?;
         let next = remove_obsolete(disk, manifest.as_ref(), !corruption.manifest).map_err(OpenError::from)?;
         let index = replay.index.unwrap_or_default();
+        opened.log.note_replayed_after(manifest.as_ref().map_or(Lsn(0), Manifest::min_reflected));
         let has_checkpoint = manifest.is_some();
         let entries = manifest.map(|manifest| corruption.usable_entries(manifest)).unwrap_or_default();
         // Use a different random stream from the one that opening the log derives from this seed.

@@ -11,6 +11,10 @@ impl Store {
         &self.log
     }
 
+    pub(in crate::storage) fn log_mut(&mut self) -> &mut Log {
+        &mut self.log
+    }
+
     pub(in crate::storage) fn index(&self) -> &Index {
         &self.index
     }

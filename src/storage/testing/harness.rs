@@ -175,6 +175,20 @@ impl Harness {
         self.work(usize::MAX);
     }
 
+    /// Runs more scrub rounds.
+    pub fn scrub(&mut self, rounds: u64) {
+        let until = self.store.scrub_metrics().rounds + rounds;
+        self.store.set_bounds(StoreBounds { scrub_pause_ms_max: 1, ..self.bounds });
+        for _ in 0..100_000 {
+            if self.store.scrub_metrics().rounds >= until {
+                return self.store.set_bounds(self.bounds);
+            }
+            self.store.on_wake();
+            self.work(1);
+        }
+        panic!("the scrub round did not finish: {:?}", self.store.scrub_metrics());
+    }
+
     fn warm(&mut self, location: Location) {
         let job = DiskJob::Read(self.store.read_job(0, location));
         let done = execute(&self.disk, &mut self.files, job);

@@ -8,23 +8,14 @@ use crate::storage::testing::harness::{Harness, open, with_checkpoint};
 use crate::storage::{LostRecord, ScanSegment, StoreBounds, segment_path};
 use bytes::Bytes;
 
+/// A harness step that writes a value to partition 1.
+const PUT: (u8, u8, u16) = (3, 4, 2);
+
 fn scrubbing() -> Harness {
     let mut harness = with_checkpoint();
     let bounds = StoreBounds { scrub_pause_ms_max: 1, checkpoint_bytes_min: 3_000, ..StoreBounds::default() };
     harness.store.set_bounds(bounds);
     harness
-}
-
-/// Runs `count` more scrub rounds.
-fn rounds(harness: &mut Harness, count: u64) {
-    let until = harness.store.scrub_metrics().rounds + count;
-    for _ in 0..100_000 {
-        if harness.store.scrub_metrics().rounds >= until {
-            return;
-        }
-        harness.work(1);
-    }
-    panic!("the scrub round did not finish: {:?}", harness.store.scrub_metrics());
 }
 
 /// A live key whose record is only on disk.
@@ -52,7 +43,7 @@ fn a_corrupt_file_outside_the_log_is_rewritten_from_memory() {
     for path in paths {
         let mut harness = scrubbing();
         harness.disk.flip(&path, 40);
-        rounds(&mut harness, 3);
+        harness.scrub(3);
         assert!(harness.store.scrub_metrics().damaged > 0, "{path}");
         let files = verify_files(&harness.disk, harness.store.actor()).expect("the read succeeds");
         assert!(files.len() > 5 && files.iter().all(|(.., bad)| bad.is_none()), "{path}: {files:?}");
@@ -72,11 +63,51 @@ fn an_unread_corrupt_record_is_found_and_queued_for_repair() {
     let (key, lost) = oldest_key(&harness);
     assert!(!harness.store.is_in_corrupt_range(&key));
     harness.disk.flip(&segment_path(lost.location.segment), lost.location.byte() as usize + 20);
-    rounds(&mut harness, 2);
+    harness.scrub(2);
     assert!(harness.store.is_in_corrupt_range(&key));
     let corruptions = harness.store.scrub_metrics().damaged;
-    rounds(&mut harness, 2);
+    harness.scrub(2);
     assert_eq!((corruptions, harness.store.scrub_metrics().damaged), (1, 1), "it is counted once");
+}
+
+#[test]
+fn corruption_is_found_before_a_number_that_a_cold_segment_took() {
+    for is_restarted in [false, true] {
+        let mut harness = Harness::new(1);
+        harness.checkpoint_from(1 << 30);
+        harness.store.log_mut().rotate();
+        let taken = harness.store.log_mut().allocate_segment_number();
+        // No mark follows this record in its segment.
+        harness.step(PUT);
+        harness.store.log_mut().rotate();
+        harness.run_until_idle();
+        if is_restarted {
+            harness.restart();
+        }
+        let (key, lost) = oldest_key(&harness);
+        assert_eq!(lost.location.segment + 1, taken);
+        harness.disk.flip(&segment_path(lost.location.segment), lost.location.byte() as usize + 20);
+        harness.scrub(2);
+        assert!(harness.store.is_in_corrupt_range(&key), "restarted: {is_restarted}");
+    }
+}
+
+#[test]
+fn corruption_is_told_from_an_unsealed_end_before_a_dropped_segment() {
+    let mut harness = Harness::new(1);
+    harness.step(PUT);
+    for _ in 0..2 {
+        harness.run_until_idle();
+        harness.restart();
+    }
+    harness.run_until_idle();
+    let (key, lost) = oldest_key(&harness);
+    harness.store.log_mut().release_segment(lost.location.segment + 1, false);
+    harness.scrub(2);
+    assert_eq!(harness.store.scrub_metrics().damaged, 0);
+    harness.disk.flip(&segment_path(lost.location.segment), lost.location.byte() as usize + 20);
+    harness.scrub(2);
+    assert!(harness.store.is_in_corrupt_range(&key));
 }
 
 #[test]
