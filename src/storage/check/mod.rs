@@ -196,13 +196,11 @@ impl CheckReport {
     }
 
     /// Counts the incomplete replicas. A ring change also leaves the partitions that this member does not hold marked incomplete.
-    fn count_incomplete(&mut self, index: &Index) -> usize {
+    fn count_incomplete(&self, index: &Index) -> usize {
         let config = index.ring_state().map(|state| state.config()).filter(|config| config.epoch > 0);
         let topology = index.membership().first().zip(config).map(|(formed, config)| Topology::new(formed, config.clone(), None));
-        let topology = topology.transpose().unwrap_or_else(|error| {
-            self.add_finding("log", format!("startup would fail: {error}"), true);
-            None
-        });
+        // Replay has already reported an invalid configuration.
+        let topology = topology.and_then(Result::ok);
         let is_held = |at: usize| topology.as_ref().is_none_or(|topology| topology.routes()[at].is_holder(self.identity.member));
         index.partitions().iter().enumerate().filter(|(at, partition)| !partition.is_complete() && is_held(*at)).count()
     }

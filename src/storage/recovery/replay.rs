@@ -9,7 +9,7 @@ use super::repair_marker::digest;
 use super::scan::{Recovered, ScanBounds, read_log};
 use crate::broken::mutant;
 use crate::consensus::Register;
-use crate::membership::RingState;
+use crate::membership::{Agent, RingState, Topology};
 use crate::message::Lsn;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
@@ -48,11 +48,30 @@ pub(in crate::storage) struct Replayed {
     pub is_checkpoint_corrupt: bool,
 }
 
+/// Recovers a store's state and validates the result.
+pub(in crate::storage) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, RecoveryError> {
+    let mut replayed = load_and_replay(disk, identity)?;
+    let Replay { index, invalid, .. } = &mut replayed.replay;
+    *invalid = invalid.take().or_else(|| validate_ring_state(index.as_ref()?, identity).err());
+    Ok(replayed)
+}
+
+/// Checks the configurations that the peer may act on: the current one, and the one it has voted for. Superseded ring states are
+/// not checked, because each would cost a placement.
+fn validate_ring_state(index: &Index, identity: &Identity) -> Result<(), String> {
+    let Some((formed, state)) = index.membership().first().zip(index.ring_state()) else { return Ok(()) };
+    let agent = Agent::new(identity.member, identity.actor, state.clone());
+    let accepted = agent.status_of(identity.member).and_then(|status| status.votes.value().cloned());
+    Topology::new(formed, state.config().clone(), None)
+        .and_then(|current| accepted.map_or(Ok(()), |next| Topology::new(formed, next, Some(&current)).map(drop)))
+        .map_err(|error| format!("the stored ring state is invalid: {error}"))
+}
+
 /// Loads the checkpoint and replays the log after it.
 ///
 /// If part of the checkpoint has no intact copy, falls back to replaying the whole log. If that is no longer available, partitions
 /// with corrupt checkpoint files are partially recovered from the remaining log ([`PartialPartition`]).
-pub(in crate::storage) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, RecoveryError> {
+fn load_and_replay<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, RecoveryError> {
     let checkpoint = load(disk, identity)?;
     let bounds = ScanBounds { newest_segment: identity.segment, proven: checkpoint.proven, ..ScanBounds::default() };
     let mut corruption = CheckpointCorruption { files: checkpoint.rejected, ..CheckpointCorruption::default() };

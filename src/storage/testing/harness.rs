@@ -7,7 +7,7 @@ use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::storage::checkpoint::manifest::{Manifest, ManifestCopies};
 use crate::storage::{
     DedupEntry, DiskDone, DiskJob, Location, OpenFiles, OpenOptions, RecoverySummary, Store, StoreBounds, StoreError, StoreOptions,
-    execute,
+    execute, repair,
 };
 use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, pack};
 use bytes::Bytes;
@@ -38,10 +38,13 @@ fn bounds() -> StoreBounds {
     StoreBounds { checkpoint_bytes_min: 3_000, ..StoreBounds::default() }
 }
 
-pub fn open(disk: &MemoryDisk, seed: u64) -> (Store, RecoverySummary) {
+pub fn options(seed: u64) -> StoreOptions {
     let log = OpenOptions { segment_bytes_min: 8 << 10, segment_bytes_max: 16 << 10, ..OpenOptions::new(WALL_MS, seed) };
-    let (mut store, recovery) =
-        Store::open(disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }).expect("the store opens");
+    StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }
+}
+
+pub fn open(disk: &MemoryDisk, seed: u64) -> (Store, RecoverySummary) {
+    let (mut store, recovery) = Store::open(disk, &options(seed)).expect("the store opens");
     store.set_bounds(bounds());
     (store, recovery)
 }
@@ -173,6 +176,27 @@ impl Harness {
 
     pub fn run_until_idle(&mut self) {
         self.work(usize::MAX);
+    }
+
+    /// Writes a full checkpoint.
+    pub fn checkpoint(&mut self) {
+        self.store.checkpoints_mut().expedite();
+        self.sleep(0);
+        self.run_until_idle();
+    }
+
+    /// Corrupts the first log record that contains `encoded`.
+    pub fn corrupt_in_log(&self, encoded: &[u8]) {
+        let find =
+            |(path, bytes): (String, Vec<u8>)| Some((path, bytes.windows(encoded.len()).position(|window| window == encoded)?));
+        let (path, at) = self.disk.files("log/").into_iter().find_map(find).expect("the bytes are in the log");
+        self.disk.flip(&path, at);
+    }
+
+    /// Rebuilds the log, which must be corrupt or refused, and restarts.
+    pub fn quarantine(&mut self) {
+        assert_eq!(repair(&self.disk, &OpenOptions::new(WALL_MS, 500)), Ok(true));
+        self.restart();
     }
 
     /// Runs more scrub rounds.

@@ -1,14 +1,15 @@
 //! The ring state on every recovery path, and the store operations of a ring change. The property tests of checkpoints and
 //! compaction also replace the ring state.
 
-use crate::membership::{Command, RingConfig, RingState, Snapshot};
+use crate::membership::paxos::Ballot;
+use crate::membership::{Agent, Command, Control, RingConfig, RingState, Snapshot};
 use crate::message::Lsn;
 use crate::ring::{Founder, MemberId, PartitionId};
 use crate::storage::checkpoint::{Part, checkpoint_path};
-use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, manifest_of, open, with_checkpoint};
+use crate::storage::testing::harness::{Harness, OTHER, THIRD, WALL_MS, manifest_of, open, options, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
 use crate::storage::{
-    CompletenessProgress, OpenError, OpenOptions, StoreBounds, check, repair, replace, replace_in, store_refusal,
+    CompletenessProgress, OpenError, OpenOptions, Store, StoreBounds, StoreOpenError, check, replace, replace_in, store_refusal,
 };
 use crate::vclock::Generation;
 
@@ -26,30 +27,12 @@ fn joining(member: MemberId) -> Snapshot {
     Snapshot { formed, config: initial.after(&Command::Reshape(target)).unwrap() }
 }
 
-fn checkpoint(harness: &mut Harness) {
-    harness.store.checkpoints_mut().expedite();
-    harness.sleep(0);
-    harness.run_until_idle();
-}
-
-fn corrupt_in_log(disk: &MemoryDisk, state: &RingState) {
-    let encoded = state.encode();
-    let find = |(path, bytes): (String, Vec<u8>)| Some((path, bytes.windows(encoded.len()).position(|window| window == encoded)?));
-    let (path, at) = disk.files("log/").into_iter().find_map(find).expect("the state is in the log");
-    disk.flip(&path, at);
-}
-
-fn quarantine(harness: &mut Harness) {
-    assert_eq!(repair(&harness.disk, &OpenOptions::new(WALL_MS, 500)), Ok(true));
-    harness.restart();
-}
-
 #[test]
 fn only_a_ring_state_raises_the_checkpoint_version_and_the_spare_has_it_too() {
     let mut harness = with_checkpoint();
     assert!(harness.disk.files("checkpoint/").iter().all(|(_, bytes)| bytes[8] == 1));
     let state = harness.set_epoch(1);
-    checkpoint(&mut harness);
+    harness.checkpoint();
     let path = checkpoint_path(manifest_of(&harness.disk).entries[&Part::Global].number);
     assert_eq!(harness.disk.clone_files()[&path][8], 2);
     harness.disk.flip(&path, 100);
@@ -63,12 +46,8 @@ fn a_corrupt_ring_state_is_rewritten_from_memory() {
     harness.set_epoch(1);
     let state = harness.set_epoch(2);
     harness.run_until_idle();
-    corrupt_in_log(&harness.disk, &state);
-    harness.store.set_bounds(StoreBounds { scrub_pause_ms_max: 1, ..StoreBounds::default() });
-    for _ in 0..20 {
-        harness.sleep(1);
-        harness.work(1);
-    }
+    harness.corrupt_in_log(&state.encode());
+    harness.scrub(2);
     assert!(harness.store.log_repaired_ranges());
     harness.write();
     assert!(!harness.restart().has_images);
@@ -76,16 +55,42 @@ fn a_corrupt_ring_state_is_rewritten_from_memory() {
 }
 
 #[test]
+fn an_invalid_configuration_or_vote_prevents_startup() {
+    for (is_vote, is_checkpointed) in [(false, false), (false, true), (true, false)] {
+        let mut harness = Harness::new(1);
+        let (valid, actor) = (harness.set_epoch(1), harness.store.actor());
+        let mut config = RingConfig { epoch: 2, ..valid.config().clone() };
+        config.members.clear();
+        let state = if is_vote {
+            let mut agent = Agent::new(harness.store.member(), actor, valid);
+            agent.on_message(OTHER, Control::Accept(1, Ballot { round: 1, actor }, config));
+            agent.state().clone()
+        } else {
+            RingState::new(config, Some(actor))
+        };
+        harness.store.set_ring_state(&state);
+        harness.write();
+        if is_checkpointed {
+            harness.checkpoint();
+        }
+        let error = Store::open(&harness.disk, &options(2)).map(drop).unwrap_err();
+        assert!(matches!(&error, StoreOpenError::Senseless(reason) if reason.contains("ring state is invalid")), "{error}");
+        let findings = check(&harness.disk).unwrap().findings;
+        assert!(matches!(&findings[..], [finding] if finding.prevents_start), "{findings:?}");
+    }
+}
+
+#[test]
 fn quarantine_keeps_the_newest_readable_ring_state() {
     for (corrupt, expected) in [(&[0][..], 2), (&[2], 1), (&[1, 2], 1)] {
         let mut harness = Harness::new(1);
         let mut states = vec![harness.set_epoch(1), harness.set_epoch(2)];
-        checkpoint(&mut harness);
+        harness.checkpoint();
         states.push(harness.set_epoch(3));
         harness.run_until_idle();
-        corrupt.iter().for_each(|at| corrupt_in_log(&harness.disk, &states[*at]));
+        corrupt.iter().for_each(|at| harness.corrupt_in_log(&states[*at].encode()));
         store_refusal(&harness.disk, "stale").unwrap();
-        quarantine(&mut harness);
+        harness.quarantine();
         assert_eq!(harness.store.ring_state(), Some(&states[expected]), "{corrupt:?}");
     }
 }
@@ -98,8 +103,8 @@ fn quarantine_records_lost_votes_and_revives_no_dropped_data() {
     harness.step(HINT);
     harness.store.reset_partition(PARTITION);
     harness.run_until_idle();
-    corrupt_in_log(&harness.disk, &state);
-    quarantine(&mut harness);
+    harness.corrupt_in_log(&state.encode());
+    harness.quarantine();
     assert_eq!(harness.store.ring_state(), Some(&RingState::new(state.config().clone(), None)));
     assert!(!harness.store.has_replica(PARTITION) && !harness.store.has_hints_in(PARTITION));
 }
@@ -145,7 +150,7 @@ fn an_unloaded_partition_is_marked_incomplete_and_only_current_sources_restore_i
     harness.idle();
     assert!(!harness.store.is_loaded(PARTITION));
     harness.store.mark_incomplete(PARTITION);
-    checkpoint(&mut harness);
+    harness.checkpoint();
     harness.restart();
     assert!(harness.store.partition_usage(PARTITION).keys == 1 && harness.store.has_hints_in(PARTITION));
     let mut pull = |partner, sources: &[MemberId]| harness.store.record_pull_from(PARTITION, Some((partner, true)), 3, sources);
