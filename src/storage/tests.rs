@@ -3,6 +3,8 @@
 //! An example is a block that opens with ```` ```hex NAME ````. Each line has hex bytes, two spaces, and an explanation. The page
 //! and this file must have the same set of examples.
 
+use crate::consensus::{self, Delta, Register};
+use crate::membership::paxos::Ballot;
 use crate::membership::{RingConfig, RingState};
 use crate::message::Lsn;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
@@ -162,6 +164,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         ),
         ("record-membership", Record::Membership { index: 0, change: &change }),
         ("record-ring-state", Record::ring_state(&ring_state)),
+        ("record-register", Record::register(PartitionId(PARTITION), &register(&entry).encode())),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
         ("record-mark", Record::Mark { durable: Lsn(41), start: GENERATION, clean: true }),
         ("record-seal", Record::Seal { durable: Lsn(41), next: 8 }),
@@ -178,6 +181,14 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         assert_eq!(Record::read(&bytes), Ok((RECORD_AT.1, record)), "{name}");
         examples.insert(name, bytes);
     }
+}
+
+fn register(entry: &[u8]) -> Register {
+    let (mut register, ballot) = (Register::BLANK, Ballot { round: 7, actor: ADA });
+    let delta = Delta { key: Bytes::from_static(b"user7"), entry: Bytes::copy_from_slice(entry) };
+    let batch = consensus::Batch::default().followed_by(ballot, WALL_MS * 1_000, vec![delta]);
+    register.accept(ballot, batch).expect("nothing was promised");
+    register
 }
 
 const CHECKPOINT_SALT: u64 = 0x6a6b_6c6d_6e6f_7071;

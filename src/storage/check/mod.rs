@@ -188,11 +188,20 @@ impl CheckReport {
             state.members = index.member_count();
             state.partitions = index.partitions().len();
             state.incomplete = self.count_incomplete(index);
+            self.note_unsettled(index);
             let segments = recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info));
             self.read_records(disk, (index, segments.collect()), &mut state)?;
         }
         self.holds = Some(state);
         Ok(())
+    }
+
+    /// Notes the registers whose writes may be missing from the keys.
+    fn note_unsettled(&mut self, index: &Index) {
+        let count = index.registers().iter().filter(|(_, register)| !register.unsettled().is_empty()).count();
+        if count > 0 {
+            self.notes.push(format!("partitions with unsettled transactions: {count}. Their owners resolve them after startup"));
+        }
     }
 
     /// Counts the incomplete replicas. A ring change also leaves the partitions that this member does not hold marked incomplete.

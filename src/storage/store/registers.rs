@@ -28,3 +28,6 @@ impl Store {
         self.index.registers().changed_at(partition)
     }
 }
+
+#[cfg(test)]
+mod tests;

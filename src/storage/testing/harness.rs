@@ -1,6 +1,8 @@
 //! Test harness: a store on an in-memory disk with a synchronous driver, and generated steps that exercise its operations.
 
 use super::memory_disk::MemoryDisk;
+use crate::consensus::{Batch, Delta, Register};
+use crate::membership::paxos::Ballot;
 use crate::membership::{RingConfig, RingState};
 use crate::message::{MemberRecord, SyncMode};
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
@@ -59,6 +61,14 @@ pub fn manifest_of(disk: &MemoryDisk) -> Manifest {
     let copies = ManifestCopies::read(disk);
     assert!(copies.bad.is_empty() && copies.are_same, "{copies:?}");
     copies.manifest.expect("it exists")
+}
+
+/// A register that has accepted one write of `bytes` in `round`.
+pub fn accepted(round: u64, bytes: usize) -> Register {
+    let (mut register, ballot) = (Register::BLANK, Ballot { round, actor: Actor(9) });
+    let delta = Delta { key: Bytes::from_static(b"lock"), entry: vec![7; bytes].into() };
+    register.accept(ballot, Batch::default().followed_by(ballot, round, vec![delta])).expect("nothing was promised");
+    register
 }
 
 impl Harness {
@@ -327,6 +337,8 @@ impl Harness {
             14 => drop(self.with_reads(|store| store.expire(partition, &key, WALL_MS + u64::from(number)))),
             15 => self.store.strip_contexts(),
             16 if number.is_multiple_of(4) => drop(self.set_epoch(self.store.appended().0)),
+            17 if number.is_multiple_of(4) => drop(self.store.set_register(partition, accepted(number.into(), key.len()))),
+            18 if number.is_multiple_of(8) => drop(self.store.set_register(partition, Register::BLANK)),
             _ => self.work(usize::from(number % 4)),
         }
     }
@@ -334,7 +346,8 @@ impl Harness {
 
 /// A dump of the store's state that does not depend on which parts were loaded from a checkpoint.
 pub fn state(store: &Store) -> String {
-    let mut text = format!("{:?} {:?}\n", store.membership(), store.ring_state());
+    let registers: Vec<_> = store.index().registers().iter().collect();
+    let mut text = format!("{:?} {:?} {registers:?}\n", store.membership(), store.ring_state());
     for (index, partition) in store.index().partitions().iter().enumerate() {
         partition.trie().check().expect("the trie is valid");
         let contexts: Vec<_> = partition

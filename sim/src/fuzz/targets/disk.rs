@@ -1,8 +1,9 @@
-//! Disk format targets: records and batches, segment headers, the node identity, member records, formations and ring states.
+//! Disk format targets: records and batches, segment headers, the node identity, members, formations, ring states and registers.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, msgpack, no_structure};
 use crate::rng::SimRng;
+use henge::consensus::Register;
 use henge::membership::RingState;
 use henge::message::Lsn;
 use henge::ring::{Change, Placement};
@@ -68,6 +69,15 @@ pub(super) fn targets() -> Vec<Target> {
             msgpack::mutate_structure,
             check_ring_state,
             |bytes| (4 << 20) + 64 * bytes,
+        ),
+        // As for `changes`, with lists of ballots and of deltas.
+        target(
+            "registers",
+            || membership_bodies("record-register"),
+            |_| {},
+            msgpack::mutate_structure,
+            check_register,
+            |bytes| (2 << 20) + 64 * bytes,
         ),
         target("segments", segments, |header| fix_up_header(header), no_structure, check_segment, |_| 256),
         target("identity", || examples("node"), |slot| fix_up_slot(slot), no_structure, check_identity, |_| 0),
@@ -141,7 +151,7 @@ fn mutate_record(record: &mut Vec<u8>, other: &[u8], rng: &mut SimRng) {
         encoded
     };
     let changed = match rng.below(4) {
-        0 => [&[rng.below(17) as u8], &mine[1..]].concat(),
+        0 => [&[rng.below(19) as u8], &mine[1..]].concat(),
         1 => [&[2][..], &length_prefixed(mine), &length_prefixed(theirs)].concat(),
         2 if mine[0] == 2 => [mine, &length_prefixed(theirs)].concat(),
         2 => [&[2][..], &length_prefixed(mine)].concat(),
@@ -233,6 +243,16 @@ fn check_ring_state(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> 
         Some(state) if RingState::decode(&state.encode()).as_ref() != Some(&state) => Err(format!("{state:?} does not round-trip")),
         Some(state) => Ok(Outcome::Accepted(outcome_class("ring state", &[state.config().participants().count(), input.len()]))),
     }
+}
+
+fn check_register(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let Some(register) = probe.decode(|| Register::decode(input)) else {
+        return Ok(Outcome::Rejected(outcome_class("no register", &[input.len()])));
+    };
+    if Register::decode(&register.encode()).as_ref() != Some(&register) {
+        return Err(format!("{register:?} does not round-trip"));
+    }
+    Ok(Outcome::Accepted(outcome_class("register", &[register.unsettled().len(), input.len()])))
 }
 
 fn check_segment(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

@@ -50,6 +50,7 @@ fn with_each(parts: &Parts, mut visit: impl FnMut(&Record<'_>)) {
         Record::Entry { partition, epoch, key, entry, gone, retry: flag.then_some(dedup_entry) },
         Record::Clock { partition, epoch, clock: entry },
         Record::Membership { index: epoch, change: entry },
+        Record::register(PartitionId(partition), entry),
         Record::PartitionDropped { partition, epoch },
         Record::Fence { actor: Actor(number), member: MemberId(wall_ms.into()), below: Generation(epoch) },
         Record::Standing { partition, epoch, incomplete: *flag, compared: &gone[..gone.len() / PARTNER_BYTES * PARTNER_BYTES] },
@@ -81,7 +82,7 @@ fn records_round_trip() {
             assert!(bytes.len().is_multiple_of(frame::UNIT));
             assert_eq!(decode(&bytes, 4_096), Some((Lsn(77), *record)));
             if let Record::Batch(batch) = record {
-                assert_eq!(batch.iter().count(), 9);
+                assert_eq!(batch.iter().count(), 10);
             }
         });
         Ok(())
@@ -129,7 +130,7 @@ fn decoding_a_malformed_body_never_panics() {
 
 #[test]
 fn unknown_kinds_and_flags_are_distinguished_from_malformed_bodies() {
-    for kind in [0, 7, 17, 255] {
+    for kind in [0, 7, 18, 255] {
         assert_eq!(Record::decode(kind, &[]), Err(Malformed::Unknown { kind, flags: 0 }));
     }
     assert_eq!(Record::decode(kind::ENTRY, &[0x84]), Err(Malformed::Unknown { kind: kind::ENTRY, flags: 0x84 }));
