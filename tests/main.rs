@@ -14,6 +14,7 @@ mod deployment;
 mod documents;
 mod errors;
 mod format2;
+mod format3;
 mod gossip;
 mod handoff;
 mod http;

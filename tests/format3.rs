@@ -1,0 +1,82 @@
+//! Pins storage format 3. tests/fixtures/format-3/README.md describes the fixture.
+
+use crate::harness::fixture::{Driver, Fixture, ME, entry, formed, key, log_options};
+use henge::consensus::{Batch, Delta, Register};
+use henge::membership::paxos::Ballot;
+use henge::ring::PartitionId;
+use henge::server::file_disk::FileDisk;
+use henge::storage::{StoreBounds, check, replace};
+use henge::vclock::{Actor, Generation, pack};
+
+const FIXTURE: Fixture = Fixture { format: 3, write: write_directory, assert: assert_directory };
+const KEYS: u64 = 10;
+const KEPT: PartitionId = PartitionId(0);
+
+/// A register whose batch follows one of another proposer.
+fn unsettled(round: u64) -> Register {
+    let ballot = Ballot { round, actor: Actor(22) };
+    let earlier = Batch::default().followed_by(Ballot { round: 1, actor: Actor(23) }, 1, Vec::new());
+    let deltas = [round, round + 1].map(|number| Delta { key: key(number), entry: pack(&entry(number)) });
+    let mut register = Register::BLANK;
+    register.accept(ballot, earlier.followed_by(ballot, 1_000 + round, deltas.into())).unwrap();
+    register
+}
+
+fn settled(round: u64) -> Register {
+    let mut register = unsettled(round);
+    register.settle(register.promised().unwrap());
+    register
+}
+
+fn recovering(mut register: Register) -> Register {
+    register.set_recovering(true);
+    register
+}
+
+fn write_directory(disk: FileDisk) {
+    replace(&disk, &log_options(1), (ME, Generation(1)), &[formed()]).unwrap();
+    let mut driver = Driver::open(disk, 2);
+    for number in 0..KEYS {
+        driver.store.apply(KEPT, &key(number), &pack(&entry(number)), None).unwrap();
+    }
+    driver.store.record_exchange(KEPT, None, &[]);
+    for (partition, register) in [(0, settled(2)), (1, unsettled(20)), (2, unsettled(30))] {
+        driver.store.set_register(PartitionId(partition), register);
+    }
+    driver.store.set_bounds(StoreBounds { checkpoint_bytes_min: 1, ..StoreBounds::default() });
+    driver.idle_for_a_minute();
+    assert_eq!(driver.store.checkpoint_lag(), 0);
+
+    driver.store.set_register(PartitionId(2), settled(30));
+    driver.store.set_register(PartitionId(3), recovering(unsettled(40)));
+    driver.store.reset_partition(PartitionId(1));
+    driver.write_log();
+}
+
+fn assert_directory(disk: FileDisk) {
+    let report = check(&disk).unwrap();
+    assert_eq!(report.findings, []);
+    assert!(matches!(&report.notes[..], [note] if note.starts_with("partitions with unsettled transactions: 2.")), "{report:?}");
+    let holds = report.holds.unwrap();
+    assert_eq!((holds.keys, holds.has_images), (KEYS, true));
+
+    let mut driver = Driver::open(disk, 3);
+    assert!(driver.store.checkpoint_lag() > 0);
+    let registers = [0, 1, 2, 3].map(|partition| driver.store.register(PartitionId(partition)).clone());
+    assert_eq!(registers, [settled(2), unsettled(20), settled(30), recovering(unsettled(40))]);
+    assert_eq!(registers.map(|register| register.unsettled().len()), [0, 2, 0, 2]);
+    for number in 0..KEYS {
+        assert_eq!(driver.with_reads(|store| store.read(KEPT, &key(number))).0.versions(), entry(number).versions());
+    }
+}
+
+#[tokio::test]
+async fn the_fixture_opens_with_all_its_registers() {
+    FIXTURE.verify().await;
+}
+
+#[tokio::test]
+#[ignore = "overwrites the fixture"]
+async fn generate_fixture() {
+    FIXTURE.generate().await;
+}
