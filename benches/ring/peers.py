@@ -1,4 +1,4 @@
-"""A cluster of real processes on loopback, for the scripts in this directory. Needs Linux."""
+"""A cluster of real processes on loopback, for the benchmark scripts. Needs Linux."""
 
 import json
 import os
@@ -111,10 +111,12 @@ class Peer:
 
 
 class Cluster:
-    def __init__(self, program: Path, directory: Path, flags: Sequence[str]) -> None:
+    def __init__(self, program: Path, directory: Path, flags: Sequence[str], serves_http: bool) -> None:
         self.program = program
         self.directory = directory
         self.flags = flags
+        self.serves_http = serves_http
+        self.http_addresses: list[str] = []
         self.ports = free_ports()
         self.started: list[Peer] = []
         self.members: list[Peer] = []
@@ -122,7 +124,11 @@ class Cluster:
     def start_peers(self, count: int, program: Path | None = None) -> list[Peer]:
         """Starts peers that stand by."""
         for _ in range(count):
-            self.started.append(Peer(self.directory / f"peer-{len(self.started) + 1}", next(self.ports), self.flags))
+            flags = list(self.flags)
+            if self.serves_http:
+                self.http_addresses.append(f"127.0.0.1:{next(self.ports)}")
+                flags += ["--http", self.http_addresses[-1]]
+            self.started.append(Peer(self.directory / f"peer-{len(self.started) + 1}", next(self.ports), flags))
             self.started[-1].start(program or self.program)
         return self.started[-count:]
 
@@ -164,9 +170,9 @@ class Cluster:
 
 
 @contextmanager
-def temporary_cluster(program: Path, flags: Sequence[str] = ()) -> Iterator[Cluster]:
+def temporary_cluster(program: Path, flags: Sequence[str] = (), *, serves_http: bool = False) -> Iterator[Cluster]:
     """An empty cluster under $TMPDIR. Its processes always end; its files are kept after an error."""
-    cluster = Cluster(program, Path(tempfile.mkdtemp(prefix="henge-ring-")), flags)
+    cluster = Cluster(program, Path(tempfile.mkdtemp(prefix="henge-ring-")), flags, serves_http)
     try:
         yield cluster
     except BaseException:
