@@ -43,13 +43,14 @@ pub mod membership;
 pub mod message;
 
 #[cfg_attr(doc, doc(hidden))]
+pub mod consensus;
+
+#[cfg_attr(doc, doc(hidden))]
 pub mod storage;
 
 #[cfg_attr(doc, doc(hidden))]
 pub mod gossip;
 
-#[doc(hidden)]
-pub mod consensus;
 #[cfg_attr(doc, doc(hidden))]
 pub mod coordinator;
 

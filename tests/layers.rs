@@ -13,9 +13,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("ring", &["vclock"]),
     ("membership", &["vclock", "ring"]),
     ("message", &["vclock", "ring"]),
-    ("storage", &["vclock", "ring", "membership", "message"]),
+    ("consensus", &["vclock", "ring", "membership", "message"]),
+    ("storage", &["vclock", "ring", "membership", "message", "consensus"]),
     ("gossip", &["vclock", "ring", "message"]),
-    ("coordinator", &["vclock", "ring", "message"]),
+    ("coordinator", &["vclock", "ring", "message", "consensus"]),
     ("hinted_handoff", &["vclock", "ring", "message", "storage", "coordinator"]),
     ("anti_entropy", &["vclock", "ring", "message", "storage", "coordinator"]),
     (
@@ -26,6 +27,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "ring",
             "membership",
             "message",
+            "consensus",
             "storage",
             "gossip",
             "coordinator",
@@ -33,9 +35,9 @@ const LAYERS: &[(&str, &[&str])] = &[
             "anti_entropy",
         ],
     ),
-    ("wire", &["vclock", "ring", "membership", "message"]),
-    ("client", &["hedging", "vclock", "ring", "membership", "message", "wire"]),
-    ("server", &["vclock", "ring", "membership", "message", "storage", "peer", "wire"]),
+    ("wire", &["vclock", "ring", "membership", "message", "consensus"]),
+    ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "wire"]),
+    ("server", &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "wire"]),
     ("gateway", &["vclock", "ring", "membership", "message", "server"]),
     (
         "cli",
@@ -45,6 +47,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "ring",
             "membership",
             "message",
+            "consensus",
             "storage",
             "gossip",
             "coordinator",
@@ -60,8 +63,19 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// The sans-I/O core: these modules may not use clocks, sockets, threads, files, async or their own randomness.
-const CORE: &[&str] =
-    &["vclock", "ring", "membership", "message", "storage", "gossip", "coordinator", "hinted_handoff", "anti_entropy", "peer"];
+const CORE: &[&str] = &[
+    "vclock",
+    "ring",
+    "membership",
+    "message",
+    "consensus",
+    "storage",
+    "gossip",
+    "coordinator",
+    "hinted_handoff",
+    "anti_entropy",
+    "peer",
+];
 
 #[test]
 fn every_module_imports_only_what_its_layer_allows() {

@@ -6,7 +6,7 @@
 //!
 //! 1. Every member durably fences the generation, rejecting its messages from then on (mutant `no_fence`), and reports whether it
 //!    still holds hints with dots from it (mutant `close_early`).
-//! 2. The owner pulls from every other owner.
+//! 2. The owner decides any accepted batch of transactions (mutant `seals_over_batch`), and pulls from every other owner.
 //! 3. Dots that are still missing exist nowhere, and are marked as seen. Anti-entropy propagates the result.
 
 use crate::broken::mutant;

@@ -16,6 +16,7 @@ mod read;
 mod reply;
 mod scan;
 mod tally;
+mod transaction;
 mod why;
 mod write;
 
@@ -30,6 +31,7 @@ pub use reply::{found_or_missing, plain_found, receipt};
 pub use scan::{Scan, ScanStep};
 pub(crate) use tally::capped_quorum_size;
 pub use tally::{Tally, quorum_size};
+pub(crate) use transaction::{Changes, Environment, Evaluator, MergedKey, failure};
 pub use why::{WhyQuery, WhyReport};
 pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};
 

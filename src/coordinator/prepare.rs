@@ -4,6 +4,9 @@
 //! from. Superseding a concurrent version, as other writes without a context do, would undo an edit of another element.
 
 use super::draft::{Draft, DraftError, Intent, View, check_seen};
+use super::failure;
+use crate::limits::TTL_MS_MAX;
+use crate::message::{Failure, FailureKind};
 use crate::vclock::array::{self, BadIndex};
 use crate::vclock::{
     Actor, DocumentEdit, Dot, DotSet, Entry, Kind, Leaf, Path, SignedContext, Timestamp, Value, Version, counter_add, render, set,
@@ -29,6 +32,27 @@ pub(crate) enum PrepareError {
     InsideSet(Path),
     #[error("increment or decrement would overflow: {sum} plus {amount} is outside the signed 64-bit range of counters")]
     Overflow { sum: i128, amount: i64 },
+    #[error("a TTL must be at most {} days; omit it for a value that never expires", TTL_MS_MAX / (24 * 3_600 * 1_000))]
+    TtlTooLong,
+}
+
+impl From<PrepareError> for Failure {
+    fn from(error: PrepareError) -> Failure {
+        use DraftError::{Behind, DocumentTooLarge, SiblingsTooLarge, TooManyMembers, TooManySiblings, ValueTooLarge};
+        let kind = match error {
+            PrepareError::Draft(Behind) => {
+                let message = "too few owners of the key are reachable to fetch the versions in the context: try again later, or \
+                               write without a context";
+                return failure(FailureKind::Unavailable, message);
+            }
+            PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
+            | PrepareError::ArrayConflict(_)
+            | PrepareError::ArrayChanged(_) => FailureKind::TooManySiblings,
+            PrepareError::Draft(ValueTooLarge(_) | DocumentTooLarge { .. } | TooManyMembers(_)) => FailureKind::TooLarge,
+            _ => FailureKind::BadRequest,
+        };
+        failure(kind, error.to_string())
+    }
 }
 
 impl Intent {

@@ -20,24 +20,37 @@ pub fn found_or_missing(
     lww: bool,
     signing_keys: Option<SigningKeys>,
 ) -> Reply {
-    let rendered = render(&merged.entry, path, wall_ms, lww);
+    render_reply((&merged.entry, [merged.answered, merged.agreed, merged.stood_in]), key, path, wall_ms, lww, signing_keys)
+}
+
+/// Like [`found_or_missing`], for an entry and the replica counts of [`Found`].
+#[inline]
+pub(super) fn render_reply(
+    (entry, [answered, agreed, stood_in]): (&Entry, [u8; 3]),
+    key: &[u8],
+    path: &Path,
+    wall_ms: u64,
+    lww: bool,
+    signing_keys: Option<SigningKeys>,
+) -> Reply {
+    let rendered = render(entry, path, wall_ms, lww);
     let context = signing_keys.map(|signing_keys| {
         let live: DotSet = rendered.iter().flat_map(|rendered| rendered.dots.iter().copied()).collect();
-        let context = if path.is_root() { filled(&merged.entry) } else { live.clone() };
+        let context = if path.is_root() { filled(entry) } else { live.clone() };
         SignedContext { live, context }.sign(&signing_keys, key)
     });
     let context = context.unwrap_or_default();
     match rendered {
-        None => Reply::Missing(Missing { context, answered: merged.answered }),
+        None => Reply::Missing(Missing { context, answered }),
         Some(rendered) => Reply::Found(Found {
             value: rendered.value,
             conflicts: rendered.conflicts,
             hidden: rendered.hidden,
             context,
-            answered: merged.answered,
-            agreed: merged.agreed,
+            answered,
+            agreed,
             dots: rendered.dots,
-            stood_in: merged.stood_in,
+            stood_in,
             expiry_ms: rendered.expiry_ms,
         }),
     }

@@ -122,7 +122,7 @@ pub struct KeyResult {
     pub previous: Option<Found>,
     /// The tag at the operation's path afterwards.
     pub etag: Option<ETag>,
-    /// Present if the mutation was applied. It lists no acks if there was nothing to change.
+    /// Present if the mutation was applied. It lists no acks if there was nothing to change, or if another proposer committed it.
     pub receipt: Option<Receipt>,
     /// The new length after [`Mutation::Append`], or the sum after [`Mutation::Add`].
     pub number: Option<i64>,
@@ -137,6 +137,11 @@ impl Transaction {
     /// True if it has no mutation, and so can always be repeated.
     pub fn is_read_only(&self) -> bool {
         self.operations.iter().all(|operation| operation.mutation.is_none())
+    }
+
+    /// True if it may need more space.
+    pub(crate) fn adds_data(&self) -> bool {
+        self.operations.iter().any(KeyOperation::adds_data)
     }
 
     /// The size that counts towards `limits::TRANSACTION_BYTES_MAX`. It exceeds the encoded size of the operations.

@@ -49,7 +49,9 @@ impl Peer {
             Message::Applied(applied) => {
                 cx.latency.on_applied(from);
                 for id in &applied.operations {
-                    if !self.repair.hints.on_hint_applied(cx, &mut self.replica, from, *id, &applied) {
+                    if !self.repair.hints.on_hint_applied(cx, &mut self.replica, from, *id, &applied)
+                        && !self.transactions.on_applied(from, *id, &applied)
+                    {
                         self.requests.on_write_applied(cx, &mut self.replica, from, *id, &applied);
                     }
                 }
@@ -68,7 +70,11 @@ impl Peer {
             Message::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
             Message::Forwarded(forwarded) => self.requests.on_forwarded(cx, from, *forwarded),
             Message::FenceAsk(request) => on_fence_request(cx, &mut self.replica, from, &request),
-            Message::FencePromise(promise) => self.repair.anti_entropy.on_fence_promise(cx, &mut self.replica, from, &promise),
+            Message::FencePromise(promise) => {
+                for partition in self.repair.anti_entropy.on_fence_promise(cx, from, &promise) {
+                    self.transactions.on_fenced(cx, partition);
+                }
+            }
             Message::ActorAsk(request) => on_actor_query(cx, &self.replica, from, request),
             Message::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
             // Only loopback messages could get here, and a peer never pulls from itself.
@@ -108,6 +114,7 @@ impl Peer {
             Task::Fetch(from, fetch) => self.replica.fetch_in_order(cx, partition, from, fetch),
             Task::Prepare(key, id) => self.requests.resume_write(cx, &mut self.replica, partition, key, id),
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
+            Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Ok(())),
             Task::Expire(key, by_ms) => self.replica.expire(cx, partition, key, by_ms),
             Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
             Task::Serve(key, response, slot) => {
@@ -136,6 +143,7 @@ impl Peer {
             }
             Task::Fetch(from, fetch) => self.replica.reject_fetch(cx, from, fetch.operation, fetch.mode),
             Task::Prepare(_, id) => self.requests.fail(cx, &mut self.replica, id, FailureKind::Storage, reason.to_string(), 0),
+            Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Err(reason.to_string())),
             Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) => {}

@@ -89,6 +89,7 @@ impl Peer {
         }
         self.gossip_link_up(now, member, link, outbox);
         self.requests.on_new_link(&mut self.env.cx(now, outbox));
+        self.transactions.on_member_up(&self.env.cx(now, outbox));
     }
 
     pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
@@ -103,6 +104,7 @@ impl Peer {
     fn on_member_up(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         self.repair.anti_entropy.start_exchanges_with(&mut self.env.cx(now, outbox), &mut self.replica, member);
         self.repair.anti_entropy.on_member_up(now);
+        self.transactions.on_member_up(&self.env.cx(now, outbox));
     }
 
     /// Called when a member becomes unreachable. Work that was waiting for it continues without it.
@@ -110,6 +112,7 @@ impl Peer {
         self.repair.anti_entropy.stop_exchanges_with(now, &mut self.replica, member);
         self.requests.on_link_lost(&mut self.env.cx(now, outbox), &mut self.replica, member);
         self.repair.anti_entropy.on_member_down(now, member);
+        self.transactions.on_member_down(&mut self.env.cx(now, outbox), &self.replica, &self.requests, member);
     }
 
     pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Output>) {

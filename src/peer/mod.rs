@@ -8,8 +8,9 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `request`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only routes:
-//! `dispatch` routes messages and resumed tasks, `members` link and gossip events, and `reconfigure` ring changes.
+//! `repair`, `request`, `transaction`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only
+//! routes: `dispatch` routes messages and resumed tasks, `members` link and gossip events, `transact` transactions, and
+//! `reconfigure` ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -35,6 +36,8 @@ mod status;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod transact;
+mod transaction;
 
 pub use cluster::handshake::HandshakeVerdict;
 pub use cluster::membership::NodeIdentity;
@@ -43,6 +46,7 @@ pub use interface::{Input, Now, Origin, Output};
 pub use prefetch::LookupHints;
 pub use ring::RingOutput;
 pub use status::Load;
+pub use transaction::{TransactionOutput, TransactionStats};
 
 use crate::gossip::View;
 use crate::message::{Lsn, MemberRecord, Message, OperationId};
@@ -55,6 +59,7 @@ use replica::Replica;
 use request::Requests;
 use request::operation::ReplyTo;
 use ring::RingControl;
+use transaction::Transactions;
 
 /// The configuration of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,6 +83,7 @@ pub struct Peer {
     replica: Replica,
     repair: Repair,
     requests: Requests,
+    transactions: Transactions,
     ring: RingControl,
     state: State,
 }
@@ -101,7 +107,7 @@ impl Peer {
         let env = Env::new(&store, config, seed, now);
         let requests = Requests::new(store.take_dedup_entries(), seed, now);
         let (replica, repair, ring) = (Replica::new(store, now), Repair::new(now), RingControl::new(seed));
-        let mut peer = Peer { env, replica, repair, requests, ring, state: State::Running };
+        let mut peer = Peer { env, replica, repair, requests, transactions: Transactions::default(), ring, state: State::Running };
         // Without links and requests, this produces no outputs.
         peer.start_ring(now, Lsn(0), &mut Vec::new());
         peer
@@ -122,13 +128,11 @@ impl Peer {
         if self.state == State::Stopping {
             return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
         }
-        if self.detect_pause(now, outbox) {
-            self.state = State::DiscardingBatch;
-        }
+        let is_running = self.begin_input(now, outbox);
         // Requests and replicated writes are large and frequent, so they are borrowed instead of moved.
         match input {
             // Discard what was queued during a very long process pause.
-            Input::Message { .. } | Input::Request { .. } if self.state == State::DiscardingBatch => {}
+            Input::Message { .. } | Input::Request { .. } if !is_running => {}
             Input::Request { from, request } => {
                 self.on_request(now, ReplyTo::Client(*from), request, lookup.first().copied().unwrap_or_default(), outbox);
             }
@@ -139,6 +143,15 @@ impl Peer {
             }
             _ => self.handle_input(now, std::mem::replace(input, Input::Wake), outbox),
         }
+    }
+
+    /// Advances the time. Returns false if messages and requests must be discarded.
+    #[inline]
+    fn begin_input(&mut self, now: Now, outbox: &mut Vec<Output>) -> bool {
+        if self.state != State::Stopping && self.detect_pause(now, outbox) {
+            self.state = State::DiscardingBatch;
+        }
+        self.state == State::Running
     }
 
     fn handle_input(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
@@ -166,6 +179,10 @@ impl Peer {
         self.requests.draw_batch_salt();
         self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
+        while self.transactions.is_due(now, self.durable_lsn()) {
+            self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
+            self.flush_messages(now, outbox);
+        }
         let cx = &mut self.env.cx(now, outbox);
         self.replica.reclaim_expired(cx);
         if self.replica.store().is_memory_accounting_due() {
@@ -173,13 +190,13 @@ impl Peer {
         }
         self.repair.hints.deliver_hints(cx, &mut self.replica);
         self.repair.anti_entropy.settle_pulls(cx, &mut self.replica);
-        self.repair.anti_entropy.drive_pulls(cx, &mut self.replica, self.requests.in_flight());
+        self.repair.anti_entropy.drive_pulls(cx, &mut self.replica, self.requests.in_flight() + self.transactions.in_flight());
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
             cx.outbox.push(Output::Disk(job));
         }
         self.requests.drop_idle_hedges(cx);
         cx.outgoing.flush_acks(cx.outbox);
-        self.requests.drive_drain(cx);
+        self.requests.drive_drain(cx, self.transactions.in_flight());
     }
 
     /// The next WAL batch, if there is data to write and no batch is in flight. The driver runs WAL writes in order and reports
@@ -201,6 +218,7 @@ impl Peer {
         }
         let timers = [
             self.requests.next_wake(),
+            self.transactions.next_wake(),
             self.ring.next_wake(),
             self.env.latency.next_wake(),
             store.next_wake(),
@@ -324,6 +342,7 @@ impl Peer {
     ///
     /// Requires: no other peer is pulling it from this one.
     pub fn drop_partition(&mut self, partition: PartitionId) -> Lsn {
+        self.transactions.on_dropped(self.env.now, partition);
         self.repair.anti_entropy.drop_partition(self.env.now, &mut self.replica, partition)
     }
 

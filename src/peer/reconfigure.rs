@@ -16,10 +16,8 @@ impl Peer {
 
     /// Handles a control message as one step.
     pub fn on_control(&mut self, now: Now, from: MemberId, generation: Generation, message: Control, outbox: &mut Vec<Output>) {
-        // Vote recovery relies on receiving no further messages from a store that has been replaced.
-        let is_linked = self.env.cluster.links().get(&from).is_some_and(|link| link.generation == generation);
         if self.begin_ring_step(now, outbox).is_ok()
-            && is_linked
+            && self.env.cluster.is_linked(from, generation)
             && message.config().is_none_or(|config| self.is_valid(config))
             && let Some(agent) = self.ring.agent_mut(now)
         {
@@ -137,8 +135,10 @@ impl Peer {
         let progress = Progress { done, total, has_clients: cx.stats.has_clients(now) };
         let mut has_old_requests = self.requests.has_requests_of_earlier_epochs();
         mutant!(OldRequestsIgnored, has_old_requests = false);
-        let is_finished =
-            cx.cluster.phase().is_some() && !has_old_requests && self.repair.is_phase_finished(cx.cluster, &self.replica);
+        let is_finished = cx.cluster.phase().is_some()
+            && !has_old_requests
+            && self.repair.is_phase_finished(cx.cluster, &self.replica)
+            && self.transactions.is_phase_finished(cx.cluster, self.replica.store());
         if let Some(agent) = self.ring.agent_mut(now).filter(|_| self.replica.store().accepts_deletes()) {
             agent.set_progress(progress);
             if is_finished {
@@ -186,5 +186,6 @@ impl Peer {
         self.env.cluster.set_topology(now, topology, self.replica.store());
         self.repair.hints.forget_former_members(&self.env.cluster);
         self.repair.anti_entropy.on_new_epoch(&mut self.env.cx(now, outbox), &mut self.replica, is_finished);
+        self.transactions.on_new_epoch(&self.env.cx(now, outbox));
     }
 }

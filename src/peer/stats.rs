@@ -12,6 +12,7 @@ pub(super) struct Stats {
     counts: RequestCounts,
     /// The last sample for `has_clients`: its time (monotonic milliseconds), the request count and the result.
     sample: (u64, u64, bool),
+    transactions: u64,
     read_repairs: u64,
     /// Number of reads served with the help of fallback nodes.
     fallback_reads: u64,
@@ -25,6 +26,7 @@ impl Stats {
         Stats {
             counts: RequestCounts::default(),
             sample: (now.monotonic_ms, 0, false),
+            transactions: 0,
             read_repairs: 0,
             fallback_reads: 0,
             started_ms: now.monotonic_ms,
@@ -41,12 +43,17 @@ impl Stats {
         &mut self.counts
     }
 
+    pub fn count_transaction(&mut self) {
+        self.transactions += 1;
+    }
+
     /// True if this peer coordinated more than a trickle of requests between the last two samples, which this call takes.
     pub fn has_clients(&mut self, now: Now) -> bool {
         const SAMPLE_MS: u64 = 250;
         const REQUESTS_PER_SECOND_MIN: u64 = 20;
         let RequestCounts { puts, removes, updates, gets, lists, .. } = self.counts;
-        let (requests, elapsed_ms) = (puts + removes + updates + gets + lists, now.monotonic_ms.saturating_sub(self.sample.0));
+        let (requests, elapsed_ms) =
+            (puts + removes + updates + gets + lists + self.transactions, now.monotonic_ms.saturating_sub(self.sample.0));
         if elapsed_ms >= SAMPLE_MS {
             self.sample = (now.monotonic_ms, requests, requests - self.sample.1 >= elapsed_ms * REQUESTS_PER_SECOND_MIN / 1_000);
         }

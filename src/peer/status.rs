@@ -31,7 +31,7 @@ impl Peer {
     pub fn load(&self) -> Load {
         let store = self.replica.store();
         Load {
-            operations: self.requests.in_flight(),
+            operations: self.requests.in_flight() + self.transactions.in_flight(),
             pulls: self.repair.anti_entropy.pulls().in_flight(),
             settling: self.repair.anti_entropy.pulls().settling(),
             retries: self.requests.dedup_table().len(),
@@ -64,7 +64,7 @@ impl Peer {
             memory_bytes_max: memory.bytes_max as u64,
             memory_held_bytes: memory.held as u64,
             memory_cache_bytes: memory.cached as u64,
-            in_flight: self.requests.in_flight() as u32,
+            in_flight: (self.requests.in_flight() + self.transactions.in_flight()) as u32,
             requests: self.env.stats.counts(),
             repairs: self.env.stats.read_repairs(),
             debts: self.repair.hints.pending_hints(now, &self.env.cluster, &self.replica),

@@ -1,10 +1,12 @@
 //! Peers wired together in one process: messages arrive at once and in order, unless a test holds them back.
 
+use super::TransactionOutput;
 pub(super) use super::{Input, Now, Origin, Output, Peer, PeerConfig};
 pub(super) use crate::message::{
     Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
 };
 pub(super) use crate::message::{List, Retry, SyncMode, Value};
+use crate::message::{Transaction, TransactionReply};
 pub(super) use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 pub(super) use crate::storage::memory_disk::MemoryDisk;
 pub(super) use crate::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
@@ -35,6 +37,9 @@ pub(super) struct TestCluster {
     /// Peers that have asked for a restart. `None` makes such a request fail the test.
     pub restarts: Option<Vec<usize>>,
     pub options: StoreOptions,
+    /// The protocol version of new links.
+    pub protocol: u16,
+    pub transaction_reply: Option<TransactionReply>,
 }
 
 impl TestCluster {
@@ -55,6 +60,8 @@ impl TestCluster {
             sent_log: None,
             requests: 0,
             restarts: None,
+            protocol: 1,
+            transaction_reply: None,
             options,
         };
         (0..peers).for_each(|node| cluster.start(node));
@@ -111,6 +118,9 @@ impl TestCluster {
             if self.machines[other].peer.is_some() {
                 let (a, b) = (self.peer(node).identity(), self.peer(other).identity());
                 assert_eq!(self.peer(node).check_identity(&b), Ok(()));
+                let protocol = self.protocol;
+                self.peer_mut(node).set_link_protocol(b.member, protocol);
+                self.peer_mut(other).set_link_protocol(a.member, protocol);
                 self.step(node, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
                 self.step(other, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
             }
@@ -191,9 +201,45 @@ impl TestCluster {
 
     /// Delivers all pending messages.
     pub fn run(&mut self) {
-        while let Some((to, (from, start), message)) = self.network.pop_front() {
-            self.step(to, Input::Message { from, start, message });
+        while (0..self.machines.len()).any(|node| self.deliver_transaction_outputs(node)) || !self.network.is_empty() {
+            while let Some((to, (from, start), message)) = self.network.pop_front() {
+                self.step(to, Input::Message { from, start, message });
+            }
         }
+    }
+
+    /// Returns true if there were any.
+    fn deliver_transaction_outputs(&mut self, node: usize) -> bool {
+        let Some(peer) = &mut self.machines[node].peer else { return false };
+        let (from, generation, outputs) = (peer.store().member(), peer.store().generation(), peer.take_transaction_outputs());
+        for output in &outputs {
+            match output {
+                TransactionOutput::Reply { reply, .. } => self.transaction_reply = Some(reply.clone()),
+                TransactionOutput::Send { to, message } => {
+                    for other in 0..self.machines.len() {
+                        if self.machines[other].peer.is_some() && to.contains(&self.id(other)) {
+                            self.batch(other, |peer, now, out| peer.handle_consensus(now, from, generation, message.clone(), out));
+                        }
+                    }
+                }
+            }
+        }
+        !outputs.is_empty()
+    }
+
+    fn batch(&mut self, node: usize, input: impl FnOnce(&mut Peer, Now, &mut Vec<Output>)) {
+        let machine = &mut self.machines[node];
+        let peer = machine.peer.as_mut().expect("the peer is up");
+        input(peer, self.now, &mut machine.held);
+        peer.flush(self.now, &mut machine.held);
+        self.flush(node);
+    }
+
+    /// Sends a transaction to a peer and advances time until it responds.
+    pub fn transact(&mut self, node: usize, transaction: Transaction) -> TransactionReply {
+        self.batch(node, |peer, now, out| peer.handle_transaction(now, Origin { client: 1, request: 0 }, transaction, out));
+        self.run();
+        self.wait_for(|cluster| cluster.transaction_reply.take())
     }
 
     pub fn wait(&mut self, ms: u64) {
@@ -216,8 +262,12 @@ impl TestCluster {
     /// Sends a request to a peer and advances time until it responds.
     pub fn request(&mut self, node: usize, request: Request) -> Reply {
         let id = self.begin(node, request);
+        self.wait_for(|cluster| cluster.replies.remove(&id))
+    }
+
+    fn wait_for<T>(&mut self, take_reply: impl Fn(&mut TestCluster) -> Option<T>) -> T {
         for _ in 0..200 {
-            if let Some(reply) = self.replies.remove(&id) {
+            if let Some(reply) = take_reply(self) {
                 return reply;
             }
             self.wait(50);

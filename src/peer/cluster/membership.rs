@@ -157,6 +157,11 @@ impl Cluster {
             .map_or_else(|| self.topology.is_none() || self.is_member(from), |known| generation >= known.generation)
     }
 
+    /// True if this generation of a member is linked. Vote recovery relies on ignoring a store that has been replaced.
+    pub fn is_linked(&self, member: MemberId, generation: Generation) -> bool {
+        self.links.get(&member).is_some_and(|link| link.generation == generation)
+    }
+
     pub fn name_of(&self, member: MemberId) -> String {
         let known = self.topology().and_then(|topology| topology.config().all_members().find(|known| known.member == member));
         let address = self.address_of(member).or(known.map(|known| known.address.as_str())).unwrap_or_default();

@@ -11,6 +11,7 @@
 use super::AntiEntropy;
 use crate::anti_entropy::{ClockGap, find_open_gaps};
 use crate::broken::mutant;
+use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Lsn, Message};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -25,6 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const ENDED: Generation = Generation(u32::MAX);
 /// Placeholder member id for an orphaned actor.
 const NO_MEMBER: MemberId = MemberId(0);
+/// A pull that never finishes, which holds a partition's place in a sealing round.
+const NEVER_PULLED: (MemberId, u64) = (NO_MEMBER, u64::MAX);
 
 impl AntiEntropy {
     /// Periodically looks for open gaps, and resends unanswered fence requests.
@@ -103,15 +106,17 @@ impl AntiEntropy {
         }
     }
 
-    /// Records a member's fence. Once all members have fenced, schedules a pull from every other owner.
-    pub fn on_fence_promise(&mut self, cx: &Cx<'_>, replica: &mut Replica, from: MemberId, promise: &FencePromise) {
+    /// Records a member's fence. Once all members have fenced, returns the partitions, which then wait for `resume_sealing`.
+    pub fn on_fence_promise(&mut self, cx: &Cx<'_>, from: MemberId, promise: &FencePromise) -> Vec<PartitionId> {
         let partitions = self.gap_sealing.on_fence_ack(cx.now.monotonic_ms, from, promise);
-        for partition in partitions {
-            let others: Vec<MemberId> =
-                cx.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != cx.cluster.me()).collect();
-            let tickets = others.into_iter().map(|other| (other, self.scheduler.request(partition, other))).collect();
-            self.gap_sealing.wait_for(partition, tickets);
-        }
+        partitions.iter().for_each(|partition| self.gap_sealing.wait_for(*partition, vec![NEVER_PULLED]));
+        partitions
+    }
+
+    /// Schedules a pull from every other owner, now that no consensus round can still commit a dot of the fenced generations.
+    pub fn resume_sealing(&mut self, cx: &Cx<'_>, replica: &mut Replica, partition: PartitionId) {
+        let pulls = self.pull_from_owners(cx.cluster, partition);
+        self.gap_sealing.wait_for(partition, pulls);
         self.seal_pulled_gaps(cx, replica);
     }
 
@@ -209,7 +214,13 @@ pub(in crate::peer) fn on_fence_request(cx: &mut Cx<'_>, replica: &mut Replica, 
         return;
     }
     let lsn = replica.store_mut().raise_fence(actor, member, below);
-    let hinted = hinted_partitions(replica, actor, below);
+    let mut hinted = hinted_partitions(replica, actor, below);
+    if cx.cluster.protocol_of(from) < Some(PROTOCOL_TRANSACTIONS) {
+        // An older release would overlook the dots in registers, so it must leave these partitions to another owner.
+        hinted.extend(cx.cluster.partitions().filter(|id| replica.store().register(*id).promised().is_some()).map(|id| id.0));
+        hinted.sort_unstable();
+        hinted.dedup();
+    }
     let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
     replica.respond(cx, from, promise, lsn);
 }

@@ -53,6 +53,10 @@ impl AntiEntropy {
                 .iter()
                 .filter(|former| !route.owners().contains(former) && **former != cx.cluster.me() && cx.cluster.is_member(**former)),
         );
+        if !replica.store().is_complete(partition) {
+            // This precedes completeness in the WAL: restoring the data does not restore the votes.
+            replica.store_mut().update_register(partition, |register| register.set_recovering(true));
+        }
         let progress = replica.store_mut().record_pull_from(partition, partner, cx.cluster.owners_of(partition).len(), &sources);
         match progress {
             CompletenessProgress::Restored => self.gap_sealing.on_cluster_change(cx.now.monotonic_ms),

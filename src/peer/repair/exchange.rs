@@ -4,6 +4,7 @@ use super::AntiEntropy;
 use crate::anti_entropy::{Pull, PullAction, PullResponder, PulledItem};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::{Declined, ExchangeMessage, Lsn, Message, OperationId};
+use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
 use crate::peer::{Now, Output};
@@ -229,8 +230,22 @@ impl AntiEntropy {
         }
     }
 
+    /// Requests a pull from every other owner. Returns each with its ticket.
+    pub fn pull_from_owners(&mut self, cluster: &Cluster, partition: PartitionId) -> Vec<(MemberId, u64)> {
+        let request = |owner| {
+            self.scheduler.add_pair(partition, owner);
+            (owner, self.scheduler.request(partition, owner))
+        };
+        cluster.other_owners(partition).map(request).collect()
+    }
+
+    /// True once the results of these pulls are durable.
+    pub fn have_pulls_finished(&self, partition: PartitionId, pulls: &[(MemberId, u64)]) -> bool {
+        pulls.iter().all(|(source, ticket)| self.scheduler.finished(partition, *source) >= *ticket)
+    }
+
     /// Starts scheduled and requested pulls, up to the concurrency limits.
-    pub(super) fn begin_pulls(&mut self, cx: &mut Cx<'_>) {
+    pub fn begin_pulls(&mut self, cx: &mut Cx<'_>) {
         let free_slots = self.pulls.free_slots();
         let live: BTreeSet<MemberId> = cx.cluster.links().keys().copied().filter(|member| cx.cluster.is_live(*member)).collect();
         let started = self.scheduler.begin(cx.now.monotonic_ms, free_slots, |member| live.contains(&member));

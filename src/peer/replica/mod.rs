@@ -51,6 +51,8 @@ pub(super) enum Task {
     Fetch(MemberId, Fetch),
     /// Resume a write that this peer coordinates.
     Prepare(Bytes, OperationId),
+    /// Continue a proposer's read.
+    ReadForRound(Bytes, (MemberId, OperationId)),
     /// Deliver a hint under this operation id.
     DeliverHint(Bytes, OperationId),
     /// Drop the versions that expired by this time (Unix milliseconds).
@@ -79,7 +81,11 @@ impl Task {
     pub fn key(&self) -> &Bytes {
         match self {
             Task::Apply(_, Apply { key, .. }, _) | Task::Fetch(_, Fetch { key, .. }) => key,
-            Task::Prepare(key, _) | Task::DeliverHint(key, _) | Task::Expire(key, _) | Task::Serve(key, ..) => key,
+            Task::Prepare(key, _)
+            | Task::ReadForRound(key, _)
+            | Task::DeliverHint(key, _)
+            | Task::Expire(key, _)
+            | Task::Serve(key, ..) => key,
             Task::ApplyPulled(_, item) => item.key(),
         }
     }

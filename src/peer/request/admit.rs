@@ -5,7 +5,7 @@ use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, Rep
 use super::prepare::rejection;
 use super::retry::WriteId;
 use super::write_request::WriteRequest;
-use crate::coordinator::{Intent, Scan, WriteConcern, capped_quorum_size, quorum_size};
+use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern, capped_quorum_size, quorum_size};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, TTL_MS_MAX,
@@ -22,9 +22,15 @@ use crate::vclock::{Path, SignedContext};
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
 pub(in crate::peer) struct Rejection(pub FailureKind, pub String, pub u32);
 
+impl From<Rejection> for Failure {
+    fn from(Rejection(kind, message, retry_after_ms): Rejection) -> Failure {
+        Failure { kind, message, retry_after_ms }
+    }
+}
+
 impl From<Rejection> for Reply {
-    fn from(Rejection(kind, message, retry_after_ms): Rejection) -> Reply {
-        Reply::Failed(Failure { kind, message, retry_after_ms })
+    fn from(rejection: Rejection) -> Reply {
+        Reply::Failed(rejection.into())
     }
 }
 
@@ -71,7 +77,13 @@ impl Requests {
 
     /// The checks common to reads and writes. Returns the key's partition.
     #[inline(always)]
-    fn admit_key(&self, cluster: &Cluster, replica: &Replica, key: &[u8], lookup: LookupHint) -> Result<PartitionId, Rejection> {
+    pub fn admit_key(
+        &self,
+        cluster: &Cluster,
+        replica: &Replica,
+        key: &[u8],
+        lookup: LookupHint,
+    ) -> Result<PartitionId, Rejection> {
         self.check_serving(cluster, replica)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(bad_key_length(key));
@@ -101,7 +113,7 @@ impl Requests {
             _ => (&mut counts.updates, Ok(Intent::Expire { never: write.expiry_ms == Some(0) })),
         };
         *count += 1;
-        let intent = intent.map_err(|error| rejection(&error.into()))?;
+        let intent = intent.map_err(|error| rejection(error.into()))?;
         let w = quorum(cx.cluster, write.w, partition, "W")?;
         let needs_owners = write.context.is_empty() && intent.removes();
         let concern = WriteConcern { w, strict: write.strict, needs_owners };
@@ -257,7 +269,7 @@ fn check_memory(
 /// A write's expiry time (Unix milliseconds), or 0 for none.
 fn expiry_of(now: Now, write: &WriteRequest<'_>) -> Result<u64, Rejection> {
     match write.expiry_ms {
-        Some(expiry_ms) if expiry_ms > now.wall_ms.saturating_add(TTL_MS_MAX) => Err(ttl_too_long()),
+        Some(expiry_ms) if expiry_ms > now.wall_ms.saturating_add(TTL_MS_MAX) => Err(rejection(PrepareError::TtlTooLong)),
         Some(expiry_ms) => Ok(expiry_ms),
         None if write.ttl_ms == 0 => Ok(0),
         None => Ok(now.wall_ms.saturating_add(write.ttl_ms)),
@@ -268,7 +280,7 @@ fn expiry_of(now: Now, write: &WriteRequest<'_>) -> Result<u64, Rejection> {
 /// every replica, and cannot tell which values have already expired and must not get a new expiry.
 fn check_ttl(cx: &Cx<'_>, ttl_ms: u64, is_absolute: bool) -> Result<(), Rejection> {
     if ttl_ms > TTL_MS_MAX && !is_absolute {
-        return Err(ttl_too_long());
+        return Err(rejection(PrepareError::TtlTooLong));
     }
     if ttl_ms == 0 && !is_absolute {
         return Ok(());
@@ -367,12 +379,6 @@ fn bad_key_length(key: &[u8]) -> Rejection {
     Rejection(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0)
 }
 
-fn ttl_too_long() -> Rejection {
-    let message =
-        format!("a TTL must be at most {} days; omit it for a value that never expires", TTL_MS_MAX / (24 * 3_600 * 1_000));
-    Rejection(FailureKind::BadRequest, message, 0)
-}
-
 /// The request's timeout in milliseconds, or 0 if it sets none.
 pub(super) fn deadline_of(request: &Request) -> u32 {
     match request {
@@ -387,7 +393,7 @@ pub(super) fn deadline_of(request: &Request) -> u32 {
     }
 }
 
-pub(super) fn deadline(now: Now, requested_ms: u32) -> u64 {
+pub(in crate::peer) fn deadline(now: Now, requested_ms: u32) -> u64 {
     let wait = if requested_ms == 0 { REQUEST_DEADLINE_MS } else { u64::from(requested_ms).min(REQUEST_DEADLINE_MS_MAX) };
     now.monotonic_ms + wait
 }
@@ -400,7 +406,7 @@ fn departing(cluster: &Cluster) -> Rejection {
 }
 
 #[cold]
-pub(super) fn unconfirmed(cluster: &Cluster) -> Rejection {
+pub(in crate::peer) fn unconfirmed(cluster: &Cluster) -> Rejection {
     let message = format!(
         "{} was rebuilt, and too few members have confirmed its ring; nothing was done; try another peer",
         cluster.config().name

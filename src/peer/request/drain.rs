@@ -65,13 +65,19 @@ impl Requests {
         self.in_flight() == 0 && cluster.links().keys().filter(|member| cluster.is_live(**member)).all(has_acknowledged)
     }
 
-    /// Sends the notices that are due.
-    pub fn drive_drain(&mut self, cx: &mut Cx<'_>) {
+    /// Requires another round of notices, because a transaction was forwarded here.
+    #[inline]
+    pub fn postpone_drain(&mut self) {
+        self.drain.record_work();
+    }
+
+    /// Sends the notices that are due. `transactions` is the number in flight.
+    pub fn drive_drain(&mut self, cx: &mut Cx<'_>, transactions: usize) {
         let Some(mut round) = self.drain.round.take() else { return };
-        if round.had_work && self.is_round_finished(cx.cluster, &round) {
+        if round.had_work && transactions == 0 && self.is_round_finished(cx.cluster, &round) {
             round = Round::default();
         }
-        round.had_work |= self.in_flight() > 0;
+        round.had_work |= self.in_flight() + transactions > 0;
         // A notice may have been lost with its link.
         round.acknowledged.retain(|member, _| cx.cluster.links().contains_key(member));
         for member in cx.cluster.links().keys() {
@@ -95,7 +101,7 @@ impl Requests {
     }
 
     /// True if another member has announced that it is stopping, and has not restarted since.
-    pub(super) fn is_draining(&self, cluster: &Cluster, member: MemberId) -> bool {
+    pub fn is_draining(&self, cluster: &Cluster, member: MemberId) -> bool {
         self.drain
             .others
             .get(&member)

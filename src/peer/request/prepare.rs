@@ -11,7 +11,7 @@ use crate::coordinator::{
     Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write, WriteConcern, capped_quorum_size,
 };
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{FailureKind, Lsn, Missing, OperationId, Reply};
+use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
@@ -229,10 +229,10 @@ impl Requests {
         let mut draft = drafted.map_err(|error| match error {
             // The read also waits for the versions that the client saw.
             PrepareError::Draft(DraftError::Behind) if may_read => NotPrepared::ReadFirst(1),
-            PrepareError::Draft(_) => rejection(&error).into(),
+            PrepareError::Draft(_) => rejection(error).into(),
             // The error may be due to a stale replica.
             _ if may_read => NotPrepared::ReadFirst(live_majority(cx.cluster, *partition)),
-            _ => rejection(&error).into(),
+            _ => rejection(error).into(),
         })?;
         pending.repeated_delete().into_iter().for_each(|superseded| draft.supersede(superseded));
         if matches!(intent, Intent::Expire { .. }) {
@@ -336,19 +336,7 @@ fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: 
 }
 
 /// The client's error for a write that cannot be prepared.
-pub(super) fn rejection(error: &PrepareError) -> Rejection {
-    use DraftError::*;
-    let kind = match error {
-        PrepareError::Draft(Behind) => {
-            let message = "too few owners of the key are reachable to fetch the versions in the context: try again later, or write \
-                 without a context";
-            return Rejection(FailureKind::Unavailable, message.to_string(), RETRY_AFTER_MS);
-        }
-        PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
-        | PrepareError::ArrayConflict(_)
-        | PrepareError::ArrayChanged(_) => FailureKind::TooManySiblings,
-        PrepareError::Draft(ValueTooLarge(_) | DocumentTooLarge { .. } | TooManyMembers(_)) => FailureKind::TooLarge,
-        _ => FailureKind::BadRequest,
-    };
-    Rejection(kind, error.to_string(), 0)
+pub(super) fn rejection(error: PrepareError) -> Rejection {
+    let Failure { kind, message, retry_after_ms } = error.into();
+    Rejection(kind, message, retry_after_ms)
 }

@@ -27,6 +27,14 @@ impl Store {
         }
         self.index.registers().changed_at(partition)
     }
+
+    /// Changes a register through [`Store::set_register`].
+    pub(crate) fn update_register<T>(&mut self, partition: PartitionId, change: impl FnOnce(&mut Register) -> T) -> T {
+        let mut register = self.register(partition).clone();
+        let result = change(&mut register);
+        self.set_register(partition, register);
+        result
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,130 @@
+//! The meaning of a transaction's conditions and mutations, given the current value.
+
+use super::failure;
+use crate::coordinator::{Intent, PrepareError};
+use crate::limits::TTL_MS_MAX;
+use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Mutation, PatchBody};
+use crate::vclock::{Entry, Path, Rendered, Typed, Value, render};
+use bytes::Bytes;
+
+/// The value at a path at one instant, with conflicts resolved by last-writer-wins.
+pub(super) struct Current {
+    rendered: Option<Rendered>,
+    wall_ms: u64,
+}
+
+/// A mutation as an ordinary write.
+pub(super) struct Resolved {
+    pub intent: Intent,
+    /// Unix milliseconds; 0 for never.
+    pub expiry_ms: u64,
+    /// True if the client chose that time.
+    pub has_ttl: bool,
+    /// See [`KeyResult::number`](crate::message::KeyResult::number).
+    pub number: Option<i64>,
+}
+
+impl Current {
+    pub fn at(entry: &Entry, path: &Path, wall_ms: u64) -> Current {
+        Current { rendered: render(entry, path, wall_ms, true), wall_ms }
+    }
+
+    pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {
+        self.rendered.as_ref().map(|rendered| ETag::of(&rendered.dots, last_writer_wins))
+    }
+
+    pub fn satisfies(&self, condition: &Condition) -> bool {
+        let has_tag = |tags: &[ETag]| [false, true].into_iter().filter_map(|lww| self.etag(lww)).any(|tag| tags.contains(&tag));
+        let end = |expiry| Some(self.expiry_ms(expiry)).filter(|expiry_ms| *expiry_ms != 0).unwrap_or(u64::MAX);
+        let exists = self.rendered.is_some();
+        match condition {
+            Condition::Absent => !exists,
+            Condition::Present => exists,
+            Condition::Matches(tags) => has_tag(tags),
+            Condition::NoneMatches(tags) => !has_tag(tags),
+            Condition::Equals(bytes) => self.bytes().as_ref() == Some(bytes),
+            Condition::Differs(bytes) => self.bytes().as_ref() != Some(bytes),
+            Condition::NotASet => !matches!(self.value(), Some(Value::Set(_))),
+            Condition::NotACounter => !matches!(self.value(), Some(Value::Counter(_))),
+            Condition::ExpiresBefore(expiry) => exists && end(Expiry::Keep) < end(*expiry),
+            Condition::ExpiresAfter(expiry) => exists && end(Expiry::Keep) > end(*expiry),
+            Condition::Persistent => exists && self.expiry_ms(Expiry::Keep) == 0,
+        }
+    }
+
+    /// Requires: this is the whole key's value.
+    pub fn resolve(&self, mutation: &Mutation) -> Result<Resolved, Failure> {
+        let mut number = None;
+        let (intent, expiry) = match mutation {
+            Mutation::Put(body, expiry) => (Intent::put(body), *expiry),
+            Mutation::Delete(path) => (Intent::remove(path), Expiry::Never),
+            Mutation::Set(path, json, expiry) => {
+                (Intent::update(&PatchBody::Set { path: path.clone(), json: json.clone() }, false), *expiry)
+            }
+            Mutation::Merge(json, expiry) => (Intent::update(&PatchBody::Merge { json: json.clone() }, false), *expiry),
+            Mutation::Expire(expiry) if (1..=self.wall_ms).contains(&self.expiry_ms(*expiry)) => {
+                (Intent::remove(""), Expiry::Never)
+            }
+            Mutation::Expire(expiry) => (Ok(Intent::Expire { never: self.expiry_ms(*expiry) == 0 }), *expiry),
+            Mutation::Append(_) if !self.satisfies(&Condition::NotASet) => return Err(bad_request("cannot append to a set")),
+            Mutation::Append(suffix) => {
+                let joined = [&self.bytes().unwrap_or_default()[..], &suffix[..]].concat();
+                number = Some(joined.len() as i64);
+                (Intent::put(&self.with_content_type(joined.into())), Expiry::Keep)
+            }
+            Mutation::Add(amount) => {
+                let before = self.integer().ok_or_else(|| bad_request("value is not an integer or out of range"))?;
+                let sum = before.checked_add(*amount).ok_or_else(|| bad_request("increment or decrement would overflow"))?;
+                number = Some(sum);
+                let digits = Bytes::from(sum.to_string());
+                let body =
+                    if matches!(self.value(), Some(Value::Json(_))) { Body::Json(digits) } else { self.with_content_type(digits) };
+                (Intent::put(&body), Expiry::Keep)
+            }
+        };
+        let (expiry_ms, has_ttl) = (self.expiry_ms(expiry), !matches!(expiry, Expiry::Never | Expiry::Keep));
+        if has_ttl && expiry_ms > self.wall_ms.saturating_add(TTL_MS_MAX) {
+            return Err(PrepareError::TtlTooLong.into());
+        }
+        Ok(Resolved { intent: intent.map_err(PrepareError::from)?, expiry_ms, has_ttl, number })
+    }
+
+    fn value(&self) -> Option<&Value> {
+        self.rendered.as_ref()?.value.as_ref()
+    }
+
+    fn bytes(&self) -> Option<Bytes> {
+        match self.value()? {
+            Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => Some(bytes.clone()),
+            Value::Typed(typed) => Some(typed.bytes()),
+            Value::Set(_) => None,
+        }
+    }
+
+    /// The value as an integer in its canonical spelling, or 0 if it is absent.
+    fn integer(&self) -> Option<i64> {
+        let digits = if self.rendered.is_some() { self.bytes()? } else { return Some(0) };
+        std::str::from_utf8(&digits).ok()?.parse().ok().filter(|number: &i64| number.to_string().as_bytes() == &digits[..])
+    }
+
+    fn with_content_type(&self, bytes: Bytes) -> Body {
+        match self.value() {
+            Some(Value::Typed(typed)) => Typed::new(typed.content_type(), &bytes).map_or(Body::Bytes(bytes), Body::Typed),
+            _ => Body::Bytes(bytes),
+        }
+    }
+
+    /// Unix milliseconds; 0 for never.
+    fn expiry_ms(&self, expiry: Expiry) -> u64 {
+        match expiry {
+            Expiry::Never => 0,
+            Expiry::After(ttl_ms) => self.wall_ms.saturating_add(ttl_ms),
+            Expiry::At(at_ms) => at_ms.max(1),
+            Expiry::Keep => self.rendered.as_ref().map_or(0, |rendered| rendered.expiry_ms),
+        }
+    }
+}
+
+fn bad_request(message: &str) -> Failure {
+    failure(FailureKind::BadRequest, message)
+}

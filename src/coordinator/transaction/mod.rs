@@ -1,0 +1,214 @@
+//! Evaluates transactions on the result of a quorum read, and collects the deltas that a consensus round then orders.
+
+mod condition;
+
+use super::reply::render_reply;
+use super::{View, Written, receipt};
+use crate::broken::mutant;
+use crate::consensus::Delta;
+use crate::limits::{CLOCK_AHEAD_MS_MAX, RETRY_AFTER_MS, ROUND_BYTES_MAX, ROUND_BYTES_TARGET};
+use crate::message::{
+    Acks, Attempt, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, Transaction, TransactionOutcome,
+    TransactionReply,
+};
+use crate::vclock::{Dot, DotSet, Entry, HybridClock, Kind, Path, SigningKeys, Version, pack, unpack};
+use bytes::Bytes;
+use condition::{Current, Resolved};
+use std::collections::BTreeMap;
+
+/// Fencing tokens are at least this multiple of the Unix time in milliseconds, so they keep rising even if a register is lost.
+const TOKENS_PER_MS: u64 = 1_000;
+/// An upper bound on the size of one dot in a response.
+const DOT_BYTES: usize = 24;
+
+/// A key as read from a quorum.
+#[derive(Debug)]
+pub(crate) struct MergedKey {
+    /// The merged versions, with a filled context.
+    pub entry: Entry,
+    /// True if the replicas differed.
+    pub is_divergent: bool,
+}
+
+/// The proposer's inputs to an evaluation.
+pub(crate) struct Environment<'a> {
+    pub wall_ms: u64,
+    pub clock: &'a mut HybridClock,
+    pub signing_keys: SigningKeys,
+    pub coordinator: Attempt,
+    /// The number of replicas read.
+    pub answered: u8,
+    /// The next dot that the store will issue.
+    pub first_dot: Dot,
+}
+
+/// The effects of one or more transactions.
+#[derive(Default, Debug)]
+pub(crate) struct Changes {
+    /// Deltas of one key stay separate: a dot that no replica ever saw live would leave a hole in the clocks.
+    pub deltas: Vec<Delta>,
+    /// The number of dots used.
+    pub dots: u32,
+    /// The size of the deltas and results.
+    bytes: usize,
+}
+
+/// Runs transactions one after the other.
+pub(crate) struct Evaluator<'a> {
+    env: Environment<'a>,
+    keys: BTreeMap<Bytes, MergedKey>,
+    changes: Changes,
+    fencing_token: u64,
+}
+
+impl Changes {
+    fn push(&mut self, key: &Bytes, entry: Bytes) -> Result<(), Failure> {
+        self.reserve(key.len() + entry.len())?;
+        // The key may be a slice of a socket buffer, which the register would keep alive.
+        self.deltas.push(Delta { key: Bytes::copy_from_slice(key), entry });
+        Ok(())
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.bytes = Some(self.bytes + bytes).filter(|total| *total <= ROUND_BYTES_MAX).ok_or_else(too_large)?;
+        Ok(())
+    }
+}
+
+impl<'a> Evaluator<'a> {
+    /// `fencing_token` is the last one issued in the partition.
+    pub fn new(env: Environment<'a>, keys: BTreeMap<Bytes, MergedKey>, fencing_token: u64) -> Evaluator<'a> {
+        Evaluator { env, keys, changes: Changes::default(), fencing_token }
+    }
+
+    /// False if the transaction should wait for the next round.
+    pub fn has_room_for(&self, transaction: &Transaction) -> bool {
+        self.changes.bytes < ROUND_BYTES_TARGET
+            && transaction.operations.iter().all(|operation| self.keys.contains_key(&operation.key))
+    }
+
+    /// Evaluates a transaction. Its reply, also a failure, holds only if the deltas are chosen. Its receipts list no acks yet.
+    pub fn run(&mut self, transaction: &Transaction) -> TransactionReply {
+        let mut entries = BTreeMap::new();
+        for KeyOperation { key, .. } in &transaction.operations {
+            if !entries.contains_key(key) {
+                entries.insert(key, self.stabilize(key)?);
+            }
+        }
+        let mut changes = Changes { deltas: Vec::new(), ..self.changes };
+        let mut results = Vec::new();
+        for operation in &transaction.operations {
+            let entry = entries.get_mut(&operation.key).expect("inserted above");
+            let (result, failed_condition) = self.run_operation(operation, entry, &mut changes)?;
+            results.push(result);
+            if failed_condition.is_some() {
+                let undo = |result: KeyResult| KeyResult { etag: result.previous_etag, receipt: None, number: None, ..result };
+                self.changes.bytes = changes.bytes;
+                return Ok(TransactionOutcome {
+                    results: results.into_iter().map(undo).collect(),
+                    failed_condition,
+                    fencing_token: 0,
+                });
+            }
+        }
+        let fencing_token = if changes.deltas.is_empty() { 0 } else { self.next_fencing_token() };
+        self.keys.extend(entries.into_iter().map(|(key, entry)| (key.clone(), MergedKey { entry, is_divergent: false })));
+        self.changes.deltas.append(&mut changes.deltas);
+        (self.changes.dots, self.changes.bytes) = (changes.dots, changes.bytes);
+        Ok(TransactionOutcome { results, failed_condition: None, fencing_token })
+    }
+
+    /// The effects of all transactions, and the last fencing token.
+    pub fn finish(self) -> (Changes, u64) {
+        (self.changes, self.fencing_token)
+    }
+
+    /// Returns a key's entry, and makes sure that no later round sees an older one, whatever its quorum and its clock.
+    fn stabilize(&mut self, key: &Bytes) -> Result<Entry, Failure> {
+        let (merged, wall_ms) = (self.keys.get_mut(key).ok_or_else(too_large)?, self.env.wall_ms);
+        let mut entry = merged.entry.clone();
+        entry.versions().iter().for_each(|version| _ = self.env.clock.observe(version.time, wall_ms, CLOCK_AHEAD_MS_MAX));
+        // A counter's TTL stays, because it also hides amounts that this quorum lacks.
+        let has_expired = |version: &&Version| version.kind != Kind::Term && (1..=wall_ms).contains(&entry.expiry_of(version));
+        let mut expired: DotSet = entry.versions().iter().filter(has_expired).map(|version| version.dot).collect();
+        mutant!(ExpiredKept, expired = DotSet::new());
+        mutant!(ReadNotWrittenBack, merged.is_divergent = false);
+        if merged.is_divergent || !expired.is_empty() {
+            entry.supersede(&expired);
+            self.changes.push(key, if merged.is_divergent { pack(&entry) } else { pack(&Entry::new(Vec::new(), expired)) })?;
+            *merged = MergedKey { entry: entry.clone(), is_divergent: false };
+        }
+        Ok(entry)
+    }
+
+    /// Returns the result, and the index of the first false condition.
+    fn run_operation(
+        &mut self,
+        operation: &KeyOperation,
+        entry: &mut Entry,
+        changes: &mut Changes,
+    ) -> Result<(KeyResult, Option<u32>), Failure> {
+        let (wall_ms, lww) = (self.env.wall_ms, operation.last_writer_wins);
+        let path = Path::parse(&operation.path).map_err(|error| failure(FailureKind::BadRequest, error.to_string()))?;
+        let current = Current::at(entry, &path, wall_ms);
+        let etag = current.etag(lww);
+        let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
+        let replicas = [self.env.answered, self.env.answered, 0];
+        if operation.wants_value
+            && let Reply::Found(found) =
+                render_reply((entry, replicas), &operation.key, &path, wall_ms, lww, Some(self.env.signing_keys))
+        {
+            let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
+            changes.reserve(entry.versions().iter().map(bytes).sum::<usize>() + found.context.len())?;
+            result.previous = Some(found);
+        }
+        let failed = operation.conditions.iter().position(|condition| !current.satisfies(condition));
+        if let (None, Some(mutation)) = (failed, &operation.mutation) {
+            let whole = if path.is_root() { current } else { Current::at(entry, &Path::ROOT, wall_ms) };
+            self.mutate((&operation.key, entry), (&whole, mutation), changes, &mut result)?;
+            result.etag = Current::at(entry, &path, wall_ms).etag(lww);
+        }
+        Ok((result, failed.map(|index| index as u32)))
+    }
+
+    fn mutate(
+        &mut self,
+        (key, entry): (&Bytes, &mut Entry),
+        (current, mutation): (&Current, &Mutation),
+        changes: &mut Changes,
+        result: &mut KeyResult,
+    ) -> Result<(), Failure> {
+        let Resolved { intent, expiry_ms, has_ttl, number } = current.resolve(mutation)?;
+        let Environment { wall_ms, first_dot, coordinator, signing_keys, .. } = self.env;
+        let time = self.env.clock.issue(wall_ms);
+        let draft = intent.prepare(View { entry, clock: &DotSet::new(), folds: None, wall_ms, time }, None, has_ttl)?;
+        let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
+        changes.dots += draft.dots();
+        let plan = draft.plan(key.clone(), first, time, expiry_ms);
+        if !plan.dots.is_empty() || !plan.covered.is_empty() {
+            entry.merge(unpack(&plan.entry).expect("a locally packed entry is valid"));
+            changes.push(key, plan.entry)?;
+        }
+        let written =
+            Written { acks: Acks::new(), stood_in: Vec::new(), dots: plan.dots, covered: plan.covered, shown: plan.shown };
+        let receipt = receipt(written, coordinator, key, Some(signing_keys));
+        changes.reserve((receipt.dots.len() + receipt.covered.len()) * DOT_BYTES + receipt.context.len())?;
+        (result.receipt, result.number) = (Some(receipt), number);
+        Ok(())
+    }
+
+    fn next_fencing_token(&mut self) -> u64 {
+        self.fencing_token = self.fencing_token.saturating_add(1).max(self.env.wall_ms.saturating_mul(TOKENS_PER_MS));
+        self.fencing_token
+    }
+}
+
+/// A failure, with a retry delay if its kind is transient.
+pub(crate) fn failure(kind: FailureKind, message: impl Into<String>) -> Failure {
+    let is_transient = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);
+    Failure { kind, message: message.into(), retry_after_ms: if is_transient { RETRY_AFTER_MS } else { 0 } }
+}
+
+fn too_large() -> Failure {
+    failure(FailureKind::TooLarge, format!("the transaction would read or write more than {ROUND_BYTES_MAX} bytes: use fewer keys"))
+}

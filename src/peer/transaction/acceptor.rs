@@ -1,0 +1,163 @@
+//! The replica's side of a round: votes and reads. Every response waits until the state behind it is synced, in every sync mode.
+
+use super::outbox::Outbox;
+use crate::broken::mutant;
+use crate::consensus::{Batch, ConsensusMessage, KeyState, ReadRequest, ReadResponse};
+use crate::limits::ROUND_BYTES_MAX;
+use crate::membership::paxos::Ballot;
+use crate::message::{Lsn, OperationId};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::{Blocked, Replica, Task};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::Store;
+use crate::vclock::pack;
+use std::collections::BTreeMap;
+
+/// True if this replica has lost neither data nor votes.
+pub(super) fn is_voter(store: &Store, partition: PartitionId) -> bool {
+    store.is_complete(partition) && !store.register(partition).is_recovering()
+}
+
+/// Handles a prepare or, with a batch, an accept. Returns true if the vote was granted.
+pub(super) fn vote(
+    cluster: &Cluster,
+    replica: &mut Replica,
+    outbox: &mut Outbox,
+    from: MemberId,
+    (id, ballot): (PartitionId, Ballot),
+    batch: Option<Batch>,
+) -> bool {
+    let mut deltas = batch.iter().flat_map(Batch::deltas);
+    if !cluster.is_holder(id)
+        || !replica.store().accepts_deletes()
+        || deltas.any(|delta| replica.check_space(cluster, id, &delta.key, &delta.entry).is_err())
+    {
+        return false;
+    }
+    let (partition, is_voter) = (id.0, is_voter(replica.store(), id));
+    let vote = replica.store_mut().update_register(id, |register| match batch {
+        None => {
+            register.prepare(ballot).map(|()| ConsensusMessage::Promise { partition, votes: register.votes().clone(), is_voter })
+        }
+        Some(batch) => register.accept(ballot, batch).map(|()| ConsensusMessage::Accepted { partition, ballot, is_voter }),
+    });
+    let is_granted = vote.is_ok();
+    respond(
+        replica.store_mut(),
+        outbox,
+        id,
+        from,
+        vote.unwrap_or_else(|promised| ConsensusMessage::Rejected { partition, promised }),
+    );
+    is_granted
+}
+
+/// Sends a response once the partition's keys and register are synced.
+pub(super) fn respond(store: &mut Store, outbox: &mut Outbox, partition: PartitionId, to: MemberId, message: ConsensusMessage) {
+    mutant!(VoteUnsynced, return outbox.hold(Lsn(0), to, message));
+    let lsn = store.changed_at(partition);
+    store.want_durable(lsn);
+    outbox.hold(lsn, to, message);
+}
+
+/// Serves the reads of rounds, which may have to wait for the disk at each key.
+#[derive(Default, Debug)]
+pub(super) struct ReadServer {
+    waiting: BTreeMap<(MemberId, OperationId), ServedRead>,
+}
+
+#[derive(Debug)]
+struct ServedRead {
+    from: MemberId,
+    request: ReadRequest,
+    was_voter: bool,
+    states: Vec<Option<KeyState>>,
+    bytes: usize,
+}
+
+impl ReadServer {
+    pub fn on_request(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        outbox: &mut Outbox,
+        from: MemberId,
+        request: ReadRequest,
+    ) {
+        let (partition, store) = (PartitionId(request.partition), replica.store());
+        if !cx.cluster.is_holder(partition) || self.waiting.contains_key(&(from, request.id)) {
+            return;
+        }
+        let lacks_memory = store.is_out_of_memory() && request.keys.iter().any(|(key, _)| !store.may_contain(partition, key));
+        let read = ServedRead { from, request, was_voter: is_voter(store, partition), states: Vec::new(), bytes: 0 };
+        if read.request.adds_data && (store.is_full() || lacks_memory) {
+            let reason = format!("{} is out of {}", cx.cluster.config().name, if lacks_memory { "memory" } else { "disk space" });
+            return read.finish(replica, outbox, Err(reason));
+        }
+        self.advance(cx, replica, outbox, read);
+    }
+
+    /// Continues a read after its [`Task`] was resumed or rejected.
+    pub fn resume(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        outbox: &mut Outbox,
+        id: (MemberId, OperationId),
+        result: Result<(), String>,
+    ) {
+        match self.waiting.remove(&id) {
+            Some(read) if result.is_ok() => self.advance(cx, replica, outbox, read),
+            Some(read) => read.finish(replica, outbox, result),
+            None => {}
+        }
+    }
+
+    fn advance(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox, mut read: ServedRead) {
+        let Err(blocked) = read.read_keys(replica) else { return read.finish(replica, outbox, Ok(())) };
+        let id = (read.from, read.request.id);
+        let task = Task::ReadForRound(read.request.keys[read.states.len()].0.clone(), id);
+        match replica.defer(cx, PartitionId(read.request.partition), task, blocked) {
+            Ok(()) => drop(self.waiting.insert(id, read)),
+            Err(reason) => read.finish(replica, outbox, Err(reason)),
+        }
+    }
+}
+
+impl ServedRead {
+    fn read_keys(&mut self, replica: &mut Replica) -> Result<(), Blocked> {
+        let partition = PartitionId(self.request.partition);
+        for (key, known) in &self.request.keys[self.states.len()..] {
+            replica.check_ready(partition, key)?;
+            let store = replica.store_mut();
+            if known.is_some_and(|known| known == store.state_hash(partition, key)) {
+                self.states.push(None);
+                continue;
+            }
+            let (mut entry, _, hash) = store.read_with_hash(partition, key)?;
+            entry.fill(store.clock(partition));
+            let entry = pack(&entry);
+            self.bytes += entry.len();
+            if self.bytes > ROUND_BYTES_MAX {
+                break;
+            }
+            self.states.push(Some(KeyState { hash, entry }));
+        }
+        Ok(())
+    }
+
+    /// The promise is checked last: if a quorum still holds it, their keys include no part of a later batch.
+    fn finish(self, replica: &mut Replica, outbox: &mut Outbox, result: Result<(), String>) {
+        let ReadRequest { partition, id, ballot, .. } = self.request;
+        let store = replica.store_mut();
+        let mut higher = store.register(PartitionId(partition)).promised().filter(|promised| *promised > ballot);
+        mutant!(ReadIgnoresBallot, higher = None);
+        let is_voter = self.was_voter && is_voter(store, PartitionId(partition));
+        let response = match higher {
+            Some(promised) => ConsensusMessage::Rejected { partition, promised },
+            None => ConsensusMessage::ReadResult(ReadResponse { partition, id, is_voter, states: result.map(|()| self.states) }),
+        };
+        respond(store, outbox, PartitionId(partition), self.from, response);
+    }
+}

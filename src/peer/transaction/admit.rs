@@ -1,0 +1,94 @@
+//! The checks that a transaction passes at the peer that receives it, and at its proposer.
+
+use super::outbox::{Outbox, can_take_part};
+use crate::consensus::Votes;
+use crate::coordinator::failure;
+use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::message::{Failure, FailureKind, KeyOperation, Transaction};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::peer::request::Requests;
+use crate::peer::request::admit::unconfirmed;
+use crate::ring::{MemberId, PartitionId, routing_key};
+use crate::storage::LookupHint;
+
+/// Checks the limits, and that this peer is serving. Returns the transaction's partition.
+pub(super) fn validate(
+    cluster: &Cluster,
+    (replica, requests): (&Replica, &Requests),
+    outbox: &Outbox,
+    transaction: &Transaction,
+) -> Result<PartitionId, Failure> {
+    let (count, bytes) = (transaction.operations.len(), transaction.bytes());
+    let Some((first, others)) = transaction.operations.split_first() else {
+        return Err(failure(FailureKind::BadRequest, "a transaction needs at least one operation"));
+    };
+    if count > TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
+        let limits = format!("the limits are {TRANSACTION_OPERATIONS_MAX} and {TRANSACTION_BYTES_MAX}");
+        return Err(failure(FailureKind::TooLarge, format!("the transaction has {count} operations and {bytes} bytes; {limits}")));
+    }
+    let partition = requests.admit_key(cluster, replica, &first.key, LookupHint::default())?;
+    for other in others {
+        requests.admit_key(cluster, replica, &other.key, LookupHint::default())?;
+        if routing_key(&other.key) != routing_key(&first.key) {
+            return Err(failure(
+                FailureKind::BadRequest,
+                "the keys of a transaction must share a hash tag, as {user:1}:a and {user:1}:b do",
+            ));
+        }
+    }
+    if outbox.is_overloaded() {
+        let message = format!("{} has too many transactions in flight: try again shortly", cluster.config().name);
+        return Err(failure(FailureKind::Overloaded, message));
+    }
+    Ok(partition)
+}
+
+/// Checks that this peer can propose a valid transaction. If not, another owner may.
+pub(super) fn check_proposer(
+    cx: &Cx<'_>,
+    replica: &Replica,
+    partition: PartitionId,
+    transaction: &Transaction,
+) -> Result<(), Failure> {
+    let (cluster, store) = (cx.cluster, replica.store());
+    let refuse = |kind, reason: &str| Err(failure(kind, format!("{} {reason}; nothing was written", cluster.config().name)));
+    let is_new_key = |operation: &KeyOperation| operation.adds_data() && !store.may_contain(partition, &operation.key);
+    if !cluster.is_confirmed() {
+        Err(unconfirmed(cluster).into())
+    } else if !cluster.is_writer(partition) {
+        refuse(FailureKind::Unavailable, "does not own the key")
+    } else if !store.accepts_deletes() || (store.is_full() && transaction.adds_data()) {
+        refuse(FailureKind::Storage, "has a full disk")
+    } else if store.is_short_of_memory() && transaction.operations.iter().any(is_new_key) {
+        refuse(FailureKind::OutOfMemory, "has no memory left for new keys: start it with a larger --memory, or remove keys")
+    } else if let Some(skew) = cluster.clock_skew_warning(cx.now) {
+        // A round deletes the versions that its clock shows as expired.
+        refuse(FailureKind::Unavailable, &format!("cannot evaluate conditions until its clock is corrected: {skew}"))
+    } else if !has_quorum(cluster, partition) {
+        Err(no_quorum(cluster, partition))
+    } else {
+        Ok(())
+    }
+}
+
+/// True if enough replicas are reachable for a round.
+pub(super) fn has_quorum(cluster: &Cluster, partition: PartitionId) -> bool {
+    let route = cluster.route(partition);
+    route.writers().filter(|member| can_take_part(cluster, *member)).collect::<Votes>().is_quorum(route)
+}
+
+pub(super) fn no_quorum(cluster: &Cluster, partition: PartitionId) -> Failure {
+    failure(FailureKind::Unavailable, format!("{}; nothing was written", describe_missing(cluster, partition)))
+}
+
+/// Names the replicas that cannot take part in a round.
+pub(super) fn describe_missing(cluster: &Cluster, partition: PartitionId) -> String {
+    let describe = |member: MemberId| {
+        format!("{} {}", cluster.name_of(member), if cluster.is_live(member) { "needs an upgrade" } else { "is down" })
+    };
+    let missing: Vec<String> =
+        cluster.route(partition).writers().filter(|member| !can_take_part(cluster, *member)).map(describe).collect();
+    format!("a conditional operation needs a majority of the key's owners, and {}", missing.join(", "))
+}

@@ -1,0 +1,53 @@
+//! The commit of a chosen batch: each delta is applied like any replicated write, but synced, and never stored as a hint.
+
+use crate::broken::mutant;
+use crate::consensus::{Batch, Votes};
+use crate::membership::Route;
+use crate::message::{Ack, Acks, Applied, Apply, DotReport, Message, OperationId};
+use crate::peer::env::Cx;
+use crate::ring::MemberId;
+
+#[derive(Debug)]
+pub(super) struct Commit {
+    /// For each delta, its id and the replicas that have synced it. The ids ascend.
+    deltas: Vec<(OperationId, Votes)>,
+    acks: Acks,
+}
+
+impl Commit {
+    pub fn new(cx: &mut Cx<'_>, batch: &Batch) -> Commit {
+        Commit { deltas: batch.deltas().iter().map(|_| (cx.next_operation_id(), Votes::default())).collect(), acks: Acks::new() }
+    }
+
+    pub fn first_id(&self) -> Option<OperationId> {
+        self.deltas.first().map(|delta| delta.0)
+    }
+
+    /// Sends each delta to the replicas that have not acknowledged it.
+    pub fn send(&self, cx: &mut Cx<'_>, route: &Route, batch: &Batch) {
+        for ((id, votes), delta) in self.deltas.iter().zip(batch.deltas()) {
+            let (key, entry) = (delta.key.clone(), delta.entry.clone());
+            let apply = Apply { operation: *id, key, entry, naming: DotReport::Nothing, owed: Vec::new(), relief: true };
+            cx.outgoing
+                .effects()
+                .send_to_all(route.writers().filter(|writer| !votes.contains(*writer)).collect(), Message::Apply(apply));
+        }
+    }
+
+    /// Returns false if the id is not one of this commit's.
+    pub fn on_applied(&mut self, from: MemberId, id: OperationId, applied: &Applied) -> bool {
+        let Ok(index) = self.deltas.binary_search_by_key(&id, |delta| delta.0) else { return false };
+        if applied.refused.is_none() && !self.deltas[index].1.contains(from) {
+            self.deltas[index].1.insert(from, true);
+            self.acks.extend((index + 1 == self.deltas.len()).then_some(Ack { member: from, sync: applied.sync }));
+        }
+        true
+    }
+
+    /// The acks of the last delta, once a quorum has every delta.
+    pub fn result(&self, route: &Route) -> Option<Acks> {
+        let mut is_done = self.deltas.iter().all(|(_, votes)| votes.is_quorum(route));
+        mutant!(CommitOnOne, is_done |= !self.acks.is_empty());
+        is_done.then(|| self.acks.clone())
+    }
+}

@@ -1,0 +1,267 @@
+//! Transactions: connects `crate::consensus` to links, timers and the store.
+//!
+//! A transaction passes `admit` and `router` to its proposer, and waits in that partition's `queue`. `rounds` then takes it through
+//! `read`, evaluation, the votes of each `acceptor`, and `commit`. `recovery` and `sweep` maintain the registers.
+
+mod acceptor;
+mod admit;
+mod commit;
+mod outbox;
+mod queue;
+mod read;
+mod recovery;
+mod rounds;
+mod router;
+mod schedule;
+mod stats;
+mod sweep;
+#[cfg(test)]
+mod tests;
+
+pub use outbox::TransactionOutput;
+pub use stats::TransactionStats;
+
+use super::cluster::Cluster;
+use super::env::Cx;
+use super::interface::{Now, Origin};
+use super::repair::AntiEntropy;
+use super::replica::Replica;
+use super::request::Requests;
+use super::request::admit::deadline;
+use crate::consensus::{ConsensusMessage, ReadResponse};
+use crate::message::{Applied, Failure, Lsn, OperationId, Recipients, Transaction};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::Store;
+use crate::vclock::Generation;
+use acceptor::{ReadServer, is_voter, respond, vote};
+use admit::{check_proposer, validate};
+use outbox::{Caller, Outbox};
+use recovery::Recovery;
+use rounds::Rounds;
+use router::{Routed, Router};
+use schedule::Schedule;
+use sweep::Sweep;
+
+/// This peer's part in transactions, as forwarder, proposer and acceptor.
+#[derive(Default, Debug)]
+pub(super) struct Transactions {
+    outbox: Outbox,
+    router: Router,
+    schedule: Schedule,
+    reads: ReadServer,
+    recovery: Recovery,
+    sweep: Sweep,
+}
+
+impl Transactions {
+    pub fn on_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, from: Origin, transaction: Transaction) {
+        cx.stats.count_transaction();
+        let deadline_ms = deadline(cx.now, transaction.deadline_ms);
+        let call = self.outbox.open_call(Caller::Client(from), transaction, deadline_ms);
+        match validate(cx.cluster, (replica, requests), &self.outbox, &call.transaction) {
+            Ok(partition) => self.route(cx, replica, requests, Routed { call, partition, tried: Recipients::new() }, None),
+            Err(failure) => self.outbox.reply(call, Err(failure)),
+        }
+    }
+
+    /// Handles a message from another member.
+    pub fn on_message(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        requests: &mut Requests,
+        (from, generation): (MemberId, Generation),
+        message: ConsensusMessage,
+    ) {
+        match message {
+            ConsensusMessage::Forward { id, transaction } if self.router.is_new(from, (generation, id)) => {
+                requests.postpone_drain();
+                let deadline_ms = deadline(cx.now, transaction.deadline_ms);
+                let call = self.outbox.open_call(Caller::Peer(from, id), transaction, deadline_ms);
+                let partition = validate(cx.cluster, (replica, requests), &self.outbox, &call.transaction);
+                match partition.and_then(|partition| check_proposer(cx, replica, partition, &call.transaction).map(|()| partition))
+                {
+                    Ok(partition) => self.schedule.get_or_create(partition, replica.store()).push(call),
+                    Err(failure) => self.outbox.decline(call, failure),
+                }
+            }
+            ConsensusMessage::Forwarded { id, reply } => {
+                if let Some(routed) = self.router.take(id) {
+                    self.outbox.reply(routed.call, reply);
+                }
+            }
+            ConsensusMessage::Declined { id, failure } => {
+                if let Some(routed) = self.router.take(id) {
+                    self.route(cx, replica, requests, routed, Some(failure));
+                }
+            }
+            message => self.on_replica_message(cx, replica, from, message),
+        }
+    }
+
+    /// Handles a message between the holders of a partition, which may come from this peer.
+    fn on_replica_message(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, message: ConsensusMessage) {
+        let (cluster, outbox) = (cx.cluster, &mut self.outbox);
+        self.sweep.arm(cx);
+        match message {
+            ConsensusMessage::Prepare { partition, ballot } => {
+                _ = vote(cluster, replica, outbox, from, (PartitionId(partition), ballot), None)
+            }
+            ConsensusMessage::Accept { partition, ballot, batch } => {
+                _ = vote(cluster, replica, outbox, from, (PartitionId(partition), ballot), Some(batch))
+            }
+            ConsensusMessage::Settle { partition, ballot } => {
+                if cluster.is_holder(PartitionId(partition)) && replica.store().accepts_deletes() {
+                    replica.store_mut().update_register(PartitionId(partition), |register| register.settle(ballot));
+                }
+            }
+            ConsensusMessage::Read(request) => self.reads.on_request(cx, replica, outbox, from, request),
+            ConsensusMessage::Promise { partition, .. }
+            | ConsensusMessage::Accepted { partition, .. }
+            | ConsensusMessage::Rejected { partition, .. }
+            | ConsensusMessage::ReadResult(ReadResponse { partition, .. }) => {
+                if let Some(rounds) = self.schedule.get(PartitionId(partition)) {
+                    rounds.on_response(cx, outbox, from, message);
+                }
+            }
+            ConsensusMessage::Survey { partition, id, epoch } => {
+                if cluster.is_holder(PartitionId(partition))
+                    && cluster.topology().is_some_and(|topology| topology.config().epoch == epoch)
+                {
+                    self.schedule.get(PartitionId(partition)).into_iter().for_each(Rounds::restart_commit);
+                    let votes = replica.store().register(PartitionId(partition)).votes().clone();
+                    respond(
+                        replica.store_mut(),
+                        outbox,
+                        PartitionId(partition),
+                        from,
+                        ConsensusMessage::SurveyResult { partition, id, votes },
+                    );
+                }
+            }
+            ConsensusMessage::SurveyResult { partition, id, votes } => {
+                self.recovery.on_survey_result(cx, from, (PartitionId(partition), id), &votes)
+            }
+            ConsensusMessage::Forward { .. } | ConsensusMessage::Forwarded { .. } | ConsensusMessage::Declined { .. } => {}
+        }
+    }
+
+    fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, routed: Routed, refusal: Option<Failure>) {
+        if let Some(Routed { call, partition, .. }) = self.router.route(cx, (replica, requests), &mut self.outbox, routed, refusal)
+        {
+            self.schedule.get_or_create(partition, replica.store()).push(call);
+        }
+    }
+
+    /// Returns false if the ack belongs to no commit.
+    #[inline]
+    pub fn on_applied(&mut self, from: MemberId, id: OperationId, applied: &Applied) -> bool {
+        self.schedule.on_applied(from, id, applied)
+    }
+
+    /// Continues or fails a read that was waiting for one of its keys.
+    pub fn resume_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: (MemberId, OperationId), result: Result<(), String>) {
+        self.reads.resume(cx, replica, &mut self.outbox, id, result);
+    }
+
+    /// Called when a link comes up or a member returns.
+    pub fn on_member_up(&mut self, cx: &Cx<'_>) {
+        self.schedule.for_each(Rounds::resend);
+        self.recovery.on_new_link(cx);
+    }
+
+    /// Fails over the reads that were forwarded to a member. A write may already have been proposed there.
+    pub fn on_member_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, member: MemberId) {
+        self.schedule.for_each(Rounds::resend);
+        for routed in self.router.take_sent_to(member) {
+            match routed.call.transaction.is_read_only() {
+                true => self.route(cx, replica, requests, routed, None),
+                false => self.outbox.give_up(
+                    routed.call,
+                    true,
+                    &format!("{} received the request and went down", cx.cluster.name_of(member)),
+                ),
+            }
+        }
+    }
+
+    /// No round outlives its epoch, so the barrier between phases need not wait for any.
+    pub fn on_new_epoch(&mut self, cx: &Cx<'_>) {
+        self.schedule.for_each(Rounds::reset);
+        self.recovery.on_new_epoch(cx);
+        self.router.retain_members(|member| cx.cluster.is_member(member));
+        self.sweep.arm(cx);
+    }
+
+    /// True if this peer has copied the registers that the phase requires and, if it is about to exit, owes no reply.
+    pub fn is_phase_finished(&self, cluster: &Cluster, store: &Store) -> bool {
+        self.recovery.is_phase_finished(cluster, store) && !(cluster.is_departing() && self.in_flight() > 0)
+    }
+
+    /// Called when the local copy of a held partition is dropped.
+    pub fn on_dropped(&mut self, now: Now, partition: PartitionId) {
+        self.schedule.get(partition).into_iter().for_each(Rounds::reset);
+        self.recovery.on_dropped(now.monotonic_ms, partition);
+    }
+
+    /// Decides a partition's accepted batch, and then calls [`AntiEntropy::resume_sealing`].
+    pub fn on_fenced(&mut self, cx: &Cx<'_>, partition: PartitionId) {
+        self.recovery.on_fenced(cx, partition);
+    }
+
+    /// True if [`Transactions::poll`] has work.
+    #[inline]
+    pub fn is_due(&self, now: Now, durable: Lsn) -> bool {
+        self.schedule.is_dirty()
+            || self.outbox.has_due(durable)
+            || self.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms)
+    }
+
+    #[inline]
+    pub fn next_wake(&self) -> Option<u64> {
+        [self.router.next_wake(), self.schedule.next_wake(), self.recovery.next_wake(), self.sweep.next_wake()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Acts on the inputs of a batch and on due timers.
+    pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, anti_entropy: &mut AntiEntropy) {
+        let (me, now_ms) = (cx.cluster.me(), cx.now.monotonic_ms);
+        while let Some(message) = self.outbox.next_loopback(cx.cluster, replica.store().durable()) {
+            self.on_replica_message(cx, replica, me, message);
+        }
+        self.router.expire(cx, &mut self.outbox);
+        if self.recovery.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
+            self.recovery.poll(cx, replica, anti_entropy, &mut self.outbox, &mut self.schedule);
+            self.sweep.arm(cx);
+        }
+        if self.sweep.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
+            self.sweep.run(cx, replica.store_mut(), &mut self.schedule);
+        }
+        for partition in self.schedule.poll(cx, replica, &mut self.outbox) {
+            if self.recovery.on_barrier(partition) {
+                anti_entropy.resume_sealing(cx, replica, partition);
+            }
+        }
+    }
+
+    #[inline]
+    pub fn take_outputs(&mut self) -> Vec<TransactionOutput> {
+        self.outbox.take()
+    }
+
+    /// The number of transactions that this peer has yet to answer.
+    #[inline]
+    pub fn in_flight(&self) -> usize {
+        self.outbox.calls()
+    }
+
+    pub fn stats(&self, cluster: &Cluster, store: &Store) -> TransactionStats {
+        TransactionStats {
+            recovering_partitions: cluster.partitions().filter(|id| cluster.is_owner(*id) && !is_voter(store, *id)).count() as u64,
+            unsettled_partitions: cluster.partitions().filter(|id| !store.register(*id).unsettled().is_empty()).count() as u64,
+            ..self.outbox.stats
+        }
+    }
+}

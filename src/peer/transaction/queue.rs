@@ -1,0 +1,111 @@
+//! The transactions of one partition at their proposer, from arrival to reply.
+
+use super::outbox::{Call, Outbox};
+use crate::coordinator::Evaluator;
+use crate::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::message::{Acks, TransactionReply};
+use std::collections::VecDeque;
+
+/// Calls move from waiting to reading to evaluated, and back if their round is lost.
+#[derive(Default, Debug)]
+pub(super) struct CallQueue {
+    waiting: VecDeque<Call>,
+    /// They arrived before the current read began.
+    reading: Vec<Call>,
+    /// Their replies hold if the proposed batch is chosen.
+    evaluated: Vec<(Call, TransactionReply)>,
+    /// No call has an earlier deadline.
+    earliest_deadline_ms: u64,
+}
+
+impl CallQueue {
+    pub fn push(&mut self, call: Call) {
+        self.earliest_deadline_ms = self.next_deadline().map_or(call.deadline_ms, |earliest| earliest.min(call.deadline_ms));
+        self.waiting.push_back(call);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.reading.is_empty() && self.evaluated.is_empty()
+    }
+
+    pub fn next_deadline(&self) -> Option<u64> {
+        (!self.is_empty()).then_some(self.earliest_deadline_ms)
+    }
+
+    /// Selects the calls of the next round, starting with any that the last one left.
+    pub fn begin_read(&mut self) -> &[Call] {
+        let mut operations: usize = self.reading.iter().map(|call| call.transaction.operations.len()).sum();
+        while let Some(call) =
+            self.waiting.pop_front_if(|call| operations + call.transaction.operations.len() <= TRANSACTION_OPERATIONS_MAX)
+        {
+            operations += call.transaction.operations.len();
+            self.reading.push(call);
+        }
+        &self.reading
+    }
+
+    /// Ends the calls whose read has failed. If some need space, the others get another try without them.
+    pub fn fail_read(&mut self, outbox: &mut Outbox, reason: &str) {
+        let adds_data = self.reading.iter().any(|call| call.transaction.adds_data());
+        self.reading
+            .extract_if(.., |call| call.transaction.adds_data() == adds_data)
+            .for_each(|call| outbox.give_up(call, false, reason));
+    }
+
+    /// Evaluates the first call that was read for, and as many more as fit.
+    pub fn evaluate(&mut self, evaluator: &mut Evaluator<'_>) {
+        let mut calls = std::mem::take(&mut self.reading).into_iter().peekable();
+        while let Some(call) = calls.next_if(|call| self.evaluated.is_empty() || evaluator.has_room_for(&call.transaction)) {
+            let reply = evaluator.run(&call.transaction);
+            self.evaluated.push((call, reply));
+        }
+        self.reading.extend(calls);
+    }
+
+    /// Sends the replies of the evaluated calls.
+    pub fn confirm(&mut self, outbox: &mut Outbox, acks: &Acks) {
+        for (call, mut reply) in std::mem::take(&mut self.evaluated) {
+            let results = reply.iter_mut().filter(|outcome| outcome.fencing_token != 0).flat_map(|outcome| &mut outcome.results);
+            results.filter_map(|result| result.receipt.as_mut()).for_each(|receipt| receipt.acks.clone_from(acks));
+            outbox.reply(call, reply);
+        }
+    }
+
+    /// Discards the replies of a batch that can no longer be chosen.
+    pub fn retry(&mut self) {
+        self.reading.splice(..0, self.evaluated.drain(..).map(|(call, _)| call));
+    }
+
+    /// Ends the calls that wrote to a batch whose fate is unknown, and retries the others.
+    pub fn abandon_batch(&mut self, outbox: &mut Outbox, reason: &str) {
+        self.evaluated.extract_if(.., |(_, reply)| has_written(reply)).for_each(|(call, _)| outbox.give_up(call, true, reason));
+        self.retry();
+    }
+
+    /// Ends all calls.
+    pub fn give_up(&mut self, outbox: &mut Outbox, reason: &str) {
+        self.give_up_until(u64::MAX, outbox, reason);
+    }
+
+    /// Ends the calls whose deadline is at or before `now_ms`.
+    pub fn give_up_until(&mut self, now_ms: u64, outbox: &mut Outbox, reason: &str) {
+        if self.next_deadline().is_none_or(|deadline_ms| deadline_ms > now_ms) {
+            return;
+        }
+        for (call, reply) in self.evaluated.extract_if(.., |(call, _)| call.deadline_ms <= now_ms) {
+            outbox.give_up(call, has_written(&reply), reason);
+        }
+        let (overdue, waiting): (VecDeque<Call>, _) = self.waiting.drain(..).partition(|call| call.deadline_ms <= now_ms);
+        self.reading
+            .extract_if(.., |call| call.deadline_ms <= now_ms)
+            .chain(overdue)
+            .for_each(|call| outbox.give_up(call, false, reason));
+        self.waiting = waiting;
+        let calls = self.waiting.iter().chain(&self.reading).chain(self.evaluated.iter().map(|(call, _)| call));
+        self.earliest_deadline_ms = calls.map(|call| call.deadline_ms).min().unwrap_or(0);
+    }
+}
+
+fn has_written(reply: &TransactionReply) -> bool {
+    reply.as_ref().is_ok_and(|outcome| outcome.fencing_token != 0)
+}

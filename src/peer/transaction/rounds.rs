@@ -1,0 +1,331 @@
+//! Runs the rounds of one partition, one at a time. Inputs only record; [`Rounds::poll`] acts on them at the end of a batch.
+
+use super::acceptor::vote;
+use super::admit::{describe_missing, has_quorum};
+use super::commit::Commit;
+use super::outbox::{Call, Outbox, can_take_part};
+use super::queue::CallQueue;
+use super::read::{QuorumRead, TOO_FEW_VOTERS};
+use crate::broken::mutant;
+use crate::consensus::{ConsensusMessage, Proposer, Stage};
+use crate::coordinator::{Changes, Environment, Evaluator};
+use crate::membership::paxos::Ballot;
+use crate::message::{Acks, Applied, Attempt, OperationId};
+use crate::peer::CHECK_MS;
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::Store;
+use crate::vclock::{Dot, DotSet};
+use std::ops::ControlFlow::{self, Break, Continue};
+
+/// The longest pause after a failed attempt. The first is at most 4 ms, and the bound doubles.
+const BACKOFF_MS_MAX: u64 = 1_024;
+/// The retransmission interval doubles up to this.
+const RESEND_MS_MAX: u64 = 4 * CHECK_MS;
+/// A batch up to this size is settled only after `CHECK_MS`, since in a busy partition the next one replaces it anyway.
+const LAZY_SETTLE_BYTES_MAX: usize = 16 << 10;
+
+/// `Continue` after progress. `Break` to wait for an input, or until this time (monotonic milliseconds).
+type Flow = ControlFlow<Option<u64>>;
+
+/// A request for a round without transactions. It proves that every earlier batch is committed or can never be chosen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Barrier {
+    None,
+    Requested,
+    Reading,
+    Passed,
+}
+
+#[derive(Debug)]
+pub(super) struct Rounds {
+    partition: PartitionId,
+    proposer: Proposer,
+    calls: CallQueue,
+    barrier: Barrier,
+    read: Option<QuorumRead>,
+    commit: Option<Commit>,
+    /// The original ballot and the new dots of this peer's last batch, until its fate is known.
+    undecided: Option<(Ballot, DotSet)>,
+    /// The last committed ballot, and when to tell the replicas.
+    unsettled: Option<(Ballot, u64)>,
+    /// The request last sent, when to repeat it, and the interval before that.
+    sent: Option<((Stage, Ballot), u64, u64)>,
+    backoff_ms: u64,
+    paused_until_ms: u64,
+}
+
+impl Rounds {
+    pub fn new(partition: PartitionId, store: &Store) -> Rounds {
+        Rounds {
+            partition,
+            proposer: Proposer::new(store.member(), store.actor()),
+            calls: CallQueue::default(),
+            barrier: Barrier::None,
+            read: None,
+            commit: None,
+            undecided: None,
+            unsettled: None,
+            sent: None,
+            backoff_ms: 0,
+            paused_until_ms: 0,
+        }
+    }
+
+    pub fn push(&mut self, call: Call) {
+        self.calls.push(call);
+    }
+
+    pub fn request_barrier(&mut self) {
+        self.barrier = Barrier::Requested;
+    }
+
+    /// True, once, after the latest barrier has passed.
+    pub fn take_barrier(&mut self) -> bool {
+        let has_passed = self.barrier == Barrier::Passed;
+        if has_passed {
+            self.barrier = Barrier::None;
+        }
+        has_passed
+    }
+
+    /// Abandons the current round and the promises held. The calls stay.
+    pub fn reset(&mut self) {
+        self.proposer.reset();
+        (self.read, self.commit) = (None, None);
+    }
+
+    /// Repeats the current request at the next poll.
+    pub fn resend(&mut self) {
+        self.sent = None;
+    }
+
+    /// Discards the acks of the running commit, because a replica may have lost what it acknowledged.
+    pub fn restart_commit(&mut self) {
+        if self.commit.take().is_some() {
+            self.resend();
+        }
+    }
+
+    /// The first operation id of the running commit.
+    pub fn commit_id(&self) -> Option<OperationId> {
+        self.commit.as_ref()?.first_id()
+    }
+
+    /// Returns false if the ack is not for the running commit.
+    pub fn on_applied(&mut self, from: MemberId, id: OperationId, applied: &Applied) -> bool {
+        self.commit.as_mut().is_some_and(|commit| commit.on_applied(from, id, applied))
+    }
+
+    /// Handles a replica's response.
+    pub fn on_response(&mut self, cx: &Cx<'_>, outbox: &mut Outbox, from: MemberId, response: ConsensusMessage) {
+        let route = cx.cluster.route(self.partition);
+        match (response, &mut self.read) {
+            (ConsensusMessage::Promise { votes, is_voter, .. }, _) => self.proposer.on_promise(from, &votes, is_voter, route),
+            (ConsensusMessage::Accepted { ballot, is_voter, .. }, _) => self.proposer.on_accepted(from, ballot, is_voter, route),
+            (ConsensusMessage::ReadResult(response), Some(read)) => read.on_response(cx.cluster, outbox, from, response),
+            (ConsensusMessage::Rejected { promised, .. }, _) if self.proposer.on_rejected(promised) => {
+                outbox.stats.preemptions += 1;
+                self.reset();
+                self.back_off(cx);
+            }
+            _ => {}
+        }
+    }
+
+    /// Does all that can be done now. Returns when to poll again without an input.
+    pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Option<u64> {
+        self.calls.give_up_until(cx.now.monotonic_ms, outbox, "the key's owners did not agree in time");
+        let wake_ms = loop {
+            if let Break(wake_ms) = self.step(cx, replica, outbox) {
+                break wake_ms;
+            }
+        };
+        if let Some((ballot, _)) = self.unsettled.take_if(|(_, due_ms)| *due_ms <= cx.now.monotonic_ms) {
+            outbox.send(
+                cx.cluster,
+                cx.cluster.route(self.partition).all(),
+                ConsensusMessage::Settle { partition: self.partition.0, ballot },
+            );
+        }
+        [wake_ms, self.calls.next_deadline(), self.unsettled.map(|(_, due_ms)| due_ms)].into_iter().flatten().min()
+    }
+
+    fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+        let has_work =
+            !self.calls.is_empty() || self.undecided.is_some() || matches!(self.barrier, Barrier::Requested | Barrier::Reading);
+        match self.proposer.stage() {
+            Stage::Idle | Stage::Preparing | Stage::Ready if !has_work => {
+                self.read = None;
+                Break(None)
+            }
+            _ if !self.check_route(cx.cluster, outbox) => Break(None),
+            _ if cx.now.monotonic_ms < self.paused_until_ms => Break(Some(self.paused_until_ms)),
+            Stage::Idle => {
+                outbox.stats.prepares += 1;
+                self.proposer.prepare(replica.store().register(self.partition));
+                Continue(())
+            }
+            Stage::Preparing | Stage::Accepting => self.request_votes(cx, replica, outbox),
+            Stage::Committing => self.drive_commit(cx, replica, outbox),
+            Stage::Ready => self.drive_read(cx, replica, outbox),
+        }
+    }
+
+    /// Ends all calls and returns false if no round can succeed. A change of members or of the ring triggers another poll.
+    fn check_route(&mut self, cluster: &Cluster, outbox: &mut Outbox) -> bool {
+        if !cluster.is_holder(self.partition) || !cluster.is_member(cluster.me()) {
+            outbox.stats.undecided += u64::from(self.undecided.take().is_some());
+            self.barrier = Barrier::None;
+            self.calls.give_up(outbox, "the key has moved to other owners");
+        } else if !has_quorum(cluster, self.partition) {
+            self.calls.give_up(outbox, &describe_missing(cluster, self.partition));
+        } else {
+            return true;
+        }
+        self.reset();
+        false
+    }
+
+    fn request_votes(&mut self, cx: &Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+        self.wait_to_send(cx)?;
+        let (cluster, me, ballot, votes) = (cx.cluster, cx.cluster.me(), self.proposer.ballot(), self.proposer.votes());
+        let route = cluster.route(self.partition);
+        if votes.contains(me) && route.writers().all(|member| votes.contains(member) || !can_take_part(cluster, member)) {
+            self.calls.give_up(outbox, TOO_FEW_VOTERS);
+        }
+        let batch = (self.proposer.stage() == Stage::Accepting).then(|| self.proposer.batch().clone());
+        if !vote(cluster, replica, outbox, me, (self.partition, ballot), batch.clone()) {
+            self.reset();
+            self.back_off(cx);
+            return Continue(());
+        }
+        let partition = self.partition.0;
+        let request = batch.map_or(ConsensusMessage::Prepare { partition, ballot }, |batch| ConsensusMessage::Accept {
+            partition,
+            ballot,
+            batch,
+        });
+        outbox.send(cluster, route.writers().filter(|member| *member != me && !votes.has_voter(*member)), request);
+        Continue(())
+    }
+
+    fn drive_commit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+        let route = cx.cluster.route(self.partition);
+        let Some(acks) = self.commit.get_or_insert_with(|| Commit::new(cx, self.proposer.batch())).result(route) else {
+            self.wait_to_send(cx)?;
+            self.commit.iter().for_each(|commit| commit.send(cx, route, self.proposer.batch()));
+            return Continue(());
+        };
+        let bytes: usize = self.proposer.batch().deltas().iter().map(|delta| delta.key.len() + delta.entry.len()).sum();
+        let delay_ms = if bytes <= LAZY_SETTLE_BYTES_MAX { CHECK_MS } else { 0 };
+        self.unsettled = (bytes > 0).then_some((self.proposer.ballot(), cx.now.monotonic_ms + delay_ms));
+        self.decide(replica, outbox, &acks);
+        self.commit = None;
+        self.proposer.on_committed();
+        Continue(())
+    }
+
+    /// Resolves this peer's last batch, now that it or a batch under a higher ballot is committed.
+    fn decide(&mut self, replica: &mut Replica, outbox: &mut Outbox, acks: &Acks) {
+        let Some((ballot, dots)) = self.undecided.take() else { return };
+        mutant!(
+            PreemptedRerun,
+            if ballot != self.proposer.ballot() {
+                return self.calls.retry();
+            }
+        );
+        match self.proposer.batch().includes(ballot) {
+            Some(true) => {
+                self.backoff_ms = 0;
+                self.calls.confirm(outbox, acks);
+            }
+            Some(false) => {
+                // These dots will never be live, and would otherwise remain a hole in the clocks.
+                replica.store_mut().merge_clock(self.partition, &dots);
+                self.calls.retry();
+            }
+            None => {
+                outbox.stats.undecided += 1;
+                self.calls.abandon_batch(outbox, "other owners took over the key's partition");
+            }
+        }
+    }
+
+    fn drive_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+        if self.read.is_none() {
+            self.read =
+                Some(QuorumRead::new(cx.next_operation_id(), self.partition, self.proposer.ballot(), self.calls.begin_read()));
+            self.advance_barrier(Barrier::Requested, Barrier::Reading);
+            self.resend();
+        }
+        if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
+            self.advance_barrier(Barrier::Reading, Barrier::Passed);
+            self.evaluate(cx, replica.store_mut(), outbox, read);
+        } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
+            self.calls.fail_read(outbox, reason);
+            self.read = None;
+            self.back_off(cx);
+        } else {
+            self.wait_to_send(cx)?;
+            self.read.iter().for_each(|read| read.send(cx.cluster, outbox));
+        }
+        Continue(())
+    }
+
+    /// Evaluates the calls, and proposes their writes. Without any, the read has already shown that their results are current.
+    fn evaluate(&mut self, cx: &mut Cx<'_>, store: &mut Store, outbox: &mut Outbox, read: QuorumRead) {
+        let first_dot = store.issue_dots(self.partition, 0);
+        let env = Environment {
+            wall_ms: cx.now.wall_ms,
+            clock: cx.clock,
+            signing_keys: cx.cluster.signing_keys(),
+            coordinator: Attempt { member: store.member(), start: store.generation() },
+            answered: (cx.cluster.owners_of(self.partition).len() / 2 + 1) as u8,
+            first_dot,
+        };
+        let mut evaluator = Evaluator::new(env, read.into_keys(), self.proposer.batch().fencing_token());
+        self.calls.evaluate(&mut evaluator);
+        let (Changes { deltas, dots, .. }, fencing_token) = evaluator.finish();
+        if deltas.is_empty() {
+            self.backoff_ms = 0;
+            self.calls.confirm(outbox, &Acks::new());
+        } else if store.can_issue_dots(self.partition, dots) {
+            store.issue_dots(self.partition, dots);
+            let dots = (first_dot.counter..).take(dots as usize).map(|counter| Dot { counter, ..first_dot }).collect();
+            self.undecided = Some((self.proposer.ballot(), dots));
+            self.proposer.propose(fencing_token, deltas);
+            outbox.stats.batches += 1;
+        } else {
+            self.calls.retry();
+            self.calls.give_up(outbox, &format!("{} is out of version ids and is restarting", cx.cluster.config().name));
+        }
+    }
+
+    fn advance_barrier(&mut self, from: Barrier, to: Barrier) {
+        if self.barrier == from {
+            self.barrier = to;
+        }
+    }
+
+    /// Continues if the current stage's request is to be sent now.
+    fn wait_to_send(&mut self, cx: &Cx<'_>) -> Flow {
+        let request = (self.proposer.stage(), self.proposer.ballot());
+        let interval_ms = match self.sent.filter(|sent| sent.0 == request) {
+            Some((_, due_ms, _)) if cx.now.monotonic_ms < due_ms => return Break(Some(due_ms)),
+            Some((_, _, interval_ms)) => (2 * interval_ms).min(RESEND_MS_MAX),
+            None => CHECK_MS,
+        };
+        self.sent = Some((request, cx.now.monotonic_ms + interval_ms, interval_ms));
+        Continue(())
+    }
+
+    /// Pauses for a pseudorandom time, which differs between competing proposers because their actors do.
+    fn back_off(&mut self, cx: &Cx<'_>) {
+        self.backoff_ms = (2 * self.backoff_ms).clamp(4, BACKOFF_MS_MAX);
+        let jitter = twox_hash::XxHash3_64::oneshot_with_seed(self.proposer.ballot().actor.0, &cx.now.monotonic_ms.to_le_bytes());
+        self.paused_until_ms = cx.now.monotonic_ms + 1 + jitter % self.backoff_ms;
+    }
+}

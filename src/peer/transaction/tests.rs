@@ -1,0 +1,131 @@
+//! Transactions between whole peers. The simulator adds faults, and `sim/src/model` explores the interleavings.
+
+use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
+use crate::message::{Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction, TransactionOutcome};
+use crate::peer::testing::*;
+
+fn cluster(peers: usize) -> TestCluster {
+    let mut cluster = TestCluster::new(peers);
+    cluster.protocol = crate::membership::PROTOCOL;
+    (0..peers).for_each(|node| cluster.connect(node));
+    cluster
+}
+
+fn on(key: &str) -> KeyOperation {
+    KeyOperation::new(bytes(key))
+}
+
+fn write(value: &str) -> Mutation {
+    Mutation::Put(Body::Bytes(bytes(value)), Expiry::Never)
+}
+
+fn run(cluster: &mut TestCluster, node: usize, operation: KeyOperation) -> TransactionOutcome {
+    cluster.transact(node, Transaction::new([operation])).unwrap()
+}
+
+fn read(cluster: &mut TestCluster, node: usize, key: &str) -> Option<Value> {
+    run(cluster, node, on(key).returning_value()).results.remove(0).previous?.value
+}
+
+fn text(value: &str) -> Option<Value> {
+    Some(Value::Bytes(bytes(value)))
+}
+
+#[test]
+fn a_rewritten_value_has_a_new_tag_and_a_higher_token() {
+    let cluster = &mut cluster(5);
+    let first = run(cluster, 0, on("k").when(Condition::Absent).then(write("a")));
+    let swap = on("k").when(Condition::Matches(vec![first.results[0].etag.unwrap()])).then(write("a"));
+    let second = run(cluster, 1, swap.clone());
+    assert!(second.succeeded() && second.fencing_token > first.fencing_token);
+    for node in 0..5 {
+        let stale = run(cluster, node, swap.clone());
+        assert_eq!((stale.failed_condition, stale.fencing_token, stale.results[0].etag), (Some(0), 0, second.results[0].etag));
+    }
+    let stats = cluster.peer(cluster.owners("k")[0]).transaction_stats();
+    assert_eq!((stats.prepares, stats.batches), (1, 2), "false conditions need no batch");
+}
+
+#[test]
+fn a_false_condition_or_an_error_undoes_earlier_operations() {
+    let cluster = &mut cluster(3);
+    let with_second = |second| Transaction::new([on("{t}a").then(write("x")), second]);
+    assert!(!cluster.transact(0, with_second(on("{t}b").when(Condition::Present))).unwrap().succeeded());
+    assert_eq!(cluster.transact(0, with_second(on("{t}a").then(Mutation::Add(1)))).unwrap_err().kind, FailureKind::BadRequest);
+    assert_eq!(read(cluster, 1, "{t}a"), None);
+    assert_eq!(cluster.transact(0, with_second(on("{t}a").then(Mutation::Append(bytes("y"))))).unwrap().results[1].number, Some(2));
+    assert_eq!(read(cluster, 1, "{t}a"), text("xy"));
+}
+
+#[test]
+fn invalid_transactions_are_refused() {
+    let cluster = &mut cluster(3);
+    let large = "x".repeat(VALUE_BYTES_MAX);
+    run(cluster, 0, on("large").then(write(&large)));
+    for (operations, kind) in [
+        (vec![], FailureKind::BadRequest),
+        (vec![on("")], FailureKind::BadRequest),
+        (vec![on("a"), on("b")], FailureKind::BadRequest),
+        (vec![on("a").then(Mutation::Expire(Expiry::After(u64::MAX)))], FailureKind::BadRequest),
+        (vec![on("a"); TRANSACTION_OPERATIONS_MAX + 1], FailureKind::TooLarge),
+        (vec![on("a").then(write(&large)); 3], FailureKind::TooLarge),
+        (vec![on("large").then(Mutation::Append(bytes("x")))], FailureKind::TooLarge),
+        (vec![on("large").returning_value(); 20], FailureKind::TooLarge),
+    ] {
+        assert_eq!(cluster.transact(1, Transaction::new(operations)).unwrap_err().kind, kind);
+    }
+}
+
+#[test]
+fn deleted_keys_leave_nothing_behind() {
+    let cluster = &mut cluster(3);
+    for key in (0..20).map(|n| format!("k{n}")) {
+        cluster.transact(0, Transaction::new([on(&key).then(write("1")), on(&key).then(Mutation::Add(1))])).unwrap();
+        assert!(run(cluster, 1, on(&key).when(Condition::Equals(bytes("2"))).then(Mutation::Delete(String::new()))).succeeded());
+    }
+    cluster.wait(500);
+    for peer in (0..3).map(|node| cluster.peer(node)) {
+        assert_eq!((peer.store().keys(), peer.store().contexts(), peer.transaction_stats().unsettled_partitions), (0, 0, 0));
+    }
+}
+
+#[test]
+fn a_chosen_batch_outlives_its_proposer() {
+    let cluster = &mut cluster(3);
+    let owners = cluster.owners("k");
+    cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_) | Message::Comparing(_)));
+    let impatient = Transaction { deadline_ms: 300, ..Transaction::new([on("k").then(Mutation::Add(1))]) };
+    assert_eq!(cluster.transact(owners[0], impatient).unwrap_err().kind, FailureKind::Unknown);
+    cluster.kill(owners[0]);
+    cluster.filter = Box::new(|_, _| true);
+    cluster.wait(6_000);
+    assert_eq!(cluster.found(owners[1], "k").value, text("1"), "the survivors commit it unprompted");
+    cluster.kill(owners[1]);
+    let before = cluster.now;
+    let refused = cluster.transact(owners[2], Transaction::new([on("k").when(Condition::Absent)])).unwrap_err();
+    assert_eq!((refused.kind, cluster.now), (FailureKind::Unavailable, before));
+}
+
+#[test]
+fn a_replica_that_lost_its_data_votes_only_after_recovery() {
+    let cluster = &mut cluster(3);
+    let (owners, partition) = (cluster.owners("k"), cluster.peer(0).env.cluster.partition_of(b"k"));
+    cluster.kill(owners[2]);
+    run(cluster, owners[0], on("k").then(write("v")));
+    cluster.kill(owners[0]);
+    cluster.peer_mut(owners[1]).drop_partition(partition);
+    cluster.start(owners[2]);
+    cluster.connect(owners[2]);
+    assert_eq!(cluster.transact(owners[2], Transaction::new([on("k")])).unwrap_err().kind, FailureKind::Unavailable);
+    cluster.start(owners[0]);
+    cluster.connect(owners[0]);
+    cluster.wait(5_000);
+    cluster.kill(owners[0]);
+    assert_eq!(read(cluster, owners[2], "k"), text("v"));
+}
+
+#[test]
+fn older_peers_count_as_down() {
+    let failure = TestCluster::new(3).transact(0, Transaction::new([on("k")])).unwrap_err();
+    assert!(failure.kind == FailureKind::Unavailable && failure.message.contains("needs an upgrade"), "{failure}");
+}
