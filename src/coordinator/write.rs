@@ -5,6 +5,9 @@
 //! 2. If any dots were reported, a second round sends the same entry with those dots added to its context. A write without a
 //!    context thus replaces the replicas' versions even if its coordinator is stale.
 //!
+//! A key delete that would remove a version sends an empty *probe* in the first round instead. It thus knows all its dots before
+//! it has any effect, and cannot remove a value that was written because the key had become free, such as the next holder's lock.
+//!
 //! If an owner is down, the next live member of the preference list acts as its fallback: it stores a hint and counts towards W. A
 //! fallback node lacks the key's state and reports no siblings, so a delete without a context needs W complete owners (owners that
 //! have lost no data).
@@ -16,7 +19,7 @@ use crate::broken::mutant;
 use crate::message::{Ack, Acks, Applied, Apply, DotReport, Message, OperationId, Recipients, StoodIn, SyncMode};
 use crate::prefetch::prefetch;
 use crate::ring::MemberId;
-use crate::vclock::{Dot, DotSet, Dots, Entry, pack, unpack};
+use crate::vclock::{DotSet, Dots, Entry, pack, unpack};
 use bytes::Bytes;
 
 /// A prepared write, ready for replication.
@@ -83,7 +86,9 @@ struct SlowPath {
     /// During a ring change, the owners and W of both layouts. The one that serves reads is first.
     joint: Option<[(Recipients, usize); 2]>,
     fallbacks: Fallbacks,
-    reported: Dots,
+    reported: DotSet,
+    /// The entry for the second round, while the first is a probe.
+    withheld: Option<Bytes>,
     rejections: Vec<String>,
     /// Owners that rejected the write and have not accepted it since.
     rejected_by: Vec<MemberId>,
@@ -118,6 +123,19 @@ impl Write {
         let all: Vec<MemberId> = first.iter().chain(owners.iter().filter(|owner| !first.contains(owner))).copied().collect();
         self.tally = Tally::new(&all, self.concern.w);
         self.slow_path.get_or_insert_default().joint = Some([(first, self.concern.w), (Recipients::from_slice(owners), w)]);
+    }
+
+    /// Turns the first round of a key delete into a probe. Call this before sending.
+    pub(crate) fn probe_first(&mut self) {
+        mutant!(DeleteBeforeProbe, return);
+        if !self.plan.covered.is_empty() {
+            self.slow_path.get_or_insert_default().withheld =
+                Some(std::mem::replace(&mut self.plan.entry, pack(&Entry::default())));
+        }
+    }
+
+    fn is_probing(&self) -> bool {
+        self.slow_path.as_ref().is_some_and(|slow_path| slow_path.withheld.is_some())
     }
 
     #[inline]
@@ -199,7 +217,7 @@ impl Write {
         only_new: bool,
         mut send: impl FnMut(MemberId, Apply),
     ) {
-        if self.concern.strict || (preference_list.down.is_empty() && self.slow_path.is_none()) {
+        if self.concern.strict || (preference_list.down.is_empty() && self.slow_path.is_none()) || self.is_probing() {
             return;
         }
         let mut slow_path = self.slow_path.take().unwrap_or_default();
@@ -244,15 +262,16 @@ impl Write {
         }
         for dot in applied.uncovered.iter().copied() {
             mutant!(BlindDelete, break);
-            let reported = &mut self.slow_path.get_or_insert_default().reported;
-            if !reported.contains(&dot) && !self.plan.dots.contains(&dot) {
-                reported.push(dot);
+            if !self.plan.dots.contains(&dot) {
+                self.slow_path.get_or_insert_default().reported.insert(dot);
             }
         }
         if !self.is_met() {
             return Outcome::Pending;
         }
-        if self.is_second_round || self.reported().is_empty() {
+        if self.is_second_round
+            || self.slow_path.as_ref().is_none_or(|slow_path| slow_path.reported.is_empty() && slow_path.withheld.is_none())
+        {
             return Outcome::Done(self.finish());
         }
         self.start_second_round();
@@ -292,10 +311,6 @@ impl Write {
         joint.max_by_key(|(acks, w)| w.saturating_sub(*acks)).unwrap_or_else(|| (copies(self.tally.group()), self.concern.w))
     }
 
-    fn reported(&self) -> &[Dot] {
-        self.slow_path.as_ref().map_or(&[], |slow_path| &slow_path.reported)
-    }
-
     /// True if too many owners have rejected the write for it to reach W.
     pub fn is_quorum_impossible(&self) -> bool {
         let Some(slow_path) = &self.slow_path else { return false };
@@ -312,10 +327,11 @@ impl Write {
     }
 
     fn start_second_round(&mut self) {
-        let reported: DotSet = self.reported().iter().copied().collect();
+        let slow_path = self.slow_path.get_or_insert_default();
+        let (reported, entry) = (slow_path.reported.clone(), slow_path.withheld.take().unwrap_or_else(|| self.plan.entry.clone()));
         // Include the write's versions. Otherwise a replica that missed the first round would lose the old value without getting
         // the new one.
-        let (mut versions, mut context) = unpack(&self.plan.entry).expect("a locally packed entry is valid").into_parts();
+        let (mut versions, mut context) = unpack(&entry).expect("a locally packed entry is valid").into_parts();
         // A retry replicates the key's whole current state, which may include versions that are now superseded.
         versions.retain(|version| !reported.contains(version.dot));
         mutant!(CoverAlone, versions.clear());
@@ -338,8 +354,10 @@ impl Write {
 
     fn finish(&mut self) -> Written {
         let mut superseded = std::mem::take(&mut self.plan.covered);
-        let more: Dots = self.reported().iter().filter(|dot| !superseded.contains(dot)).copied().collect();
-        superseded.extend(more);
+        if let Some(slow_path) = &mut self.slow_path {
+            slow_path.reported.subtract(&superseded.iter().copied().collect());
+            superseded.extend(slow_path.reported.dots());
+        }
         let fallbacks_used = |slow_path: &SlowPath| slow_path.fallbacks.acked_fallbacks(|owner| self.tally.has_answered(owner));
         Written {
             stood_in: self.slow_path.as_deref().map(fallbacks_used).unwrap_or_default(),

@@ -156,6 +156,9 @@ impl Requests {
                 let w = |owners: &[_]| capped_quorum_size(pending.quorum, owners.len());
                 let mut write = Write::new(plan, route.owners(), WriteConcern { w: w(route.owners()), ..pending.concern });
                 route.joint_owners().into_iter().for_each(|owners| write.require_joint_quorum(owners, w(owners)));
+                if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) {
+                    write.probe_first();
+                }
                 let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
                 let operation = caller.operation(Machine::Write { write, delete_id });
                 self.replicate(

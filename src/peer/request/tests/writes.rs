@@ -409,11 +409,11 @@ fn siblings_that_would_get_too_large_together_are_refused_and_the_key_still_work
 }
 
 #[test]
-fn every_kind_of_write_is_applied_locally_before_its_batch_ends() {
+fn writes_without_a_probe_are_applied_locally_before_their_batch_ends() {
     let mut cluster = TestCluster::new(3);
     let context = cluster.put(0, "k", "1", &NONE).context;
     let (now, peer) = (cluster.now, cluster.peer_mut(0));
-    for request in [put("k", "2", &context), put_with_ttl("k", "{}", 9_000), set("k", "a", "3", &NONE), remove("k", "", &NONE)] {
+    for request in [put("k", "2", &context), put_with_ttl("k", "{}", 9_000), set("k", "a", "3", &NONE), remove("k", "a", &NONE)] {
         let before = peer.store().appended();
         peer.handle(now, &mut Input::Request { from: Origin { client: 1, request: 99 }, request }, &[], &mut Vec::new());
         assert!(peer.store().appended() > before);
