@@ -88,6 +88,10 @@ impl RingControl {
 
 /// Refuses a command that the members' reachability or versions rule out.
 fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &RingConfig) -> Result<(), String> {
+    if !next.is_participant(cluster.me()) && *command == Command::Cancel {
+        // It would stop before it could repeat a lost decision.
+        return Err(format!("cancelling would remove {}: send the command to an established member", cluster.config().name));
+    }
     let needs_all = !matches!(command, Command::Remove(_) | Command::Cancel);
     for member in agent.config().participants() {
         let (name, is_live) = (cluster.name_of(member), cluster.is_live(member));
