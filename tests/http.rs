@@ -1,6 +1,7 @@
 //! Tests of the HTTP frontend over raw sockets.
 
 mod access;
+mod conditional;
 mod proxy;
 mod semantics;
 
@@ -51,6 +52,11 @@ impl Response {
     #[track_caller]
     fn context(&self) -> &str {
         self.header("henge-context").expect("a Henge-Context header")
+    }
+
+    #[track_caller]
+    fn etag(&self) -> &str {
+        self.header("etag").expect("an ETag header")
     }
 
     #[track_caller]
@@ -257,7 +263,6 @@ async fn concurrent_writes_are_returned_as_siblings_until_resolved() {
     values.sort();
     assert_eq!(values, [r#"{"base64":"//4="}"#, r#"{"text":"left"}"#]);
     assert!(siblings["next"].as_str().unwrap().contains("Henge-Context"));
-    assert_eq!(both.header("etag"), None);
 
     let newest = other.get("/kv/plain?lww").await;
     assert_eq!((newest.assert_status(200, "").body.as_slice(), newest.header("henge-hidden")), (&b"\xff\xfe"[..], Some("1")));
@@ -447,11 +452,9 @@ async fn etags_and_ranges_follow_http_semantics() {
     one.put("/kv/digits?w=all", "0123456789").await.assert_status(201, "");
     get(&[("If-None-Match", &etag)]).await.assert_status(200, "");
 
-    for header in ["If-Match", "If-None-Match", "If-Unmodified-Since"] {
-        for method in ["PUT", "DELETE"] {
-            let refused = one.request(method, "/kv/digits", &[(header, "*")], Some(b"x")).await;
-            assert_contains(refused.assert_status(501, "no-preconditions").json()["next"].as_str().unwrap(), &["Henge-Context"]);
-        }
+    for method in ["PUT", "DELETE"] {
+        let date = ("If-Unmodified-Since", "Wed, 21 Oct 2015 07:28:00 GMT");
+        one.request(method, "/kv/digits", &[date], Some(b"x")).await.assert_status(501, "no-preconditions");
     }
     assert_eq!(get(&[]).await.assert_status(200, "").body, b"0123456789");
     cluster.check_events();

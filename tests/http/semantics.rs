@@ -78,9 +78,9 @@ async fn preconditions_apply_to_every_route() {
     endpoint.request("GET", "/kv/missing", &[("If-Match", "*")], None).await.assert_status(404, "not-found");
 
     let body = br#"{"entries":[{"key":"a","json":2}]}"#;
-    for (method, path) in [("PUT", "/doc/a"), ("PATCH", "/doc/a/b"), ("DELETE", "/doc/a"), ("POST", "/batch/put")] {
+    for path in ["/batch/put", "/batch/get"] {
         for name in ["If-Match", "If-None-Match"] {
-            endpoint.request(method, path, &[JSON, (name, "*")], Some(body)).await.assert_status(501, "no-preconditions");
+            endpoint.request("POST", path, &[JSON, (name, "*")], Some(body)).await.assert_status(501, "no-preconditions");
         }
     }
     assert_eq!(endpoint.get("/doc/a").await.body, b"1");

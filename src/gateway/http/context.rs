@@ -33,8 +33,11 @@ pub(super) fn parse_context(text: &str) -> Result<Bytes, Problem> {
     }
 }
 
-/// Adds a context to the response headers.
+/// Adds a context, unless it is empty, to the response headers.
 pub(super) fn set_context_header(headers: &mut HeaderMap, context: &[u8]) {
+    if context.is_empty() {
+        return;
+    }
     let text = SignedContext::to_text(context);
     if text.len() > HTTP_CONTEXT_CHARS_MAX {
         headers.insert(CONTEXT_LENGTH, text.len().into());

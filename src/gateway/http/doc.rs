@@ -1,5 +1,6 @@
 //! `/doc/KEY/PATH`: documents and their paths.
 
+use super::array_patch;
 use super::body::read_body;
 use super::key_path::{KeyPath, parse_document_url};
 use super::problem::{Kind, Problem};
@@ -7,10 +8,9 @@ use super::read::{ReadTarget, read};
 use super::representation::{require_patch_type, require_plain_body, require_type};
 use super::routes::HandlerResult;
 use super::state::AppState;
-use super::write::{WriteOptions, write};
+use super::write::{Change, WriteOptions, write};
 use crate::limits::DOCUMENT_BYTES_MAX;
-use crate::message::Request as PeerRequest;
-use crate::message::{Body, PatchBody, Put, Remove, Update};
+use crate::message::Body;
 use crate::vclock::{Path, leaves_from_json, strip_bom};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -24,68 +24,32 @@ pub(super) async fn get(State(state): State<AppState>, request: Request) -> Hand
 
 pub(super) async fn put(State(state): State<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let KeyPath { key, path } = parse_document_url(parts.uri.path())?;
+    let target = parse_document_url(parts.uri.path())?;
     let options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
     require_type(&parts.headers, &["application/json"])?;
     require_plain_body(&parts.headers)?;
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
     let json = buffered.bytes.clone();
-    let request = match path.is_root() {
-        true => PeerRequest::Put(Put {
-            key: key.clone(),
-            body: Body::Json(json),
-            context: options.context.clone(),
-            w: options.w,
-            deadline_ms: options.deadline_ms,
-            retry: None,
-            strict: options.strict,
-            ttl_ms: options.ttl_ms,
-            wants_context: true,
-        }),
-        false => update(key.clone(), PatchBody::Set { path: path.to_text(), json }, &options),
-    };
-    write(&state, &key, &options, request, StatusCode::CREATED).await
+    let change = if target.path.is_root() { Change::Put(Body::Json(json)) } else { Change::Set(json) };
+    write(&state, &target, &options, change, StatusCode::CREATED).await
 }
 
 pub(super) async fn patch(State(state): State<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let KeyPath { key, path } = parse_document_url(parts.uri.path())?;
-    let options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
+    let target = parse_document_url(parts.uri.path())?;
+    let mut options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
     require_patch_type(&parts.headers)?;
     require_plain_body(&parts.headers)?;
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
-    let json = wrap_patch(&path, buffered.bytes.clone())?;
-    let request = update(key.clone(), PatchBody::Merge { json }, &options);
-    let request = super::array_patch::resolve(&state, &path, &buffered.bytes, request).await?;
-    write(&state, &key, &options, request, StatusCode::NO_CONTENT).await
+    let json = wrap_patch(&target.path, buffered.bytes.clone())?;
+    let change = array_patch::resolve(&state, &target, &buffered.bytes, &mut options).await?.unwrap_or(Change::Merge(json));
+    write(&state, &target, &options, change, StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn delete(State(state): State<AppState>, request: Request) -> HandlerResult {
-    let KeyPath { key, path } = parse_document_url(request.uri().path())?;
+    let target = parse_document_url(request.uri().path())?;
     let options = WriteOptions::for_delete(request.uri().query(), request.headers())?;
-    let remove = Remove {
-        key: key.clone(),
-        path: path.to_text(),
-        context: options.context.clone(),
-        w: options.w,
-        deadline_ms: options.deadline_ms,
-        retry: None,
-        strict: options.strict,
-    };
-    write(&state, &key, &options, PeerRequest::Remove(remove), StatusCode::NO_CONTENT).await
-}
-
-fn update(key: Bytes, patch: PatchBody, options: &WriteOptions) -> PeerRequest {
-    PeerRequest::Update(Update {
-        key,
-        patch,
-        context: options.context.clone(),
-        w: options.w,
-        deadline_ms: options.deadline_ms,
-        retry: None,
-        strict: options.strict,
-        ttl_ms: options.ttl_ms,
-    })
+    write(&state, &target, &options, Change::Delete, StatusCode::NO_CONTENT).await
 }
 
 /// Wraps a merge patch for `path` into one for the whole document: `{"a":{"b":PATCH}}`.

@@ -26,6 +26,7 @@ mod read;
 mod representation;
 mod routes;
 mod state;
+mod transaction;
 mod write;
 mod write_timeout;
 

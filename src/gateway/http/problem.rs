@@ -113,15 +113,17 @@ impl Kind {
                 "The request has no body",
                 "send Content-Length (0 for an empty value), or Transfer-Encoding: chunked",
             ),
-            PreconditionFailed => {
-                (StatusCode::PRECONDITION_FAILED, "precondition-failed", "The ETag does not match", "GET it without If-Match")
-            }
+            PreconditionFailed => (
+                StatusCode::PRECONDITION_FAILED,
+                "precondition-failed",
+                "A precondition is false",
+                "GET it without a precondition for the current value and ETag",
+            ),
             NoPreconditions => (
                 StatusCode::NOT_IMPLEMENTED,
                 "no-preconditions",
-                "Conditional writes are not supported",
-                "send the Henge-Context of a GET: the write supersedes the versions in that response, and newer ones remain as \
-                 siblings",
+                "The precondition is not supported",
+                "send If-Match or If-None-Match with a PUT, PATCH or DELETE of one key",
             ),
             TooLarge => {
                 (StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Size limit exceeded", "send less, or split it over several keys")

@@ -1,15 +1,18 @@
 //! Read handling shared by `/kv` and `/doc`.
 
-use super::conditional::{Precondition, RangeSelection, etag, evaluate_preconditions, range_not_satisfiable, select_range};
+use super::conditional::{
+    Precondition, RangeSelection, etag_header, evaluate_preconditions, precondition_failed, range_not_satisfiable, select_range,
+};
 use super::context::{request_context, set_context_header};
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::representation::represent;
 use super::routes::HandlerResult;
 use super::state::{AppState, unexpected_reply};
+use super::transaction;
 use crate::gateway::json::{ConflictJson, ValueJson};
 use crate::message::Request as PeerRequest;
-use crate::message::{Found, Get, Reply, Value};
+use crate::message::{ETag, Found, Get, KeyOperation, Reply, Value};
 use axum::body::Body;
 use axum::http::header::{ACCEPT_RANGES, CACHE_CONTROL, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderName};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -39,7 +42,7 @@ pub(super) async fn read(
     query: Option<&str>,
     headers: &HeaderMap,
 ) -> HandlerResult {
-    let query = Query::parse(query, &["r", "lww", "deadline"])?;
+    let query = Query::parse(query, &["r", "lww", "linearizable", "deadline"])?;
     let lww = query.flag("lww")?;
     let get = Get {
         key: target.key,
@@ -51,7 +54,12 @@ pub(super) async fn read(
         wants_context: true,
     };
     let detail = if get.path.is_empty() { "the key does not exist" } else { "the key has nothing at this path" };
-    match state.call(PeerRequest::Get(get)).await? {
+    let reply = if query.flag("linearizable")? {
+        Reply::Found(read_linearizable(state, get).await?.ok_or_else(|| Problem::new(Kind::NotFound, detail))?)
+    } else {
+        state.call(PeerRequest::Get(get)).await?
+    };
+    match reply {
         Reply::Found(found) if target.document && is_bytes(&found) => {
             Err(Problem::new(Kind::NotADocument, "the value was stored as bytes, without Content-Type: application/json"))
         }
@@ -65,16 +73,25 @@ pub(super) async fn read(
     }
 }
 
+async fn read_linearizable(state: &AppState, get: Get) -> Result<Option<Found>, Problem> {
+    transaction::check_options("r", get.r, &get.session)?;
+    let operation = KeyOperation { last_writer_wins: get.last_writer_wins, ..KeyOperation::new(get.key) };
+    let (result, _) = transaction::run(state, operation.at(get.path).returning_value(), None, get.deadline_ms).await?;
+    Ok(result.previous)
+}
+
 fn is_bytes(found: &Found) -> bool {
     matches!(found.value, Some(Value::Bytes(_) | Value::Typed(_)))
 }
 
 fn found_response(found: Found, lww: bool, method: &Method, headers: &HeaderMap) -> HandlerResult {
+    let etag = ETag::of(&found.dots, lww);
     let mut response = match (found.value, found.conflicts.as_slice()) {
-        (Some(value), []) => value_response(value, &etag(&found.dots, lww), method, headers)?,
+        (Some(value), []) => value_response(value, etag, method, headers)?,
         (value, conflicts) => siblings_response(value.as_ref(), ConflictJson::all(conflicts)),
     };
     let out = response.headers_mut();
+    out.insert(ETAG, etag_header(etag));
     set_context_header(out, &found.context);
     out.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     if lww {
@@ -86,16 +103,14 @@ fn found_response(found: Found, lww: bool, method: &Method, headers: &HeaderMap)
     Ok(response)
 }
 
-fn value_response(value: Value, etag: &str, method: &Method, headers: &HeaderMap) -> HandlerResult {
+fn value_response(value: Value, etag: ETag, method: &Method, headers: &HeaderMap) -> HandlerResult {
     let (content_type, bytes) = represent(value);
     let length = bytes.len();
     let precondition = evaluate_preconditions(headers, Some(etag));
     // `Range` applies only to GET; HEAD describes the whole value.
     let range = if *method == Method::GET { select_range(headers, etag, length) } else { RangeSelection::Whole };
     let (status, body) = match (precondition, &range) {
-        (Precondition::Failed, _) => {
-            return Err(Problem::new(Kind::PreconditionFailed, format!("the current ETag is {etag}")));
-        }
+        (Precondition::Failed, _) => return Err(precondition_failed(Some(etag))),
         (Precondition::NotModified, _) => (StatusCode::NOT_MODIFIED, Body::empty()),
         (Precondition::Passed, RangeSelection::Whole) => (StatusCode::OK, bytes.into()),
         (Precondition::Passed, RangeSelection::Part(part)) => (StatusCode::PARTIAL_CONTENT, bytes.slice(part.clone()).into()),
@@ -104,7 +119,6 @@ fn value_response(value: Value, etag: &str, method: &Method, headers: &HeaderMap
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let out = response.headers_mut();
-    out.insert(ETAG, header_value(etag));
     if status != StatusCode::NOT_MODIFIED {
         out.insert(CONTENT_TYPE, content_type);
         out.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));

@@ -4,7 +4,7 @@ use super::problem::{Kind, Problem};
 use crate::gateway::Token;
 use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP};
 use crate::membership::RingReport;
-use crate::message::{Reply, Request};
+use crate::message::{FailureKind, Reply, Request, Transaction, TransactionOutcome};
 use crate::server::LocalClient;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -30,6 +30,16 @@ impl AppState {
             Reply::Failed(failure) => Err(Problem::from(failure)),
             reply => Ok(reply),
         }
+    }
+
+    /// Runs a transaction, converting a failure into a `Problem`.
+    pub(super) async fn transact(&self, transaction: Transaction) -> Result<TransactionOutcome, Problem> {
+        self.client.transact(transaction).await.map_err(|failure| match failure.kind {
+            FailureKind::Unavailable => Problem::from(failure).next("try again: this request needs a majority of the key's owners"),
+            FailureKind::Unknown => Problem::from(failure)
+                .next("GET the key with ?linearizable to check; a retry may get 412 because this attempt took effect"),
+            _ => Problem::from(failure),
+        })
     }
 
     /// The peer's metrics in text format.
