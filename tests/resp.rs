@@ -1,5 +1,6 @@
 //! Tests of the RESP frontend: Redis compatibility, unsupported commands and peer failures.
 
+mod atomic;
 mod connections;
 mod counters;
 mod differential;
@@ -133,18 +134,12 @@ async fn check_scans(addresses: &[String]) {
 async fn check_unsupported_commands(address: &str) {
     let mut redis = Redis::connect(address).await;
     for (command, message) in [
-        ("SET a 1 NX", "two clients could both succeed"),
-        ("SET a 1 XX", "EXISTS"),
-        ("SET a 1 GET", "Use GET, then SET"),
-        ("SETNX a 1", "a service that elects a leader"),
-        ("GETSET a 1", "Read with GET"),
-        ("GETDEL a", "then write with SET or DEL"),
-        ("GETEX a EX 10", "Use GET, then EXPIRE"),
-        ("APPEND a 1", "requires a leader"),
+        ("SETRANGE a 0 x", "SET IFEQ"),
+        ("SET a 1 IFDEQ 0", "digests"),
+        ("DELEX a IFDNE 0", "digests"),
         ("INCRBYFLOAT a 1.5", "smallest unit"),
         ("EXEC", "transaction=False"),
         ("WATCH a", "transactions are not supported"),
-        ("EXPIRE a 10 GT", "Read it with TTL"),
         ("EVAL x 0", "scripts are not supported"),
         ("BLPOP a 0", "lists and streams"),
         ("HSET a b c", "document"),
@@ -249,12 +244,11 @@ async fn counters_and_sets_lose_nothing_and_keys_expire() {
             ("SREM small a b", ":2"),
             ("EXISTS small", ":0"),
             ("SET plain 5", "+OK"),
+            ("INCR plain", ":6"),
             ("SADD plain x", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
         ],
     )
     .await;
-    let refused = redis.call("INCR plain").await;
-    assert!(refused.starts_with("-WRONGTYPE the key holds a string, not a counter"), "{refused}");
     check_expiry(&mut redis).await;
     cluster.check_events();
 }
@@ -403,11 +397,16 @@ async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
     cluster.linked().await;
     assert_eq!(redis.call("GET a").await, "before");
     assert_eq!(redis.call("DEL a").await, ":1");
+    assert_replies(&mut redis, &[("SETNX a 1", ":1"), ("SETNX a 2", ":0")]).await;
     cluster.peers[1].kill().await;
     let refused =
         until("a refusal", async || Some(redis.call("SET a after").await).filter(|response| response.starts_with('-'))).await;
     assert!(refused.starts_with("-UNAVAILABLE ") || refused.starts_with("-UNKNOWN "), "{refused}");
     assert!(redis.call("MGET a b").await.starts_with("-UNAVAILABLE "));
+    // Neither a true nor a false condition can be decided by one owner.
+    for response in redis.pipeline(&["SET key0 x NX", "SETNX new x"].map(str::to_string)).await {
+        assert!(response.starts_with("-UNAVAILABLE ") || response.starts_with("-UNKNOWN "), "{response}");
+    }
     // A clean shutdown closes client connections.
     let mut stopping = Redis::connect(&addresses[0]).await;
     assert_eq!(stopping.call("PING").await, "+PONG");

@@ -45,8 +45,6 @@ def session(protocol):
     assert client.info()["redis_mode"] == "standalone" and client.config_get("maxmemory*")["maxmemory"] == "0"
     assert client.command_count() > 40 and client.time()[0] > 0 and client.echo("x") == "x"
     for refused in (
-        lambda: client.set(key("a"), "1", nx=True),
-        lambda: client.getset(key("a"), "1"),
         lambda: client.pipeline(transaction=True).set(key("t"), "1").execute(),
         lambda: client.get(key("s")),
         lambda: client.lpush(key("l"), "x"),

@@ -18,13 +18,8 @@ use tokio::process::{Child, Command};
 /// Apart from these, henge may append advice to an error message.
 #[rustfmt::skip]
 const INTENDED: &[(&str, &str, &str, &str)] = &[
-    ("no conditional writes", "SET a v NX", "+OK", "-ERR SET … NX is not supported"),
-    ("no conditional writes", "SET a v XX", "nil", "-ERR SET … XX is not supported"),
-    ("no conditional writes", "EXPIRE a 1000 GT", ":0", "-ERR NX, XX, GT and LT are not supported"),
-    ("no atomic read and write", "SET a v GET", "nil", "-ERR SET … GET is not supported"),
-    ("no atomic read and write", "GETEX a PERSIST", "nil", "-ERR GETEX with options"),
-    ("a string is not a counter", "SET a 1; INCR a", ":2", "-WRONGTYPE the key holds a string"),
-    ("a string is not a counter", "SET a v; INCR a", "-ERR value is not an integer", "-WRONGTYPE the key holds a string"),
+    ("atomic only within a hash tag", "MSETNX a v {g}h v", ":1", "-CROSSSLOT "),
+    ("size limits", "SET a x#1048576; APPEND a x", ":1048577", "-ERR "),
     ("size limits", "GET ''", "nil", "-ERR a key must be 1 to 4096 bytes"),
     ("size limits", "SET x#4097 v", "+OK", "-ERR a key must be 1 to 4096 bytes"),
     ("size limits", "SET a x#1048577", "+OK", "-ERR invalid bulk length"),
@@ -47,7 +42,10 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("fewer INFO fields", "INFO cpu cluster", "# CPU", "# Cluster"),
 ];
 
-const KEYS: [&str; 4] = ["a", "b.c[0]", "d@e/f", "{g}h"];
+/// Commands that Redis 7.0 lacks. `atomic.rs` tests them, and SET's IFEQ and IFNE.
+const NEWER: [&str; 2] = ["delex", "delifeq"];
+
+const KEYS: [&str; 5] = ["a", "b.c[0]", "d@e/f", "{g}h", "{g}i"];
 
 /// Commands on data. `X|Y` is either; `$name` is one of [`choices`].
 #[rustfmt::skip]
@@ -60,6 +58,11 @@ const TEMPLATES: &[&str] = &[
     "SSCAN $key 0 COUNT|x 1000|0|-1|x", "EXPIRE|PEXPIRE $key $duration", "EXPIREAT $key $seconds", "PEXPIREAT $key $millis",
     "PERSIST $key", "TTL|PTTL|EXPIRETIME|PEXPIRETIME $key", "KEYS $pattern", "DBSIZE",
     "SCAN 0|+0|-0|''|x MATCH $pattern COUNT 1000|1000|0|01", "SCAN 0 COUNT 1000 TYPE string|SET|hash",
+    "SET $key $integer", "SET $key $value NX|xx|GET", "SET $key $value NX|XX|GET NX|XX|get|KEEPTTL",
+    "SET $key $value NX|XX|GET EX|PX $duration", "SET $key $value PXAT $millis NX|XX GET", "SETNX|GETSET|APPEND $key $value",
+    "APPEND $key $integer", "GETDEL $key", "GETEX $key PERSIST|persist|KEEPTTL|EX", "GETEX $key EX|PX $duration",
+    "GETEX $key EXAT $seconds", "MSETNX {g}h $value {g}h|{g}i $value", "EXPIRE|PEXPIRE $key $duration NX|XX",
+    "EXPIREAT $key $seconds NX|XX|GT|lt", "PEXPIREAT $key $millis NX|XX|GT|LT XX|GT|LT|x",
 ];
 
 /// Times are past or distant, so that no key expires between the two servers' replies.
@@ -92,6 +95,14 @@ const SCRIPTS: &[&str] = &[
     "SET a v KEEPTTL KEEPTTL; SET a v EX; EXPIRE a 1 x; MSET a v a; SCAN 0 MATCH",
     "SET a hello; GETRANGE a -100 -200; GETRANGE a -200 -100; GETRANGE a 0 -100; GETRANGE a -1 0; GETRANGE a 5 5",
     "SET a v; PEXPIRE a 0; DEL a; SET a v EXAT 1; DEL a; SET a v PXAT 1; SET a w KEEPTTL",
+    "SETNX a 1; SETNX a 2; GETEX a PXAT 4000000000001; INCR a; APPEND a 0; SET a 5 XX KEEPTTL; GETSET a 6; GETDEL a; GETDEL a",
+    "SET a 9223372036854775807; INCR a; DECR a; SET a 01; INCR a; SET a -0; INCR a; SET a +1; INCR a; SET a ''; INCR a",
+    "INCR a; EXPIRE a 5000 NX; INCR a; EXPIRE a 6000 NX; GETEX a PERSIST; APPEND a 0; INCR a; DEL a; INCR a; GETSET a 0",
+    "SADD a m; SET a v NX; SET a v NX GET; GETSET a v; GETDEL a; APPEND a v; GETEX a EX 0; EXPIRE a 5000 LT; SET a v XX",
+    "SET a v; EXPIRE a 5000 GT; EXPIRE a 5000 XX LT; EXPIRE a 5000 LT; EXPIRE a 6000 GT; EXPIRE a -1 GT; EXPIRE a -1 LT",
+    "SET a v EXAT 4000000000; EXPIREAT a 4000000000 GT; EXPIREAT a 4000000000 LT; EXPIRE a x NX XX; EXPIRE a x GT LT",
+    "GETEX a EX 0; APPEND a ''; GETEX a EX 0; GETEX a EX 1 PERSIST; GETEX a EXAT 1; SET a v NX EXAT 1; SET a w NX",
+    "MSETNX {g}h 1 {g}h 2; MSETNX {g}i 3 {g}h 4; DEL {g}h; MSETNX {g}i 5 {g}h 6; MSETNX a v a",
     "SET a v PXAT 4000000000001; SET a w KEEPTTL; SET a x",
     "SADD a m; PEXPIREAT a 4000000000001; SADD a n; SREM a m; SREM a n; SADD a o; EXPIRE a 0; SADD a p",
     "INCR a; PEXPIREAT a 4000000000001; INCR a; PERSIST a; INCR a; EXPIRE a 0; INCR a; EXPIREAT a 1; DECR a; INCR a",
@@ -266,7 +277,8 @@ async fn every_supported_command_behaves_as_in_redis() {
     let seed = std::env::var("HENGE_TEST_SEED").map_or(1, |seed| seed.parse().expect("HENGE_TEST_SEED is a number"));
     let mut pair = Pair::start().await;
     let supported = pair.henge.call("COMMAND LIST").await;
-    let supported: BTreeSet<String> = supported.trim_matches(['[', ']']).split(' ').map(str::to_string).collect();
+    let supported: BTreeSet<String> =
+        supported.trim_matches(['[', ']']).split(' ').filter(|name| !NEWER.contains(name)).map(str::to_string).collect();
     for name in &supported {
         pair.check_arity(name).await;
     }

@@ -1,15 +1,18 @@
-//! INCR and related commands. Each increment is a separate version, so none is lost across peers or network partitions.
+//! INCR and related commands.
 //!
-//! The response is a preceding majority read plus this increment, so it may omit concurrent increments.
+//! A missing key becomes a counter. Each increment is a separate version, so none is lost across peers or network partitions. The
+//! response is a preceding majority read plus this increment, so it may omit concurrent increments.
+//!
+//! A number that was written as a string stays a string, and each increment is a transaction.
 
 use super::framing::Args;
 use super::frontend::Frontend;
 use super::queue::CommandFuture;
-use super::request::{boxed, get, write, wrong_type};
+use super::request::{boxed, get, transact, write, wrong_type};
 use super::response::Response;
 use super::session::CommandResult;
 use super::strings::parse_integer;
-use crate::message::{Request, Update, Value};
+use crate::message::{Condition, Found, KeyOperation, Mutation, Request, Update, Value};
 use crate::vclock::counter_add;
 use bytes::Bytes;
 use std::rc::Rc;
@@ -38,10 +41,20 @@ pub(super) fn decrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 }
 
 async fn add(frontend: &Frontend, key: &Bytes, amount: i64) -> CommandResult {
-    let before = match get(frontend, key).await?.map(|found| found.value) {
+    let mut current = get(frontend, key).await?;
+    if matches!(current, Some(Found { value: Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_)), .. })) {
+        // If the string is gone by now, other clients may be incrementing a counter. A new string would conflict with it.
+        let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
+        let operation = KeyOperation { conditions, ..KeyOperation::new(key.clone()) };
+        let outcome = transact(frontend, operation.then(Mutation::Add(amount)).returning_value()).await?;
+        if outcome.failed.is_none() {
+            return outcome.number();
+        }
+        current = outcome.previous;
+    }
+    let before = match current.map(|found| found.value) {
         None => 0,
         Some(Some(Value::Counter(sum))) => std::str::from_utf8(&sum).ok().and_then(|sum| sum.parse().ok()).ok_or_else(overflow)?,
-        Some(Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_))) => return Err(Response::error(NO_COUNTER)),
         Some(_) => return Err(wrong_type()),
     };
     let after = counter_add(before, amount).ok_or_else(overflow)?;
@@ -49,9 +62,6 @@ async fn add(frontend: &Frontend, key: &Bytes, amount: i64) -> CommandResult {
     // A counter on its way back into range does not fit a RESP integer yet.
     Ok(i64::try_from(after).map_or_else(|_| Response::Bulk(after.to_string().into()), Response::Integer))
 }
-
-const NO_COUNTER: &str = "WRONGTYPE the key holds a string, not a counter: concurrent increments of a string would be lost. To \
-     convert it, DEL the key and INCRBY it by its previous value";
 
 fn overflow() -> Response {
     Response::error("ERR increment or decrement would overflow")

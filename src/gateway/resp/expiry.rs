@@ -4,39 +4,31 @@ use super::framing::Args;
 use super::frontend::{Frontend, wall_ms};
 use super::keys::remove;
 use super::queue::CommandFuture;
-use super::request::{boxed, error, get};
+use super::request::{boxed, error, get, transact};
 use super::response::Response;
 use super::strings::parse_integer;
-use super::unsupported::EXPIRE_CONDITION;
 use crate::limits::TTL_MS_MAX;
-use crate::message::{Expire, FailureKind, Reply, Request, TTL_ABSOLUTE};
+use crate::message::{Condition, Expire, Expiry, FailureKind, KeyOperation, Mutation, Reply, Request, TTL_ABSOLUTE};
 use bytes::Bytes;
 use std::rc::Rc;
 
-/// The requested expiry of a value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Expiry {
-    /// No expiry.
-    Never,
-    /// A TTL in milliseconds.
-    In(u64),
-    /// A Unix time in milliseconds.
-    At(u64),
-    /// Keep the previous value's expiry (`KEEPTTL`).
-    Keep,
+/// Parses the argument of `EX`, `PX`, `EXAT` or `PXAT`, which must be positive, as in Redis.
+pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
+    let time = u64::try_from(parse_integer(time)?).ok().filter(|time| *time > 0);
+    let factor = if unit.starts_with(b"P") { 1 } else { 1_000 };
+    let ms = time.and_then(|time| time.checked_mul(factor)).filter(|ms| *ms < TTL_ABSOLUTE).ok_or_else(|| invalid(command))?;
+    match unit.ends_with(b"AT") {
+        true => Ok(Expiry::At(ms)),
+        false if ms <= TTL_MS_MAX => Ok(Expiry::After(ms)),
+        false => Err(invalid(command)),
+    }
 }
 
-impl Expiry {
-    /// Parses the argument of `EX`, `PX`, `EXAT` or `PXAT`, which must be positive, as in Redis.
-    pub(super) fn parse(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
-        let time = u64::try_from(parse_integer(time)?).ok().filter(|time| *time > 0);
-        let factor = if unit.starts_with(b"P") { 1 } else { 1_000 };
-        let ms = time.and_then(|time| time.checked_mul(factor)).filter(|ms| *ms < TTL_ABSOLUTE).ok_or_else(|| invalid(command))?;
-        match unit.ends_with(b"AT") {
-            true => Ok(Expiry::At(ms)),
-            false if ms <= TTL_MS_MAX => Ok(Expiry::In(ms)),
-            false => Err(invalid(command)),
-        }
+/// Limits an absolute time to the longest TTL, as [`write_with_expiry`] does for a plain write.
+pub(super) fn clamp(expiry: Expiry) -> Expiry {
+    match expiry {
+        Expiry::At(at) if remaining_ms(at) == TTL_MS_MAX => Expiry::After(TTL_MS_MAX),
+        other => other,
     }
 }
 
@@ -67,38 +59,43 @@ fn remaining_ms(expiry_ms: u64) -> u64 {
     if expiry_ms == 0 { 0 } else { expiry_ms.saturating_sub(wall_ms()).clamp(1, TTL_MS_MAX) }
 }
 
-/// `EXPIRE key seconds`.
+/// `EXPIRE key seconds [NX | XX | GT | LT]`.
 pub(super) fn expire(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     set(frontend, args, 1_000, true, "expire")
 }
 
-/// `PEXPIRE key milliseconds`.
+/// `PEXPIRE key milliseconds [NX | XX | GT | LT]`.
 pub(super) fn pexpire(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     set(frontend, args, 1, true, "pexpire")
 }
 
-/// `EXPIREAT key seconds`.
+/// `EXPIREAT key seconds [NX | XX | GT | LT]`.
 pub(super) fn expireat(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     set(frontend, args, 1_000, false, "expireat")
 }
 
-/// `PEXPIREAT key milliseconds`.
+/// `PEXPIREAT key milliseconds [NX | XX | GT | LT]`.
 pub(super) fn pexpireat(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     set(frontend, args, 1, false, "pexpireat")
 }
 
 fn set(frontend: Rc<Frontend>, args: Args, factor: i64, from_now: bool, command: &'static str) -> CommandFuture {
     boxed(async move {
-        if let Some(option) = args.get(3) {
-            let known = [&b"NX"[..], b"XX", b"GT", b"LT"].contains(&&option.to_ascii_uppercase()[..]);
-            let unknown = || format!("ERR Unsupported option {}", option.escape_ascii());
-            return Err(if known { Response::error(EXPIRE_CONDITION) } else { Response::error(unknown()) });
-        }
+        let options = ExpireOptions::parse(&args[3..])?;
         let base_ms = if from_now { i64::try_from(wall_ms()).unwrap_or(i64::MAX) } else { 0 };
         let at = parse_integer(&args[2])?
             .checked_mul(factor)
             .and_then(|time| time.checked_add(base_ms))
             .ok_or_else(|| invalid(command))?;
+        if options != ExpireOptions::default() {
+            let expiry = match from_now {
+                _ if at <= base_ms => Expiry::At(1),
+                true => Expiry::After(at.abs_diff(base_ms)),
+                false => Expiry::At(at.unsigned_abs()),
+            };
+            let operation = KeyOperation { conditions: options.conditions(expiry), ..KeyOperation::new(args[1].clone()) };
+            return Ok(transact(&frontend, operation.then(Mutation::Expire(expiry))).await?.flag());
+        }
         // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
         let existed = if at <= base_ms {
             remove(&frontend, &args[1]).await?
@@ -107,6 +104,48 @@ fn set(frontend: Rc<Frontend>, args: Args, factor: i64, from_now: bool, command:
         };
         Ok(Response::Integer(existed.into()))
     })
+}
+
+/// The options of the EXPIRE commands.
+#[derive(PartialEq, Default)]
+struct ExpireOptions {
+    nx: bool,
+    xx: bool,
+    gt: bool,
+    lt: bool,
+}
+
+impl ExpireOptions {
+    fn parse(args: &[Bytes]) -> Result<ExpireOptions, Response> {
+        let mut options = ExpireOptions::default();
+        for option in args {
+            match &option.to_ascii_uppercase()[..] {
+                b"NX" => options.nx = true,
+                b"XX" => options.xx = true,
+                b"GT" => options.gt = true,
+                b"LT" => options.lt = true,
+                _ => return Err(Response::error(format!("ERR Unsupported option {}", option.escape_ascii()))),
+            }
+        }
+        if options.nx && (options.xx || options.gt || options.lt) {
+            return Err(Response::error("ERR NX and XX, GT or LT options at the same time are not compatible"));
+        }
+        if options.gt && options.lt {
+            return Err(Response::error("ERR GT and LT options at the same time are not compatible"));
+        }
+        Ok(options)
+    }
+
+    /// The conditions for changing a key's expiry to `new`. Each is false for a missing key.
+    fn conditions(&self, new: Expiry) -> Vec<Condition> {
+        let conditions = [
+            self.nx.then_some(Condition::Persistent),
+            self.xx.then_some(Condition::ExpiresBefore(Expiry::Never)),
+            self.gt.then_some(Condition::ExpiresBefore(new)),
+            self.lt.then_some(Condition::ExpiresAfter(new)),
+        ];
+        conditions.into_iter().flatten().collect()
+    }
 }
 
 /// Sets a key's expiry (Unix milliseconds; 0: never). Returns true if the key exists.
@@ -168,11 +207,11 @@ mod tests {
 
     #[test]
     fn expiry_times_must_be_positive_and_in_range() {
-        assert_eq!(Expiry::parse(b"EX", b"2", "set"), Ok(Expiry::In(2_000)));
-        assert_eq!(Expiry::parse(b"PXAT", b"2", "set"), Ok(Expiry::At(2)));
+        assert_eq!(parse_expiry(b"EX", b"2", "set"), Ok(Expiry::After(2_000)));
+        assert_eq!(parse_expiry(b"PXAT", b"2", "set"), Ok(Expiry::At(2)));
         for (unit, time) in [(&b"EX"[..], "0"), (b"PX", "-1"), (b"EX", "9223372036854775807"), (b"EX", "3153600001"), (b"PX", "x")]
         {
-            assert!(Expiry::parse(unit, time.as_bytes(), "set").is_err(), "{time}");
+            assert!(parse_expiry(unit, time.as_bytes(), "set").is_err(), "{time}");
         }
     }
 

@@ -4,7 +4,7 @@ use super::Options;
 use super::cursors::Cursors;
 use super::session::ClientInfo;
 use crate::limits;
-use crate::message::{Reply, Request};
+use crate::message::{Reply, Request, Transaction, TransactionReply};
 use crate::server::LocalClient;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -75,6 +75,12 @@ impl Frontend {
         // The semaphore is never closed, and proceeding without a permit would be harmless.
         let _permit = self.permits.acquire().await;
         self.client.call(request).await
+    }
+
+    /// Runs a transaction, under the same limit as [`Frontend::call`].
+    pub(super) async fn transact(&self, transaction: Transaction) -> TransactionReply {
+        let _permit = self.permits.acquire().await;
+        self.client.transact(transaction).await
     }
 
     /// Allocates a client id.

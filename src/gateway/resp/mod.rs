@@ -6,6 +6,7 @@
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
 
+mod atomic;
 mod buffer;
 mod command;
 mod connection;
@@ -25,6 +26,7 @@ mod scan;
 mod server_info;
 mod session;
 mod sets;
+mod string_options;
 mod strings;
 mod table;
 mod unsupported;

@@ -6,7 +6,9 @@ use super::queue::CommandFuture;
 use super::response::Response;
 use super::session::CommandResult;
 use crate::limits;
-use crate::message::{Failure, FailureKind, Found, Get, Quorum, Receipt, Reply, Request, Value};
+use crate::message::{
+    Condition, Failure, FailureKind, Found, Get, KeyOperation, Quorum, Receipt, Reply, Request, Transaction, Value,
+};
 use bytes::Bytes;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -54,6 +56,43 @@ pub(super) async fn write(frontend: &Frontend, request: Request) -> Result<Recei
     }
 }
 
+/// The result of a transaction on one key.
+pub(super) struct Outcome {
+    /// The first false condition. Nothing was written then.
+    pub(super) failed: Option<Condition>,
+    /// The previous value, if there was one and it was requested.
+    pub(super) previous: Option<Found>,
+    number: Option<i64>,
+}
+
+impl Outcome {
+    /// Turns a false [`Condition::NotASet`] into Redis's type error.
+    pub(super) fn check_type(self) -> Result<Outcome, Response> {
+        if self.failed == Some(Condition::NotASet) { Err(wrong_type()) } else { Ok(self) }
+    }
+
+    /// The reply 1 if the mutation was applied, otherwise 0.
+    pub(super) fn flag(&self) -> Response {
+        Response::Integer(self.failed.is_none().into())
+    }
+
+    /// The reply with the new length or sum.
+    pub(super) fn number(&self) -> CommandResult {
+        self.number.map(Response::Integer).ok_or_else(unexpected_reply)
+    }
+}
+
+/// Runs one operation as a transaction. Siblings are resolved as in [`get`].
+pub(super) async fn transact(frontend: &Frontend, operation: KeyOperation) -> Result<Outcome, Response> {
+    let conditions = operation.conditions.clone();
+    let transaction = Transaction::new([KeyOperation { last_writer_wins: true, ..operation }]);
+    let mut outcome = frontend.transact(transaction).await.map_err(|failure| failure_response(&failure))?;
+    let result = outcome.results.pop().ok_or_else(unexpected_reply)?;
+    let failed = outcome.failed_condition.map(|index| conditions.get(index as usize).cloned().ok_or_else(unexpected_reply));
+    frontend.record_hidden(result.previous.as_ref().map_or(0, |found| found.hidden));
+    Ok(Outcome { failed: failed.transpose()?, previous: result.previous, number: result.number })
+}
+
 /// Converts a value to a Redis string: bytes verbatim regardless of content type, a document as JSON, a counter in decimal.
 pub(super) fn text(found: Found) -> Result<Bytes, Response> {
     match found.value {
@@ -78,8 +117,12 @@ pub(super) fn error(reply: Reply) -> Response {
     match reply {
         Reply::Failed(failure) => failure_response(&failure),
         // For a forwarded request, the remote peer may return any response type.
-        _ => Response::error("UNKNOWN unexpected response type from the coordinator; check that all peers run the same version"),
+        _ => unexpected_reply(),
     }
+}
+
+fn unexpected_reply() -> Response {
+    Response::error("UNKNOWN unexpected response type from the coordinator; check that all peers run the same version")
 }
 
 /// Maps a failure to a Redis-style error. Clients recognize some of these codes and display the message for all.

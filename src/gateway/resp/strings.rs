@@ -1,30 +1,24 @@
 //! String commands, such as GET and SET.
 
-use super::expiry::{self, Expiry};
+use super::atomic;
+use super::expiry::{self, parse_expiry};
 use super::framing::Args;
 use super::frontend::Frontend;
 use super::keys::check_key;
 use super::queue::CommandFuture;
 use super::request::{boxed, for_each_concurrent, get_text, write};
 use super::response::Response;
-use super::session::{CommandResult, syntax_error};
-use super::unsupported;
+use super::session::CommandResult;
+use super::string_options::SetOptions;
 use crate::limits;
-use crate::message::{Body, Put, Quorum, Request};
+use crate::message::{Body, Expiry, Put, Quorum, Request};
 use bytes::Bytes;
+use std::collections::HashMap;
 use std::rc::Rc;
 
 /// `GET key`.
 pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     boxed(async move { Ok(get_text(&frontend, &args[1]).await?.map_or(Response::Null, Response::Bulk)) })
-}
-
-/// `GETEX key`, without options.
-pub(super) fn getex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    match args.len() {
-        2 => get(frontend, args),
-        _ => boxed(std::future::ready(Err(Response::error(unsupported::GETEX)))),
-    }
 }
 
 /// `MGET key …`. Non-string values are returned as null, as in Redis.
@@ -59,38 +53,17 @@ pub(super) fn response_too_large(advice: &str) -> Response {
     Response::error(format!("ERR the response exceeds {} bytes: {advice}", limits::RESP_RESPONSE_BYTES_MAX))
 }
 
-/// `SET key value [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
+/// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
 pub(super) fn set(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     boxed(async move {
-        let expiry = if args.len() == 3 { Expiry::Never } else { set_options(&args[3..])? };
-        put(&frontend, &args[1], &args[2], expiry).await.map(|()| Response::OK)
+        match SetOptions::parse(&args[3..])? {
+            SetOptions { condition: None, returns_previous: false, expiry } => {
+                put(&frontend, &args[1], &args[2], expiry).await.map(|()| Response::OK)
+            }
+            // Boxed, so that the future of a plain SET stays small.
+            options => Box::pin(atomic::set(&frontend, &args[1], &args[2], options)).await,
+        }
     })
-}
-
-fn set_options(mut options: &[Bytes]) -> Result<Expiry, Response> {
-    // As in Redis, an option may be repeated, and only its last time is parsed.
-    let mut chosen: Option<(Vec<u8>, Option<&Bytes>)> = None;
-    while let [option, rest @ ..] = options {
-        options = rest;
-        let option = option.to_ascii_uppercase();
-        if let Some(reason) = unsupported::set_option(&option) {
-            return Err(Response::error(reason));
-        }
-        let time = match &option[..] {
-            b"KEEPTTL" => None,
-            b"EX" | b"PX" | b"EXAT" | b"PXAT" => Some(options.split_off_first().ok_or_else(syntax_error)?),
-            _ => return Err(syntax_error()),
-        };
-        if chosen.is_some_and(|(earlier, _)| earlier != option) {
-            return Err(syntax_error());
-        }
-        chosen = Some((option, time));
-    }
-    match chosen {
-        None => Ok(Expiry::Never),
-        Some((_, None)) => Ok(Expiry::Keep),
-        Some((unit, Some(time))) => Expiry::parse(&unit, time, "set"),
-    }
 }
 
 /// `SETEX key seconds value`.
@@ -105,7 +78,7 @@ pub(super) fn psetex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 fn set_with_ttl(frontend: Rc<Frontend>, args: Args, unit: &'static [u8], command: &'static str) -> CommandFuture {
     boxed(async move {
-        let expiry = Expiry::parse(unit, &args[2], command)?;
+        let expiry = parse_expiry(unit, &args[2], command)?;
         put(&frontend, &args[1], &args[3], expiry).await.map(|()| Response::OK)
     })
 }
@@ -113,12 +86,7 @@ fn set_with_ttl(frontend: Rc<Frontend>, args: Args, unit: &'static [u8], command
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
 pub(super) fn mset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     boxed(async move {
-        let pairs = &args[1..];
-        if !pairs.len().is_multiple_of(2) {
-            return Err(Response::error("ERR wrong number of arguments for 'mset' command"));
-        }
-        pairs.iter().step_by(2).try_for_each(|key| check_key(key))?;
-        let last: std::collections::HashMap<&Bytes, &Bytes> = pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect();
+        let last = distinct_pairs(&args[1..], "mset")?;
         let (keys, mut failures) = (last.len(), Failures::default());
         for_each_concurrent(last.into_iter().map(|(key, value)| put(&frontend, key, value, Expiry::Never)), |_, done| {
             failures.record(done)
@@ -126,6 +94,15 @@ pub(super) fn mset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
         .await;
         failures.outcome(keys, Response::OK)
     })
+}
+
+/// Validates alternating keys and values, and keeps the last value of each key.
+pub(super) fn distinct_pairs<'a>(pairs: &'a [Bytes], command: &str) -> Result<HashMap<&'a Bytes, &'a Bytes>, Response> {
+    if !pairs.len().is_multiple_of(2) {
+        return Err(Response::error(format!("ERR wrong number of arguments for '{command}' command")));
+    }
+    pairs.iter().step_by(2).try_for_each(|key| check_key(key))?;
+    Ok(pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect())
 }
 
 /// The failures of a multi-key command.
@@ -173,7 +150,7 @@ async fn put(frontend: &Frontend, key: &Bytes, value: &Bytes, expiry: Expiry) ->
         })
     };
     let expiry_ms = match expiry {
-        Expiry::In(ms) => return write(frontend, request(ms)).await.map(drop),
+        Expiry::After(ms) => return write(frontend, request(ms)).await.map(drop),
         Expiry::Never => 0,
         Expiry::At(at) => at,
         Expiry::Keep => super::request::get(frontend, key).await?.map_or(0, |found| found.expiry_ms),
@@ -237,24 +214,6 @@ mod tests {
             assert_eq!(range(&text, start, end), expected, "{start} {end}");
         }
         assert_eq!(range(&Bytes::new(), 0, -1), "");
-    }
-
-    #[test]
-    fn set_options_ignore_case_and_errors_give_a_reason() {
-        let options =
-            |text: &str| set_options(&text.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect::<Vec<_>>());
-        assert_eq!(options("ex 10"), Ok(Expiry::In(10_000)));
-        assert_eq!(options("PX 10"), Ok(Expiry::In(10)));
-        assert_eq!(options("KeepTTL"), Ok(Expiry::Keep));
-        assert_eq!(options("EX 1 PX 1"), Err(syntax_error()));
-        assert_eq!(options("EX"), Err(syntax_error()));
-        assert_eq!(options("what"), Err(syntax_error()));
-        for (arg, expected) in [("nx", "NX"), ("XX", "XX"), ("get", "GET"), ("EX 1 NX", "NX")] {
-            assert!(matches!(options(arg), Err(Response::Error(text)) if text.contains(expected)), "{arg}");
-        }
-        for invalid in ["EX 0", "EX -1", "PX x", "EX 9223372036854775807"] {
-            assert!(options(invalid).is_err(), "{invalid}");
-        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::command::Command;
 use super::command::Handler::{self, Local, NoAuth, Peer, Quit, Read, Scan, Write};
 use super::command::Keys::{self, All, First, Pairs};
 use super::session::Session;
-use super::{counters, expiry, keys, scan, server_info, sets, strings, unsupported};
+use super::{atomic, counters, expiry, keys, scan, server_info, sets, strings, unsupported};
 
 const fn command(name: &'static str, arity: i64, keys: Keys, handler: Handler, summary: &'static str) -> Command {
     Command { name, arity, keys, handler, summary }
@@ -17,7 +17,7 @@ const fn refuse(name: &'static str, reason: &'static str) -> Command {
 /// Sorted by name for binary search.
 pub(super) static COMMANDS: &[Command] = &[
     refuse("acl", unsupported::SERVER),
-    refuse("append", unsupported::READ_AND_WRITE),
+    command("append", 3, First, Write(atomic::append), "Appends to a value."),
     refuse("asking", unsupported::CLUSTER),
     command("auth", -2, Keys::None, NoAuth(Session::auth), "Authenticates with the client token."),
     refuse("bgrewriteaof", unsupported::SERVER),
@@ -48,11 +48,12 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("copy", unsupported::RENAME),
     command("dbsize", 1, Keys::None, Scan(scan::dbsize), "Returns the number of keys."),
     refuse("debug", unsupported::SERVER),
-    command("decr", 2, First, Write(counters::decr), "Decrements a counter by one."),
-    command("decrby", 3, First, Write(counters::decrby), "Decrements a counter by an amount."),
+    command("decr", 2, First, Write(counters::decr), "Decrements a number by one."),
+    command("decrby", 3, First, Write(counters::decrby), "Decrements a number by an amount."),
     command("del", -2, All, Write(keys::del), "Deletes keys, not atomically."),
-    refuse("delifeq", unsupported::READ_AND_WRITE),
-    refuse("digest", unsupported::READ_AND_WRITE),
+    command("delex", -2, First, Write(atomic::delex), "Deletes a key atomically; supports IFEQ and IFNE."),
+    command("delifeq", 3, First, Write(atomic::delifeq), "Deletes a key if it has the given value."),
+    refuse("digest", unsupported::DIGEST),
     refuse("discard", unsupported::TRANSACTION),
     refuse("dump", unsupported::DUMP),
     command("echo", 2, Keys::None, Local(server_info::echo), "Returns its argument."),
@@ -81,10 +82,10 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("geosearchstore", unsupported::SORTED),
     command("get", 2, First, Read(strings::get), "Returns the value of a key."),
     refuse("getbit", unsupported::BITS),
-    refuse("getdel", unsupported::READ_AND_WRITE),
-    command("getex", -2, First, Read(strings::getex), "Same as GET; options are not supported."),
+    command("getdel", 2, First, Write(atomic::getdel), "Deletes a key and returns its value."),
+    command("getex", -2, First, Write(atomic::getex), "Returns a value and optionally changes its expiry."),
     command("getrange", 4, First, Read(strings::getrange), "Returns a byte range of a value."),
-    refuse("getset", unsupported::READ_AND_WRITE),
+    command("getset", 3, First, Write(atomic::getset), "Sets a value and returns the previous one."),
     refuse("hdel", unsupported::HASH),
     command("hello", -1, Keys::None, NoAuth(Session::hello), "Selects the protocol, authenticates and names the client."),
     refuse("hexists", unsupported::HASH),
@@ -102,8 +103,8 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("hsetnx", unsupported::HASH),
     refuse("hstrlen", unsupported::HASH),
     refuse("hvals", unsupported::HASH),
-    command("incr", 2, First, Write(counters::incr), "Increments a counter by one."),
-    command("incrby", 3, First, Write(counters::incrby), "Increments a counter by an amount."),
+    command("incr", 2, First, Write(counters::incr), "Increments a number by one."),
+    command("incrby", 3, First, Write(counters::incrby), "Increments a number by an amount."),
     refuse("incrbyfloat", unsupported::FLOAT),
     command("info", -1, Keys::None, Peer(server_info::info), "Returns this peer's status and statistics."),
     command("keys", 2, Keys::None, Scan(scan::keys), "Returns all keys that match a pattern."),
@@ -130,8 +131,8 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("monitor", unsupported::MONITOR),
     refuse("move", unsupported::RENAME),
     command("mset", -3, Pairs, Write(strings::mset), "Sets several keys, not atomically."),
-    refuse("msetex", unsupported::SETNX),
-    refuse("msetnx", unsupported::SETNX),
+    refuse("msetex", unsupported::MSETEX),
+    command("msetnx", -3, Pairs, Write(atomic::msetnx), "Sets keys that share a hash tag, if none of them exists."),
     refuse("multi", unsupported::TRANSACTION),
     refuse("object", unsupported::SERVER),
     command("persist", 2, First, Write(expiry::persist), "Removes a key's expiry."),
@@ -170,11 +171,11 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("sdiff", unsupported::SET),
     refuse("sdiffstore", unsupported::SET),
     command("select", 2, Keys::None, Local(Session::select), "Selects database 0, the only one."),
-    command("set", -3, First, Write(strings::set), "Sets a value; supports EX, PX, EXAT, PXAT and KEEPTTL."),
+    command("set", -3, First, Write(strings::set), "Sets a value, with an optional condition and expiry."),
     refuse("setbit", unsupported::BITS),
     command("setex", 4, First, Write(strings::setex), "Sets a value with a TTL in seconds."),
-    refuse("setnx", unsupported::SETNX),
-    refuse("setrange", unsupported::READ_AND_WRITE),
+    command("setnx", 3, First, Write(atomic::setnx), "Sets a value if the key does not exist."),
+    refuse("setrange", unsupported::SETRANGE),
     refuse("shutdown", unsupported::SERVER),
     refuse("sinter", unsupported::SET),
     refuse("sintercard", unsupported::SET),
