@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Start with [`connect()`] and [`Db`]. Concurrent writes to a key are kept as [`Siblings`], which [`Db::update`] resolves.
-//! [`client`] and [`message`] expose the full protocol.
+//! [`Db::compare_and_swap`] and other conditional writes prevent them. [`client`] and [`message`] expose the full protocol.
 
 // Modules are declared in layer order. Each may import only earlier ones, which `tests/layers.rs` enforces. `vclock` through
 // `peer` form the sans-I/O core, with no clock, socket, thread, file, async or randomness of its own. See `ARCHITECTURE.md`.
@@ -80,9 +80,9 @@ pub mod cli;
 // No `Result` alias: it would shadow the prelude's in programs that import `henge::*`.
 #[doc(no_inline)]
 pub use bytes::Bytes;
-pub use client::db::{CausalContext, Db, Error, Scan, Siblings, builder, connect};
+pub use client::db::{CausalContext, Committed, Db, Error, Scan, Siblings, Swapped, Versioned, builder, connect};
 #[doc(inline)]
-pub use message::Quorum;
+pub use message::{ETag, Quorum};
 
 #[cfg(doctest)]
 #[doc = include_str!("../docs/client.md")]

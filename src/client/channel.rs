@@ -7,8 +7,8 @@ use super::connection::{Connection, Reader};
 use super::request::encode;
 use super::{ClientError, Options};
 use crate::limits;
-use crate::message::{Attempt, Reply, Request};
-use crate::wire::WireError;
+use crate::message::{Attempt, Reply, Request, Transaction, TransactionReply};
+use crate::wire::{Frame, WireError, decode_reply, decode_transaction_reply, encode_transaction};
 use bytes::BytesMut;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -36,6 +36,7 @@ pub(super) enum CallError {
 pub(super) struct Channel {
     shared: Arc<Shared>,
     attempt: Attempt,
+    protocol: u16,
 }
 
 struct Shared {
@@ -51,11 +52,28 @@ struct Shared {
 struct State {
     out: BytesMut,
     next_id: u64,
-    waiting: HashMap<u64, oneshot::Sender<Reply>>,
+    waiting: HashMap<u64, Caller>,
     received: u64,
     closed: Option<ClientError>,
     /// The reader and the writer. Either can block for as long as the peer is stalled, so ending the channel aborts them.
     tasks: Vec<JoinHandle<()>>,
+}
+
+/// The recipient of a response.
+enum Caller {
+    Request(oneshot::Sender<Reply>),
+    Transaction(oneshot::Sender<TransactionReply>),
+}
+
+impl Caller {
+    /// Fails if the frame is not a valid response to the call. It is no error if the caller has given up.
+    fn respond(self, frame: &Frame) -> Result<(), String> {
+        match self {
+            Caller::Request(sender) => drop(sender.send(decode_reply(frame).map_err(|error| error.to_string())?)),
+            Caller::Transaction(sender) => drop(sender.send(decode_transaction_reply(frame).map_err(|error| error.to_string())?)),
+        }
+        Ok(())
+    }
 }
 
 /// Removes a call from `State::waiting` when it times out or its future is dropped.
@@ -74,7 +92,7 @@ impl Channel {
     /// Connects, performs the handshake and spawns the reader and writer.
     pub(super) async fn open(address: &str, options: &Options) -> Result<Channel, ClientError> {
         let connection = Connection::open(address, options).await?;
-        let attempt = connection.attempt();
+        let (attempt, protocol) = (connection.attempt(), connection.protocol);
         let (reader, writer) = connection.into_halves();
         let shared = Arc::new(Shared {
             address: address.to_string(),
@@ -84,12 +102,17 @@ impl Channel {
         });
         let tasks = vec![tokio::spawn(read_all(reader, shared.clone())), tokio::spawn(write_all(writer, shared.clone()))];
         shared.lock().tasks = tasks;
-        Ok(Channel { shared, attempt })
+        Ok(Channel { shared, attempt, protocol })
     }
 
     /// The remote peer and its generation.
     pub(super) fn attempt(&self) -> Attempt {
         self.attempt
+    }
+
+    /// The negotiated protocol version.
+    pub(super) fn protocol(&self) -> u16 {
+        self.protocol
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -104,6 +127,20 @@ impl Channel {
     /// Sends a request and waits up to `timeout` for the response. Dropping the future discards the response but does not cancel
     /// the request.
     pub(super) async fn call(&self, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
+        self.exchange(|id, out| encode(id, request, out), Caller::Request, timeout).await
+    }
+
+    /// Like `call`. The channel's protocol must have transactions.
+    pub(super) async fn transact(&self, transaction: &Transaction, timeout: Duration) -> Result<TransactionReply, CallError> {
+        self.exchange(|id, out| encode_transaction(id, transaction, out), Caller::Transaction, timeout).await
+    }
+
+    async fn exchange<R>(
+        &self,
+        encode: impl FnOnce(u64, &mut BytesMut) -> Result<(), WireError>,
+        caller: fn(oneshot::Sender<R>) -> Caller,
+        timeout: Duration,
+    ) -> Result<R, CallError> {
         let deadline = Instant::now() + timeout;
         let (received, is_full) = {
             let state = self.shared.lock();
@@ -121,8 +158,8 @@ impl Channel {
             }
             let id = state.next_id;
             state.next_id += 1;
-            encode(id, request, &mut state.out).map_err(CallError::TooLarge)?;
-            state.waiting.insert(id, sender);
+            encode(id, &mut state.out).map_err(CallError::TooLarge)?;
+            state.waiting.insert(id, caller(sender));
             PendingCall { shared: &self.shared, id }
         };
         self.shared.queued.notify_one();
@@ -196,19 +233,17 @@ impl Shared {
 /// Dispatches responses to their callers until the socket closes.
 async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
     let reason = loop {
-        match reader.receive().await {
-            Ok((id, reply)) => {
-                let caller = {
-                    let mut state = shared.lock();
-                    state.received += 1;
-                    state.waiting.remove(&id)
-                };
-                if let Some(caller) = caller {
-                    // The caller may have given up.
-                    let _ = caller.send(reply);
-                }
-            }
+        let frame = match reader.receive().await {
+            Ok(frame) => frame,
             Err(reason) => break reason,
+        };
+        let caller = {
+            let mut state = shared.lock();
+            state.received += 1;
+            state.waiting.remove(&frame.id())
+        };
+        if let Some(Err(reason)) = caller.map(|caller| caller.respond(&frame)) {
+            break reader.violation(reason);
         }
         if shared.lock().closed.is_some() {
             return;

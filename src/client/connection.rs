@@ -5,7 +5,7 @@ use super::request::encode;
 use super::{ClientError, Options};
 use crate::limits;
 use crate::message::{Attempt, Reply, Request};
-use crate::wire::{WireError, decode_reply, take_frame};
+use crate::wire::{Frame, WireError, decode_reply, take_frame};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -15,6 +15,8 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 /// Intended for load generators and for addressing a specific peer. Most applications should use [`Client`](super::Client).
 pub struct Connection {
     attempt: Attempt,
+    /// The negotiated protocol version.
+    pub(super) protocol: u16,
     reader: Reader,
     writer: OwnedWriteHalf,
     out: BytesMut,
@@ -37,10 +39,10 @@ impl Connection {
     /// # Errors
     /// Fails if the address is unreachable within `options.connect_timeout`, refuses the handshake, or is not a henge peer.
     pub async fn open(address: &str, options: &Options) -> Result<Connection, ClientError> {
-        let Dialed { stream, read_buffer, attempt, .. } = dial(address, options).await?;
+        let Dialed { stream, read_buffer, attempt, protocol } = dial(address, options).await?;
         let (socket, writer) = stream.into_split();
         let reader = Reader { address: address.to_string(), socket, read_buffer };
-        Ok(Connection { attempt, reader, writer, out: BytesMut::new(), next_id: 0 })
+        Ok(Connection { attempt, protocol, reader, writer, out: BytesMut::new(), next_id: 0 })
     }
 
     /// The address that was dialled.
@@ -89,7 +91,8 @@ impl Connection {
     /// Fails if the connection is lost or the peer sends anything but a valid response.
     pub async fn recv(&mut self) -> Result<(u64, Reply), ClientError> {
         self.flush().await?;
-        self.reader.receive().await
+        let frame = self.reader.receive().await?;
+        self.reader.decode(&frame)
     }
 
     /// Returns an already buffered response, if any, without reading from the socket.
@@ -97,7 +100,7 @@ impl Connection {
     /// # Errors
     /// Fails if the buffered data is not a valid response.
     pub fn try_recv(&mut self) -> Result<Option<(u64, Reply)>, ClientError> {
-        self.reader.try_decode()
+        self.reader.try_receive()?.map(|frame| self.reader.decode(&frame)).transpose()
     }
 
     /// Sends one request and waits for its response. No other request may be in flight.
@@ -121,9 +124,9 @@ impl Connection {
 }
 
 impl Reader {
-    pub(super) async fn receive(&mut self) -> Result<(u64, Reply), ClientError> {
+    pub(super) async fn receive(&mut self) -> Result<Frame, ClientError> {
         loop {
-            if let Some(response) = self.try_decode()? {
+            if let Some(response) = self.try_receive()? {
                 return Ok(response);
             }
             self.fill().await?;
@@ -139,17 +142,21 @@ impl Reader {
         }
     }
 
-    /// Decodes the next response if it is fully buffered.
-    pub(super) fn try_decode(&mut self) -> Result<Option<(u64, Reply)>, ClientError> {
-        let protocol =
-            |address: &str, error: WireError| ClientError::Protocol { address: address.to_string(), reason: error.to_string() };
-        let decoded = take_frame(&mut self.read_buffer, limits::FRAME_BYTES_MAX);
-        let Some(frame) = decoded.map_err(|error| protocol(&self.address, error))? else { return Ok(None) };
-        if let Some(message) = refusal(&frame) {
-            return Err(ClientError::Refused { address: self.address.clone(), message });
+    /// Returns the next frame if it is fully buffered.
+    fn try_receive(&mut self) -> Result<Option<Frame>, ClientError> {
+        let frame = take_frame(&mut self.read_buffer, limits::FRAME_BYTES_MAX).map_err(|error| self.violation(error))?;
+        match frame.as_ref().and_then(refusal) {
+            Some(message) => Err(ClientError::Refused { address: self.address.clone(), message }),
+            None => Ok(frame),
         }
-        let reply = decode_reply(&frame).map_err(|error| protocol(&self.address, error))?;
-        Ok(Some((frame.id(), reply)))
+    }
+
+    fn decode(&self, frame: &Frame) -> Result<(u64, Reply), ClientError> {
+        Ok((frame.id(), decode_reply(frame).map_err(|error| self.violation(error))?))
+    }
+
+    pub(super) fn violation(&self, reason: impl ToString) -> ClientError {
+        ClientError::Protocol { address: self.address.clone(), reason: reason.to_string() }
     }
 
     fn lost(&self) -> ClientError {

@@ -1,9 +1,10 @@
-//! The cluster client: routing, failover and retries.
+//! The cluster client: its requests, and retries of writes.
 
 use super::channel::{CallError, Channel};
 use super::endpoint::Endpoint;
 use super::request::{failed, is_write, key, resolve_deadline, retry_mut, set_first_attempt};
-use super::ring::{RingCache, RingView};
+use super::ring::RingCache;
+use super::routing::{Routed, Target, append_reason};
 use super::{ClientError, Options};
 use crate::hedging::Budget;
 use crate::limits;
@@ -11,7 +12,7 @@ use crate::message::{
     Attempt, Description, Failure, FailureKind, Form, Found, Get, List, Listed, Missing, Put, Receipt, Remove, Reply, Request,
     Retry, RingTable, Status, Update,
 };
-use crate::ring::{Change, partition_of};
+use crate::ring::Change;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -47,7 +48,7 @@ pub(super) struct Inner {
     session: u64,
     number: AtomicU64,
     /// Round-robin counter for choosing among non-owners.
-    rotation: AtomicU64,
+    pub(super) rotation: AtomicU64,
     /// Limits the rate of hedged reads.
     pub(super) budget: Mutex<Budget>,
 }
@@ -55,9 +56,6 @@ pub(super) struct Inner {
 /// How long to redial a coordinator that was lost with a write in flight. If it restarts promptly, it can still deduplicate the
 /// retry.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// How often one request starts over with a new ring. Peers that are partitioned from each other may keep reporting different ones.
-const REROUTES_MAX: u32 = 2;
 
 /// Extra time for a response to arrive after the peer's own deadline.
 pub(super) const RESPONSE_GRACE: Duration = Duration::from_millis(1_000);
@@ -104,83 +102,9 @@ impl Client {
     ///   write.
     /// * `Overloaded` only once there is no time left to back off and retry.
     pub async fn request(&self, mut request: Request) -> Reply {
-        let started = Instant::now();
-        let deadline = started + resolve_deadline(&mut request, self.inner.options.deadline);
+        let timeout = resolve_deadline(&mut request, self.inner.options.deadline);
         self.assign_retry_id(&mut request);
-        let mut view = self.view();
-        if view.is_none() && Box::pin(self.fetch_ring()).await {
-            view = self.view();
-        } else if view.as_ref().is_some_and(|view| started >= view.expires) {
-            self.refresh_ring();
-        }
-        let (mut candidate, mut tried, mut ring_refreshed, mut reroutes) = (0, String::new(), false, 0);
-        let mut first_rejection: Option<Failure> = None;
-        let rotation = self.inner.rotation.fetch_add(1, Ordering::Relaxed) as usize;
-        loop {
-            let Some((endpoint, owner)) = self.candidate(view.as_deref(), &request, candidate, rotation) else {
-                return first_rejection.map_or_else(|| failed(FailureKind::Unavailable, unreachable(&tried)), Reply::Failed);
-            };
-            candidate += 1;
-            let backup = if self.inner.options.hedges && owner {
-                self.next_healthy_owner(view.as_deref(), &request, candidate, rotation)
-            } else {
-                None
-            };
-            // Skip a stalled owner if another is available.
-            if backup.is_some() && endpoint.is_avoided() {
-                self.probe_in_background(&endpoint);
-                self.refresh_ring();
-                append_reason(&mut tried, &describe_call_error(endpoint.address(), &CallError::TimedOut));
-                continue;
-            }
-            let channel = match self.dial(&endpoint, backup.is_some()).await {
-                Ok(channel) => channel,
-                Err(reason) => {
-                    self.refresh_ring();
-                    append_reason(&mut tried, &reason);
-                    continue;
-                }
-            };
-            let outcome = match backup {
-                Some(backup) if matches!(request, Request::Get(_)) => {
-                    self.send_hedged((&endpoint, channel), &backup, &request, deadline).await
-                }
-                _ => self.send_to(&endpoint, channel, &mut request, owner, deadline).await,
-            };
-            match outcome {
-                Outcome::Response(Reply::Failed(failure)) if failure.kind == FailureKind::Overloaded => {
-                    if !back_off(failure.retry_after_ms, deadline).await {
-                        return Reply::Failed(failure);
-                    }
-                    candidate -= 1;
-                }
-                Outcome::Response(Reply::Failed(failure)) if failure.kind == FailureKind::NotFormed => {
-                    if ring_refreshed || !Box::pin(self.fetch_ring()).await {
-                        return Reply::Failed(failure);
-                    }
-                    (view, ring_refreshed, candidate) = (self.view(), true, 0);
-                }
-                Outcome::Response(Reply::Failed(failure)) if may_be_local(failure.kind) && Instant::now() < deadline => {
-                    if failure.kind == FailureKind::Unavailable
-                        && reroutes < REROUTES_MAX
-                        && Box::pin(self.has_ring_changed(view.as_deref(), &endpoint, deadline)).await
-                    {
-                        (view, candidate, first_rejection, reroutes) = (self.view(), 0, None, reroutes + 1);
-                    } else if first_rejection.is_none() {
-                        first_rejection = Some(failure);
-                    } else {
-                        return Reply::Failed(failure);
-                    }
-                }
-                Outcome::Response(reply) => return reply,
-                Outcome::FailOver(reason) => {
-                    append_reason(&mut tried, &reason);
-                    if Instant::now() >= deadline {
-                        return failed(FailureKind::Unavailable, unreachable(&tried));
-                    }
-                }
-            }
-        }
+        self.route(&mut request, timeout).await.unwrap_or_else(Reply::Failed)
     }
 
     /// Writes a whole value. Fails as described for [`Client::request`].
@@ -311,26 +235,6 @@ impl Client {
         }
     }
 
-    /// The `index`-th peer to try, and whether it owns the key. The order is owners, other members, seeds.
-    pub(super) fn candidate(
-        &self,
-        view: Option<&RingView>,
-        request: &Request,
-        index: usize,
-        rotation: usize,
-    ) -> Option<(Arc<Endpoint>, bool)> {
-        let seed = |index: usize| Some((self.inner.seeds.get(index)?.clone(), false));
-        let Some(view) = view else { return seed(index) };
-        let count = view.endpoints.len();
-        if index >= count {
-            // The members may have moved since the ring was fetched, so the seeds are a last resort.
-            return seed(index - count);
-        }
-        let owners = owners(&view.table, request);
-        let member = member_to_try(owners, count, index, rotation)?;
-        Some((view.endpoints.get(member)?.clone(), index < owners.len()))
-    }
-
     /// Makes one attempt at one peer. If a write's connection is lost, it is retried only at that peer, because only the first
     /// attempt's coordinator can deduplicate it.
     pub(super) async fn send_to(
@@ -344,7 +248,7 @@ impl Client {
         let first = channel.attempt();
         let started = Instant::now();
         endpoint.on_request();
-        let result = channel.call(request, self.call_timeout(request, deadline)).await;
+        let result = channel.call(request, call_timeout(is_write(request), deadline)).await;
         if result.is_ok() {
             endpoint.on_response(started.elapsed());
         }
@@ -363,12 +267,6 @@ impl Client {
         }
     }
 
-    /// The timeout for one attempt. A read reserves part of its time for other peers.
-    fn call_timeout(&self, request: &Request, deadline: Instant) -> Duration {
-        let remaining = deadline.saturating_duration_since(Instant::now());
-        if is_write(request) { remaining + RESPONSE_GRACE } else { remaining / 2 + RESPONSE_GRACE }
-    }
-
     /// Retries a write at its original coordinator to learn the outcome. Gives up early if that peer stays unreachable, so that a
     /// caller that can reissue the write finds out soon.
     async fn retry_at(&self, endpoint: &Endpoint, request: &mut Request, first: Attempt, deadline: Instant) -> Reply {
@@ -381,7 +279,7 @@ impl Client {
                     return failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost));
                 }
                 reconnect_deadline = deadline;
-                match channel.call(request, self.call_timeout(request, deadline)).await {
+                match channel.call(request, call_timeout(is_write(request), deadline)).await {
                     // This retry had no effect, but the first attempt's outcome is still unknown.
                     Ok(Reply::Failed(failure)) if is_inconclusive(failure.kind) => {}
                     Ok(reply) => return reply,
@@ -401,10 +299,33 @@ impl Client {
     }
 }
 
-/// Whether a request that fails this way had no effect and may succeed at another peer. This one may be leaving, stopping or
-/// partitioned, or have a failing disk or less memory than the others.
-fn may_be_local(kind: FailureKind) -> bool {
-    matches!(kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
+impl Routed for Request {
+    type Output = Reply;
+
+    fn key(&self) -> Option<&[u8]> {
+        key(self)
+    }
+
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> Outcome<Result<Reply, Failure>> {
+        let Target { endpoint, channel, owner, backup } = target;
+        let outcome = match backup {
+            Some(backup) if matches!(self, Request::Get(_)) => {
+                client.send_hedged((endpoint, channel), backup, self, deadline).await
+            }
+            _ => client.send_to(endpoint, channel, self, owner, deadline).await,
+        };
+        match outcome {
+            Outcome::Response(Reply::Failed(failure)) => Outcome::Response(Err(failure)),
+            Outcome::Response(reply) => Outcome::Response(Ok(reply)),
+            Outcome::FailOver(reason) => Outcome::FailOver(reason),
+        }
+    }
+}
+
+/// The timeout for one attempt. A read reserves part of its time for other peers.
+pub(super) fn call_timeout(is_write: bool, deadline: Instant) -> Duration {
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    if is_write { remaining + RESPONSE_GRACE } else { remaining / 2 + RESPONSE_GRACE }
 }
 
 /// Whether a retry can fail this way even though the first attempt was applied: the coordinator may have restarted and lack a
@@ -415,9 +336,9 @@ fn is_inconclusive(kind: FailureKind) -> bool {
 }
 
 /// The outcome of one attempt.
-pub(super) enum Outcome {
+pub(super) enum Outcome<R = Reply> {
     /// A response for the caller.
-    Response(Reply),
+    Response(R),
     /// The attempt had no effect, so another peer may be tried. Holds a human-readable reason.
     FailOver(String),
 }
@@ -427,51 +348,6 @@ impl Outcome {
     pub(super) fn is_success(&self) -> bool {
         !matches!(self, Outcome::FailOver(_) | Outcome::Response(Reply::Failed(_)))
     }
-}
-
-/// The owners of a request's key; none if it has no key, or the table is malformed.
-fn owners<'t>(table: &'t RingTable, request: &Request) -> &'t [u16] {
-    let Some(key) = key(request) else { return &[] };
-    let Ok(partitions) = u16::try_from(table.owners.len()) else { return &[] };
-    if !partitions.is_power_of_two() {
-        return &[];
-    }
-    table.owners.get(usize::from(partition_of(key, partitions).0)).map_or(&[], Vec::as_slice)
-}
-
-/// The `index`-th member to try: the owners in order, then the others, rotated by `rotation`.
-fn member_to_try(owners: &[u16], members: usize, index: usize, rotation: usize) -> Option<usize> {
-    if let Some(owner) = owners.get(index) {
-        return Some(usize::from(*owner));
-    }
-    let others = (0..members).map(|step| (rotation.wrapping_add(step)) % members);
-    others.filter(|member| !owners.iter().any(|owner| usize::from(*owner) == *member)).nth(index - owners.len())
-}
-
-/// Backs off as an overloaded peer requests, with jitter so that clients do not retry together. Returns false, without waiting, if
-/// that would pass the deadline.
-async fn back_off(retry_after_ms: u32, deadline: Instant) -> bool {
-    let hint = u64::from(if retry_after_ms == 0 { limits::RETRY_AFTER_MS } else { retry_after_ms });
-    let wait = Duration::from_millis(hint + rand::random::<u64>() % (hint / 2 + 1));
-    let fits = Instant::now() + wait < deadline;
-    if fits {
-        sleep(wait).await;
-    }
-    fits
-}
-
-fn append_reason(tried: &mut String, reason: &str) {
-    // The first few reasons are enough for an error message.
-    if tried.len() < 500 && !tried.contains(reason) {
-        if !tried.is_empty() {
-            tried.push_str("; ");
-        }
-        tried.push_str(reason);
-    }
-}
-
-fn unreachable(tried: &str) -> String {
-    format!("no peer is available ({tried}); nothing was done; check that the cluster is running and try again")
 }
 
 pub(super) fn describe_call_error(address: &str, error: &CallError) -> String {

@@ -21,11 +21,11 @@ impl Client {
     pub(super) fn next_healthy_owner(
         &self,
         view: Option<&RingView>,
-        request: &Request,
+        key: Option<&[u8]>,
         from: usize,
         rotation: usize,
     ) -> Option<Arc<Endpoint>> {
-        let candidates = (from..).map_while(|index| self.candidate(view, request, index, rotation));
+        let candidates = (from..).map_while(|index| self.candidate(view, key, index, rotation));
         candidates.take_while(|(_, owner)| *owner).map(|(endpoint, _)| endpoint).find(|endpoint| !endpoint.is_avoided())
     }
 

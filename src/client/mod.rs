@@ -6,6 +6,7 @@
 
 mod admin;
 mod channel;
+pub(crate) mod conditional;
 mod connection;
 pub(crate) mod db;
 mod dial;
@@ -16,10 +17,12 @@ mod hedge;
 mod options;
 mod request;
 mod ring;
+mod routing;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
+mod transaction;
 mod updates;
 
 pub use admin::Admin;

@@ -55,6 +55,11 @@ pub(super) fn resolve_deadline(request: &mut Request, default: Duration) -> Dura
         Request::Why(why) => &mut why.deadline_ms,
         Request::Ring | Request::Status | Request::Describe | Request::Form(_) => return default,
     };
+    resolve_timeout(field, default)
+}
+
+/// Like `resolve_deadline`, given the timeout field.
+pub(super) fn resolve_timeout(field: &mut u32, default: Duration) -> Duration {
     if *field == 0 {
         *field = default.as_millis().clamp(1, u128::from(limits::REQUEST_DEADLINE_MS_MAX)) as u32;
     }
@@ -63,7 +68,11 @@ pub(super) fn resolve_deadline(request: &mut Request, default: Duration) -> Dura
 
 /// A client-side failure.
 pub(super) fn failed(kind: FailureKind, message: String) -> Reply {
-    Reply::Failed(Failure { kind, message, retry_after_ms: 0 })
+    Reply::Failed(failure(kind, message))
+}
+
+pub(super) fn failure(kind: FailureKind, message: String) -> Failure {
+    Failure { kind, message, retry_after_ms: 0 }
 }
 
 /// Appends a request to a send buffer. Rejects an oversized one, which would make the peer close a connection that other requests

@@ -4,7 +4,8 @@ use crate::message::*;
 use crate::ring::{ClusterId, Founder, MemberId};
 use crate::vclock::{Actor, Generation};
 use crate::wire::{
-    FrameCodec, Hello, Identity, Refused, Role, Versions, decode_hello, decode_request, encode_hello, encode_refused, encode_reply,
+    FrameCodec, Hello, Identity, Refused, Role, Versions, decode_hello, decode_request, decode_transaction, encode_hello,
+    encode_refused, encode_reply, encode_transaction_reply,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -24,11 +25,13 @@ pub(super) enum Action {
     Crash,
 }
 
-/// A mock peer of protocol 1. Consumes one scripted action per request other than `Ring`, and then responds normally.
+/// A mock peer. Consumes one scripted action per request other than `Ring`, and then responds normally.
 #[derive(Clone)]
 pub(super) struct MockPeer {
     pub(super) founder: Founder,
     start: Generation,
+    protocol: u16,
+    transactions: Arc<Mutex<usize>>,
     actions: Arc<Mutex<VecDeque<Action>>>,
     received: Arc<Mutex<Vec<Request>>>,
     pub(super) table: Arc<Mutex<Option<RingTable>>>,
@@ -38,6 +41,11 @@ pub(super) struct MockPeer {
 impl MockPeer {
     pub(super) fn take_received(&self) -> Vec<Request> {
         std::mem::take(&mut self.received.lock().unwrap())
+    }
+
+    /// The number of transactions received.
+    pub(super) fn transactions(&self) -> usize {
+        *self.transactions.lock().unwrap()
     }
 
     pub(super) fn script(&self, actions: impl IntoIterator<Item = Action>) {
@@ -67,6 +75,9 @@ impl MockPeer {
                     decode_hello(&frame).unwrap();
                     handshake_done = true;
                     self.write_hello(&mut out);
+                } else if let Ok(transaction) = decode_transaction(&frame) {
+                    let Some(reply) = self.transact(&transaction) else { return Some(()) };
+                    encode_transaction_reply(frame.id(), &reply, &mut out).unwrap();
                 } else {
                     let request = decode_request(&frame).unwrap();
                     match self.next_action(request) {
@@ -102,7 +113,12 @@ impl MockPeer {
             address,
             name,
         };
-        let hello = Hello { versions: Versions { min: 1, max: 1 }, has_secret: false, nonce: [0; 16], role: Role::Peer(identity) };
+        let hello = Hello {
+            versions: Versions { min: 1, max: self.protocol },
+            has_secret: false,
+            nonce: [0; 16],
+            role: Role::Peer(identity),
+        };
         encode_hello(&hello, out).unwrap();
     }
 
@@ -114,6 +130,17 @@ impl MockPeer {
         self.received.lock().unwrap().push(request.clone());
         let scripted = self.actions.lock().unwrap().pop_front();
         scripted.unwrap_or_else(|| Action::Reply(self.default_reply(&request)))
+    }
+
+    /// Any scripted action other than a failure gives `None`, which closes the connection.
+    fn transact(&self, transaction: &Transaction) -> Option<TransactionReply> {
+        *self.transactions.lock().unwrap() += 1;
+        let results = vec![KeyResult::default(); transaction.operations.len()];
+        match self.actions.lock().unwrap().pop_front() {
+            None => Some(Ok(TransactionOutcome { results, failed_condition: None, fencing_token: 1 })),
+            Some(Action::Reply(Reply::Failed(failure))) => Some(Err(failure)),
+            Some(_) => None,
+        }
     }
 
     fn default_reply(&self, request: &Request) -> Reply {
@@ -137,14 +164,21 @@ pub(super) fn failed(kind: FailureKind, retry_after_ms: u32) -> Reply {
 
 /// Three mock peers with N = 2 and four partitions. Peers p and p + 1 (modulo 3) own partition p.
 pub(super) async fn three_peers() -> Vec<MockPeer> {
+    three_peers_of([1; 3]).await
+}
+
+/// Like `three_peers`, with these protocol versions.
+pub(super) async fn three_peers_of(protocols: [u16; 3]) -> Vec<MockPeer> {
     let mut peers = Vec::new();
-    for number in 1..=3_u64 {
+    for (number, protocol) in (1_u64..).zip(protocols) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let founder = Founder { member: MemberId(number.into()), name: format!("p{number}"), address, zone: "z".into(), weight: 1 };
         let peer = MockPeer {
             founder,
             start: Generation(9),
+            protocol,
+            transactions: Arc::default(),
             actions: Arc::default(),
             received: Arc::default(),
             table: Arc::default(),

@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
 /// A key whose owners are the first and the second peer, in this order.
-fn key() -> Bytes {
+pub(super) fn key() -> Bytes {
     let mut keys = (0..).map(|number| Bytes::from(format!("key-{number}")));
     keys.find(|key| partition_of(key, 4).0 == 0).unwrap()
 }
@@ -48,7 +48,7 @@ fn retry_of(request: &Request) -> Retry {
 }
 
 /// A client seeded with the third peer, which does not own the test key, so it must discover the owners.
-async fn connect(peers: &[MockPeer]) -> Client {
+pub(super) async fn connect(peers: &[MockPeer]) -> Client {
     // Hedging depends on machine speed, so only the tests for it enable it.
     Client::connect(&[peers[2].founder.address.clone()], Options { hedges: false, ..Options::default() }).await.unwrap()
 }

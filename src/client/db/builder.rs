@@ -2,6 +2,8 @@
 //!
 //! Builders implement [`IntoFuture`]. Call `.into_future()` where a `Future` is required, as in `tokio::spawn`.
 
+pub use super::conditional::{ConditionalBuilder, TransactionBuilder};
 pub use super::connect::ConnectBuilder;
 pub use super::read::GetBuilder;
+pub use super::swap::SwapBuilder;
 pub use super::write::{DeleteBuilder, UpdateBuilder, WriteBuilder};

@@ -1,7 +1,7 @@
 //! The error type of the high-level client.
 
 use crate::client::ClientError;
-use crate::message::{Failure, FailureKind};
+use crate::message::{ETag, Failure, FailureKind};
 use crate::wire::SecretError;
 use bytes::Bytes;
 
@@ -42,9 +42,23 @@ pub enum Error {
     /// A response violated the protocol.
     #[error("invalid response ({0}); check that the client and the peers run compatible versions")]
     Protocol(String),
+    /// The condition of a write or transaction was false. Nothing was written.
+    #[error("the condition on key \"{}\" failed; nothing was written", .key.escape_ascii())]
+    #[non_exhaustive]
+    ConditionFailed {
+        /// The key that was tested.
+        key: Bytes,
+        /// Its tag at that time; `None` if it did not exist.
+        current: Option<ETag>,
+    },
 }
 
 impl Error {
+    /// Whether this is [`Error::ConditionFailed`].
+    pub fn is_condition_failed(&self) -> bool {
+        matches!(self, Error::ConditionFailed { .. })
+    }
+
     /// Whether a failed write may still take effect. Reissuing it can create a sibling, or count an increment twice.
     pub fn is_outcome_unknown(&self) -> bool {
         matches!(self, Error::Request(failure) if failure.kind == FailureKind::Unknown)

@@ -2,25 +2,30 @@
 //! import `client::*` or `message::*`.
 
 pub mod builder;
+mod conditional;
 mod connect;
 mod error;
 mod read;
 mod scan;
 mod siblings;
+mod swap;
 mod write;
 
+pub use conditional::Committed;
 pub use connect::connect;
 pub use error::Error;
+pub use read::Versioned;
 pub use scan::Scan;
 pub use siblings::{CausalContext, Siblings};
+pub use swap::Swapped;
 
 use super::Client;
-use crate::message::{Body, PatchBody};
-use builder::{DeleteBuilder, GetBuilder, UpdateBuilder, WriteBuilder};
+use crate::message::{Body, KeyOperation, PatchBody, Transaction};
+use builder::{DeleteBuilder, GetBuilder, SwapBuilder, TransactionBuilder, UpdateBuilder, WriteBuilder};
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{fmt, pin::Pin, time::Duration};
-use write::Mutation;
+use write::Edit;
 
 /// A handle to a cluster, created by [`connect()`]. Clones are cheap and share their connections.
 ///
@@ -58,22 +63,22 @@ impl Db {
     /// # Ok(()) }
     /// ```
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> WriteBuilder {
-        WriteBuilder::new(self, copy(key), Ok(Mutation::Put(Body::Bytes(copy(value)))))
+        WriteBuilder::new(self, copy(key), Ok(Edit::Put(Body::Bytes(copy(value)))))
     }
 
     /// Writes a document, replacing the key's value and expiry. Its fields are versioned independently.
     pub fn put_json(&self, key: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> WriteBuilder {
-        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Mutation::Put(Body::Json(json))))
+        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Edit::Put(Body::Json(json))))
     }
 
     /// Sets one dotted path of a document, creating missing parents and leaving other fields unchanged.
     pub fn patch(&self, key: impl AsRef<[u8]>, path: &str, value: &(impl Serialize + ?Sized)) -> WriteBuilder {
-        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Mutation::Patch(PatchBody::Set { path: path.into(), json })))
+        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Edit::Patch(PatchBody::Set { path: path.into(), json })))
     }
 
     /// Adds to a counter, which starts at 0. Concurrent increments all count. Read the total with [`get_json`](Db::get_json).
     pub fn increment(&self, key: impl AsRef<[u8]>, amount: i64) -> WriteBuilder {
-        WriteBuilder::new(self, copy(key), Ok(Mutation::Patch(PatchBody::Increment { path: String::new(), amount })))
+        WriteBuilder::new(self, copy(key), Ok(Edit::Patch(PatchBody::Increment { path: String::new(), amount })))
     }
 
     /// Deletes a key. Succeeds even if it does not exist.
@@ -83,8 +88,8 @@ impl Db {
 
     /// Reads a key's siblings, calls `resolve` once, then writes and returns its result. A missing key has no siblings.
     ///
-    /// This is not compare-and-swap. The write supersedes only the versions read; a concurrent write survives as a sibling for the
-    /// next update to resolve. Like [`put`](Db::put), it replaces the key's expiry.
+    /// This is not [`compare_and_swap`](Db::compare_and_swap). The write supersedes only the versions read; a concurrent write
+    /// survives as a sibling for the next update to resolve. Like [`put`](Db::put), it replaces the key's expiry.
     ///
     /// ```no_run
     /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
@@ -115,6 +120,39 @@ impl Db {
         resolve: impl FnOnce(Vec<T>) -> T + Send + 'a,
     ) -> UpdateBuilder<'a, T> {
         UpdateBuilder::new(self.get_json(key), resolve, |value| to_json(value).map(Body::Json))
+    }
+
+    /// Reads a key, calls `change`, and writes its result if the key is unchanged. Otherwise it backs off and starts again.
+    ///
+    /// `change` gets `None` for a missing key. If it returns `None`, so does this call, and nothing is written. The value keeps its
+    /// content type and its earliest expiry. Only a failed condition is retried, so a change takes effect at most once.
+    pub fn compare_and_swap<'a, V: AsRef<[u8]>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        mut change: impl FnMut(Option<Bytes>) -> Option<V> + Send + 'a,
+    ) -> SwapBuilder<'a, Bytes> {
+        SwapBuilder::new(self.get(key), move |value| change(value).map(copy), |value| Ok(Body::Bytes(value.clone())))
+    }
+
+    /// Like [`compare_and_swap`](Db::compare_and_swap), for documents. Fields that `T` ignores are dropped.
+    ///
+    /// ```no_run
+    /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
+    /// let is_booked = db.compare_and_swap_json("seats", |seats: Option<u32>| seats?.checked_sub(1)).await?.is_some();
+    /// # Ok(()) }
+    /// ```
+    pub fn compare_and_swap_json<'a, T: Serialize + DeserializeOwned>(
+        &self,
+        key: impl AsRef<[u8]>,
+        change: impl FnMut(Option<T>) -> Option<T> + Send + 'a,
+    ) -> SwapBuilder<'a, T> {
+        SwapBuilder::new(self.get_json(key), change, |value| to_json(value).map(Body::Json))
+    }
+
+    /// Runs operations on keys that share a `{hash tag}` as one [`Transaction`]. If a condition is false, nothing is written and
+    /// the call fails with [`Error::ConditionFailed`].
+    pub fn transact(&self, operations: impl IntoIterator<Item = KeyOperation>) -> TransactionBuilder {
+        TransactionBuilder { db: self.clone(), transaction: Transaction::new(operations) }
     }
 
     /// Lists the keys that start with `prefix`, in byte order, fetching pages on demand.

@@ -1,11 +1,26 @@
 //! Reads of one key.
 
-use super::siblings::{to_bytes, whole_values};
+use super::siblings::{sole_value, whole_values};
 use super::{BoxFuture, CausalContext, Db, Error, Siblings, timeout_ms};
 use crate::client::Read;
-use crate::message::{Found, Get, Quorum};
+use crate::client::conditional::invalid;
+use crate::message::{ETag, Failure, Get, Quorum};
 use bytes::Bytes;
 use std::time::Duration;
+
+/// A value and its tag, from [`GetBuilder::with_etag`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Versioned<T> {
+    /// The value.
+    pub value: T,
+    /// Pass this to `if_match` to write only if the value is unchanged.
+    pub etag: ETag,
+}
+
+async fn send(db: &Db, request: Get, is_linearizable: bool) -> Result<Read, Failure> {
+    if is_linearizable { db.client.get_linearizable(request).await } else { db.client.get(request).await }
+}
 
 /// Options for [`Db::get`] and [`Db::get_json`].
 #[derive(Debug)]
@@ -14,14 +29,15 @@ use std::time::Duration;
 pub struct GetBuilder<T> {
     pub(super) db: Db,
     pub(super) request: Get,
-    decode: fn(Bytes) -> Result<T, Error>,
+    pub(super) decode: fn(Bytes) -> Result<T, Error>,
+    is_linearizable: bool,
 }
 
 impl<T> GetBuilder<T> {
     pub(super) fn new(db: &Db, key: Bytes, decode: fn(Bytes) -> Result<T, Error>) -> Self {
         let (path, session) = (String::new(), Bytes::new());
         let request = Get { key, path, r: Quorum::Default, session, last_writer_wins: false, deadline_ms: 0, wants_context: false };
-        GetBuilder { db: db.clone(), request, decode }
+        GetBuilder { db: db.clone(), request, decode, is_linearizable: false }
     }
 
     /// Reads only this path of a document: `a.b`, with `\.` for a dot in a name.
@@ -54,10 +70,27 @@ impl<T> GetBuilder<T> {
         self
     }
 
+    /// Orders the read with the key's conditional writes. It needs a majority of the owners and cannot have a `quorum` or a
+    /// `session`. For a missing key, [`siblings`](Self::siblings) then returns an empty context.
+    pub fn linearizable(mut self) -> Self {
+        self.is_linearizable = true;
+        self
+    }
+
+    /// Sends the read and returns the value with its tag. `if_match` tests the whole key, so the read cannot have a `path`.
+    pub async fn with_etag(self) -> Result<Option<Versioned<T>>, Error> {
+        if !self.request.path.is_empty() {
+            return Err(invalid("`with_etag` reads a whole key and takes no path").into());
+        }
+        let (key, last_writer_wins) = (self.request.key.clone(), self.request.last_writer_wins);
+        let Read::Found(found) = send(&self.db, self.request, self.is_linearizable).await? else { return Ok(None) };
+        Ok(Some(Versioned { value: (self.decode)(sole_value(&key, &found)?)?, etag: ETag::of(&found.dots, last_writer_wins) }))
+    }
+
     /// Sends the read and returns all concurrent values, with the context that a write needs to supersede them.
     pub async fn siblings(self) -> Result<Siblings<T>, Error> {
         let path = self.request.path.clone();
-        let (values, context) = match self.db.client.get(Get { wants_context: true, ..self.request }).await? {
+        let (values, context) = match send(&self.db, Get { wants_context: true, ..self.request }, self.is_linearizable).await? {
             Read::Found(found) => (whole_values(&found, &path)?, found.context),
             Read::Missing(missing) => (Vec::new(), missing.context),
         };
@@ -73,11 +106,8 @@ impl<T: 'static> IntoFuture for GetBuilder<T> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let key = self.request.key.clone();
-            match self.db.client.get(self.request).await? {
-                Read::Found(Found { value: Some(value), conflicts, .. }) if conflicts.is_empty() => {
-                    (self.decode)(to_bytes(&value)).map(Some)
-                }
-                Read::Found(_) => Err(Error::Conflict { key }),
+            match send(&self.db, self.request, self.is_linearizable).await? {
+                Read::Found(found) => (self.decode)(sole_value(&key, &found)?).map(Some),
                 Read::Missing(_) => Ok(None),
             }
         })

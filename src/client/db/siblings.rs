@@ -37,8 +37,13 @@ impl CausalContext {
     }
 }
 
+/// The value that was found, unless it has siblings.
+pub(super) fn sole_value(key: &Bytes, found: &Found) -> Result<Bytes, Error> {
+    found.value.as_ref().filter(|_| found.conflicts.is_empty()).map(to_bytes).ok_or_else(|| Error::Conflict { key: key.clone() })
+}
+
 /// Opaque values as stored; all others as the JSON text that they have inside a document.
-pub(super) fn to_bytes(value: &Value) -> Bytes {
+fn to_bytes(value: &Value) -> Bytes {
     let text_or_hex = |member: Bytes| match str::from_utf8(&member) {
         Ok(text) => text.to_string(),
         Err(_) => member.iter().map(|byte| format!("{byte:02x}")).collect(),

@@ -1,12 +1,14 @@
 //! Writes, deletes and read-resolve-write updates.
 
-use super::{BoxFuture, CausalContext, Db, Error, GetBuilder, Siblings, timeout_ms};
-use crate::message::{Body, PatchBody, Put, Quorum, Receipt, Remove, TTL_ABSOLUTE, Update};
+use super::builder::ConditionalBuilder;
+use super::{BoxFuture, CausalContext, Committed, Db, Error, GetBuilder, Siblings, timeout_ms};
+use crate::client::conditional::{invalid, patch_mutation};
+use crate::message::{Body, Condition, ETag, Expiry, Mutation, PatchBody, Put, Quorum, Receipt, Remove, TTL_ABSOLUTE, Update};
 use bytes::Bytes;
 use std::time::Duration;
 
 #[derive(Debug)]
-pub(super) enum Mutation {
+pub(super) enum Edit {
     Put(Body),
     Patch(PatchBody),
     Delete { path: String },
@@ -22,18 +24,37 @@ struct WriteOptions {
     wants_context: bool,
 }
 
-async fn send(db: Db, key: Bytes, mutation: Mutation, options: WriteOptions) -> Result<Receipt, Error> {
+async fn send(db: Db, key: Bytes, edit: Edit, options: WriteOptions) -> Result<Receipt, Error> {
     let WriteOptions { context, w, deadline_ms, strict, ttl_ms, wants_context } = options;
     let (client, retry) = (db.client, None);
-    Ok(match mutation {
-        Mutation::Put(body) => client.put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context }).await?,
-        Mutation::Patch(patch) => client.update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms }).await?,
-        Mutation::Delete { path } => client.remove(Remove { key, path, context, w, deadline_ms, retry, strict }).await?,
+    Ok(match edit {
+        Edit::Put(body) => client.put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context }).await?,
+        Edit::Patch(patch) => client.update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms }).await?,
+        Edit::Delete { path } => client.remove(Remove { key, path, context, w, deadline_ms, retry, strict }).await?,
     })
 }
 
+async fn send_if(
+    db: Db,
+    key: Bytes,
+    edit: Edit,
+    options: WriteOptions,
+    condition: Condition,
+) -> Result<Committed<Option<ETag>>, Error> {
+    if options.w != Quorum::Default || !options.context.is_empty() {
+        return Err(invalid("a conditional write takes no quorum or context").into());
+    }
+    let mutation = match edit {
+        Edit::Put(body) => Mutation::Put(body, Expiry::from_ttl(options.ttl_ms)),
+        Edit::Patch(patch) => patch_mutation(patch, options.ttl_ms)?,
+        Edit::Delete { path } => Mutation::Delete(path),
+    };
+    let verdict = db.client.write_if(key.clone(), condition, mutation, options.deadline_ms).await?;
+    Committed::from_verdict(key, verdict)
+}
+
 /// Avoids the values with a special meaning: 0 is "never", and the top bit marks an absolute time.
-fn ttl_ms(ttl: Duration) -> u64 {
+pub(super) fn ttl_ms(ttl: Duration) -> u64 {
     ttl.as_millis().clamp(1, (TTL_ABSOLUTE - 1).into()) as u64
 }
 
@@ -68,13 +89,13 @@ pub struct WriteBuilder {
     db: Db,
     key: Bytes,
     /// A serialization error is deferred to `.await`, so that a call needs only one `?`.
-    mutation: Result<Mutation, Error>,
+    edit: Result<Edit, Error>,
     options: WriteOptions,
 }
 
 impl WriteBuilder {
-    pub(super) fn new(db: &Db, key: Bytes, mutation: Result<Mutation, Error>) -> Self {
-        WriteBuilder { db: db.clone(), key, mutation, options: WriteOptions::default() }
+    pub(super) fn new(db: &Db, key: Bytes, edit: Result<Edit, Error>) -> Self {
+        WriteBuilder { db: db.clone(), key, edit, options: WriteOptions::default() }
     }
 
     common_options!();
@@ -91,10 +112,24 @@ impl WriteBuilder {
         self
     }
 
+    /// Writes only if the key or, for a patch, its path does not exist. An increment cannot be conditional.
+    pub fn if_absent(self) -> ConditionalBuilder<Self> {
+        ConditionalBuilder { write: self, condition: Condition::Absent }
+    }
+
+    /// Writes only if the whole key still has this tag, from [`GetBuilder::with_etag`] or a conditional write.
+    pub fn if_match(self, etag: ETag) -> ConditionalBuilder<Self> {
+        ConditionalBuilder { write: self, condition: Condition::Matches(vec![etag]) }
+    }
+
+    pub(super) async fn send_if(self, condition: Condition) -> Result<Committed<Option<ETag>>, Error> {
+        send_if(self.db, self.key, self.edit?, self.options, condition).await
+    }
+
     /// Sends the write and returns its context, for a later write or a [`session`](GetBuilder::session) read.
     pub async fn returning_context(mut self) -> Result<CausalContext, Error> {
         self.options.wants_context = true;
-        Ok(CausalContext(send(self.db, self.key, self.mutation?, self.options).await?.context))
+        Ok(CausalContext(send(self.db, self.key, self.edit?, self.options).await?.context))
     }
 }
 
@@ -103,7 +138,7 @@ impl IntoFuture for WriteBuilder {
     type IntoFuture = BoxFuture<'static, ()>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { send(self.db, self.key, self.mutation?, self.options).await.map(drop) })
+        Box::pin(async move { send(self.db, self.key, self.edit?, self.options).await.map(drop) })
     }
 }
 
@@ -136,6 +171,20 @@ impl DeleteBuilder {
         self.options.context = context.0.clone();
         self
     }
+
+    /// Deletes nothing, and fails if the key or path exists.
+    pub fn if_absent(self) -> ConditionalBuilder<Self> {
+        ConditionalBuilder { write: self, condition: Condition::Absent }
+    }
+
+    /// Deletes only if the whole key still has this tag, from [`GetBuilder::with_etag`] or a conditional write.
+    pub fn if_match(self, etag: ETag) -> ConditionalBuilder<Self> {
+        ConditionalBuilder { write: self, condition: Condition::Matches(vec![etag]) }
+    }
+
+    pub(super) async fn send_if(self, condition: Condition) -> Result<Committed<Option<ETag>>, Error> {
+        send_if(self.db, self.key, Edit::Delete { path: self.path }, self.options, condition).await
+    }
 }
 
 impl IntoFuture for DeleteBuilder {
@@ -143,7 +192,7 @@ impl IntoFuture for DeleteBuilder {
     type IntoFuture = BoxFuture<'static, ()>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { send(self.db, self.key, Mutation::Delete { path: self.path }, self.options).await.map(drop) })
+        Box::pin(async move { send(self.db, self.key, Edit::Delete { path: self.path }, self.options).await.map(drop) })
     }
 }
 
@@ -187,7 +236,7 @@ impl<'a, T: Send + 'a> IntoFuture for UpdateBuilder<'a, T> {
             let Siblings { values, context } = read.siblings().await?;
             let value = resolve(values);
             let body = encode(&value)?;
-            send(db, key, Mutation::Put(body), WriteOptions { context: context.0, ..options }).await?;
+            send(db, key, Edit::Put(body), WriteOptions { context: context.0, ..options }).await?;
             Ok(value)
         })
     }

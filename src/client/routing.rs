@@ -1,0 +1,192 @@
+//! Routing and failover: the peers that a request is offered to, and in which order.
+
+use super::channel::{CallError, Channel};
+use super::endpoint::Endpoint;
+use super::handle::{Client, Outcome, describe_call_error};
+use super::request::failure;
+use super::ring::RingView;
+use crate::limits;
+use crate::message::{Failure, FailureKind, RingTable};
+use crate::ring::partition_of;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often one request starts over with a new ring. Peers that are partitioned from each other may keep reporting different ones.
+const REROUTES_MAX: u32 = 2;
+
+/// A plain request or a transaction.
+pub(super) trait Routed {
+    type Output;
+
+    /// The key whose owners are tried first.
+    fn key(&self) -> Option<&[u8]>;
+
+    /// Makes one attempt at one peer.
+    fn attempt(
+        &mut self,
+        client: &Client,
+        target: Target<'_>,
+        deadline: Instant,
+    ) -> impl Future<Output = Outcome<Result<Self::Output, Failure>>> + Send;
+}
+
+/// The peer chosen for an attempt.
+pub(super) struct Target<'a> {
+    pub(super) endpoint: &'a Endpoint,
+    pub(super) channel: Arc<Channel>,
+    /// Whether it owns the key.
+    pub(super) owner: bool,
+    /// Another owner, to which a read may be hedged.
+    pub(super) backup: Option<&'a Endpoint>,
+}
+
+impl Client {
+    /// Tries peers in turn, for as long as the request has had no effect and another attempt may succeed.
+    pub(super) async fn route<R: Routed>(&self, request: &mut R, timeout: Duration) -> Result<R::Output, Failure> {
+        let started = Instant::now();
+        let deadline = started + timeout;
+        let mut view = self.view();
+        if view.is_none() && Box::pin(self.fetch_ring()).await {
+            view = self.view();
+        } else if view.as_ref().is_some_and(|view| started >= view.expires) {
+            self.refresh_ring();
+        }
+        let (mut candidate, mut tried, mut ring_refreshed, mut reroutes) = (0, String::new(), false, 0);
+        let mut first_rejection: Option<Failure> = None;
+        let rotation = self.inner.rotation.fetch_add(1, Ordering::Relaxed) as usize;
+        loop {
+            let Some((endpoint, owner)) = self.candidate(view.as_deref(), request.key(), candidate, rotation) else {
+                return Err(first_rejection.unwrap_or_else(|| unreachable(&tried)));
+            };
+            candidate += 1;
+            let backup = if self.inner.options.hedges && owner {
+                self.next_healthy_owner(view.as_deref(), request.key(), candidate, rotation)
+            } else {
+                None
+            };
+            // Skip a stalled owner if another is available.
+            if backup.is_some() && endpoint.is_avoided() {
+                self.probe_in_background(&endpoint);
+                self.refresh_ring();
+                append_reason(&mut tried, &describe_call_error(endpoint.address(), &CallError::TimedOut));
+                continue;
+            }
+            let channel = match self.dial(&endpoint, backup.is_some()).await {
+                Ok(channel) => channel,
+                Err(reason) => {
+                    self.refresh_ring();
+                    append_reason(&mut tried, &reason);
+                    continue;
+                }
+            };
+            let target = Target { endpoint: &endpoint, channel, owner, backup: backup.as_deref() };
+            match request.attempt(self, target, deadline).await {
+                Outcome::Response(Err(failure)) if failure.kind == FailureKind::Overloaded => {
+                    if !back_off(failure.retry_after_ms, deadline).await {
+                        return Err(failure);
+                    }
+                    candidate -= 1;
+                }
+                Outcome::Response(Err(failure)) if failure.kind == FailureKind::NotFormed => {
+                    if ring_refreshed || !Box::pin(self.fetch_ring()).await {
+                        return Err(failure);
+                    }
+                    (view, ring_refreshed, candidate) = (self.view(), true, 0);
+                }
+                Outcome::Response(Err(failure)) if may_be_local(failure.kind) && Instant::now() < deadline => {
+                    if failure.kind == FailureKind::Unavailable
+                        && reroutes < REROUTES_MAX
+                        && Box::pin(self.has_ring_changed(view.as_deref(), &endpoint, deadline)).await
+                    {
+                        (view, candidate, first_rejection, reroutes) = (self.view(), 0, None, reroutes + 1);
+                    } else if first_rejection.is_none() {
+                        first_rejection = Some(failure);
+                    } else {
+                        return Err(failure);
+                    }
+                }
+                Outcome::Response(reply) => return reply,
+                Outcome::FailOver(reason) => {
+                    append_reason(&mut tried, &reason);
+                    if Instant::now() >= deadline {
+                        return Err(unreachable(&tried));
+                    }
+                }
+            }
+        }
+    }
+
+    /// The `index`-th peer to try, and whether it owns the key. The order is owners, other members, seeds.
+    pub(super) fn candidate(
+        &self,
+        view: Option<&RingView>,
+        key: Option<&[u8]>,
+        index: usize,
+        rotation: usize,
+    ) -> Option<(Arc<Endpoint>, bool)> {
+        let seed = |index: usize| Some((self.inner.seeds.get(index)?.clone(), false));
+        let Some(view) = view else { return seed(index) };
+        let count = view.endpoints.len();
+        if index >= count {
+            // The members may have moved since the ring was fetched, so the seeds are a last resort.
+            return seed(index - count);
+        }
+        let owners = owners(&view.table, key);
+        let member = member_to_try(owners, count, index, rotation)?;
+        Some((view.endpoints.get(member)?.clone(), index < owners.len()))
+    }
+}
+
+/// Whether a request that fails this way had no effect and may succeed at another peer. This one may be leaving, stopping or
+/// partitioned, or have a failing disk or less memory than the others.
+fn may_be_local(kind: FailureKind) -> bool {
+    matches!(kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
+}
+
+/// The owners of a request's key; none if it has no key, or the table is malformed.
+fn owners<'t>(table: &'t RingTable, key: Option<&[u8]>) -> &'t [u16] {
+    let Some(key) = key else { return &[] };
+    let Ok(partitions) = u16::try_from(table.owners.len()) else { return &[] };
+    if !partitions.is_power_of_two() {
+        return &[];
+    }
+    table.owners.get(usize::from(partition_of(key, partitions).0)).map_or(&[], Vec::as_slice)
+}
+
+/// The `index`-th member to try: the owners in order, then the others, rotated by `rotation`.
+fn member_to_try(owners: &[u16], members: usize, index: usize, rotation: usize) -> Option<usize> {
+    if let Some(owner) = owners.get(index) {
+        return Some(usize::from(*owner));
+    }
+    let others = (0..members).map(|step| (rotation.wrapping_add(step)) % members);
+    others.filter(|member| !owners.iter().any(|owner| usize::from(*owner) == *member)).nth(index - owners.len())
+}
+
+/// Backs off as an overloaded peer requests, with jitter so that clients do not retry together. Returns false, without waiting, if
+/// that would pass the deadline.
+async fn back_off(retry_after_ms: u32, deadline: Instant) -> bool {
+    let hint = u64::from(if retry_after_ms == 0 { limits::RETRY_AFTER_MS } else { retry_after_ms });
+    let wait = Duration::from_millis(hint + rand::random::<u64>() % (hint / 2 + 1));
+    let fits = Instant::now() + wait < deadline;
+    if fits {
+        sleep(wait).await;
+    }
+    fits
+}
+
+pub(super) fn append_reason(tried: &mut String, reason: &str) {
+    // The first few reasons are enough for an error message.
+    if tried.len() < 500 && !tried.contains(reason) {
+        if !tried.is_empty() {
+            tried.push_str("; ");
+        }
+        tried.push_str(reason);
+    }
+}
+
+fn unreachable(tried: &str) -> Failure {
+    let message = format!("no peer is available ({tried}); nothing was done; check that the cluster is running and try again");
+    failure(FailureKind::Unavailable, message)
+}

@@ -1,0 +1,117 @@
+//! Sending transactions. Peers do not deduplicate them, so one that may have taken effect is never sent again.
+
+use super::channel::CallError;
+use super::handle::{Client, Outcome, call_timeout, describe_call_error};
+use super::request::{failure, resolve_timeout};
+use super::routing::{Routed, Target};
+use crate::consensus::PROTOCOL_TRANSACTIONS;
+use crate::limits::TRANSACTION_BYTES_MAX;
+use crate::message::{Failure, FailureKind, Transaction, TransactionOutcome, TransactionReply};
+use tokio::time::Instant;
+
+impl Client {
+    /// Runs a transaction at the first reachable owner of its keys. A false condition is an outcome, not an error.
+    ///
+    /// # Errors
+    /// `Unknown` if it may still take effect, at most once. After any other failure nothing was written. It is `Unavailable` unless
+    /// a majority of the owners are reachable and support transactions.
+    pub async fn transact(&self, mut transaction: Transaction) -> Result<TransactionOutcome, Failure> {
+        // An oversized frame would make the peer close a connection that other requests share.
+        let bytes = transaction.bytes();
+        if bytes > TRANSACTION_BYTES_MAX {
+            let message = format!("a transaction of {bytes} bytes is over the limit of {TRANSACTION_BYTES_MAX}; nothing was done");
+            return Err(failure(FailureKind::TooLarge, message));
+        }
+        let timeout = resolve_timeout(&mut transaction.deadline_ms, self.inner.options.deadline);
+        self.route(&mut transaction, timeout).await
+    }
+}
+
+impl Routed for Transaction {
+    type Output = TransactionOutcome;
+
+    fn key(&self) -> Option<&[u8]> {
+        self.operations.first().map(|operation| &operation.key[..])
+    }
+
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> Outcome<TransactionReply> {
+        let Target { endpoint, channel, .. } = target;
+        let (address, is_write) = (endpoint.address(), !self.is_read_only());
+        if channel.protocol() < PROTOCOL_TRANSACTIONS {
+            return Outcome::FailOver(format!("{address} needs an upgrade for conditional writes and linearizable reads"));
+        }
+        let started = Instant::now();
+        // The peer must give up before the client does, also after a failover.
+        self.deadline_ms = deadline.saturating_duration_since(started).as_millis().max(1) as u32;
+        endpoint.on_request();
+        let result = channel.transact(self, call_timeout(is_write, deadline)).await;
+        match result {
+            Ok(_) => endpoint.on_response(started.elapsed()),
+            Err(_) => client.refresh_ring(),
+        }
+        let reason = match result {
+            Ok(Ok(outcome)) if !answers(&outcome, self) => format!("{address} sent an invalid response"),
+            Ok(reply) => return Outcome::Response(reply),
+            Err(error @ (CallError::Lost | CallError::TimedOut)) => describe_call_error(address, &error),
+            Err(unsent) => return Outcome::FailOver(describe_call_error(address, &unsent)),
+        };
+        if !is_write {
+            return Outcome::FailOver(reason);
+        }
+        let message =
+            format!("{reason} after the write was sent there; it may or may not take effect; check with a linearizable read");
+        Outcome::Response(Err(failure(FailureKind::Unknown, message)))
+    }
+}
+
+/// Whether there is one result for each operation that ran, so that callers can index them.
+fn answers(outcome: &TransactionOutcome, transaction: &Transaction) -> bool {
+    let (results, operations) = (outcome.results.len(), transaction.operations.len());
+    if outcome.succeeded() { results == operations } else { (1..=operations).contains(&results) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::testing::{Action, MockPeer, failed, three_peers_of};
+    use crate::client::tests::{connect, key};
+    use crate::message::{KeyOperation, Mutation};
+
+    fn append(bytes: usize) -> Transaction {
+        Transaction::new([KeyOperation::new(key()).then(Mutation::Append(vec![0; bytes].into()))])
+    }
+
+    fn received(peers: &[MockPeer]) -> Vec<usize> {
+        peers.iter().map(MockPeer::transactions).collect()
+    }
+
+    #[tokio::test]
+    async fn a_transaction_is_resent_only_if_it_had_no_effect() {
+        let fail = |kind| Action::Reply(failed(kind, 1));
+        for (transaction, action, error, attempts) in [
+            (append(1), fail(FailureKind::Overloaded), None, [2, 0, 0]),
+            (append(1), fail(FailureKind::Unavailable), None, [1, 1, 0]),
+            (append(1), fail(FailureKind::Unknown), Some(FailureKind::Unknown), [1, 0, 0]),
+            (append(1), Action::Disconnect, Some(FailureKind::Unknown), [1, 0, 0]),
+            (Transaction::new([KeyOperation::new(key())]), Action::Disconnect, None, [1, 1, 0]),
+            (append(TRANSACTION_BYTES_MAX), Action::Disconnect, Some(FailureKind::TooLarge), [0, 0, 0]),
+        ] {
+            let peers = three_peers_of([3; 3]).await;
+            peers[0].script([action]);
+            assert_eq!(connect(&peers).await.transact(transaction).await.err().map(|failure| failure.kind), error);
+            assert_eq!(received(&peers), attempts);
+        }
+    }
+
+    #[tokio::test]
+    async fn older_peers_are_skipped_and_named() {
+        let peers = three_peers_of([2, 3, 3]).await;
+        connect(&peers).await.transact(append(1)).await.unwrap();
+        assert_eq!(received(&peers), [0, 1, 0]);
+
+        let peers = three_peers_of([1, 2, 2]).await;
+        let failure = connect(&peers).await.transact(append(1)).await.unwrap_err();
+        assert_eq!(failure.kind, FailureKind::Unavailable);
+        assert!(failure.message.contains(&format!("{} needs an upgrade", peers[0].founder.address)), "{failure}");
+    }
+}
