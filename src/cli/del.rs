@@ -1,11 +1,12 @@
 //! `henge del`: deletes a key or a document path.
 
+use super::condition::ConditionFlags;
 use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
 use super::request_flags::WriteFlags;
 use super::{Exit, Global, output, receipt};
 use crate::client::Client;
-use crate::message::Remove;
+use crate::message::{Mutation, Remove};
 
 /// The flags of `henge del`.
 #[derive(clap::Args, Clone, Debug)]
@@ -21,6 +22,8 @@ pub struct Args {
     key: String,
     /// Document path, if not given as KEY.path; '' for the whole key
     path: Option<String>,
+    #[command(flatten)]
+    condition: ConditionFlags,
     #[command(flatten)]
     flags: WriteFlags,
 }
@@ -41,6 +44,10 @@ async fn write(remove: Remove, args: &Args, client: &Client, json: bool) -> Resu
         dotted_key::check(&args.key, Access::Existing, client).await?;
     }
     let key = remove.key.clone();
+    if args.condition.is_set() {
+        let mutation = Mutation::Delete(remove.path);
+        return args.condition.write("deleted", key, mutation, &args.flags, client, json).await;
+    }
     let receipt = client.remove(remove).await?;
     // `del a b` removes two keys in Redis.
     if let Some(path) = args.path.as_ref().filter(|path| !path.is_empty() && receipt.covered.is_empty()) {

@@ -6,7 +6,7 @@ use crate::message::{Failure, FailureKind};
 
 /// An early exit from a command, with an exit code and an optional message.
 ///
-/// Codes: 0 success, 1 not found, 2 usage, 3 unavailable, 4 refused, 5 siblings, 6 corruption.
+/// Codes: 0 success, 1 not found, 2 usage, 3 unavailable, 4 refused, 5 siblings, 6 corruption, 7 condition failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exit {
     /// The exit code.
@@ -28,6 +28,8 @@ impl Exit {
     pub const SIBLINGS: u8 = 5;
     /// `check` found corruption and reported it.
     pub const DAMAGED: u8 = 6;
+    /// The condition of a write was false. Nothing was written.
+    pub const CONDITION_FAILED: u8 = 7;
 
     /// An exit with a message.
     pub fn new(code: u8, message: impl Into<String>) -> Exit {

@@ -6,7 +6,7 @@ use super::request_flags::ReadFlags;
 use super::{Exit, Global, output};
 use crate::client::{Client, Read};
 use crate::gateway::json::{ConflictJson, ValueJson};
-use crate::message::{Conflict, Found, Get, Missing, Value};
+use crate::message::{Conflict, ETag, Found, Get, Missing, Value};
 use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
@@ -25,6 +25,12 @@ pub struct Args {
     /// Write only the value to this file
     #[arg(short, long, value_name = "FILE", help_heading = "Output")]
     output: Option<PathBuf>,
+    /// Print the ETag, for --if-match, instead of the value; add --output to get both
+    #[arg(long, help_heading = "Output")]
+    etag: bool,
+    /// Order the read with conditional writes; needs a majority of the key's owners
+    #[arg(long, conflicts_with_all = ["r", "context", "print_context"], help_heading = "Request")]
+    linearizable: bool,
     #[command(flatten)]
     flags: ReadFlags,
 }
@@ -35,6 +41,9 @@ pub(super) struct ReadCommand<'a> {
     /// In the client's syntax; empty for the whole key.
     pub(super) path: String,
     pub(super) output: Option<PathBuf>,
+    /// Whether to print the ETag instead of the value.
+    pub(super) etag: bool,
+    pub(super) linearizable: bool,
     pub(super) flags: &'a ReadFlags,
 }
 
@@ -53,7 +62,14 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
     let key = parse_key(&args.key)?;
-    Ok(ReadCommand { key, path: String::new(), output: args.output.clone(), flags: &args.flags })
+    Ok(ReadCommand {
+        key,
+        path: String::new(),
+        output: args.output.clone(),
+        etag: args.etag,
+        linearizable: args.linearizable,
+        flags: &args.flags,
+    })
 }
 
 /// Performs the read and prints the result.
@@ -68,7 +84,8 @@ pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) 
         deadline_ms: flags.deadline_ms(),
         wants_context: true,
     };
-    match client.get(get).await? {
+    let read = if command.linearizable { client.get_linearizable(get).await } else { client.get(get).await };
+    match read? {
         Read::Found(found) => show_found(&command, &found, json),
         Read::Missing(missing) => show_missing(&command, &missing, json),
     }
@@ -81,6 +98,8 @@ fn show_found(command: &ReadCommand, found: &Found, json: bool) -> Result<(), Ex
     }
     if json {
         output::print_line(found_json(command, found))?;
+    } else if command.etag {
+        output::print_line(ETag::of(&found.dots, command.flags.lww))?;
     } else if found.conflicts.is_empty() {
         if let (Some(value), None) = (&found.value, &command.output) {
             output::print_value(value)?;
@@ -137,7 +156,7 @@ fn conflict_exit(command: &ReadCommand, found: &Found) -> Exit {
 }
 
 fn found_json(command: &ReadCommand, found: &Found) -> String {
-    let summary = json!({
+    let mut summary = json!({
         "key": output::key_text(&command.key),
         "path": command.path,
         "found": true,
@@ -151,6 +170,10 @@ fn found_json(command: &ReadCommand, found: &Found) -> String {
         "expiry_ms": found.expiry_ms,
         "context": SignedContext::to_text(&found.context),
     });
+    // `--if-match` tests the whole key, so the tag of a path would mislead.
+    if command.path.is_empty() {
+        summary["etag"] = ETag::of(&found.dots, command.flags.lww).to_string().into();
+    }
     with_values(&summary, found)
 }
 

@@ -5,6 +5,7 @@ mod cgroup;
 mod check;
 mod cluster;
 mod completions;
+mod condition;
 mod config;
 mod del;
 mod dotted_key;
@@ -39,6 +40,7 @@ mod signals;
 mod size;
 mod status;
 mod up;
+mod update;
 mod why;
 
 pub use exit::Exit;
@@ -62,6 +64,8 @@ pub struct Cli {
 enum AnyCommand {
     #[command(flatten)]
     Original(Command),
+    /// Filter a value through a command, with compare-and-swap
+    Update(update::Args),
     /// Add, remove and reweight the peers of a running cluster
     Cluster(cluster::Args),
 }
@@ -147,6 +151,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
     let matches = matches.subcommand().map_or(matches, |(_, matches)| matches);
     let command = match cli.command {
         AnyCommand::Original(command) => command,
+        AnyCommand::Update(args) => return update::run(args, global).await,
         AnyCommand::Cluster(args) => return cluster::run(args, global).await,
     };
     match command {

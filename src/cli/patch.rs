@@ -1,10 +1,12 @@
 //! `henge patch`: updates part of a document.
 
+use super::condition::ConditionFlags;
 use super::dotted_key::{self, Access};
 use super::input_value::{argument_json, strict_json};
 use super::key_path::{KeyPath, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, Global, output, receipt};
+use crate::client::conditional::patch_mutation;
 use crate::client::{Client, Read};
 use crate::message::{PatchBody, Update, Value};
 use crate::vclock::Path;
@@ -33,6 +35,8 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
     #[command(flatten)]
+    condition: ConditionFlags,
+    #[command(flatten)]
     flags: WriteFlags,
 }
 
@@ -56,6 +60,10 @@ async fn write(update: Update, args: &Args, client: &Client, json: bool) -> Resu
     }
     if update.context.is_empty() {
         refuse_bytes(&key, client).await?;
+    }
+    if args.condition.is_set() {
+        let mutation = patch_mutation(update.patch, update.ttl_ms)?;
+        return args.condition.write("patched", key, mutation, &args.flags, client, json).await;
     }
     let receipt = client.update(update).await?;
     receipt::show("patched", &key, &receipt, &args.flags, client, json)

@@ -1,12 +1,13 @@
 //! `henge put`: writes a whole value.
 
+use super::condition::ConditionFlags;
 use super::input_value::{argument_json, piped_body};
 use super::key_path::parse_key;
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, Global, dotted_key, output, receipt};
 use crate::client::Client;
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{Body, Put};
+use crate::message::{Body, Expiry, Mutation, Put};
 use crate::vclock::Path;
 use bytes::Bytes;
 use std::io::Read;
@@ -39,13 +40,15 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
     #[command(flatten)]
+    condition: ConditionFlags,
+    #[command(flatten)]
     flags: WriteFlags,
 }
 
 /// Connects and writes.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let put = request(&args)?;
-    write(put, &args.flags, &global.connect().await?, global.json).await
+    write(put, &args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client. Rejects `-`, because the caller owns standard input.
@@ -53,14 +56,18 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     if args.value.as_deref() == Some("-") {
         return Err(Exit::new(Exit::USAGE, "the shell cannot read a value from standard input; use '\"-\"' for a literal dash"));
     }
-    write(request(&args)?, &args.flags, client, json).await
+    write(request(&args)?, &args, client, json).await
 }
 
-async fn write(put: Put, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
+async fn write(put: Put, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let key = put.key.clone();
     dotted_key::warn_if_path(&output::key_text(&key), client).await;
+    if args.condition.is_set() {
+        let mutation = Mutation::Put(put.body, Expiry::from_ttl(put.ttl_ms));
+        return args.condition.write("put", key, mutation, &args.flags, client, json).await;
+    }
     let receipt = client.put(put).await?;
-    receipt::show("put", &key, &receipt, flags, client, json)
+    receipt::show("put", &key, &receipt, &args.flags, client, json)
 }
 
 /// Builds the request, validating the input before any peer is contacted.

@@ -22,6 +22,9 @@ pub struct Args {
     /// Write only the value to this file
     #[arg(short, long, value_name = "FILE", help_heading = "Output")]
     output: Option<PathBuf>,
+    /// Order the read with conditional writes; needs a majority of the key's owners
+    #[arg(long, conflicts_with_all = ["r", "context", "print_context"], help_heading = "Request")]
+    linearizable: bool,
     #[command(flatten)]
     flags: ReadFlags,
 }
@@ -42,5 +45,5 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
     let KeyPath { key, path } = KeyPath::parse(&args.key, args.path.as_deref())?;
-    Ok(ReadCommand { key, path, output: args.output.clone(), flags: &args.flags })
+    Ok(ReadCommand { key, path, output: args.output.clone(), etag: false, linearizable: args.linearizable, flags: &args.flags })
 }

@@ -20,15 +20,16 @@ pub(super) fn show(
     json: bool,
 ) -> Result<(), Exit> {
     if json {
-        let names = client.known_ring().map(|table| Names::from_ring(&table)).unwrap_or_default();
-        return output::print_line(receipt_json(key, receipt, &names));
+        return output::print_line(to_json(key, receipt, client));
     }
     let sync = weakest_sync(&receipt.acks).map_or(String::new(), |sync| format!(", sync {}", format_sync(sync)));
     let fallback = match receipt.stood_in.len() {
         0 => String::new(),
         count => format!(" (including {})", plural(count, "fallback node")),
     };
-    let line = format!("{action} {}: stored by {}{fallback}{sync}", output::key_text(key), plural(receipt.acks.len(), "replica"));
+    // A conditional write that another proposer committed has no acks.
+    let replicas = if receipt.acks.is_empty() { "a majority".into() } else { plural(receipt.acks.len(), "replica") };
+    let line = format!("{action} {}: stored by {replicas}{fallback}{sync}", output::key_text(key));
     if flags.verbose {
         output::eprint_line(line);
         for ack in &receipt.acks {
@@ -51,6 +52,11 @@ pub(super) fn show(
         output::print_line(SignedContext::to_text(&receipt.context))?;
     }
     Ok(())
+}
+
+pub(super) fn to_json(key: &[u8], receipt: &Receipt, client: &Client) -> serde_json::Value {
+    let names = client.known_ring().map(|table| Names::from_ring(&table)).unwrap_or_default();
+    receipt_json(key, receipt, &names)
 }
 
 /// A member's name, or its abbreviated id if it is not in the ring.

@@ -104,7 +104,8 @@ pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
     }
 }
 
-fn parse_deadline(text: &str) -> Result<u32, String> {
+/// Parses a timeout in milliseconds.
+pub(super) fn parse_deadline(text: &str) -> Result<u32, String> {
     match text.parse() {
         Ok(ms @ 1..=REQUEST_DEADLINE_MS_MAX) => Ok(ms as u32),
         _ => Err(format!("expected a number of milliseconds from 1 to {REQUEST_DEADLINE_MS_MAX}")),
