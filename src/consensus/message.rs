@@ -63,8 +63,8 @@ pub struct ReadResponse {
     pub id: OperationId,
     /// Whether the replica was a voter throughout.
     pub is_voter: bool,
-    /// As many of the keys as fit, in order, with `None` where the hash matches; or the reason for a refusal.
-    pub states: Result<Vec<Option<KeyState>>, String>,
+    /// As many of the keys as fit, in order, or the reason for a refusal.
+    pub states: Result<Vec<KeyState>, String>,
 }
 
 /// The synced state of a key at a replica.
@@ -72,6 +72,7 @@ pub struct ReadResponse {
 pub struct KeyState {
     /// The hash of its live versions; 0 if it has none.
     pub hash: u64,
-    /// The packed entry, with its context filled from the partition clock.
+    /// The packed entry, with its context filled from the partition clock. The versions are omitted if the hash is the
+    /// requested one. The context is still needed: it may supersede a version that a third replica returns.
     pub entry: Bytes,
 }

@@ -69,6 +69,20 @@ impl Changes {
         Ok(())
     }
 
+    /// If a transaction writes, also replicates the deletes that it saw in its other keys. Equal replicas do not prove that a plain
+    /// delete is on a majority: some may never have had the version.
+    fn write_back_deletes(&mut self, entries: &BTreeMap<&Bytes, Entry>) -> Result<(), Failure> {
+        mutant!(ReadNotWrittenBack, return Ok(()));
+        for (key, entry) in entries {
+            if !self.deltas.is_empty() && self.deltas.iter().all(|delta| delta.key != **key) {
+                let mut superseded = entry.context().clone();
+                superseded.subtract(&entry.dots().collect());
+                self.push(key, pack(&Entry::new(Vec::new(), superseded)))?;
+            }
+        }
+        Ok(())
+    }
+
     fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
         self.bytes = Some(self.bytes + bytes).filter(|total| *total <= ROUND_BYTES_MAX).ok_or_else(too_large)?;
         Ok(())
@@ -111,6 +125,7 @@ impl<'a> Evaluator<'a> {
                 });
             }
         }
+        changes.write_back_deletes(&entries)?;
         let fencing_token = if changes.deltas.is_empty() { 0 } else { self.next_fencing_token() };
         self.keys.extend(entries.into_iter().map(|(key, entry)| (key.clone(), MergedKey { entry, is_divergent: false })));
         self.changes.deltas.append(&mut changes.deltas);

@@ -72,7 +72,7 @@ struct ServedRead {
     from: MemberId,
     request: ReadRequest,
     was_voter: bool,
-    states: Vec<Option<KeyState>>,
+    states: Vec<KeyState>,
     bytes: usize,
 }
 
@@ -131,18 +131,15 @@ impl ServedRead {
         for (key, known) in &self.request.keys[self.states.len()..] {
             replica.check_ready(partition, key)?;
             let store = replica.store_mut();
-            if known.is_some_and(|known| known == store.state_hash(partition, key)) {
-                self.states.push(None);
-                continue;
-            }
-            let (mut entry, _, hash) = store.read_with_hash(partition, key)?;
+            let hash = store.state_hash(partition, key);
+            let mut entry = if *known == Some(hash) { store.read_context(partition, key) } else { store.read(partition, key)?.0 };
             entry.fill(store.clock(partition));
             let entry = pack(&entry);
             self.bytes += entry.len();
             if self.bytes > ROUND_BYTES_MAX {
                 break;
             }
-            self.states.push(Some(KeyState { hash, entry }));
+            self.states.push(KeyState { hash, entry });
         }
         Ok(())
     }

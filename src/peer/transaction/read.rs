@@ -1,4 +1,4 @@
-//! The quorum read of a round: first the local replica, and then the other owners, which return only the keys that differ.
+//! The quorum read of a round: first the local replica, and then the other owners, which return only the values that differ.
 
 use super::outbox::{Call, Outbox, can_take_part};
 use crate::broken::mutant;
@@ -8,15 +8,16 @@ use crate::membership::paxos::Ballot;
 use crate::message::OperationId;
 use crate::peer::cluster::Cluster;
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{Entry, unpack};
+use crate::vclock::{DotSet, Entry, unpack};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
 pub(super) struct QuorumRead {
     request: ReadRequest,
-    /// The keys that fitted into every response, in request order. `None` until the local replica has responded.
-    merged: Option<Vec<MergedKey>>,
+    /// The keys that fitted into every response, in request order, each with its live dots at the local replica. `None`
+    /// until that has responded.
+    merged: Option<Vec<(MergedKey, DotSet)>>,
     votes: Votes,
     refusals: BTreeMap<MemberId, String>,
 }
@@ -45,10 +46,8 @@ impl QuorumRead {
             return;
         }
         let decoded = response.states.and_then(|states| {
-            let entries = states
-                .into_iter()
-                .map(|state| state.map(|state| unpack(&state.entry).map(|entry| (state.hash, entry))).transpose());
-            entries.collect::<Result<Vec<Option<(u64, Entry)>>, _>>().map_err(|error| error.to_string())
+            let entries = states.into_iter().map(|state| unpack(&state.entry).map(|entry| (state.hash, entry)));
+            entries.collect::<Result<Vec<(u64, Entry)>, _>>().map_err(|error| error.to_string())
         });
         let states = match decoded {
             Ok(states) => states,
@@ -57,18 +56,25 @@ impl QuorumRead {
         self.votes.insert(from, response.is_voter);
         let Some(merged) = &mut self.merged else {
             self.request.keys.truncate(states.len());
-            let local = self.request.keys.iter_mut().zip(states.into_iter().flatten()).map(|((_, known), (hash, entry))| {
+            let local = self.request.keys.iter_mut().zip(states).map(|((_, known), (hash, entry))| {
                 *known = Some(hash);
-                MergedKey { entry, is_divergent: false }
+                let live: DotSet = entry.dots().collect();
+                (MergedKey { entry, is_divergent: false }, live)
             });
             self.merged = Some(local.collect());
             return self.send(cluster, outbox);
         };
         mutant!(RoundReadsLocally, return);
         merged.truncate(states.len());
-        for (key, (_, entry)) in merged.iter_mut().zip(states).filter_map(|(key, state)| Some((key, state?))) {
-            key.entry.merge(entry);
-            key.is_divergent = true;
+        for (((key, live), (_, known)), (hash, entry)) in merged.iter_mut().zip(&self.request.keys).zip(states) {
+            if *known == Some(hash) {
+                let (_, mut superseded) = entry.into_parts();
+                superseded.subtract(live);
+                key.entry.supersede(&superseded);
+            } else {
+                key.entry.merge(entry);
+                key.is_divergent = true;
+            }
         }
     }
 
@@ -83,7 +89,7 @@ impl QuorumRead {
     }
 
     pub fn into_keys(self) -> BTreeMap<Bytes, MergedKey> {
-        self.request.keys.into_iter().map(|(key, _)| key).zip(self.merged.unwrap_or_default()).collect()
+        self.request.keys.into_iter().map(|(key, _)| key).zip(self.merged.into_iter().flatten().map(|(merged, _)| merged)).collect()
     }
 
     fn awaited(&self, cluster: &Cluster) -> impl Iterator<Item = MemberId> {

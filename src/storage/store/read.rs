@@ -131,6 +131,11 @@ impl Store {
         }
     }
 
+    /// A key's explicit context without its versions, which needs no disk read.
+    pub(crate) fn read_context(&self, partition: PartitionId, key: &[u8]) -> Entry {
+        self.absent(partition, key).0
+    }
+
     /// Serves a digest read. If the key is live and its state has this hash, returns the LSN that must be durable before
     /// responding.
     pub fn match_digest(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Lsn> {
