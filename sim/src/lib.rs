@@ -11,8 +11,8 @@
 //! | [`plan`] | the cluster, fault rates and fault schedule that a seed determines |
 //! | [`history`] | the record of client operations |
 //! | [`workload`] | request generators |
-//! | [`oracle`] | invariant checkers |
 //! | [`linearizability`] | the history of transactions and its checker |
+//! | [`oracle`] | invariant checkers |
 //! | [`trace`] | the event trace and its fingerprint |
 //! | [`node`] | one simulated machine: peer, disk and clocks |
 //! | [`world`] | the event loop: drives nodes and clients, injects faults, calls the oracles |
@@ -38,9 +38,9 @@ pub mod history;
 
 pub mod workload;
 
-pub mod oracle;
-
 pub mod linearizability;
+
+pub mod oracle;
 
 pub mod trace;
 

@@ -10,12 +10,14 @@ fn fifty_seeds_pass() {
     assert!(summary.failure_reasons().is_empty(), "{:?}: {:#?}", summary.failure_reasons(), summary.failures);
     assert!(summary.stats.conflicts > 0 && summary.stats.retried > 0 && summary.tracked_dots > 0, "too little coverage");
     assert!(summary.stats.ring_changes > 0, "no ring change ended");
+    let transactions = summary.stats.transactions;
+    assert!(transactions.succeeded > 0 && transactions.condition_failed > 0 && transactions.unknown > 0, "{transactions:?}");
     assert!(summary.stats.expiring > 0 && summary.stats.dropped > 0, "too few values expired");
 }
 
 #[test]
 fn runs_are_deterministic() {
-    for seed in [1, 6] {
+    for seed in [5, 6] {
         assert_eq!(run(seed, EnvBug::None, false).hash, run(seed, EnvBug::None, false).hash);
     }
 }

@@ -88,22 +88,27 @@ mod enabled {
     /// Violation messages are truncated to this many characters.
     const MESSAGE_MAX: usize = 110;
 
-    /// The gate's subset, chosen because the first few dozen seeds detect them.
-    const QUICK: [&str; 44] = [
+    /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
+    const QUICK: [&str; 60] = [
         "absolute_expiry_late",
         "ack_early",
         "add_context",
+        "batch_unrecovered",
         "clock_unreplayed",
+        "commit_on_one",
         "context_unmerged",
+        "copied_vote_counts",
         "copy_skipped",
         "counts_alone",
         "cover_half",
         "covers_unseen",
+        "delete_before_probe",
         "dir_unsynced",
         "dots_wrap",
         "early_takeover",
         "expire_all",
         "expired_early",
+        "expired_kept",
         "expiry_unpacked",
         "filled_patch",
         "forward_twice",
@@ -112,18 +117,28 @@ mod enabled {
         "incarnation_unsent",
         "merge_keeps",
         "no_start",
+        "own_vote_optional",
         "patch_beside",
         "pays_once",
         "plain_overwrites",
+        "preempted_rerun",
+        "read_ignores_ballot",
+        "read_not_written_back",
         "read_one_less",
+        "recovering_votes",
+        "register_uncopied",
         "removal_unreplayed",
         "repair_bare",
         "repair_picks",
         "retry_elsewhere",
         "retry_forgotten",
+        "round_in_one_layout",
+        "round_reads_locally",
+        "seals_over_batch",
         "seen_touches",
         "session_unchecked",
         "skip_seen",
+        "stale_batch_accepted",
         "stand_in_absence",
         "stand_in_owner",
         "stand_in_removal",
@@ -131,6 +146,7 @@ mod enabled {
         "standing_unreplayed",
         "unrefuted",
         "values_missing",
+        "vote_unsynced",
         "vv_only",
         "walk_skips",
         "zones_ignored",
@@ -251,13 +267,11 @@ mod enabled {
         break_rule(rule);
         install_panic_hook(EnvBug::None);
         let Some(rule) = rule else { return run_control(seeds.min(CLEAN_SEEDS)) };
-        if let Some((_, case)) = model::MUTANTS.iter().find(|(known, _)| *known == rule) {
-            return run_model(name, case);
-        }
+        let model = model::MUTANTS.iter().find(|(known, _)| *known == rule);
         let mut runs = DIRECTED.iter().filter(|directed| directed.rule == rule).peekable();
-        let is_found = match runs.peek() {
-            Some(_) => runs.all(|directed| run_directed(name, directed)),
-            None => search_seeds(name, rule, seeds),
+        let is_found = match (model, runs.peek()) {
+            (None, None) => search_seeds(name, rule, seeds),
+            _ => runs.all(|directed| run_directed(name, directed)) && model.is_none_or(|(_, case)| run_model(name, case)),
         };
         if is_found { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
@@ -289,16 +303,16 @@ mod enabled {
         true
     }
 
-    fn run_model(name: &str, case: &str) -> ExitCode {
+    fn run_model(name: &str, case: &str) -> bool {
         let started = Instant::now();
         let result = model::cases().iter().find(|known| known.name == case).map(model::Case::run);
         let (module, seconds) = (module_of(name), started.elapsed().as_secs_f64());
         let Some(Err(Failure::Counterexample(property, _))) = result else {
             println!("| {name} | {module} | NOT by the model {case} | | {seconds:.1} | |");
-            return ExitCode::FAILURE;
+            return false;
         };
         println!("| {name} | {module} | model {case} | | {seconds:.1} | {property} |");
-        ExitCode::SUCCESS
+        true
     }
 
     /// The first seed that detects the mutant, and its violation. Skips seeds that also fail without the mutant.
@@ -336,7 +350,7 @@ mod enabled {
     }
 
     fn truncate(description: &str) -> String {
-        let description = description.replace('|', "/");
+        let description = description.lines().next().unwrap_or_default().replace('|', "/");
         match description.char_indices().nth(MESSAGE_MAX) {
             Some((end, _)) => format!("{}…", &description[..end]),
             None => description,

@@ -3,8 +3,8 @@
 use super::seeds::env_bug;
 use clap::Args;
 use sim::history::KeyId;
+use sim::plan::EnvBug;
 use sim::plan::schedule::{Kind, OccurrenceList, Selection};
-use sim::plan::{EnvBug, Plan};
 use sim::runner::batch::{install_panic_hook, replay_line};
 use sim::runner::case::Case;
 use sim::runner::regressions;
@@ -78,7 +78,7 @@ pub struct ShrinkArguments {
 pub fn replay(arguments: &ReplayArguments) -> ExitCode {
     let case = arguments.case.case();
     install_panic_hook(case.env_bug);
-    let plan = Plan::draw(case.seed, case.env_bug);
+    let plan = case.plan();
     let filter = match arguments.key {
         Some(key) => TraceFilter::of_key(KeyId(key)),
         None if arguments.everything => {

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use sim::oracle::Violation;
 use sim::plan::EnvBug;
 use sim::plan::ring::RING_SEEDS;
+use sim::plan::transactions::TRANSACTION_SEEDS;
 use sim::runner::batch::{Batch, install_panic_hook, replay_line, run_batch, run_seeds};
 use sim::runner::case::{Case, run};
 use sim::runner::ledger::{self, LedgerEntry};
@@ -93,6 +94,9 @@ pub struct RunArguments {
     /// Runs only seeds with ring changes, by adding 1,000,000,000 to the range.
     #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
     ring: bool,
+    /// Runs only seeds with transactions, by adding 2,000,000,000 to the range.
+    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    transactions: bool,
     /// Number of threads; defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
@@ -160,8 +164,9 @@ pub fn cores() -> usize {
 }
 
 fn run_many(mut arguments: RunArguments) -> ExitCode {
-    if arguments.ring && arguments.seeds.start < RING_SEEDS {
-        arguments.seeds = arguments.seeds.start + RING_SEEDS..arguments.seeds.end.saturating_add(RING_SEEDS);
+    if arguments.seeds.start < RING_SEEDS {
+        let offset = u64::from(arguments.ring) * RING_SEEDS + u64::from(arguments.transactions) * TRANSACTION_SEEDS;
+        arguments.seeds = arguments.seeds.start + offset..arguments.seeds.end.saturating_add(offset);
     }
     let (env_bug, started) = (arguments.env_bug.unwrap_or_default(), Instant::now());
     install_panic_hook(env_bug);

@@ -19,6 +19,26 @@ pub struct Link {
     pub cut: [bool; 2],
     /// Whether a dial is scheduled.
     pub is_dialing: bool,
+    /// The order of the current connection's messages: from the lower index, then from the higher.
+    pub order: [MessageOrder; 2],
+}
+
+/// The order of the messages in one direction. They overtake one another freely, except that none passes or is passed by a barrier.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct MessageOrder {
+    last_arrival: u64,
+    last_barrier: u64,
+}
+
+impl MessageOrder {
+    /// The arrival time of the next message, which would arrive at `earliest` on an idle link.
+    pub fn arrival(&mut self, earliest: u64, is_barrier: bool) -> u64 {
+        self.last_arrival = self.last_arrival.max(earliest);
+        if is_barrier {
+            self.last_barrier = self.last_arrival;
+        }
+        earliest.max(self.last_barrier)
+    }
 }
 
 /// All links.
@@ -143,6 +163,13 @@ impl CutShape {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn messages_are_reordered_only_between_barriers() {
+        let mut order = MessageOrder::default();
+        let sent = [(5, false), (3, false), (4, true), (4, false), (9, false), (7, false)];
+        assert_eq!(sent.map(|(earliest, is_barrier)| order.arrival(earliest, is_barrier)), [5, 3, 5, 5, 9, 7]);
+    }
 
     #[test]
     fn a_cut_in_one_direction_leaves_the_other() {

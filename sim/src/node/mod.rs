@@ -11,8 +11,9 @@ use crate::plan::tuning::Tuning;
 use crate::rng::SimRng;
 use clock::MachineClock;
 use henge::broken::{Rule, is_broken};
-use henge::message::{Lsn, SyncMode};
-use henge::peer::{Input, Now, Output, Peer, PeerConfig};
+use henge::consensus::ConsensusMessage;
+use henge::message::{Lsn, SyncMode, Transaction};
+use henge::peer::{Input, Now, Origin, Output, Peer, PeerConfig};
 use henge::ring::{Founder, MemberId};
 use henge::storage::{
     CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
@@ -56,6 +57,16 @@ pub enum DiskDamage {
     Refused,
 }
 
+/// An item of a peer's next batch.
+pub enum Queued {
+    /// A message or request.
+    Input(Input),
+    /// A client's transaction.
+    Transaction(Origin, Transaction),
+    /// A consensus message and its sender.
+    Consensus(MemberId, Generation, ConsensusMessage),
+}
+
 /// An output held until the WAL reaches an LSN.
 pub struct Held {
     /// The LSN to wait for.
@@ -81,7 +92,7 @@ pub struct Node {
     /// Number of startups in this run, used to discard events addressed to an earlier process.
     pub incarnation: u64,
     /// Inputs queued for the next batch.
-    pub inbox: Vec<Input>,
+    pub inbox: Vec<Queued>,
     /// Disk jobs in flight.
     pub jobs: BTreeMap<u64, DiskJob>,
     /// Outputs that wait for the log, in order.

@@ -4,6 +4,7 @@
 //! Cluster-level checks would rarely detect a premature acknowledgement, because the other replicas mask it.
 
 use super::Violation;
+use super::promises::Promises;
 use bytes::Bytes;
 use henge::ring::MemberId;
 use henge::vclock::{Dot, DotSet, Entry};
@@ -12,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The data that one peer must recover.
 #[derive(Default, Debug)]
 pub struct Shadow {
+    /// Its votes.
+    pub promises: Promises,
     keys: BTreeMap<Bytes, AckedEntry>,
     /// Acknowledged hints, by key and target.
     hints: BTreeMap<(Bytes, MemberId), AckedHint>,

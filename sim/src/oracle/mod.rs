@@ -3,7 +3,7 @@
 //! | oracle | property | checked |
 //! |---|---|---|
 //! | a | no acknowledged write is lost | after healing (`siblings`); the quorum in every receipt (`receipts`) |
-//! | a′ | a peer recovers all data acknowledged after a sync, including undelivered hints, and halts after a disk failure | at every restart (`durability`) and every failed disk call |
+//! | a′ | a peer recovers all data acknowledged after a sync, including undelivered hints and votes, and halts after a disk failure | at every restart (`durability`, `promises`) and every failed disk call |
 //! | a″ | dots and values correspond one to one | in every message and receipt (`dots`) |
 //! | b | siblings are exact: no false conflicts, resurrections or phantoms; a write supersedes only values in its causal context | after healing (`siblings`); phantoms also in every response; scope in every receipt (`receipts`) |
 //! | c | entries and Merkle hashes converge in bounded time after healing, before the final reads; after an idle minute (a quarter of the seeds) no explicit contexts remain and clocks have one interval per actor | after healing (`world::convergence`) |
@@ -15,6 +15,7 @@
 //! | m | membership views never go backwards, and converge on each member's own record | every 64th event and after healing (`views`) |
 //! | n | no acknowledged increment is lost or counted twice; a set member is present from its addition to its removal | for every response and after healing (`crdts`) |
 //! | r | one ring configuration per epoch; peers are at most one phase apart; new owners hold the data before reads switch and before replicas are dropped; changes end, removed peers stop and former owners hold nothing; without faults no request fails | at every epoch (`epochs`) and after healing (`world::ring`) |
+//! | t | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
 //! | x | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); a and b check the effect on other values |
 
 pub mod crdts;
@@ -24,9 +25,11 @@ pub mod epochs;
 pub mod expiry;
 pub mod owners;
 pub mod placement;
+pub mod promises;
 pub mod reads;
 pub mod receipts;
 pub mod siblings;
+pub mod transactions;
 pub mod views;
 
 use crate::history::{History, KeyId, Outcome, ValueId, Values, Write, contains};

@@ -2,11 +2,12 @@
 //!
 //! Each kind of fault is disabled in about half of the seeds, since faults that are always enabled mask one another (swarm testing:
 //! Groce et al., ISSTA 2012). Faults stay within the documented guarantees: in sync mode `interval` a crash may lose a peer's
-//! acknowledged writes, so those seeds have no crashes.
+//! acknowledged writes, so those seeds have no crashes, unless all their writes are transactions.
 
 pub mod disk_faults;
 pub mod ring;
 pub mod schedule;
+pub mod transactions;
 pub mod tuning;
 
 use crate::network::CutShape;
@@ -14,6 +15,8 @@ use crate::rng::SimRng;
 use disk_faults::DiskFaultPlan;
 use henge::message::SyncMode;
 use ring::RingPlan;
+use schedule::{Kind, Selection};
+use transactions::TransactionPlan;
 use tuning::Tuning;
 
 /// An environment bug, injected to test the oracles. Unlike a mutant, it lives in the simulator and leaves the peers unmodified.
@@ -99,6 +102,8 @@ pub struct Plan {
     pub crdts: bool,
     /// Ring changes, if any.
     pub ring: Option<RingPlan>,
+    /// The transactional workload, if enabled.
+    pub transactions: Option<TransactionPlan>,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -317,11 +322,18 @@ impl Plan {
 
     /// The plan of a seed.
     pub fn draw(seed: u64, env_bug: EnvBug) -> Plan {
-        let plan = Plan::with_fixed_ring(seed, env_bug);
-        if env_bug == EnvBug::None && ring::changes_ring(seed) { plan.with_ring_changes() } else { plan }
+        Plan::draw_selected(seed, env_bug, &Selection::default())
     }
 
-    /// The plan of a seed, without ring changes.
+    /// The plan of a seed, without ring changes or transactions if `selection` denies them.
+    pub fn draw_selected(seed: u64, env_bug: EnvBug, selection: &Selection) -> Plan {
+        let allows = |kind| env_bug == EnvBug::None && !selection.denies(kind);
+        let plan = Plan::with_fixed_ring(seed, env_bug);
+        let plan = if allows(Kind::RingChange) && ring::changes_ring(seed) { plan.with_ring_changes() } else { plan };
+        if allows(Kind::Transactions) && transactions::has_transactions(seed) { plan.with_transactions() } else { plan }
+    }
+
+    /// The plan of a seed, without ring changes or transactions.
     pub fn with_fixed_ring(seed: u64, env_bug: EnvBug) -> Plan {
         let rng = &mut SimRng::new(seed, 0);
         let peers = rng.between(3, 7) as usize;
@@ -396,7 +408,14 @@ impl Plan {
             triggers,
             crdts: env_bug == EnvBug::None && SimRng::new(seed, CRDT_STREAM).chance(CRDT_FRACTION),
             ring: None,
+            transactions: None,
         }
+    }
+
+    fn remove_faults(&mut self) {
+        (self.network, self.process) = (self.network.fault_free(), ProcessPlan::fault_free());
+        (self.disk_faults, self.triggers) = (DiskFaultPlan::default(), TriggerPlan::default());
+        (self.disasters.interval, self.disk.tail) = (None, 0.0);
     }
 }
 

@@ -1,11 +1,10 @@
 //! The ring changes of a run.
 
-use super::disk_faults::DiskFaultPlan;
-use super::{Disaster, Plan, ProcessPlan, SECOND, TriggerPlan};
+use super::{Disaster, Plan, SECOND};
 use crate::rng::SimRng;
 use henge::message::SyncMode;
 
-/// Every seed from this one up changes the ring. Below it, one in eight does.
+/// Seeds come in blocks of this size. In every second block, all of them change the ring; in the others, one in eight does.
 pub const RING_SEEDS: u64 = 1_000_000_000;
 const STREAM: u64 = 41;
 /// Founders and spares. A removed machine is not used again.
@@ -64,7 +63,7 @@ impl RingPlan {
 }
 
 pub(super) fn changes_ring(seed: u64) -> bool {
-    seed >= RING_SEEDS || seed % 8 == 6
+    seed / RING_SEEDS % 2 == 1 || seed % 8 == 6
 }
 
 impl Plan {
@@ -79,9 +78,7 @@ impl Plan {
         let is_fault_free = rng.chance(0.2);
         let mut actions = vec![Leave, ShrinkToOne, ReplaceAll, Set, Cancel];
         if is_fault_free {
-            (self.network, self.process) = (self.network.fault_free(), ProcessPlan::fault_free());
-            (self.disk_faults, self.triggers) = (DiskFaultPlan::default(), TriggerPlan::default());
-            (self.disasters.interval, self.disk.tail) = (None, 0.0);
+            self.remove_faults();
         } else if self.sync == SyncMode::Always && rng.chance(0.6) {
             actions.extend([LoseJoiner, LoseMember, LoseMajority]);
         }

@@ -65,11 +65,13 @@ pub enum Kind {
     Uptime,
     /// An operator changes the ring, or members are lost for good.
     RingChange,
+    /// The transactional workload. It has no occurrences, and is omitted as a whole.
+    Transactions,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 27] = [
+    pub const ALL: [(&'static str, Kind); 28] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -97,6 +99,7 @@ impl Kind {
         ("full-disk", Kind::FullDisk),
         ("uptime", Kind::Uptime),
         ("ring-change", Kind::RingChange),
+        ("transactions", Kind::Transactions),
     ];
 
     /// The command-line name.
@@ -160,6 +163,11 @@ impl Selection {
     /// Whether everything is enabled.
     pub fn is_everything(&self) -> bool {
         *self == Selection::default()
+    }
+
+    /// Whether the deny list has the whole kind.
+    pub fn denies(&self, kind: Kind) -> bool {
+        self.without.get(&kind) == Some(&Numbers::All)
     }
 
     /// Whether an occurrence is enabled.

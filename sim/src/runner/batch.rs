@@ -4,7 +4,7 @@ use super::case::{Case, run};
 use super::regressions;
 use crate::plan::EnvBug;
 use crate::tooling::progress::Progress;
-use crate::world::{Report, Stats};
+use crate::world::{Report, Stats, TransactionCounts};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// Minimum fraction of requests answered during the fault phase. A seed below it has exercised too little and is discarded.
 pub const ANSWERED_MIN: f64 = 0.6;
+/// The same for a seed with only transactions, which need a majority and are not retried.
+pub const EVALUATED_MIN: f64 = 0.3;
 /// Maximum fraction of discarded seeds. More means that the faults are too severe or the peers are stuck.
 pub const DISCARDED_MAX: f64 = 0.05;
 /// Minimum fraction of requests answered after healing.
@@ -26,7 +28,7 @@ const REPORTED_MAX: usize = 10;
 pub struct Summary {
     /// Seeds that were run.
     pub seeds: u64,
-    /// Seeds below [`ANSWERED_MIN`].
+    /// Seeds below [`ANSWERED_MIN`] or [`EVALUATED_MIN`].
     pub discarded: u64,
     /// Violations, by seed.
     pub failures: BTreeMap<u64, Vec<String>>,
@@ -136,7 +138,8 @@ pub fn replay_line(case: &Case) -> String {
 impl Summary {
     fn add(&mut self, report: Report) {
         self.seeds += 1;
-        self.discarded += u64::from(report.answered_fraction() < ANSWERED_MIN);
+        let minimum = if report.stats.requests == 0 { EVALUATED_MIN } else { ANSWERED_MIN };
+        self.discarded += u64::from(report.answered_fraction() < minimum);
         self.events += report.events;
         self.time += report.time;
         self.tracked_dots += report.tracked_dots;
@@ -156,8 +159,7 @@ impl Summary {
             failure_reasons.push(format!("{} of {} seeds had violations", self.failures.len(), self.seeds));
         }
         if self.discarded as f64 > DISCARDED_MAX * self.seeds as f64 {
-            let what =
-                format!("{} of {} seeds had less than {ANSWERED_MIN} of their requests answered", self.discarded, self.seeds);
+            let what = format!("{} of {} seeds had too few of their requests answered", self.discarded, self.seeds);
             failure_reasons.push(what);
         }
         let healed = self.stats.answered_healed as f64 / self.stats.requests_healed.max(1) as f64;
@@ -197,6 +199,11 @@ impl Summary {
         row("writes", format!("{} acknowledged, {} unknown", stats.acked, stats.unknown));
         row("writes with a TTL", format!("{}; {} of their values were purged by the end", stats.expiring, stats.dropped));
         row("writes with fallback nodes", stats.fallback_writes.to_string());
+        let TransactionCounts { succeeded, condition_failed, unknown, refused } = stats.transactions;
+        row(
+            "transactions",
+            format!("{succeeded} succeeded, {condition_failed} with a false condition, {unknown} unknown, {refused} refused"),
+        );
         row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
         row(
@@ -226,6 +233,7 @@ impl Stats {
         self.versions_max = self.versions_max.max(other.versions_max);
         self.retries += other.retries;
         self.ring_changes += other.ring_changes;
+        self.transactions.add(&other.transactions);
         self.retried += other.retried;
         self.fallback_writes += other.fallback_writes;
         for (fault, count) in &other.faults {

@@ -1,6 +1,6 @@
 //! Runs a single seed.
 
-use crate::plan::schedule::{Kind, Numbers, Selection};
+use crate::plan::schedule::Selection;
 use crate::plan::{EnvBug, Plan};
 use crate::trace::Trace;
 use crate::trace::filter::TraceFilter;
@@ -23,13 +23,14 @@ impl Case {
         Case { seed, env_bug, selection: Selection::default() }
     }
 
+    /// The case's plan.
+    pub fn plan(&self) -> Plan {
+        Plan::draw_selected(self.seed, self.env_bug, &self.selection)
+    }
+
     /// Runs the case and prints the events selected by `filter` to standard output.
     pub fn run(&self, filter: TraceFilter) -> Report {
-        let plan = match self.selection.without.get(&Kind::RingChange) {
-            Some(Numbers::All) => Plan::with_fixed_ring(self.seed, self.env_bug),
-            _ => Plan::draw(self.seed, self.env_bug),
-        };
-        let mut world = World::with_selection(plan, self.selection.clone(), Trace::with_filter(filter));
+        let mut world = World::with_selection(self.plan(), self.selection.clone(), Trace::with_filter(filter));
         world.schedule.records_descriptions = true;
         world.report()
     }

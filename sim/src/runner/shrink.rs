@@ -118,12 +118,11 @@ impl Search<'_> {
         Some(happened)
     }
 
-    /// Keeps `--without ring-change`, which selects the plan.
+    /// Keeps `--without ring-change,transactions`, which selects the plan.
     fn selection_of(&self, names: &[OccurrenceId]) -> Selection {
         let mut selection = selection_of(names);
-        selection
-            .without
-            .extend(self.case.selection.without.get(&Kind::RingChange).map(|numbers| (Kind::RingChange, numbers.clone())));
+        let denied = [Kind::RingChange, Kind::Transactions].into_iter().filter(|kind| self.case.selection.denies(*kind));
+        selection.without.extend(denied.map(|kind| (kind, Numbers::All)));
         selection
     }
 

@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{replica_repair, ring_changes};
+use super::{replica_repair, ring_changes, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 29] = [
+pub const DIRECTED: [Directed; 43] = [
     Directed { rule: Rule::IncompleteCounts, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
     Directed { rule: Rule::HoleClock, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
     Directed { rule: Rule::HoleFill, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
@@ -125,6 +125,36 @@ pub const DIRECTED: [Directed; 29] = [
         rule: Rule::EvictedHeard,
         name: "a write arrives after its coordinator was removed",
         run: ring_changes::write_from_evicted_member,
+    },
+    Directed { rule: Rule::StaleBatchAccepted, name: "a preempted proposer's batch arrives late", run: transactions::late_accept },
+    Directed {
+        rule: Rule::RegisterUncopied,
+        name: "a late batch reaches an owner that lost its disk",
+        run: transactions::late_accept_after_lost_disk,
+    },
+    Directed { rule: Rule::PreemptedRerun, name: "a rival commits a chosen increment", run: transactions::chosen_and_preempted },
+    Directed { rule: Rule::RoundReadsLocally, name: "a proposer has missed a commit", run: transactions::stale_proposer },
+    Directed {
+        rule: Rule::RecoveringVotes,
+        name: "a stale proposer reaches only an owner that lost its disk",
+        run: transactions::stale_proposer_and_empty_owner,
+    },
+    Directed { rule: Rule::CommitOnOne, name: "only the proposer applies a batch", run: transactions::commit_is_lost },
+    Directed { rule: Rule::BatchUnrecovered, name: "a rival finds half of a batch applied", run: transactions::half_committed },
+    Directed {
+        rule: Rule::ReadIgnoresBallot,
+        name: "a preempted proposer reads half of a batch",
+        run: transactions::read_under_old_ballot,
+    },
+    Directed { rule: Rule::VoteUnsynced, name: "a voter loses power", run: transactions::voter_loses_power },
+    Directed { rule: Rule::SealsOverBatch, name: "a proposer restarts before its commit", run: transactions::proposer_restarts },
+    Directed { rule: Rule::ReadNotWrittenBack, name: "a transaction reads a W=1 write", run: transactions::minority_write_is_read },
+    Directed { rule: Rule::ExpiredKept, name: "two proposers disagree about an expiry", run: transactions::lease_under_skew },
+    Directed { rule: Rule::DeleteBeforeProbe, name: "a slow delete races with the next lock", run: transactions::slow_unlock },
+    Directed {
+        rule: Rule::RoundInOneLayout,
+        name: "a commit misses the future owners",
+        run: transactions::commit_misses_new_owners,
     },
 ];
 
@@ -316,13 +346,17 @@ pub(super) fn write_then_cut_power(
         false => Action::Send,
     });
     world.submit(client, n, |workload| workload.put_plain(key, Quorum::Exactly(1)));
-    // Discard all of its disk jobs.
+    cut_power_before_sync(world, n);
+    world.stop_client(client);
+}
+
+/// Discards a peer's disk jobs for 10 ms, and then cuts its power.
+pub(super) fn cut_power_before_sync(world: &mut World, n: usize) {
     for _ in 0..200 {
         wait(world, 50);
         world.nodes[n].jobs.clear();
     }
     world.go_down(n, Down::PowerCut);
-    world.stop_client(client);
 }
 
 /// An owner drops its copy of a partition and regains ownership before pulling anything. It must not reuse dots.

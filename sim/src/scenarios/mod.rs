@@ -4,6 +4,7 @@ mod array_edits;
 pub mod directed;
 mod replica_repair;
 mod ring_changes;
+mod transactions;
 
 use crate::network::CutShape;
 use crate::node::Down;

@@ -29,7 +29,7 @@ fn commit(world: &mut World, command: Command) {
     world.wait_until("the command takes effect", |world| world.config().epoch > epoch);
 }
 
-fn begin_change(world: &mut World, target: &[usize]) {
+pub(super) fn begin_change(world: &mut World, target: &[usize]) {
     commit(world, reshape(world, target));
 }
 
@@ -39,7 +39,7 @@ fn change(world: &mut World, target: &[usize]) {
 }
 
 /// Waits until a phase that cannot end has begun, and all unblocked work is done.
-fn stall_in(world: &mut World, phase: Phase) {
+pub(super) fn stall_in(world: &mut World, phase: Phase) {
     world.wait_until("the phase begins", |world| world.config().phase() == Some(phase));
     wait(world, 3 * SECOND);
 }

@@ -14,6 +14,8 @@ pub enum Category<'a> {
     Background,
     /// A message between peers.
     Message(&'a Message),
+    /// A transaction, its response or a consensus message. Not printed in the trace of one key.
+    Consensus,
     /// A client's request.
     Request(Origin, &'a Request),
     /// The response to a client's request.
@@ -61,6 +63,7 @@ impl TraceFilter {
             (_, Category::Background) => false,
             (TraceFilter::Foreground, Category::Message(message)) => !matches!(message, Message::Gossip(_)),
             (TraceFilter::Foreground, _) => true,
+            (TraceFilter::KeyFilter(_), Category::Consensus) => false,
             (TraceFilter::KeyFilter(filter), Category::Message(message)) => filter.concerns(message),
             (TraceFilter::KeyFilter(filter), Category::Request(origin, request)) => {
                 filter.targets_key(request) && (filter.requests.insert(*origin) || filter.requests.contains(origin))

@@ -1,6 +1,7 @@
 //! A run's readable event trace and its fingerprint.
 
 pub mod filter;
+pub mod transactions;
 
 use bytes::Bytes;
 use filter::{Category, TraceFilter};

@@ -1,6 +1,7 @@
 //! The random workload: plain values and documents on a few contended keys, written with an earlier causal context or blindly.
 
 pub mod crdt;
+pub mod leases;
 
 use crate::history::{KeyId, Scope, Target, ValueId, key_name};
 use crate::plan::ExpiryPlan;

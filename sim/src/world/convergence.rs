@@ -3,7 +3,6 @@
 
 use super::World;
 use crate::history::crdt;
-use crate::history::key_name;
 use crate::oracle::Violation;
 use crate::oracle::views::{self, MemberView};
 use henge::gossip::MemberState;
@@ -27,7 +26,7 @@ const HINT_BYTES_PER_KEY_MAX: u64 = 64 << 10;
 
 impl World {
     /// The owners of a partition.
-    pub(super) fn owners_of(&self, partition: PartitionId) -> Vec<usize> {
+    pub(crate) fn owners_of(&self, partition: PartitionId) -> Vec<usize> {
         let Some(placement) = &self.placement else { return Vec::new() };
         placement.owners(partition).iter().filter_map(|owner| self.index_of(placement.member(*owner).member)).collect()
     }
@@ -57,20 +56,22 @@ impl World {
     }
 
     /// Describes the remaining clock gaps and explicit contexts. Gaps in a running generation are exempt: a dot that was issued but
-    /// reached no owner is sealed only after its generation ends.
+    /// reached no owner is sealed only after its generation ends. Transactions get no such exemption.
     pub(crate) fn excess_metadata(&self) -> impl Iterator<Item = String> {
         self.partitions().into_iter().flat_map(move |partition| {
+            let is_exact = self.accounts_for_every_dot(partition);
             self.owners_of(partition).into_iter().filter_map(move |owner| {
                 let node = &self.nodes[owner];
                 let Some(peer) = node.peer.as_ref().filter(|peer| !peer.members().is_empty()) else {
                     return Some(format!("{} is down", node.name));
                 };
                 let clock = peer.store().clock(partition);
-                let has_gaps = clock.runs().any(|(actor, intervals)| {
-                    intervals.iter().filter(|interval| interval.first <= self.base_of(actor)).count() > 1
-                });
+                let base_of = |actor| if is_exact { u64::MAX } else { self.base_of(actor) };
+                let has_gaps = clock
+                    .runs()
+                    .any(|(actor, intervals)| intervals.iter().filter(|interval| interval.first <= base_of(actor)).count() > 1);
                 let has_ended_generation = |context: &DotSet| {
-                    context.runs().any(|(actor, intervals)| intervals.iter().any(|interval| interval.first <= self.base_of(actor)))
+                    context.runs().any(|(actor, intervals)| intervals.iter().any(|interval| interval.first <= base_of(actor)))
                 };
                 let contexts = peer.store().contexts_of(partition).filter(|context| has_ended_generation(context)).count();
                 (has_gaps || contexts > 0)
@@ -88,10 +89,10 @@ impl World {
     /// space in any trie.
     pub(crate) fn check_merkle_roots(&mut self) {
         let mut live: BTreeMap<(usize, u16), u64> = BTreeMap::new();
-        for key in self.keys().chain(crdt::KEYS).collect::<Vec<_>>() {
-            let partition = self.partition(key);
-            for owner in self.owners(key) {
-                let entry = self.fetch_entry(owner, &key_name(key), FetchMode::Dots);
+        for key in self.all_keys() {
+            let partition = self.partition_of(&key);
+            for owner in self.owners_of(partition) {
+                let entry = self.fetch_entry(owner, &key, FetchMode::Dots);
                 let is_live = entry.is_some_and(|entry| !entry.versions().is_empty());
                 *live.entry((owner, partition.0)).or_default() += u64::from(is_live);
             }
@@ -111,6 +112,17 @@ impl World {
                     let what = format!("{name} keeps {held} keys of partition {}, and {alive} are live", partition.0);
                     self.violations.push(Violation::new("f", what));
                 }
+            }
+        }
+    }
+
+    /// Oracle c: the owners of each named key hold the same versions.
+    pub(super) fn check_named_keys(&mut self) {
+        for key in self.named_keys.clone() {
+            let owners = self.owners_of(self.partition_of(&key));
+            let held: Vec<_> = owners.iter().map(|n| Some(self.fetch_entry(*n, &key, FetchMode::Full)?.into_parts().0)).collect();
+            if held.iter().any(|versions| versions.is_none() || *versions != held[0]) {
+                self.violations.push(Violation::new("c", format!("the owners {owners:?} of {key:?} hold {held:?}")));
             }
         }
     }
@@ -171,7 +183,7 @@ impl World {
         let node = &self.nodes[n];
         let Some(peer) = node.peer.as_ref() else { return };
         let (store, load) = (peer.store(), peer.load());
-        let keys = u64::from(self.plan.clients.keys) + crdt::KEYS.len() as u64;
+        let keys = u64::from(self.plan.clients.keys) + (crdt::KEYS.len() + self.named_keys.len()) as u64;
         let writes = self.history.writes().len();
         let measured = [
             ("held outputs", node.held.len() as u64, HELD_MAX as u64),

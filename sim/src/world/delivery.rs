@@ -1,13 +1,16 @@
 //! Delivery of messages, requests and responses, as frames passed through the real codec.
 
+use super::calls::{Call, Response};
 use super::frames::Payload;
 use super::{Event, World, frames};
+use crate::node::Queued;
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
 use crate::plan::{EnvBug, NetworkPlan};
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
+use henge::consensus::ConsensusMessage;
 use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
 use henge::peer::{Input, Origin};
 use henge::ring::MemberId;
@@ -23,9 +26,7 @@ impl World {
             Ok(frame) => frame,
             Err(error) => return self.report_codec_error(&error, &format!("{payload:?}")),
         };
-        if let Payload::Data(message) = payload
-            && !self.passes_interceptor(from, to, message, &frame)
-        {
+        if !self.passes_interceptor(from, to, payload, &frame) {
             return;
         }
         let start = self.nodes[from].start;
@@ -34,6 +35,8 @@ impl World {
         let duplicate_delay = network.base_delay(self.link_rngs.link(from, to));
         // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
         let may_repeat = !matches!(payload, Payload::Data(Message::Forward(_)));
+        // The duplicate of a forwarded transaction is recognized only by the process that received the original.
+        let may_repeat_late = may_repeat && !matches!(payload, Payload::Consensus(ConsensusMessage::Forward { .. }));
         let is_open = self.network.considers_up(from, to) && self.network.link(from, to).is_up && !self.network.is_cut(from, to);
         let (loss, duplicates, late_duplicates) = (network.loss, network.duplicates, network.late_duplicates);
         let describe = |world: &World, what: &str| {
@@ -48,7 +51,7 @@ impl World {
         if let Some(injection) = &duplicate {
             self.record(injection.name, |world| describe(world, "duplicated"));
         }
-        let late = self.message_fault(Kind::LateDuplicate, late_duplicates).filter(|_| may_repeat).map(|mut injection| {
+        let late = self.message_fault(Kind::LateDuplicate, late_duplicates).filter(|_| may_repeat_late).map(|mut injection| {
             let late = injection.rng.log_uniform(100_000, 20_000_000);
             self.record(injection.name, |world| describe(world, &format!("redelivered after {} ms", late / 1_000)));
             late
@@ -86,9 +89,13 @@ impl World {
         }
         if duplicate.is_some() {
             self.stats.count_fault("duplicate");
-            self.after(duplicate_delay, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
-        self.after(delay, Event::Deliver { from, start, to, session, frame });
+        for delay in duplicate.map(|_| duplicate_delay).into_iter().chain([delay]) {
+            // Consensus relies on the order of a connection; the other protocols do not.
+            let order = &mut self.network.link_mut(from, to).order[usize::from(from > to)];
+            let arrival = order.arrival(self.time + delay, matches!(payload, Payload::Consensus(_)));
+            self.after(arrival - self.time, Event::Deliver { from, start, to, session, frame: frame.clone() });
+        }
     }
 
     /// Returns `base_delay` (microseconds), occasionally multiplied by a slow-message fault.
@@ -103,7 +110,7 @@ impl World {
         if self.schedule.chance(kind, probability) { self.schedule.next_injection(kind) } else { None }
     }
 
-    fn report_codec_error(&mut self, error: &str, what: &str) {
+    pub(super) fn report_codec_error(&mut self, error: &str, what: &str) {
         self.violations.push(Violation::new("codec", format!("{error}: {what}")));
     }
 
@@ -127,6 +134,7 @@ impl World {
         let member = self.nodes[from].member;
         let mut message = match payload {
             Payload::Data(message) => message,
+            Payload::Consensus(message) => return self.enqueue(to, Queued::Consensus(member, start, message)),
             Payload::Control(_) if self.nodes[to].drops_control => return,
             Payload::Control(control) => {
                 return self.step_with(to, |peer, now, outbox| peer.on_control(now, member, start, control, outbox));
@@ -137,7 +145,7 @@ impl World {
         }
         self.tamper_with_expiry(&mut message);
         self.nodes[to].requests.record(member, &message);
-        self.enqueue(to, Input::Message { from: member, start, message });
+        self.enqueue(to, Queued::Input(Input::Message { from: member, start, message }));
     }
 
     /// Applies the injected expiry bug, if any.
@@ -175,14 +183,32 @@ impl World {
             let delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
             return self.after(delay, Event::Disconnected { origin });
         }
-        let request = match frames::request(frame.clone()) {
-            Ok(request) => request,
-            Err(error) => return self.report_codec_error(&error, &format!("the request {frame:?}")),
-        };
-        self.trace.frame(&Category::Request(origin, &request), self.time, format_args!("ask {n} {origin:?}"), &frame, || {
-            format!("client {}.{} ⇒ {}: {}", origin.client, origin.request, node.name, trace::request(&request))
-        });
-        self.enqueue(n, Input::Request { from: origin, request });
+        let describe = |summary: String| format!("client {}.{} ⇒ {}: {summary}", origin.client, origin.request, node.name);
+        match frames::call(frame.clone()) {
+            Ok(Call::Request(request)) => {
+                self.trace.frame(
+                    &Category::Request(origin, &request),
+                    self.time,
+                    format_args!("ask {n} {origin:?}"),
+                    &frame,
+                    || describe(trace::request(&request)),
+                );
+                self.enqueue(n, Queued::Input(Input::Request { from: origin, request }));
+            }
+            Ok(Call::Transaction(transaction)) => {
+                self.trace.frame(&Category::Consensus, self.time, format_args!("ask {n} {origin:?}"), &frame, || {
+                    describe(trace::transactions::request(&transaction))
+                });
+                self.enqueue(n, Queued::Transaction(origin, transaction));
+            }
+            Err(error) => self.report_codec_error(&error, &format!("the request {frame:?}")),
+        }
+    }
+
+    /// Draws the delay of a message between a peer and a client (microseconds).
+    pub(super) fn client_delay(&mut self, n: usize, client: u64) -> u64 {
+        let base_delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
+        self.delay(base_delay, |world| format!("slow: a message between {} and client {client}", world.nodes[n].name))
     }
 
     /// Sends a response to a client.
@@ -195,6 +221,7 @@ impl World {
 
     pub(super) fn on_reply_frame(&mut self, origin: Origin, frame: Bytes) {
         match frames::reply(frame.clone()) {
+            Ok(reply) if self.is_call(origin) => self.end_call(origin, Response::Request(reply)),
             Ok(reply) => self.on_response(origin, reply),
             Err(error) => self.report_codec_error(&error, &format!("the reply {frame:?}")),
         }

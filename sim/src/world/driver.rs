@@ -5,19 +5,19 @@ use super::frames::Payload;
 use super::{Event, RingEvent, Stream, World};
 use crate::disk::Faults;
 use crate::node::requests::PeerRequest;
-use crate::node::{DiskDamage, Down, Held, Started};
+use crate::node::{DiskDamage, Down, Held, Queued, Started};
 use crate::oracle::Violation;
 use crate::plan::EnvBug;
 use crate::plan::schedule::{Injection, Kind};
 use crate::trace;
 use crate::trace::filter::Category;
-use henge::message::{FetchMode, Lsn, Message, SyncMode};
+use henge::message::{FetchMode, Lsn, Message};
 use henge::peer::{Input, Now, Output, Peer};
 use henge::storage::DiskJob;
 
 impl World {
     /// Queues a message or request for the peer's next batch, which runs immediately if there is no batching delay.
-    pub(super) fn enqueue(&mut self, n: usize, input: Input) {
+    pub(super) fn enqueue(&mut self, n: usize, input: Queued) {
         let node = &mut self.nodes[n];
         node.inbox.push(input);
         let Some(batch_delay) = self.plan.tuning.batch_delay else { return self.run_batch(n) };
@@ -37,17 +37,24 @@ impl World {
         }
         let mut outbox = std::mem::take(&mut self.outbox);
         let mut acked_by = Vec::new();
-        let mut lookup = node.peer.as_ref().map(|peer| peer.prefetch(inputs.iter())).unwrap_or_default();
-        for mut input in inputs {
-            let ack_sender =
-                if let Input::Message { from, message: Message::Applied(_), .. } = &input { Some(*from) } else { None };
+        let prefetched = inputs.iter().filter_map(|queued| if let Queued::Input(input) = queued { Some(input) } else { None });
+        let mut lookup = node.peer.as_ref().map(|peer| peer.prefetch(prefetched)).unwrap_or_default();
+        for queued in inputs {
             let Some(peer) = &mut self.nodes[n].peer else { break };
-            let lookup = lookup.next_for(&input);
-            peer.handle(now, &mut input, lookup, &mut outbox);
-            if let Some(from) = ack_sender {
-                // Record the delivery now: a later input in this batch may store the same hint again.
-                self.record_hint_delivery(n, from);
-                acked_by.push(from);
+            match queued {
+                Queued::Transaction(origin, transaction) => peer.handle_transaction(now, origin, transaction, &mut outbox),
+                Queued::Consensus(from, start, message) => peer.handle_consensus(now, from, start, message, &mut outbox),
+                Queued::Input(mut input) => {
+                    let ack_sender =
+                        if let Input::Message { from, message: Message::Applied(_), .. } = &input { Some(*from) } else { None };
+                    let lookup = lookup.next_for(&input);
+                    peer.handle(now, &mut input, lookup, &mut outbox);
+                    if let Some(from) = ack_sender {
+                        // Record the delivery now: a later input in this batch may store the same hint again.
+                        self.record_hint_delivery(n, from);
+                        acked_by.push(from);
+                    }
+                }
             }
         }
         if let Some(peer) = &mut self.nodes[n].peer {
@@ -135,6 +142,7 @@ impl World {
             }
         }
         let ready: Vec<Held> = ready;
+        self.flush_consensus(n);
         ready.into_iter().for_each(|held| self.emit(n, held.output, held.requests));
         self.flush_ring(n);
         if self.trace.events().is_multiple_of(64) {
@@ -166,9 +174,7 @@ impl World {
                 self.trace.event_in(&Category::Response(to), self.time, format_args!("reply {n} {to:?}"), || {
                     format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, to.client, to.request, trace::reply(&reply))
                 });
-                let base_delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
-                let delay = self
-                    .delay(base_delay, |world| format!("slow: a response from {} to client {}", world.nodes[n].name, to.client));
+                let delay = self.client_delay(n, to.client);
                 self.send_reply(delay, to, &reply);
                 self.maybe_cut_power_after_ack(n, &reply);
             }
@@ -363,8 +369,9 @@ impl World {
         if self.nodes[n].peer.as_ref().is_some_and(Peer::is_removed) {
             return self.retire(n);
         }
+        self.check_promises(n);
         let shadow = std::mem::take(&mut self.nodes[n].shadow);
-        if self.plan.sync == SyncMode::Always {
+        if self.plan.syncs_every_write() {
             let name = self.nodes[n].name.clone();
             let violations = shadow.after_recovery(|key| self.fetch_entry(n, key, FetchMode::Dots));
             self.violations.extend(violations.into_iter().map(|mut violation| {

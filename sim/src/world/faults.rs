@@ -89,8 +89,7 @@ impl World {
             self.nodes[n].stays_down = false;
             self.nodes[n].clock.set_rate(self.time, TRUE_RATE);
             self.nodes[n].clock.freeze(self.time, false);
-            if self.plan.expiry.is_some() {
-                // A peer whose clock stays skewed would never purge expired values.
+            if self.plan.needs_correct_clocks() {
                 self.nodes[n].clock.set_wall_offset(self.time, 0);
             }
             if self.nodes[n].restart_delay.is_some() {

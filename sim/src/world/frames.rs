@@ -1,14 +1,17 @@
 //! Passes all simulated traffic through the real wire codec.
 
+use super::calls::Call;
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::{Bytes, BytesMut};
+use henge::consensus::ConsensusMessage;
 use henge::limits::FRAME_BYTES_MAX;
 use henge::membership::Control;
-use henge::message::{Message, Reply, Request};
+use henge::message::{Message, Reply, Request, Transaction, TransactionReply};
 use henge::wire::{
-    Frame, WireError, decode_control, decode_message, decode_reply, decode_request, encode_control, encode_message, encode_reply,
-    encode_request, take_frame,
+    Frame, WireError, decode_consensus, decode_control, decode_message, decode_reply, decode_request, decode_transaction,
+    decode_transaction_reply, encode_consensus, encode_control, encode_message, encode_reply, encode_request, encode_transaction,
+    encode_transaction_reply, take_frame,
 };
 
 /// A message on a link between peers.
@@ -16,6 +19,7 @@ use henge::wire::{
 pub(super) enum Payload {
     Data(Message),
     Control(Control),
+    Consensus(ConsensusMessage),
 }
 
 impl Payload {
@@ -23,6 +27,7 @@ impl Payload {
         match self {
             Payload::Data(message) => Category::Message(message),
             Payload::Control(_) => Category::Background,
+            Payload::Consensus(_) => Category::Consensus,
         }
     }
 
@@ -30,6 +35,7 @@ impl Payload {
         match self {
             Payload::Data(message) => trace::message(message),
             Payload::Control(control) => format!("{control:?}"),
+            Payload::Consensus(message) => trace::transactions::message(message),
         }
     }
 }
@@ -39,6 +45,7 @@ pub(super) fn of_payload(payload: &Payload) -> Result<Bytes, String> {
     encode(|out| match payload {
         Payload::Data(message) => encode_message(message, out),
         Payload::Control(control) => encode_control(control, out),
+        Payload::Consensus(message) => encode_consensus(message, out),
     })
 }
 
@@ -52,22 +59,43 @@ pub(super) fn of_reply(id: u64, reply: &Reply) -> Result<Bytes, String> {
     encode(|out| encode_reply(id, reply, out))
 }
 
+/// Encodes a transaction.
+pub(super) fn of_transaction(id: u64, transaction: &Transaction) -> Result<Bytes, String> {
+    encode(|out| encode_transaction(id, transaction, out))
+}
+
+/// Encodes the response to a transaction.
+pub(super) fn of_transaction_reply(id: u64, reply: &TransactionReply) -> Result<Bytes, String> {
+    encode(|out| encode_transaction_reply(id, reply, out))
+}
+
 /// Decodes a message.
 pub(super) fn payload(frame: Bytes) -> Result<Payload, String> {
     let frame = parse_frame(frame)?;
     let as_control =
         |error| decode_control(&frame).map(Payload::Control).map_err(|other| format!("{error}; as a control message: {other}"));
-    decode_message(&frame).map(Payload::Data).or_else(as_control)
+    let as_consensus = |error| {
+        decode_consensus(&frame).map(Payload::Consensus).map_err(|other| format!("{error}; as a consensus message: {other}"))
+    };
+    decode_message(&frame).map(Payload::Data).or_else(as_control).or_else(as_consensus)
 }
 
-/// Decodes a request.
-pub(super) fn request(frame: Bytes) -> Result<Request, String> {
-    decode_request(&parse_frame(frame)?).map_err(|error| error.to_string())
+/// Decodes a request or a transaction.
+pub(super) fn call(frame: Bytes) -> Result<Call, String> {
+    let frame = parse_frame(frame)?;
+    let as_transaction =
+        |error| decode_transaction(&frame).map(Call::Transaction).map_err(|other| format!("{error}; as a transaction: {other}"));
+    decode_request(&frame).map(Call::Request).or_else(as_transaction)
 }
 
 /// Decodes a response.
 pub(super) fn reply(frame: Bytes) -> Result<Reply, String> {
     decode_reply(&parse_frame(frame)?).map_err(|error| error.to_string())
+}
+
+/// Decodes the response to a transaction.
+pub(super) fn transaction_reply(frame: Bytes) -> Result<TransactionReply, String> {
+    decode_transaction_reply(&parse_frame(frame)?).map_err(|error| error.to_string())
 }
 
 fn encode(write: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Result<Bytes, String> {

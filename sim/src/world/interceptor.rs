@@ -1,7 +1,9 @@
 //! A message filter for directed runs, which can drop, hold or copy messages before they enter the network.
 
+use super::frames::Payload;
 use super::{Event, World};
 use bytes::Bytes;
+use henge::consensus::ConsensusMessage;
 use henge::message::Message;
 use henge::vclock::Generation;
 
@@ -19,7 +21,7 @@ pub(crate) enum Action {
 }
 
 /// Chooses an action from the sender, recipient and message.
-pub(crate) type Interceptor = Box<dyn Fn(usize, usize, &Message) -> Action>;
+pub(crate) type Interceptor<M> = Box<dyn Fn(usize, usize, &M) -> Action>;
 
 /// A held message.
 #[derive(Debug)]
@@ -31,19 +33,28 @@ pub(crate) struct HeldMessage {
 }
 
 impl World {
-    /// Installs a filter for all peer messages.
+    /// Installs a filter for the messages of replication, anti-entropy and gossip.
     pub(crate) fn intercept(&mut self, interceptor: impl Fn(usize, usize, &Message) -> Action + 'static) {
         self.interceptor = Some(Box::new(interceptor));
     }
 
-    /// Removes the filter without releasing held messages.
+    /// Installs a filter for consensus messages.
+    pub(crate) fn intercept_consensus(&mut self, interceptor: impl Fn(usize, usize, &ConsensusMessage) -> Action + 'static) {
+        self.consensus_interceptor = Some(Box::new(interceptor));
+    }
+
+    /// Removes the filters without releasing held messages.
     pub(crate) fn stop_intercepting(&mut self) {
-        self.interceptor = None;
+        (self.interceptor, self.consensus_interceptor) = (None, None);
     }
 
     /// Applies the filter and returns whether to send the message.
-    pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, message: &Message, frame: &Bytes) -> bool {
-        let action = self.interceptor.as_ref().map_or(Action::Send, |interceptor| interceptor(from, to, message));
+    pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, payload: &Payload, frame: &Bytes) -> bool {
+        let action = match (payload, &self.interceptor, &self.consensus_interceptor) {
+            (Payload::Data(message), Some(interceptor), _) => interceptor(from, to, message),
+            (Payload::Consensus(message), _, Some(interceptor)) => interceptor(from, to, message),
+            _ => Action::Send,
+        };
         if matches!(action, Action::Hold | Action::SendAndHold) {
             let start = self.nodes[from].start;
             self.held_messages.push(HeldMessage { from, to, start, frame: frame.clone() });

@@ -71,6 +71,7 @@ impl World {
         let link = self.network.link_mut(a, b);
         link.session += 1;
         link.is_up = true;
+        link.order = Default::default();
         link.considers_up = [true, true];
         for (side, other) in [(a, b), (b, a)] {
             let Node { member, actor, start, .. } = self.nodes[other];

@@ -4,7 +4,9 @@
 //! are the network, `faults` injects faults, and `observer` reports peer outputs to the oracles as they are sent.
 
 mod bootstrap;
+mod calls;
 mod client;
+mod consensus;
 mod convergence;
 mod delivery;
 mod disasters;
@@ -21,17 +23,20 @@ mod restarts;
 mod ring;
 mod stats;
 mod streams;
+mod transactions;
 mod triggers;
 
+use calls::{Calls, Response};
 use client::Client;
 pub use faults::Fault;
 pub(crate) use interceptor::Action;
 pub use phases::Report;
 use ring::{Ring, RingEvent};
-pub use stats::Stats;
+pub use stats::{Stats, TransactionCounts};
 use streams::{LinkRngs, Stream};
+use transactions::Transactions;
 
-use crate::history::crdt::CrdtHistory;
+use crate::history::crdt::{self, CrdtHistory};
 use crate::history::{History, KeyId, key_name};
 use crate::network::Network;
 use crate::node::{Down, Node};
@@ -43,6 +48,8 @@ use crate::rng::SimRng;
 use crate::trace::Trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
+use henge::consensus::ConsensusMessage;
+use henge::message::Message;
 use henge::peer::{Input, Origin, Output};
 use henge::ring::{Change, MemberId, PartitionId, Placement};
 use henge::vclock::{DotSet, Generation};
@@ -74,6 +81,12 @@ pub(crate) enum Event {
     Request { node: usize, incarnation: u64, origin: Origin, frame: Bytes },
     /// A response arrives at a client.
     Response { origin: Origin, frame: Bytes },
+    /// The response to a transaction arrives at a client.
+    TransactionResponse { origin: Origin, frame: Bytes },
+    /// A client finds that its peer is down.
+    ConnectionRefused { origin: Origin },
+    /// A client that makes [calls](World::call) takes its next step.
+    Resume { client: usize, step: fn(&mut World, usize) },
     /// A peer handles its queued inputs as a batch.
     Batch { node: usize, incarnation: u64 },
     /// A client notices that its connection is gone.
@@ -145,6 +158,10 @@ pub struct World {
     /// The placement that serves reads in the newest epoch.
     pub(crate) placement: Option<Placement>,
     pub(crate) clients: Vec<Client>,
+    calls: Calls,
+    /// The keys that have no [`KeyId`]. A workload adds each before its first use, for the oracles that inspect replicas.
+    named_keys: BTreeSet<Bytes>,
+    transactions: Transactions,
     pub(crate) stats: Stats,
     /// The bootstrap membership change (change 0).
     change: Option<Change>,
@@ -171,7 +188,8 @@ pub struct World {
     /// The highest wall-clock reading so far (Unix milliseconds).
     latest_wall_ms: u64,
     /// Used only by directed runs.
-    interceptor: Option<interceptor::Interceptor>,
+    interceptor: Option<interceptor::Interceptor<Message>>,
+    consensus_interceptor: Option<interceptor::Interceptor<ConsensusMessage>>,
     pub(crate) held_messages: Vec<interceptor::HeldMessage>,
     jobs: u64,
     /// The number of the last disk job started during the fault phase.
@@ -217,6 +235,9 @@ impl World {
             ring: Ring::default(),
             placement: None,
             clients: Vec::new(),
+            calls: Calls::default(),
+            named_keys: BTreeSet::new(),
+            transactions: Transactions::default(),
             stats: Stats::default(),
             change: None,
             faults_active: false,
@@ -234,6 +255,7 @@ impl World {
             clocks_jumped: false,
             latest_wall_ms: 0,
             interceptor: None,
+            consensus_interceptor: None,
             held_messages: Vec::new(),
             jobs: 0,
             slow_jobs: 0,
@@ -321,6 +343,12 @@ impl World {
             }
             Event::Request { node, incarnation, origin, frame } => self.on_request(node, incarnation, origin, frame),
             Event::Response { origin, frame } => self.on_reply_frame(origin, frame),
+            Event::TransactionResponse { origin, frame } => self.on_transaction_reply_frame(origin, frame),
+            Event::ConnectionRefused { origin } => self.end_call(origin, Response::Refused),
+            Event::Resume { client, step } => step(self, client),
+            Event::Disconnected { origin } | Event::Timeout { origin } if self.is_call(origin) => {
+                self.end_call(origin, Response::Lost)
+            }
             Event::Disconnected { origin } => self.on_disconnected(origin),
             Event::Timeout { origin } => self.on_timeout(origin),
             Event::Next { client } => self.on_next(client),
@@ -357,8 +385,17 @@ impl World {
         }
     }
 
+    /// The keys of all workloads.
+    pub(crate) fn all_keys(&self) -> Vec<Bytes> {
+        self.keys().chain(crdt::KEYS).map(key_name).chain(self.named_keys.iter().cloned()).collect()
+    }
+
     pub(crate) fn partition(&self, key: KeyId) -> PartitionId {
-        self.placement.as_ref().map_or(PartitionId(0), |placement| placement.partition(&key_name(key)))
+        self.partition_of(&key_name(key))
+    }
+
+    pub(crate) fn partition_of(&self, key: &[u8]) -> PartitionId {
+        self.placement.as_ref().map_or(PartitionId(0), |placement| placement.partition(key))
     }
 
     /// The peers that own a key, in the order of preference.

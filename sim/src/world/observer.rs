@@ -39,16 +39,18 @@ impl World {
             }
             Message::Applied(applied) if applied.refused.is_none() => requests.into_iter().for_each(|request| match request {
                 PeerRequest::Apply(key, entry) => self.nodes[n].shadow.on_applied(&key, &entry),
-                PeerRequest::StoreHint(key, entry, targets) => match key_of(&key).is_some_and(|key| self.holds(n, key)) {
-                    true => self.nodes[n].shadow.on_applied(&key, &entry),
-                    false => self.nodes[n].shadow.on_hint_stored(&key, &entry, &targets),
-                },
+                PeerRequest::StoreHint(key, entry, targets) => {
+                    match key_of(&key).is_some_and(|key| self.holds(n, self.partition(key))) {
+                        true => self.nodes[n].shadow.on_applied(&key, &entry),
+                        false => self.nodes[n].shadow.on_hint_stored(&key, &entry, &targets),
+                    }
+                }
                 _ => {}
             }),
             Message::Fetched(fetched) => {
                 if let ([PeerRequest::Fetch(name)], Ok(entry)) = (&requests[..], unpack(&fetched.entry)) {
                     // A fallback node may deliver and discard this data at any time, so its response guarantees nothing.
-                    if !key_of(name).is_some_and(|key| self.holds(n, key)) {
+                    if !key_of(name).is_some_and(|key| self.holds(n, self.partition(key))) {
                         return;
                     }
                     let node = &mut self.nodes[n];

@@ -58,9 +58,13 @@ pub struct Report {
 }
 
 impl Report {
-    /// Fraction of requests that succeeded during the fault phase.
+    /// Fraction of requests that succeeded during the fault phase or, in a run without any, of transactions that were evaluated.
     pub fn answered_fraction(&self) -> f64 {
-        self.stats.answered as f64 / self.stats.requests.max(1) as f64
+        let (answered, sent) = match self.stats.requests {
+            0 => (self.stats.transactions.evaluated(), self.stats.transactions.sent()),
+            requests => (self.stats.answered, requests),
+        };
+        answered as f64 / sent.max(1) as f64
     }
 }
 
@@ -88,7 +92,7 @@ impl World {
     /// Runs all phases. Returns the number of keys that end with siblings.
     fn run_phases(&mut self) -> u64 {
         self.set_up();
-        if self.expects_no_failures() {
+        if self.plan.is_fault_free() {
             self.wait_until("the founders are linked", World::is_fully_connected);
             self.run_to(self.time + 500_000);
         }
@@ -124,7 +128,8 @@ impl World {
         self.wait_until("every owner is complete again", |world| world.all_owners_complete());
         self.wait_until("disk jobs from the fault phase finish", World::has_done_slow_jobs);
         self.wait_until("no peer reports a full disk", World::has_space);
-        if self.plan.expiry.is_some() {
+        self.await_voters();
+        if self.plan.needs_correct_clocks() {
             if self.clocks_jumped {
                 // Offsets measured before the clocks were corrected are stale.
                 self.idle_until = self.time + CLOCK_PROBE_TIME;
@@ -135,6 +140,8 @@ impl World {
         self.is_recovered = true;
         self.limit_clients(self.plan.clients.healed_requests);
         self.wait_until("every request is answered after healing", |world| world.clients_are_done());
+        self.finish_transactions();
+        self.await_settled_registers();
         self.wait_until("all hints are delivered after healing", |world| world.no_hints_pending());
         self.converge();
         self.poll_until(CONVERGENCE, "r", "former owners hold nothing", World::only_owners_hold_data);
@@ -178,8 +185,8 @@ impl World {
     /// detects this restarts.
     fn detect_corrupt_checkpoints(&mut self) {
         for n in (0..self.nodes.len()).filter(|n| self.nodes[*n].was_corrupted).collect::<Vec<_>>() {
-            for key in self.keys().chain(crdt::KEYS).collect::<Vec<_>>() {
-                self.fetch_entry(n, &key_name(key), FetchMode::Dots);
+            for key in self.all_keys() {
+                self.fetch_entry(n, &key, FetchMode::Dots);
             }
         }
         self.run_to(self.time + 1);
@@ -198,10 +205,12 @@ impl World {
         let end = self.time + TIMEOUT;
         let mut clean_rounds = 0;
         while self.disks_lost > 0 && self.violations.is_empty() && self.time < end {
-            let copies: Vec<(usize, KeyId)> =
-                self.keys().flat_map(|key| self.owners(key).into_iter().map(move |owner| (owner, key))).collect();
-            let unread =
-                copies.into_iter().filter(|(owner, key)| self.fetch_entry(*owner, &key_name(*key), FetchMode::Full).is_none());
+            let keys = self.all_keys();
+            let copies: Vec<_> = keys
+                .iter()
+                .flat_map(|key| self.owners_of(self.partition_of(key)).into_iter().map(move |owner| (owner, key)))
+                .collect();
+            let unread = copies.into_iter().filter(|(owner, key)| self.fetch_entry(*owner, key, FetchMode::Full).is_none());
             clean_rounds = if unread.count() == 0 { clean_rounds + 1 } else { 0 };
             if clean_rounds == 2 {
                 return;
@@ -308,6 +317,7 @@ impl World {
         }
         self.check_merkle_roots();
         self.check_crdts();
+        self.check_named_keys();
         self.check_expired_purged();
         let min_acks = if self.disks_lost > 0 { replicas / 2 + 1 } else { 1 };
         let misses = reads::check(&self.history, replicas, min_acks);

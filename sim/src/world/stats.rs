@@ -1,5 +1,6 @@
 //! Run statistics.
 
+use henge::message::{FailureKind, TransactionReply};
 use std::collections::BTreeMap;
 
 /// Request and fault counts of a run.
@@ -35,8 +36,51 @@ pub struct Stats {
     pub counted: u64,
     /// Ring changes that finished or were cancelled.
     pub ring_changes: u64,
+    /// The outcomes of transactions.
+    pub transactions: TransactionCounts,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
+}
+
+/// Transactions by outcome.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct TransactionCounts {
+    /// All conditions held.
+    pub succeeded: u64,
+    /// A condition was false.
+    pub condition_failed: u64,
+    /// They may have taken effect.
+    pub unknown: u64,
+    /// They failed without effect.
+    pub refused: u64,
+}
+
+impl TransactionCounts {
+    /// Those that returned a result.
+    pub fn evaluated(&self) -> u64 {
+        self.succeeded + self.condition_failed
+    }
+
+    /// All of them.
+    pub fn sent(&self) -> u64 {
+        self.evaluated() + self.unknown + self.refused
+    }
+
+    pub(crate) fn count(&mut self, reply: &TransactionReply) {
+        match reply {
+            Ok(outcome) if outcome.succeeded() => self.succeeded += 1,
+            Ok(_) => self.condition_failed += 1,
+            Err(failure) if failure.kind == FailureKind::Unknown => self.unknown += 1,
+            Err(_) => self.refused += 1,
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &TransactionCounts) {
+        self.succeeded += other.succeeded;
+        self.condition_failed += other.condition_failed;
+        self.unknown += other.unknown;
+        self.refused += other.refused;
+    }
 }
 
 impl Stats {

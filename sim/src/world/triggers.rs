@@ -1,14 +1,12 @@
 //! Triggered faults, injected in specific states that random timing would rarely hit.
 
 use super::{Event, World};
-use crate::history::crdt;
-use crate::history::key_name;
 use crate::node::Down;
 use crate::node::Node;
 use crate::plan::schedule::Kind;
 use crate::plan::{HINT_DELIVERY_CUT, STALL};
 use crate::rng::SimRng;
-use henge::message::{Message, Reply};
+use henge::message::{Apply, Message, Reply};
 use henge::ring::{MemberId, PartitionId};
 
 /// Maximum isolation of an anti-entropy pair (microseconds), long enough for the damaged peer to restart.
@@ -54,9 +52,10 @@ impl World {
     /// May cut the link just before a hint is delivered, if a coordinator has lost power after an acknowledgement. Other faults are
     /// suspended meanwhile, so that clock gaps get sealed.
     pub(super) fn maybe_block_hint(&mut self, n: usize, to: MemberId, message: &Message) {
+        let is_commit = |apply: &Apply| self.named_keys.contains(&apply.key);
         if self.faults_active
             && self.hint_cut_armed
-            && matches!(message, Message::Apply(apply) if apply.relief && apply.owed.is_empty())
+            && matches!(message, Message::Apply(apply) if apply.relief && apply.owed.is_empty() && !is_commit(apply))
             && let Some(to) = self.index_of(to)
             && self.schedule.chance(Kind::CutHintDelivery, self.plan.triggers.cut_before_hint_delivery)
             && let Some(mut injection) = self.schedule.next_injection(Kind::CutHintDelivery)
@@ -118,8 +117,7 @@ impl World {
     pub(crate) fn reset_partition(&mut self, n: usize, partition: PartitionId) {
         if let Some(peer) = self.nodes[n].peer.as_mut() {
             peer.drop_partition(partition);
-            let keys = self.keys().chain(crdt::KEYS);
-            let dropped: Vec<_> = keys.filter(|key| self.partition(*key) == partition).map(key_name).collect();
+            let dropped: Vec<_> = self.all_keys().into_iter().filter(|key| self.partition_of(key) == partition).collect();
             self.nodes[n].shadow.forget(|key| dropped.contains(key));
             self.flush(n);
         }

@@ -114,6 +114,7 @@ impl World {
             }
         }
         self.start_crdt_clients();
+        self.start_transaction_clients();
     }
 
     /// Starts the counter and set clients.
@@ -394,11 +395,6 @@ impl World {
         }
     }
 
-    /// Whether this run changes the ring without any fault.
-    pub(super) fn expects_no_failures(&self) -> bool {
-        self.plan.ring.as_ref().is_some_and(|ring| ring.is_fault_free)
-    }
-
     pub(crate) fn on_retry(&mut self, origin: Origin) {
         if let Some(c) = self.waiting(origin) {
             self.try_request(c);
@@ -415,6 +411,7 @@ impl World {
 
     /// Breaks the connections of all clients waiting for this peer.
     pub(crate) fn break_connections(&mut self, node: usize) {
+        self.break_calls(node);
         let broken = self.clients.iter_mut().filter_map(|client| {
             let origin = client.pending.as_ref().filter(|pending| pending.target == node)?.origin;
             Some((client.rng.log_uniform(100, 100_000), origin))
@@ -471,11 +468,10 @@ impl World {
 
     fn finish(&mut self, c: usize, is_answered: bool) {
         if !is_answered
-            && self.expects_no_failures()
+            && self.plan.is_fault_free()
             && let Some(Pending { operation, origin, .. }) = &self.clients[c].pending
         {
-            let what =
-                format!("a request of client {} for key {} failed in a change without faults", origin.client, operation.key.0);
+            let what = format!("a request of client {} for key {} failed in a run without faults", origin.client, operation.key.0);
             self.violations.push(Violation::new("r", what));
         }
         let client = &mut self.clients[c];
@@ -494,7 +490,7 @@ impl World {
         usize::from(self.plan.replicas).min(self.plan.peers)
     }
 
-    /// All keys.
+    /// The keys of the main workload.
     pub(crate) fn keys(&self) -> impl Iterator<Item = KeyId> + use<> {
         (0..self.plan.clients.keys).map(KeyId)
     }

@@ -3,9 +3,9 @@
 //! When Copy or Drain ends, every new owner must have seen each dot that a source had acknowledged when the phase began. Those
 //! dots then count as acknowledged by the new owner, so oracle a′ checks them at its restarts.
 
-use crate::history::{KeyId, crdt, key_name};
 use crate::oracle::Violation;
 use crate::world::World;
+use bytes::Bytes;
 use henge::membership::{Phase, Topology};
 use henge::message::FetchMode;
 use henge::vclock::Dot;
@@ -17,7 +17,7 @@ pub(crate) struct Handover {
     /// [`World::disks_lost`] when the phase began.
     disks_lost: u64,
     /// By target owner and key.
-    dots: Vec<(usize, KeyId, Vec<Dot>)>,
+    dots: Vec<(usize, Bytes, Vec<Dot>)>,
 }
 
 impl World {
@@ -25,10 +25,13 @@ impl World {
         let phase = topology.config().phase().filter(|phase| matches!(phase, Phase::Copy | Phase::Drain))?;
         let intact = |member| self.index_of(member).filter(|n| self.nodes[*n].is_member && !self.nodes[*n].was_corrupted);
         let mut dots = Vec::new();
-        for key in self.keys().chain(crdt::KEYS).filter(|key| self.route_in(topology, *key).is_moving()) {
-            let route = self.route_in(topology, key);
+        for key in self.all_keys() {
+            let route = &topology.routes()[usize::from(self.partition_of(&key).0)];
+            if !route.is_moving() {
+                continue;
+            }
             let sources = route.old().iter().copied().filter(|owner| phase == Phase::Copy || !route.target().contains(owner));
-            let acked: Vec<Dot> = sources.filter_map(intact).flat_map(|n| self.nodes[n].shadow.seen(&key_name(key))).collect();
+            let acked: Vec<Dot> = sources.filter_map(intact).flat_map(|n| self.nodes[n].shadow.seen(&key)).collect();
             // A retained owner needs no copy if each former owner is replaced.
             let is_shrinking =
                 route.target().iter().filter(|owner| topology.config().is_participant(**owner)).count() < route.old().len();
@@ -39,7 +42,7 @@ impl World {
                     .copied()
                     .filter(|owner| is_shrinking || !route.old().contains(owner))
                     .filter_map(intact)
-                    .map(|n| (n, key, acked.clone())),
+                    .map(|n| (n, key.clone(), acked.clone())),
             );
         }
         Some(Handover { phase, disks_lost: self.disks_lost, dots })
@@ -53,14 +56,16 @@ impl World {
             // A query would wake a paused peer.
             let is_running = self.nodes[n].paused_until <= self.time;
             if is_running
-                && let Some(entry) = self.fetch_entry(n, &key_name(key), FetchMode::Dots)
+                && let Some(entry) = self.fetch_entry(n, &key, FetchMode::Dots)
                 && let Some(dot) = dots.iter().find(|dot| !entry.has_seen(**dot))
             {
                 let (phase, name) = (handover.phase.name(), &self.nodes[n].name);
-                self.violations
-                    .push(Violation::new("r", format!("phase {phase} ended, but {name} lacks dot {dot} of key {}", key.0)));
+                self.violations.push(Violation::new(
+                    "r",
+                    format!("phase {phase} ended, but {name} lacks dot {dot} of {}", key.escape_ascii()),
+                ));
             }
-            self.nodes[n].shadow.on_reported(&key_name(key), dots);
+            self.nodes[n].shadow.on_reported(&key, dots);
             if is_running {
                 self.flush(n);
             }

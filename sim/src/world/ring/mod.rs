@@ -6,14 +6,14 @@ mod operators;
 mod quorums;
 
 use super::{Event, World};
-use crate::history::{KeyId, crdt, key_name};
+use crate::history::KeyId;
 use crate::node::{Down, Node};
 use crate::oracle::epochs::Epochs;
 use crate::oracle::{Violation, placement};
 use handover::Handover;
 use henge::membership::{RingConfig, Route, Topology};
 use henge::message::SyncMode;
-use henge::ring::Founder;
+use henge::ring::{Founder, PartitionId};
 use operators::PendingCommand;
 use std::collections::BTreeMap;
 
@@ -51,10 +51,10 @@ impl World {
         &topology.routes()[usize::from(self.partition(key).0)]
     }
 
-    /// Whether a peer keeps a replica of the key, by its own configuration.
-    pub(super) fn holds(&self, n: usize, key: KeyId) -> bool {
+    /// Whether a peer keeps a replica of the partition, by its own configuration.
+    pub(super) fn holds(&self, n: usize, partition: PartitionId) -> bool {
         let topology = self.ring.epochs.get(self.nodes[n].epoch.unwrap_or_default());
-        topology.is_some_and(|topology| self.route_in(topology, key).is_holder(self.nodes[n].member))
+        topology.is_some_and(|topology| topology.routes()[usize::from(partition.0)].is_holder(self.nodes[n].member))
     }
 
     /// Reports a peer's configuration to the oracles, if it has changed.
@@ -79,7 +79,7 @@ impl World {
             return;
         }
         self.nodes[n].is_bootstrapped = true;
-        let released: Vec<_> = self.keys().chain(crdt::KEYS).filter(|key| !self.holds(n, *key)).map(key_name).collect();
+        let released: Vec<_> = self.all_keys().into_iter().filter(|key| !self.holds(n, self.partition_of(key))).collect();
         self.nodes[n].shadow.forget(|key| released.contains(key));
         if is_newest {
             self.on_new_epoch(&topology);

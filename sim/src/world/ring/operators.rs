@@ -82,6 +82,7 @@ impl World {
             return false;
         }
         self.stats.count_fault(&format!("ring: {action:?}"));
+        self.record_lost_majorities(&victims);
         for n in victims.into_iter().filter_map(|member| self.index_of(member)).collect::<Vec<_>>() {
             self.cut_off(n);
             if action == RingAction::LoseMajority || rng.chance(0.5) {

@@ -1,0 +1,324 @@
+//! Directed runs for transactions on two keys, X and Y. Their owners are a, b and c, in the order of preference.
+//!
+//! A peer proposes if it has no link to an earlier owner, so cutting the link between a and b makes them rivals for c's vote.
+//! Anti-entropy is blocked unless a run needs it. The scripts expect no particular outcomes: the oracles judge the history.
+
+use super::directed::{SECOND, cut_power_before_sync, exchange_partition, quiet_plan, start, wait};
+use super::ring_changes::{begin_change, block, expect, finish, stall_in};
+use crate::node::Down;
+use crate::oracle::Violation;
+use crate::plan::Plan;
+use crate::plan::ring::RingPlan;
+use crate::plan::transactions::TransactionPlan;
+use crate::world::{Action, World};
+use bytes::Bytes;
+use henge::consensus::ConsensusMessage;
+use henge::membership::Phase;
+use henge::message::{
+    Body, Condition, DotReport, Expiry, KeyOperation, Message, Mutation, Put, Quorum, Remove, Request, Transaction,
+};
+use henge::ring::PartitionId;
+
+const X: &str = "{tag}x";
+const Y: &str = "{tag}y";
+const CLIENT: u64 = 800;
+const DEADLINE_MS: u32 = 10_000;
+/// Ample for a round that nothing blocks.
+const MOMENT: u64 = SECOND / 10;
+
+fn plan(seed: u64, peers: usize) -> Plan {
+    Plan { partitions: 8, idles_after_healing: false, transactions: Some(TransactionPlan::SCRIPTED), ..quiet_plan(seed, peers, 1) }
+}
+
+fn owners(world: &World) -> [usize; 3] {
+    world.owners_of(world.partition_of(X.as_bytes())).try_into().expect("there are three owners")
+}
+
+fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+    let mut world = start(plan(seed, 3), print_trace);
+    block_applies(&mut world, |_, _, _| false);
+    let owners = owners(&world);
+    (world, owners)
+}
+
+fn read(key: &'static str) -> KeyOperation {
+    KeyOperation::new(key).returning_value()
+}
+
+fn put(key: &'static str, value: &'static str) -> KeyOperation {
+    read(key).then(Mutation::Put(Body::Bytes(value.into()), Expiry::Never))
+}
+
+fn create(value: &'static str) -> KeyOperation {
+    put(X, value).when(Condition::Absent)
+}
+
+fn delete(key: &'static str) -> KeyOperation {
+    read(key).then(Mutation::Delete(String::new()))
+}
+
+fn transaction<const N: usize>(operations: [KeyOperation; N]) -> Transaction {
+    let mut transaction = Transaction::new(operations);
+    transaction.deadline_ms = DEADLINE_MS;
+    transaction
+}
+
+/// Sends a transaction, and lets it get as far as it can.
+fn send<const N: usize>(world: &mut World, peer: usize, operations: [KeyOperation; N]) {
+    world.transact(CLIENT, peer, transaction(operations), |_, _, _| {});
+    wait(world, MOMENT);
+}
+
+/// Sends a transaction that nothing blocks, and waits for its outcome.
+fn run<const N: usize>(world: &mut World, peer: usize, operations: [KeyOperation; N]) {
+    let evaluated = world.stats.transactions.evaluated();
+    send(world, peer, operations);
+    let is_evaluated = world.run_until(5 * SECOND, |world| world.stats.transactions.evaluated() > evaluated);
+    expect(world, "scenario", is_evaluated, "a scripted transaction was not evaluated");
+}
+
+/// Waits for the notice that frees a committed batch. Until then, the next proposer would commit the batch again.
+fn let_settle(world: &mut World) {
+    world.run_until(2 * SECOND, World::registers_are_settled);
+}
+
+fn sever(world: &mut World, a: usize, b: usize) {
+    world.network.set_cut(a, b, true);
+    world.network.set_cut(b, a, true);
+    world.break_link(a, b, 1_000);
+    wait(world, MOMENT);
+}
+
+/// Drops anti-entropy, and the replication messages selected by sender, recipient and key.
+fn block_applies(world: &mut World, is_blocked: impl Fn(usize, usize, &Bytes) -> bool + 'static) {
+    block(world, move |from, to, message| {
+        exchange_partition(message).is_some() || message.applies().iter().any(|apply| is_blocked(from, to, &apply.key))
+    });
+}
+
+fn hold(world: &mut World, is_held: impl Fn(usize, usize, &ConsensusMessage) -> bool + 'static) {
+    world.intercept_consensus(move |from, to, message| if is_held(from, to, message) { Action::Hold } else { Action::Send });
+}
+
+fn release(world: &mut World) {
+    let held = world.take_held_messages();
+    expect(world, "scenario", !held.is_empty(), "no message was held");
+    world.deliver_held(held);
+    wait(world, MOMENT);
+}
+
+/// Heals the cluster, reads and deletes both keys, and runs the final checks.
+fn audit(mut world: World) -> Vec<Violation> {
+    world.check_transaction_histories();
+    world.stop_intercepting();
+    world.stop_faults();
+    world.wait_until("all peers reconnect", World::is_fully_connected);
+    world.await_transactions();
+    let [first, ..] = owners(&world);
+    world.transact_until_evaluated(first, transaction([delete(X), delete(Y)]));
+    finish(world)
+}
+
+/// Both a and b find X absent. Peer b creates it, while a's batch is held on its way to c.
+fn race_to_create(world: &mut World, [a, b, _]: [usize; 3]) {
+    sever(world, a, b);
+    run(world, a, [read(X)]);
+    hold(world, move |from, _, message| from == a && matches!(message, ConsensusMessage::Accept { .. }));
+    send(world, a, [create("a")]);
+    run(world, b, [create("b")]);
+}
+
+pub(super) fn late_accept(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners) = start_owners(seed, print_trace);
+    race_to_create(&mut world, owners);
+    release(&mut world);
+    audit(world)
+}
+
+/// Before the late batch arrives, c loses the disk with its promise to b.
+pub(super) fn late_accept_after_lost_disk(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [.., c]) = start_owners(seed, print_trace);
+    race_to_create(&mut world, owners);
+    world.intercept(|_, _, _| Action::Send);
+    world.lose_disk(c);
+    world.wait_until("c votes again", World::all_owners_vote);
+    release(&mut world);
+    audit(world)
+}
+
+/// Peer a does not learn that its increment was chosen, until b has committed it.
+pub(super) fn chosen_and_preempted(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    sever(&mut world, a, b);
+    run(&mut world, a, [read(X)]);
+    hold(&mut world, move |_, to, message| to == a && matches!(message, ConsensusMessage::Accepted { .. }));
+    send(&mut world, a, [read(X).then(Mutation::Add(1))]);
+    run(&mut world, b, [read(X)]);
+    audit(world)
+}
+
+/// Peer a writes X, which b misses. Then b becomes a proposer.
+fn write_without_b(world: &mut World, [a, b, _]: [usize; 3]) {
+    block_applies(world, move |_, to, _| to == b);
+    run(world, a, [create("1")]);
+    let_settle(world);
+    sever(world, a, b);
+}
+
+pub(super) fn stale_proposer(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [_, b, _]) = start_owners(seed, print_trace);
+    write_without_b(&mut world, owners);
+    run(&mut world, b, [read(X)]);
+    audit(world)
+}
+
+/// Peer b can reach only c, which has lost its disk.
+pub(super) fn stale_proposer_and_empty_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [_, b, c]) = start_owners(seed, print_trace);
+    write_without_b(&mut world, owners);
+    world.lose_disk(c);
+    wait(&mut world, 2 * SECOND);
+    send(&mut world, b, [read(X)]);
+    audit(world)
+}
+
+/// Only a applies its batch.
+pub(super) fn commit_is_lost(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    block_applies(&mut world, move |from, _, _| from == a);
+    send(&mut world, a, [create("1")]);
+    let_settle(&mut world);
+    sever(&mut world, a, b);
+    run(&mut world, b, [read(X)]);
+    audit(world)
+}
+
+/// Peer a's batch is applied for X but not for Y when b takes over.
+pub(super) fn half_committed(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    block_applies(&mut world, move |from, _, key| from == a && key == Y);
+    send(&mut world, a, [put(X, "1"), put(Y, "1")]);
+    sever(&mut world, a, b);
+    run(&mut world, b, [read(X), read(Y)]);
+    audit(world)
+}
+
+/// Peer a is unaware of b's ballot, and reads while b's batch is applied for X but not for Y.
+pub(super) fn read_under_old_ballot(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    run(&mut world, a, [read(X)]);
+    sever(&mut world, a, b);
+    run(&mut world, b, [read(X)]);
+    block_applies(&mut world, move |from, _, key| from == b && key == Y);
+    world.intercept_consensus(move |from, to, message| match message {
+        _ if (from, to) == (b, a) => Action::Drop,
+        ConsensusMessage::Accepted { .. } if to == b => Action::Hold,
+        _ => Action::Send,
+    });
+    send(&mut world, b, [put(X, "1"), put(Y, "1")]);
+    world.network.heal();
+    world.wait_until("a and b reconnect", World::is_fully_connected);
+    release(&mut world);
+    run(&mut world, a, [read(X), read(Y)]);
+    audit(world)
+}
+
+/// Peer c's disk completes no write, and then loses power.
+pub(super) fn voter_loses_power(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, _, c]) = start_owners(seed, print_trace);
+    run(&mut world, a, [create("1")]);
+    world.transact(CLIENT, a, transaction([put(X, "2")]), |_, _, _| {});
+    cut_power_before_sync(&mut world, c);
+    audit(world)
+}
+
+/// Peer a restarts after its batch is chosen. No round can commit the batch while its generation is due for sealing.
+pub(super) fn proposer_restarts(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, ..]) = start_owners(seed, print_trace);
+    world.stop_intercepting();
+    run(&mut world, a, [create("1")]);
+    hold(&mut world, |_, _, message| matches!(message, ConsensusMessage::Accepted { .. }));
+    send(&mut world, a, [put(X, "2")]);
+    world.go_down(a, Down::Kill);
+    wait(&mut world, 20 * SECOND);
+    audit(world)
+}
+
+/// A plain write reaches only a. Once a transaction has read it, every later one must.
+pub(super) fn minority_write_is_read(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    block(&mut world, |_, _, message| exchange_partition(message).is_some() || message.applies().iter().any(|apply| !apply.relief));
+    let request = Request::Put(Put {
+        key: X.into(),
+        body: Body::Bytes("1".into()),
+        context: Bytes::new(),
+        w: Quorum::Exactly(1),
+        deadline_ms: DEADLINE_MS,
+        retry: None,
+        strict: true,
+        ttl_ms: 0,
+        wants_context: false,
+    });
+    world.write_among_transactions(CLIENT, a, request, transaction([put(X, "1")]));
+    world.await_transactions();
+    run(&mut world, a, [read(X)]);
+    sever(&mut world, a, b);
+    run(&mut world, b, [read(X)]);
+    audit(world)
+}
+
+/// A lease has expired by a's clock, but not by b's.
+pub(super) fn lease_under_skew(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    run(&mut world, a, [read(X).then(Mutation::Put(Body::Bytes("holder".into()), Expiry::After(10_000)))]);
+    world.clocks_jumped = true;
+    world.nodes[a].clock.set_wall_offset(world.time, 11_000);
+    run(&mut world, a, [read(X)]);
+    sever(&mut world, a, b);
+    run(&mut world, b, [read(X)]);
+    audit(world)
+}
+
+/// The holder releases a lock with a plain delete, whose first round is slow to reach b and c. If a contender can acquire the lock
+/// meanwhile, they report its version, and the second round releases that lock too.
+pub(super) fn slow_unlock(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [a, ..]) = start_owners(seed, print_trace);
+    run(&mut world, a, [create("holder")]);
+    let is_first_round = |message: &Message| message.applies().iter().any(|apply| apply.naming != DotReport::Nothing);
+    world.intercept(move |_, _, message| if is_first_round(message) { Action::Hold } else { Action::Send });
+    let request = Request::Remove(Remove {
+        key: X.into(),
+        path: String::new(),
+        context: Bytes::new(),
+        w: Quorum::Default,
+        deadline_ms: DEADLINE_MS,
+        retry: None,
+        strict: false,
+    });
+    world.write_among_transactions(CLIENT, a, request, transaction([delete(X)]));
+    wait(&mut world, MOMENT);
+    run(&mut world, a, [create("contender")]);
+    release(&mut world);
+    audit(world)
+}
+
+/// All owners are replaced. After the copy, a batch is applied only by the old ones, and the final pull is slow.
+pub(super) fn commit_misses_new_owners(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(Plan { ring: Some(RingPlan::scripted(3)), ..plan(seed, 6) }, print_trace);
+    let ([a, ..], partition) = (owners(&world), world.partition_of(X.as_bytes()));
+    // Another partition holds up the phase.
+    let other = PartitionId(partition.0 ^ 1);
+    block(&mut world, move |_, _, message| exchange_partition(message) == Some(other));
+    begin_change(&mut world, &[3, 4, 5]);
+    stall_in(&mut world, Phase::Copy);
+    world.wait_until("the partition is copied", |world| (3..6).all(|n| world.is_voter(n, partition)));
+    block_applies(&mut world, |from, to, _| from < 3 && to >= 3);
+    send(&mut world, a, [create("1")]);
+    let_settle(&mut world);
+    block(&mut world, move |from, to, message| {
+        exchange_partition(message) == Some(partition) || (from < 3 && to >= 3 && !message.applies().is_empty())
+    });
+    stall_in(&mut world, Phase::Drain);
+    run(&mut world, 3, [read(X)]);
+    audit(world)
+}

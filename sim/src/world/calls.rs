@@ -1,0 +1,115 @@
+//! Single attempts of requests and transactions, for workloads that keep their own history. Nothing here retries.
+
+use super::{Event, World, frames};
+use crate::oracle::Violation;
+use crate::trace;
+use crate::trace::filter::Category;
+use bytes::Bytes;
+use henge::message::{Reply, Request, Transaction, TransactionReply};
+use henge::peer::Origin;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long a client waits beyond its deadline (microseconds).
+const GRACE: u64 = 1_000_000;
+
+/// A message from a client.
+#[derive(Clone, Debug)]
+pub(crate) enum Call {
+    Request(Request),
+    Transaction(Transaction),
+}
+
+/// The end of a [`Call`].
+#[derive(Debug)]
+pub(crate) enum Response {
+    Request(Reply),
+    Transaction(TransactionReply),
+    /// The connection was refused, so the call had no effect.
+    Refused,
+    /// The connection broke or the client timed out. The call may still take effect.
+    Lost,
+}
+
+type Handler = Box<dyn FnOnce(&mut World, Response)>;
+
+/// The calls in progress.
+#[derive(Default)]
+pub(super) struct Calls {
+    /// The peer and the handler of each.
+    pending: BTreeMap<Origin, (usize, Handler)>,
+    /// The transactions to which no peer has replied, including those that their clients have given up.
+    unanswered: BTreeSet<Origin>,
+}
+
+impl World {
+    /// Sends a call with the given deadline to a peer. `on_end` runs exactly once, in a later event.
+    pub(crate) fn call(
+        &mut self,
+        client: u64,
+        node: usize,
+        call: &Call,
+        deadline_ms: u32,
+        on_end: impl FnOnce(&mut World, Response) + 'static,
+    ) {
+        let origin = Origin { client, request: self.sequence };
+        self.calls.pending.insert(origin, (node, Box::new(on_end)));
+        let delay = self.client_delay(node, client);
+        let target = &self.nodes[node];
+        if target.peer.is_none() || target.stopping || target.is_retired {
+            return self.after(delay, Event::ConnectionRefused { origin });
+        }
+        let incarnation = target.incarnation;
+        match call {
+            Call::Request(request) => self.send_request(delay, node, origin, request),
+            Call::Transaction(transaction) => match frames::of_transaction(origin.request, transaction) {
+                Ok(frame) => {
+                    self.calls.unanswered.insert(origin);
+                    self.after(delay, Event::Request { node, incarnation, origin, frame });
+                }
+                Err(error) => self.report_codec_error(&error, &format!("{transaction:?}")),
+            },
+        }
+        self.after(u64::from(deadline_ms) * 1_000 + GRACE, Event::Timeout { origin });
+    }
+
+    pub(super) fn is_call(&self, origin: Origin) -> bool {
+        self.calls.pending.contains_key(&origin)
+    }
+
+    /// Runs a call's handler, unless the call has ended already.
+    pub(super) fn end_call(&mut self, origin: Origin, response: Response) {
+        if let Some((_, on_end)) = self.calls.pending.remove(&origin) {
+            on_end(self, response);
+        }
+    }
+
+    /// Breaks the connections of all calls to a peer.
+    pub(super) fn break_calls(&mut self, n: usize) {
+        let broken: Vec<Origin> = self.calls.pending.iter().filter(|(_, call)| call.0 == n).map(|(origin, _)| *origin).collect();
+        for origin in broken {
+            let delay = self.link_rngs.link(n, n).log_uniform(100, 100_000);
+            self.after(delay, Event::Disconnected { origin });
+        }
+    }
+
+    pub(super) fn send_transaction_reply(&mut self, n: usize, origin: Origin, reply: &TransactionReply) {
+        if !self.calls.unanswered.remove(&origin) {
+            self.violations.push(Violation::new("t", format!("a transaction got a second reply: {reply:?}")));
+        }
+        self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {origin:?}"), || {
+            format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, origin.client, origin.request, trace::transactions::reply(reply))
+        });
+        let delay = self.client_delay(n, origin.client);
+        match frames::of_transaction_reply(origin.request, reply) {
+            Ok(frame) => self.after(delay, Event::TransactionResponse { origin, frame }),
+            Err(error) => self.report_codec_error(&error, &format!("{reply:?}")),
+        }
+    }
+
+    pub(super) fn on_transaction_reply_frame(&mut self, origin: Origin, frame: Bytes) {
+        match frames::transaction_reply(frame.clone()) {
+            Ok(reply) => self.end_call(origin, Response::Transaction(reply)),
+            Err(error) => self.report_codec_error(&error, &format!("the reply {frame:?}")),
+        }
+    }
+}

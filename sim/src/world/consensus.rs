@@ -1,0 +1,74 @@
+//! The driver's duties for consensus, and the oracles that inspect registers.
+
+use super::World;
+use super::frames::Payload;
+use crate::oracle::Violation;
+use henge::consensus::Register;
+use henge::peer::{Peer, TransactionOutput};
+use henge::ring::PartitionId;
+
+/// Time for registers to recover or settle after healing (microseconds).
+const TIMEOUT: u64 = 120_000_000;
+
+impl World {
+    /// Sends a peer's consensus messages and transaction replies, which precede its other outputs.
+    pub(super) fn flush_consensus(&mut self, n: usize) {
+        for output in self.nodes[n].peer.as_mut().map(Peer::take_transaction_outputs).unwrap_or_default() {
+            match output {
+                TransactionOutput::Send { to, message } => {
+                    self.nodes[n].shadow.promises.record(&message);
+                    let payload = Payload::Consensus(message);
+                    to.into_iter().for_each(|to| self.send(n, to, &payload));
+                }
+                TransactionOutput::Reply { to, reply } => self.send_transaction_reply(n, to, &reply),
+                other => unreachable!("the simulated driver does not handle {other:?}"),
+            }
+            self.maybe_crash_at_send(n);
+        }
+    }
+
+    /// A running member's register.
+    fn register(&self, n: usize, partition: PartitionId) -> Option<&Register> {
+        let store = self.nodes[n].peer.as_ref()?.store();
+        store.has_partition(partition).then(|| store.register(partition))
+    }
+
+    /// Oracle a′, for the votes of a peer that has just started.
+    pub(super) fn check_promises(&mut self, n: usize) {
+        let node = &self.nodes[n];
+        let broken = node.shadow.promises.find_broken(|partition| self.register(n, partition)?.promised());
+        self.violations.extend(broken.map(|what| Violation::new("a′", format!("{}: {what}", node.name))));
+    }
+
+    /// True if a peer is up, and has recovered both the data and the votes of a partition.
+    pub(crate) fn is_voter(&self, n: usize, partition: PartitionId) -> bool {
+        self.register(n, partition).is_some_and(|register| !register.is_recovering())
+            && self.nodes[n].peer.as_ref().is_some_and(|peer| peer.store().is_complete(partition))
+    }
+
+    /// True if every owner is a voter.
+    pub(crate) fn all_owners_vote(&self) -> bool {
+        self.partitions().into_iter().all(|partition| self.owners_of(partition).iter().all(|n| self.is_voter(*n, partition)))
+    }
+
+    /// True if no running peer holds the writes of a batch.
+    pub(crate) fn registers_are_settled(&self) -> bool {
+        self.partitions().into_iter().all(|partition| {
+            (0..self.nodes.len()).filter_map(|n| self.register(n, partition)).all(|register| register.unsettled().is_empty())
+        })
+    }
+
+    /// Oracle t: after healing, every owner votes again.
+    pub(super) fn await_voters(&mut self) {
+        self.poll_until(TIMEOUT, "t", "every owner votes again", World::all_owners_vote);
+    }
+
+    /// Oracle t: without further transactions, every batch is freed, and the peers' gauges show that.
+    pub(super) fn await_settled_registers(&mut self) {
+        self.poll_until(TIMEOUT, "t", "every register is settled", World::registers_are_settled);
+        self.poll_until(TIMEOUT, "t", "no peer reports an unsettled or recovering partition", |world| {
+            let mut stats = world.members().filter_map(|node| node.peer.as_ref()).map(Peer::transaction_stats);
+            stats.all(|stats| (stats.unsettled_partitions, stats.recovering_partitions) == (0, 0))
+        });
+    }
+}
