@@ -12,6 +12,7 @@
 //! | `disks`, `capabilities` | power-loss and disk-full faults; host capability probes |
 //! | `nemesis` | nemesis run: rounds of workload, faults, healing and checking |
 //! | `ring` | ring changes under faults |
+//! | `transactions` | transactions under faults and ring changes, checked for linearizability |
 //! | `soak` | sustained load with rolling restarts, checked for resource leaks |
 //! | `partition` | network partition scenario with writes on both sides |
 //! | `partition_plan` | partition shapes and per-key operations for `partition` |
@@ -33,6 +34,7 @@ pub mod recorder;
 pub mod ring;
 pub mod soak;
 mod temp_dir;
+pub mod transactions;
 
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -25,16 +25,19 @@ impl Program {
         Program { path: path.to_path_buf(), temp_root: std::env::temp_dir(), environment: Vec::new(), injected: None }
     }
 
-    /// Builds the binary with mutants (`henge::broken`) and enables the named one.
+    /// Enables the named mutant (`henge::broken`) in a binary that has mutants. Builds one unless `prebuilt` is given.
     ///
     /// # Errors
     /// The mutant is unknown, or cargo cannot be started or fails.
-    pub fn with_mutant(name: &str) -> Result<Program, String> {
+    pub fn with_mutant(name: &str, prebuilt: Option<&Path>) -> Result<Program, String> {
         if !Rule::ALL.iter().any(|(known, ..)| *known == name) {
             return Err(format!("unknown mutant {name:?}; see src/broken.rs for the list"));
         }
-        let built = Build::current()?;
         let environment = vec![("HENGE_BROKEN".to_string(), name.to_string())];
+        if let Some(path) = prebuilt {
+            return Ok(Program { environment, ..Program::at(path) });
+        }
+        let built = Build::current()?;
         Ok(Program { environment, ..Program::built(built.cargo_with_mutants("build"), &built.with_mutants())? })
     }
 

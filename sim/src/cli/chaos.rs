@@ -10,7 +10,7 @@ use sim::chaos::nemesis::{self, NETWORKS, Network, Summary};
 use sim::chaos::partition;
 use sim::chaos::partition_plan::Cut;
 use sim::chaos::program::Program;
-use sim::chaos::{ring, soak};
+use sim::chaos::{ring, soak, transactions};
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,13 +20,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 #[derive(Args)]
 pub struct ChaosArguments {
     /// Scenario: storm (a nemesis run: rounds of mixed faults under client load), halves (two of five peers are partitioned away,
-    /// both sides keep serving, then the partition heals) or ring (peers join and leave under faults and client load)
-    #[arg(long, value_parser = ["storm", "halves", "ring"], default_value = "storm")]
+    /// both sides keep serving, then the partition heals), ring (peers join and leave under faults and client load) or
+    /// transactions (faults, then ring changes, under transactions that must be linearizable; takes the options of ring)
+    #[arg(long, value_parser = ["storm", "halves", "ring", "transactions"], default_value = "storm")]
     scenario: String,
     /// storm, ring: duration
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
-    /// storm: kinds of faults [default: all that the machine allows]
+    /// storm: kinds of faults [default: all that the machine allows]; transactions: the faults before the first ring change
     #[arg(long, value_delimiter = ',', value_parser = Kind::named)]
     faults: Vec<Kind>,
     /// storm, ring: seed of the fault schedule [default: random]
@@ -105,7 +106,7 @@ pub fn chaos(arguments: ChaosArguments) -> ExitCode {
         }
         match arguments.scenario.as_str() {
             "halves" => run_partition(&arguments, &program),
-            "ring" => run_ring_changes(&arguments, &program),
+            "ring" | "transactions" => run_ring_changes(&arguments, &program),
             _ => run_nemesis(&arguments, program),
         }
     });
@@ -140,8 +141,8 @@ pub fn soak(arguments: SoakArguments) -> ExitCode {
 
 fn program(arguments: &ChaosArguments) -> Result<Program, String> {
     match (&arguments.program, arguments.control.as_deref()) {
+        (path, Some(bug)) if bug != "lying-sync" => Program::with_mutant(bug, path.as_deref()),
         (Some(path), _) => Ok(Program::at(path)),
-        (None, Some(bug)) if bug != "lying-sync" => Program::with_mutant(bug),
         (None, _) => Program::build(),
     }
 }
@@ -159,7 +160,7 @@ fn random_seed() -> u64 {
 
 fn run_ring_changes(arguments: &ChaosArguments, program: &Program) -> Result<bool, String> {
     if arguments.network == Network::Namespaces {
-        return Err("the ring scenario cuts links in proxies only; omit --network".to_string());
+        return Err(format!("the {} scenario cuts links in proxies only; omit --network", arguments.scenario));
     }
     let options = ring::Options {
         changes: if arguments.changes.is_empty() { ring::Change::value_variants().to_vec() } else { arguments.changes.clone() },
@@ -168,7 +169,12 @@ fn run_ring_changes(arguments: &ChaosArguments, program: &Program) -> Result<boo
         seed: arguments.seed.unwrap_or_else(random_seed),
     };
     eprintln!("seed {}", options.seed);
-    run_and_report(arguments, ring::run(program, &options, |summary| show_progress(summary, arguments.verbose)))
+    let on_round = |summary: &Summary| show_progress(summary, arguments.verbose);
+    if arguments.scenario == "ring" {
+        return run_and_report(arguments, ring::run(program, &options, on_round));
+    }
+    let faults = if arguments.faults.is_empty() { &transactions::FAULTS[..] } else { &arguments.faults };
+    run_and_report(arguments, transactions::run(program, &options, faults, on_round)?)
 }
 
 fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, String> {
@@ -213,7 +219,9 @@ fn run_and_report(arguments: &ChaosArguments, run: impl Future<Output = Summary>
     match &arguments.control {
         None => Ok(summary.violations.is_empty()),
         Some(bug) => {
-            let is_found = !summary.violations.is_empty();
+            // This control tests the linearizability checker, so a crash or a timeout does not count.
+            let prefix = if arguments.scenario == "transactions" { "VIOLATED" } else { "" };
+            let is_found = summary.violations.iter().any(|line| line.starts_with(prefix));
             eprintln!("{}: {bug}", if is_found { "detected as expected" } else { "NOT FOUND" });
             Ok(is_found)
         }

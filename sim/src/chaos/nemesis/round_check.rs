@@ -88,7 +88,7 @@ pub async fn check_round(
 }
 
 /// Waits until no hints remain and a fresh anti-entropy exchange has found every pair of peers in sync.
-async fn wait_for_convergence(injector: &Injector<'_>) -> Result<String, String> {
+pub(in crate::chaos) async fn wait_for_convergence(injector: &Injector<'_>) -> Result<String, String> {
     let (healed, count) = (Instant::now(), injector.cluster.len());
     let members: Vec<MemberId> = (0..count).filter_map(|peer| injector.shared_history.member(&name(peer))).collect();
     let mut blocker = String::new();

@@ -51,7 +51,7 @@ impl Change {
     }
 
     /// Makes the change, appends its steps to `log`, and returns the members afterwards.
-    pub(super) async fn execute(self, injector: &mut Injector<'_>, log: &mut Vec<String>) -> Result<Vec<usize>, String> {
+    pub(in crate::chaos) async fn execute(self, injector: &mut Injector<'_>, log: &mut Vec<String>) -> Result<Vec<usize>, String> {
         let mut members = injector.members();
         injector.rng.shuffle(&mut members);
         injector.count(self.name());

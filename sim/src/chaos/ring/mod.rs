@@ -22,8 +22,10 @@ use super::partition::fetch_ring;
 use super::program::Program;
 use super::recorder::SharedHistory;
 use crate::rng::SimRng;
+use henge::message::RingTable;
 use round::Rounds;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -46,12 +48,29 @@ pub struct Options {
     pub seed: u64,
 }
 
+/// The workload and the checks of one cluster.
+pub(super) trait Scenario {
+    /// Makes one change under load and checks the result. An error has one violation per line.
+    async fn run(&mut self, injector: &mut Injector<'_>, change: Change, summary: &mut Summary) -> Result<(), String>;
+}
+
 /// Runs the scenario, calling `on_round` after each change. Stops at the first violation and keeps that cluster's directories.
-pub async fn run(program: &Program, options: &Options, mut on_round: impl FnMut(&Summary)) -> Summary {
+pub async fn run(program: &Program, options: &Options, on_round: impl FnMut(&Summary)) -> Summary {
+    let prepare = async |injector: &mut Injector<'_>, _: &mut Summary| Rounds::prepare(injector, options.changes.len()).await;
+    run_scenario(program, options, prepare, on_round).await
+}
+
+/// Like `run`, with the scenario that `prepare` sets up on each new cluster. It may run a round of its own.
+pub(super) async fn run_scenario<S: Scenario>(
+    program: &Program,
+    options: &Options,
+    prepare: impl AsyncFn(&mut Injector<'_>, &mut Summary) -> Result<S, String>,
+    mut on_round: impl FnMut(&Summary),
+) -> Summary {
     let started_at = Instant::now();
     let mut summary = Summary { seed: options.seed, network: "proxies".to_string(), ..Summary::default() };
     loop {
-        let result = run_cluster(program, options, &mut summary, |summary| {
+        let result = run_cluster(program, options, &prepare, &mut summary, |summary| {
             summary.took = started_at.elapsed();
             on_round(summary);
         })
@@ -64,9 +83,10 @@ pub async fn run(program: &Program, options: &Options, mut on_round: impl FnMut(
     }
 }
 
-async fn run_cluster(
+async fn run_cluster<S: Scenario>(
     program: &Program,
     options: &Options,
+    prepare: &impl AsyncFn(&mut Injector<'_>, &mut Summary) -> Result<S, String>,
     summary: &mut Summary,
     on_round: impl FnMut(&mut Summary),
 ) -> Result<(), String> {
@@ -84,7 +104,7 @@ async fn run_cluster(
         rng: SimRng::new(options.seed, summary.clusters),
         replays: JoinSet::new(),
     };
-    let Err(error) = run_changes(&mut injector, options.changes.clone(), summary, on_round).await else { return Ok(()) };
+    let Err(error) = run_changes(&mut injector, options.changes.clone(), prepare, summary, on_round).await else { return Ok(()) };
     summary.violations.extend(error.lines().map(String::from).chain(injector.cluster.crashes()));
     injector.cluster.preserve().await;
     // Best effort.
@@ -92,22 +112,46 @@ async fn run_cluster(
     Err(format!("logs and data are kept in {}", injector.cluster.dir().display()))
 }
 
-async fn run_changes(
+async fn run_changes<S: Scenario>(
     injector: &mut Injector<'_>,
     mut pending: Vec<Change>,
+    prepare: &impl AsyncFn(&mut Injector<'_>, &mut Summary) -> Result<S, String>,
     summary: &mut Summary,
     mut on_round: impl FnMut(&mut Summary),
 ) -> Result<(), String> {
-    let mut rounds = Rounds::prepare(injector, pending.len()).await?;
+    let earlier_rounds = summary.rounds;
+    summary.last_round = "formation".to_string();
+    let prepared = prepare(injector, summary).await;
+    let mut scenario = conclude(prepared, injector, summary)?;
+    if summary.rounds > earlier_rounds {
+        on_round(summary);
+    }
     injector.rng.shuffle(&mut pending);
     while let Some(next) = pending.iter().position(|change| change.is_possible(injector)) {
-        let result = rounds.run(injector, pending.remove(next), summary).await;
-        for (kind, count) in std::mem::take(&mut injector.counts) {
-            *summary.faults.entry(kind).or_default() += count;
-        }
-        result.map_err(|error| format!("{error}\nafter {}", summary.last_round))?;
+        let result = scenario.run(injector, pending.remove(next), summary).await;
+        conclude(result, injector, summary)?;
         on_round(summary);
     }
     summary.skipped.extend(pending.iter().map(|change| (change.name(), "too few members or spare peers were left".to_string())));
     Ok(())
+}
+
+/// Adds a round's faults to the summary, and its description to an error.
+fn conclude<T>(result: Result<T, String>, injector: &mut Injector<'_>, summary: &mut Summary) -> Result<T, String> {
+    for (kind, count) in std::mem::take(&mut injector.counts) {
+        *summary.faults.entry(kind).or_default() += count;
+    }
+    result.map_err(|error| format!("{error}\nafter {}", summary.last_round))
+}
+
+/// Switches to a member's ring. Restarts the non-members empty, so that later joiners reuse former members' names and addresses.
+pub(super) async fn adopt_ring(injector: &mut Injector<'_>, member: usize) -> Result<Arc<RingTable>, String> {
+    let ring = fetch_ring(injector.cluster.client_address(member)).await?;
+    injector.shared_history = injector.shared_history.with_ring(ring.clone());
+    let members = injector.members();
+    for peer in (0..PEERS).filter(|peer| !members.contains(peer)) {
+        injector.cluster.wipe(peer)?;
+        injector.cluster.start(injector.program, peer).await?;
+    }
+    Ok(ring)
 }

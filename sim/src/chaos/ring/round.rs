@@ -1,6 +1,6 @@
 //! The workload around a ring change, and the checks after it.
 
-use super::{Change, PEERS};
+use super::{Change, PEERS, Scenario, adopt_ring};
 use crate::chaos::checker::Allowances;
 use crate::chaos::cluster::name;
 use crate::chaos::counter::{self, Count};
@@ -8,7 +8,7 @@ use crate::chaos::nemesis::injector::Injector;
 use crate::chaos::nemesis::round_check::{FinalValues, check_round};
 use crate::chaos::nemesis::workload::Workload;
 use crate::chaos::nemesis::{Summary, truncate_violations};
-use crate::chaos::partition::{HEALTHY_DEADLINE_MS, fetch_ring, for_each};
+use crate::chaos::partition::{HEALTHY_DEADLINE_MS, for_each};
 use crate::chaos::recorder::{self, Recorder, WriteOp};
 use crate::chaos::wait_until;
 use crate::history::KeyId;
@@ -35,25 +35,8 @@ pub(super) struct Rounds {
     increments_per_round: usize,
 }
 
-impl Rounds {
-    /// Connects the clients and writes the initial keys.
-    pub async fn prepare(injector: &mut Injector<'_>, rounds: usize) -> Result<Rounds, String> {
-        let workload = Workload::connect(&injector.cluster, &injector.shared_history).await?;
-        let keys: Vec<KeyId> = (0..INITIAL_KEYS).map(KeyId).collect();
-        for_each(&keys, |key| {
-            let recorder = workload.recorders[0].clone();
-            async move { recorder.write(key, WriteOp::Put, None, HEALTHY_DEADLINE_MS).await }
-        })
-        .await;
-        let increments = counter::add(&workload.recorders[PEERS..], 1, HEALTHY_DEADLINE_MS).await;
-        let increments_per_round = (counter::INCREMENTS_MAX - 1) / rounds.max(1);
-        let mut rounds = Rounds { workload, settled: FinalValues::new(), increments, increments_per_round };
-        rounds.check_history(injector, &keys).await?;
-        Ok(rounds)
-    }
-
-    /// Makes one change under load and checks the result. An error has one violation per line.
-    pub async fn run(&mut self, injector: &mut Injector<'_>, change: Change, summary: &mut Summary) -> Result<(), String> {
+impl Scenario for Rounds {
+    async fn run(&mut self, injector: &mut Injector<'_>, change: Change, summary: &mut Summary) -> Result<(), String> {
         injector.shared_history = injector.shared_history.next_history();
         injector.shared_history.lock().is_ring_changing = true;
         injector.allowances = Allowances::default();
@@ -73,15 +56,32 @@ impl Rounds {
         summary.count_requests(&injector.shared_history, (0, 0, 0));
 
         let ended_at = Instant::now();
-        let ring = fetch_ring(injector.cluster.client_address(members?[0])).await?;
-        injector.shared_history = injector.shared_history.with_ring(ring.clone());
-        self.reset_spares(injector).await?;
+        let ring = adopt_ring(injector, members?[0]).await?;
+        self.reconnect_spares(injector).await?;
         self.check_history(injector, &keys).await?;
         self.check_key_counts(injector, &ring).await?;
         summary.longest_healing = summary.longest_healing.max(ended_at.elapsed());
         summary.reads += injector.shared_history.lock().history.reads().len() as u64;
         summary.rounds += 1;
         Ok(())
+    }
+}
+
+impl Rounds {
+    /// Connects the clients and writes the initial keys.
+    pub async fn prepare(injector: &mut Injector<'_>, rounds: usize) -> Result<Rounds, String> {
+        let workload = Workload::connect(&injector.cluster, &injector.shared_history).await?;
+        let keys: Vec<KeyId> = (0..INITIAL_KEYS).map(KeyId).collect();
+        for_each(&keys, |key| {
+            let recorder = workload.recorders[0].clone();
+            async move { recorder.write(key, WriteOp::Put, None, HEALTHY_DEADLINE_MS).await }
+        })
+        .await;
+        let increments = counter::add(&workload.recorders[PEERS..], 1, HEALTHY_DEADLINE_MS).await;
+        let increments_per_round = (counter::INCREMENTS_MAX - 1) / rounds.max(1);
+        let mut rounds = Rounds { workload, settled: FinalValues::new(), increments, increments_per_round };
+        rounds.check_history(injector, &keys).await?;
+        Ok(rounds)
     }
 
     async fn increment_until(&mut self, is_done: &Cell<bool>) {
@@ -92,12 +92,9 @@ impl Rounds {
         }
     }
 
-    /// Restarts the non-members empty, so that later joiners reuse the names and addresses of former members.
-    async fn reset_spares(&mut self, injector: &mut Injector<'_>) -> Result<(), String> {
+    async fn reconnect_spares(&mut self, injector: &Injector<'_>) -> Result<(), String> {
         let members = injector.members();
         for peer in (0..PEERS).filter(|peer| !members.contains(peer)) {
-            injector.cluster.wipe(peer)?;
-            injector.cluster.start(injector.program, peer).await?;
             self.workload.recorders[peer] =
                 Recorder::pinned(peer, injector.cluster.client_address(peer), &injector.shared_history).await?;
         }
