@@ -70,6 +70,8 @@ async fn the_recipe_passes_hosts_keys_large_contexts_and_large_bodies() {
     {
         proxy.send_json("PUT", path, "7").await.assert_status(201, "");
         assert_eq!(direct.get(path).await.assert_status(200, "").body, b"7");
+        proxy.request("PUT", path, &[JSON, ("If-Match", "*")], Some(b"8")).await.assert_status(204, "");
+        assert_eq!(direct.get(path).await.body, b"8");
     }
     proxy.get("/kv/%00").await.assert_status(400, "");
     let batch = format!(r#"{{"keys":["a"]}}{}"#, " ".repeat(2 << 20));
@@ -98,23 +100,29 @@ async fn the_recipe_passes_hosts_keys_large_contexts_and_large_bodies() {
 }
 
 #[tokio::test]
-async fn the_recipe_never_resends_the_deletion_of_an_array_element() {
+async fn the_recipe_never_resends_conditional_writes_or_the_deletion_of_an_array_element() {
     if !tools::available("nginx", &["-v"]) {
         return;
     }
     let upstream = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let upstreams = vec![Endpoint(upstream.local_addr().unwrap().to_string()); 3];
     let nginx = Nginx::start("http-proxy-resend", RECIPE, &upstreams).await;
-    let mut requests = 0;
-    let close_without_responding = async {
-        loop {
-            upstream.accept().await.unwrap().0.read_u8().await.unwrap();
-            requests += 1;
-        }
-    };
-    let response = tokio::select! {
-        response = nginx.endpoint.request("DELETE", "/doc/u/tags/0", &[], None) => response,
-        never = close_without_responding => never,
-    };
-    assert_eq!((response.status, requests), (502, 1));
+    for (method, path, headers) in [
+        ("DELETE", "/doc/u/tags/0", &[][..]),
+        ("PUT", "/kv/a", &[("If-None-Match", "*")]),
+        ("DELETE", "/kv/a", &[("If-Match", "*")]),
+    ] {
+        let mut requests = 0;
+        let close_without_responding = async {
+            loop {
+                upstream.accept().await.unwrap().0.read_u8().await.unwrap();
+                requests += 1;
+            }
+        };
+        let response = tokio::select! {
+            response = nginx.endpoint.request(method, path, headers, None) => response,
+            never = close_without_responding => never,
+        };
+        assert_eq!((response.status, requests), (502, 1), "{method} {path}");
+    }
 }
