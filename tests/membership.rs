@@ -251,6 +251,6 @@ async fn bad_requests_and_dry_runs_change_nothing() {
     assert_eq!(membership(&at[0]).await["epoch"], 0);
 
     run(&at[0], "cluster upgrade -y", 0).await;
-    assert_eq!(membership(&at[0]).await["protocol"], 2);
+    assert_eq!(membership(&at[0]).await["protocol"], henge::membership::PROTOCOL);
     assert_contains(&run(&at[0], "cluster upgrade", 0).await.stdout, &["nothing to do"]);
 }

@@ -1,11 +1,11 @@
-//! What connections of protocol versions 1 and 2 get from a real peer.
+//! What connections of each protocol version get from a real peer.
 
 use crate::errors::RawConnection;
 use crate::harness::{Cluster, Peer, assert_contains, get, until};
 use bytes::BytesMut;
 use henge::client::{Admin, Options};
 use henge::membership::{AdminReply, AdminRequest, Command, Consent, Proposal, RingReport};
-use henge::message::{FailureKind, Forward, Message, OperationId, Reply, Request};
+use henge::message::{FailureKind, Forward, KeyOperation, Message, OperationId, Reply, Request, Transaction};
 use henge::wire::{self, Hello, RefusalCode, Role, Versions, WireError};
 
 fn frame(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> BytesMut {
@@ -56,6 +56,21 @@ async fn an_admin_request_needs_protocol_2_and_a_valid_body() {
         let (mut raw, _) = client(&cluster.peers[0], protocol).await;
         assert!(matches!(call(&mut raw, request).await, Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
         assert!(matches!(call(&mut raw, &frame(|out| wire::encode_request(2, &Request::Ring, out))).await, Reply::Ring(_)));
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_needs_protocol_3_and_a_valid_body() {
+    let cluster = Cluster::formed("negotiation-transaction", 1).await;
+    let valid = frame(|out| wire::encode_transaction(1, &Transaction::new([KeyOperation::new("key")]), out));
+    let invalid = [&valid[..valid.len() - 1], b"\xc1"].concat();
+    let (mut old, _) = client(&cluster.peers[0], 2).await;
+    assert!(matches!(call(&mut old, &valid).await, Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
+    let (mut raw, _) = client(&cluster.peers[0], 3).await;
+    for (request, error) in [(&invalid[..], Some(FailureKind::BadRequest)), (&valid[..], None)] {
+        raw.send(request).await;
+        let reply = wire::decode_transaction_reply(&raw.frame().await.unwrap()).unwrap();
+        assert_eq!(reply.err().map(|failure| failure.kind), error);
     }
 }
 

@@ -21,21 +21,21 @@ fn snapshot() -> Snapshot {
     Snapshot { config: RingConfig::initial(&formed).after(&Command::Remove([MemberId(2)].into())).unwrap(), formed }
 }
 
-fn frame(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Frame {
+pub(super) fn frame(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Frame {
     let mut out = BytesMut::new();
     encode(&mut out).unwrap();
     take_frame(&mut out, FRAME_BYTES_MAX).unwrap().unwrap()
 }
 
-fn assert_golden<T: PartialEq + Debug>(
+pub(super) fn assert_golden<T: PartialEq + Debug>(
     kind: ExtensionKind,
     samples: &[T],
     encode: fn(&T, &mut BytesMut) -> Result<(), WireError>,
     decode: fn(&Frame) -> Result<T, ExtensionError>,
 ) {
     let prefix = format!("{} {kind:?} ", kind as u8);
-    let golden: Vec<&str> =
-        include_str!("../../../tests/golden/frames-2.txt").lines().filter_map(|line| line.strip_prefix(&prefix)).collect();
+    let files = [include_str!("../../../tests/golden/frames-2.txt"), include_str!("../../../tests/golden/frames-3.txt")];
+    let golden: Vec<&str> = files.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix(&prefix)).collect();
     assert_eq!(golden.len(), samples.len());
     for (sample, golden) in samples.iter().zip(golden) {
         let frame = frame(|out| encode(sample, out));

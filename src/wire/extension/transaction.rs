@@ -60,3 +60,6 @@ pub fn encode_consensus(message: &ConsensusMessage, out: &mut BytesMut) -> Resul
 pub fn decode_consensus(frame: &Frame) -> Result<ConsensusMessage, ExtensionError> {
     decode(ExtensionKind::Consensus, frame)
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,11 +5,12 @@ use super::{msgpack, no_fix_up, no_structure, sample_frames};
 use crate::rng::SimRng;
 use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
-use henge::message::Message;
+use henge::message::{KeyResult, Message};
 use henge::wire::{
-    Frame, WireError, decode_admin_reply, decode_admin_request, decode_control, decode_hello, decode_message, decode_proof,
-    decode_refused, decode_reply, decode_request, encode_admin_reply, encode_admin_request, encode_control, encode_hello,
-    encode_message, encode_proof, encode_refused, encode_reply, encode_request, take_frame,
+    Frame, WireError, decode_admin_reply, decode_admin_request, decode_consensus, decode_control, decode_hello, decode_message,
+    decode_proof, decode_refused, decode_reply, decode_request, decode_transaction, decode_transaction_reply, encode_admin_reply,
+    encode_admin_request, encode_consensus, encode_control, encode_hello, encode_message, encode_proof, encode_refused,
+    encode_reply, encode_request, encode_transaction, encode_transaction_reply, take_frame,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -69,6 +70,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("requests", || frames_of_kinds(16..=26), check_request, list_memory_max),
         body("replies", || frames_of_kinds(32..=41), check_reply, list_memory_max),
         body("membership", || [27..=27, 42..=42, 96..=96].map(frames_of_kinds).concat(), check_membership, list_memory_max),
+        body("transactions", || [28..=28, 43..=43, 97..=97].map(frames_of_kinds).concat(), check_transaction, result_memory_max),
         body("messages", || frames_of_kinds(MESSAGES), |input, probe| check_message(MESSAGES, input, probe), list_memory_max),
         body("gossip", || frames_of_kinds(GOSSIP), |input, probe| check_message(GOSSIP, input, probe), |bytes| 2_048 + 16 * bytes),
         body(
@@ -84,6 +86,11 @@ pub(super) fn targets() -> Vec<Target> {
 /// one-byte element is rejected.
 pub(super) fn list_memory_max(bytes: usize) -> usize {
     2_048 + 128 * bytes
+}
+
+/// Like `list_memory_max`, for the largest element of a transaction frame.
+fn result_memory_max(bytes: usize) -> usize {
+    2_048 + size_of::<KeyResult>() * bytes
 }
 
 /// Front coding can expand two bytes into a 4,096-byte key. `limits::FRONT_CODED_BYTES_MAX` bounds the total.
@@ -253,6 +260,14 @@ fn check_membership(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> 
         Some(27) => check_frame(input, probe, decode_admin_request, encode_admin_request),
         Some(42) => check_frame(input, probe, decode_admin_reply, encode_admin_reply),
         _ => check_frame(input, probe, decode_control, |_, message, out: &mut BytesMut| encode_control(message, out)),
+    }
+}
+
+fn check_transaction(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    match input.get(4) {
+        Some(28) => check_frame(input, probe, decode_transaction, encode_transaction),
+        Some(43) => check_frame(input, probe, decode_transaction_reply, encode_transaction_reply),
+        _ => check_frame(input, probe, decode_consensus, |_, message, out: &mut BytesMut| encode_consensus(message, out)),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod address;
 mod disk;
+mod etag;
 mod frames;
 mod hosts;
 mod msgpack;
@@ -23,6 +24,7 @@ pub fn all() -> Vec<Target> {
         texts::targets(),
         disk::targets(),
         address::targets(),
+        etag::targets(),
         hosts::targets(),
         resp::targets(),
         ring_state::targets(),
@@ -56,7 +58,11 @@ fn examples(prefix: &str) -> Vec<Vec<u8>> {
 /// The golden frames, one of each kind, plus some edge cases.
 fn sample_frames() -> &'static [Vec<u8>] {
     static FRAMES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
-        let files = [include_str!("../../../../tests/golden/frames.txt"), include_str!("../../../../tests/golden/frames-2.txt")];
+        let files = [
+            include_str!("../../../../tests/golden/frames.txt"),
+            include_str!("../../../../tests/golden/frames-2.txt"),
+            include_str!("../../../../tests/golden/frames-3.txt"),
+        ];
         let golden = files.into_iter().flat_map(str::lines).filter(|line| !line.starts_with('#'));
         let golden = golden.filter_map(|line| line.split_whitespace().nth(2));
         golden.chain(include_str!("../../../corpus/frames.hex").lines()).map(from_hex).collect()

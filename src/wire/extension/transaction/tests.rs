@@ -1,0 +1,149 @@
+//! Golden bytes and size limits.
+
+use super::*;
+use crate::consensus::{Batch, Delta, KeyState, ReadRequest, ReadResponse};
+use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_MAX};
+use crate::membership::paxos::{Acceptor, Ballot};
+use crate::message::*;
+use crate::ring::MemberId;
+use crate::vclock::{Actor, Dot, Dots, Generation};
+use crate::wire::extension::tests::{assert_golden, frame};
+use bytes::Bytes;
+
+const BALLOT: Ballot = Ballot { round: 2, actor: Actor(6) };
+
+fn etag() -> ETag {
+    "000102030405060708090a0b0c0d0e0f".parse().unwrap()
+}
+
+fn failure() -> Failure {
+    Failure { kind: FailureKind::Overloaded, message: "busy".into(), retry_after_ms: 50 }
+}
+
+fn outcome() -> TransactionOutcome {
+    let (member, dots) = (MemberId(1), Dots::from_slice(&[Dot { actor: Actor(6), counter: 8 }]));
+    let values = vec![
+        Value::Bytes("v".into()),
+        Value::Typed(Typed::new("a/b", b"v").unwrap()),
+        Value::Counter("1".into()),
+        Value::Set(Members::new(["m"])),
+    ];
+    let found = Found {
+        value: Some(Value::Json("{}".into())),
+        conflicts: vec![Conflict { path: "p".into(), values }],
+        hidden: 1,
+        context: "c".into(),
+        answered: 3,
+        agreed: 2,
+        dots: dots.clone(),
+        stood_in: 0,
+        expiry_ms: 9,
+    };
+    let receipt = Receipt {
+        coordinator: Attempt { member, start: Generation(4) },
+        acks: [SyncMode::Always, SyncMode::Interval(5), SyncMode::Never].into_iter().map(|sync| Ack { member, sync }).collect(),
+        dots,
+        covered: Dots::new(),
+        context: "c".into(),
+        stood_in: Vec::new(),
+    };
+    let result =
+        KeyResult { previous_etag: Some(etag()), previous: Some(found), etag: None, receipt: Some(receipt), number: Some(-1) };
+    TransactionOutcome { results: vec![result], failed_condition: None, fencing_token: 11 }
+}
+
+fn batch(entry: Bytes) -> Batch {
+    Batch::default().followed_by(BALLOT, 11, vec![Delta { key: "k".into(), entry }])
+}
+
+#[test]
+fn transactions_match_the_golden_file() {
+    let conditions = vec![
+        Condition::Absent,
+        Condition::Present,
+        Condition::Matches(vec![etag()]),
+        Condition::NoneMatches(Vec::new()),
+        Condition::Equals("v".into()),
+        Condition::Differs("v".into()),
+        Condition::NotASet,
+        Condition::NotACounter,
+        Condition::ExpiresBefore(Expiry::Never),
+        Condition::ExpiresAfter(Expiry::At(9)),
+        Condition::Persistent,
+    ];
+    let mutations = [
+        Mutation::Put(Body::Bytes("v".into()), Expiry::Never),
+        Mutation::Put(Body::Json("1".into()), Expiry::After(9)),
+        Mutation::Put(Body::Typed(Typed::new("a/b", b"v").unwrap()), Expiry::Keep),
+        Mutation::Delete("p".into()),
+        Mutation::Set("p".into(), "1".into(), Expiry::Never),
+        Mutation::Merge("{}".into(), Expiry::Never),
+        Mutation::Expire(Expiry::At(9)),
+        Mutation::Append("v".into()),
+        Mutation::Add(-1),
+    ];
+    let samples = [
+        Transaction {
+            operations: vec![KeyOperation { conditions, ..KeyOperation::new("k").at("p").returning_value() }],
+            deadline_ms: 100,
+        },
+        Transaction::new(mutations.map(|mutation| KeyOperation::new("k").then(mutation))),
+    ];
+    assert_golden(ExtensionKind::Transaction, &samples, |sample, out| encode_transaction(7, sample, out), decode_transaction);
+}
+
+#[test]
+fn replies_match_the_golden_file() {
+    let unmet = TransactionOutcome { results: vec![KeyResult::default()], failed_condition: Some(1), fencing_token: 0 };
+    let samples = [Ok(outcome()), Ok(unmet), Err(failure())];
+    assert_golden(
+        ExtensionKind::TransactionReply,
+        &samples,
+        |reply, out| encode_transaction_reply(7, reply, out),
+        decode_transaction_reply,
+    );
+}
+
+#[test]
+fn consensus_messages_match_the_golden_file() {
+    let (id, partition, ballot, batch, is_voter) = (OperationId(7), 3, BALLOT, batch("e".into()), true);
+    let mut votes = Acceptor::NEW;
+    votes.accept(ballot, batch.clone());
+    let read_result = |states| ConsensusMessage::ReadResult(ReadResponse { partition, id, is_voter, states });
+    let samples = [
+        ConsensusMessage::Forward { id, transaction: Transaction::new([KeyOperation::new("k")]) },
+        ConsensusMessage::Forwarded { id, reply: Ok(outcome()) },
+        ConsensusMessage::Declined { id, failure: failure() },
+        ConsensusMessage::Prepare { partition, ballot },
+        ConsensusMessage::Promise { partition, votes, is_voter },
+        ConsensusMessage::Accept { partition, ballot, batch },
+        ConsensusMessage::Accepted { partition, ballot, is_voter },
+        ConsensusMessage::Rejected { partition, promised: ballot },
+        ConsensusMessage::Settle { partition, ballot },
+        ConsensusMessage::Read(ReadRequest { partition, id, ballot, keys: vec![("k".into(), Some(5))], adds_data: true }),
+        read_result(Ok(vec![KeyState { hash: 5, entry: "e".into() }])),
+        read_result(Err("full".into())),
+        ConsensusMessage::Survey { partition, id, epoch: 8 },
+        ConsensusMessage::SurveyResult { partition, id, votes: Acceptor::NEW },
+    ];
+    assert_golden(ExtensionKind::Consensus, &samples, encode_consensus, decode_consensus);
+}
+
+#[test]
+fn the_largest_transaction_and_batch_fit_their_frames() {
+    let transaction = Transaction::new([KeyOperation::new("k").when(Condition::Equals(vec![255; TRANSACTION_BYTES_MAX].into()))]);
+    let encoded = frame(|out| encode_transaction(0, &transaction, out));
+    assert!(encoded.bytes().len() <= REQUEST_FRAME_BYTES_MAX && decode_transaction(&encoded) == Ok(transaction));
+    let accept = ConsensusMessage::Accept { partition: 0, ballot: BALLOT, batch: batch(vec![255; ROUND_BYTES_MAX].into()) };
+    assert!(decode_consensus(&frame(|out| encode_consensus(&accept, out))) == Ok(accept));
+}
+
+#[test]
+fn a_transaction_of_too_many_elements_is_refused() {
+    let operation =
+        KeyOperation { conditions: vec![Condition::Absent; TRANSACTION_ELEMENTS_MAX as usize / 2], ..KeyOperation::new("k") };
+    let decode =
+        |count| decode_transaction(&frame(|out| encode_transaction(0, &Transaction::new(vec![operation.clone(); count]), out)));
+    assert!(decode(1).is_ok());
+    assert!(decode(2).is_err_and(|error| error.to_string().contains("more than 65536 elements")));
+}
