@@ -30,3 +30,4 @@ mod restart;
 mod siblings;
 mod stale_data_dir;
 mod tour;
+mod transactions;
