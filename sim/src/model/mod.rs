@@ -1,9 +1,12 @@
-//! Bounded model checking of ring changes, with `stateright`.
+//! Bounded model checking of ring changes and transactions, with `stateright`.
 //!
 //! `consensus` checks that the real agents agree on configurations and keep the barrier between phases. `transfer` assumes both,
-//! and checks that the real phases and routes preserve data. Members are named by letters, and sets of them by strings.
+//! and checks that the real phases and routes preserve data. `rounds` checks that the real registers and proposers order
+//! transactions. `lock` assumes that, and adds expiry and plain writes. Members are named by letters, and sets of them by strings.
 
 mod consensus;
+mod lock;
+mod rounds;
 mod transfer;
 
 use henge::broken::Rule;
@@ -17,8 +20,8 @@ use std::hash::Hash;
 const TRANSITIONS_MAX: usize = 30_000_000;
 const PEERS_MAX: usize = 5;
 
-/// Each membership mutant, and a quick case that fails with [`Failure::Counterexample`] when it is enabled.
-pub const MUTANTS: [(Rule, &str); 9] = [
+/// Each membership or consensus mutant, and a quick case that fails with [`Failure::Counterexample`] when it is enabled.
+pub const MUTANTS: [(Rule, &str); 15] = [
     (Rule::SingleWrite, "move"),
     (Rule::SwitchSkipped, "move"),
     (Rule::FinalPullSkipped, "move-hints"),
@@ -28,11 +31,17 @@ pub const MUTANTS: [(Rule, &str); 9] = [
     (Rule::PromiseIgnored, "compete-unlinked"),
     (Rule::AcceptedIgnored, "compete-unlinked"),
     (Rule::AmnesiacVotes, "wipe-voter"),
+    (Rule::StaleBatchAccepted, "txn-compete"),
+    (Rule::CopiedVoteCounts, "txn-wipe"),
+    (Rule::RecoveringVotes, "txn-wipe"),
+    (Rule::RoundInOneLayout, "txn-move"),
+    (Rule::BatchUnrecovered, "txn-compete"),
+    (Rule::OwnVoteOptional, "txn-crash"),
 ];
 
 /// All cases, quick and thorough.
 pub fn cases() -> Vec<Case> {
-    consensus::cases().into_iter().chain(transfer::cases()).collect()
+    [consensus::cases(), transfer::cases(), rounds::cases(), lock::cases()].into_iter().flatten().collect()
 }
 
 /// A model with fixed bounds.
@@ -75,7 +84,7 @@ impl fmt::Display for Failure {
 }
 
 impl Case {
-    /// Visits every state within the case's bounds, on one thread.
+    /// Visits every state within the case's bounds, on one thread. A case that omits a rule ends at the violation that it expects.
     ///
     /// # Errors
     /// If a property does not hold, or the search is incomplete.
@@ -102,7 +111,9 @@ fn search<M>(model: M, describe: fn(&M, &M::State, &M::Action, &M::State) -> Str
 where
     M: Model<State: Clone + PartialEq + Hash + Send + Sync, Action: Clone + PartialEq> + Send + Sync + 'static,
 {
-    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).target_state_count(TRANSITIONS_MAX).spawn_bfs().join();
+    let has_invariants = model.properties().iter().any(|property| matches!(property.expectation, Expectation::Always));
+    let end = if has_invariants { HasDiscoveries::AnyFailures } else { HasDiscoveries::All };
+    let checker = model.checker().finish_when(end).target_state_count(TRANSITIONS_MAX).spawn_bfs().join();
     let (model, mut discoveries, mut unreached) = (checker.model(), checker.discoveries(), None);
     for property in model.properties() {
         match (property.expectation, discoveries.remove(property.name)) {
