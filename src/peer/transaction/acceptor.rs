@@ -29,7 +29,9 @@ pub(super) fn vote(
     batch: Option<Batch>,
 ) -> bool {
     let mut deltas = batch.iter().flat_map(Batch::deltas);
+    // A former holder that is one epoch behind gets no vote, because a recovering replica would not survey it.
     if !cluster.is_holder(id)
+        || !cluster.route(id).is_holder(from)
         || !replica.store().accepts_deletes()
         || deltas.any(|delta| replica.check_space(cluster, id, &delta.key, &delta.entry).is_err())
     {
