@@ -7,6 +7,7 @@ use crate::coordinator::MergedKey;
 use crate::membership::paxos::Ballot;
 use crate::message::OperationId;
 use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{DotSet, Entry, unpack};
 use bytes::Bytes;
@@ -80,6 +81,20 @@ impl QuorumRead {
 
     pub fn is_done(&self, cluster: &Cluster) -> bool {
         self.merged.is_some() && self.votes.is_read_quorum(cluster.route(PartitionId(self.request.partition)))
+    }
+
+    /// Starts over if the result must be written back, and the replicas have not confirmed that they have space. A batch that a
+    /// majority cannot store would block the partition.
+    pub fn restart_for_write_back(&mut self, cx: &mut Cx<'_>) -> bool {
+        let mut keys = self.merged.iter().flatten();
+        let restarts =
+            !self.request.adds_data && keys.any(|(merged, _)| merged.is_divergent && !merged.entry.versions().is_empty());
+        if restarts {
+            self.request.keys.iter_mut().for_each(|(_, known)| *known = None);
+            (self.request.id, self.request.adds_data) = (cx.next_operation_id(), true);
+            (self.merged, self.votes, self.refusals) = (None, Votes::default(), BTreeMap::new());
+        }
+        restarts
     }
 
     /// The reason if no further response can complete the read.

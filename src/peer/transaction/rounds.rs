@@ -261,7 +261,9 @@ impl Rounds {
             self.advance_barrier(Barrier::Requested, Barrier::Reading);
             self.resend();
         }
-        if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
+        if self.read.as_mut().is_some_and(|read| read.restart_for_write_back(cx)) {
+            self.resend();
+        } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
             self.evaluate(cx, replica.store_mut(), outbox, read);
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
