@@ -4,7 +4,6 @@
 //! from. Superseding a concurrent version, as other writes without a context do, would undo an edit of another element.
 
 use super::draft::{Draft, DraftError, Intent, View, check_seen};
-use super::failure;
 use crate::limits::TTL_MS_MAX;
 use crate::message::{Failure, FailureKind};
 use crate::vclock::array::{self, BadIndex};
@@ -43,7 +42,7 @@ impl From<PrepareError> for Failure {
             PrepareError::Draft(Behind) => {
                 let message = "too few owners of the key are reachable to fetch the versions in the context: try again later, or \
                                write without a context";
-                return failure(FailureKind::Unavailable, message);
+                return Failure::new(FailureKind::Unavailable, message);
             }
             PrepareError::Draft(TooManySiblings(_) | SiblingsTooLarge(_))
             | PrepareError::ArrayConflict(_)
@@ -51,7 +50,7 @@ impl From<PrepareError> for Failure {
             PrepareError::Draft(ValueTooLarge(_) | DocumentTooLarge { .. } | TooManyMembers(_)) => FailureKind::TooLarge,
             _ => FailureKind::BadRequest,
         };
-        failure(kind, error.to_string())
+        Failure::new(kind, error.to_string())
     }
 }
 

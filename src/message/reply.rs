@@ -388,6 +388,14 @@ pub struct Failure {
     pub retry_after_ms: u32,
 }
 
+impl Failure {
+    /// A failure, with a retry delay if its kind is transient.
+    pub(crate) fn new(kind: FailureKind, message: impl Into<String>) -> Failure {
+        let is_transient = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);
+        Failure { kind, message: message.into(), retry_after_ms: if is_transient { crate::limits::RETRY_AFTER_MS } else { 0 } }
+    }
+}
+
 /// The kinds of failure. The discriminants are wire values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]

@@ -1,6 +1,5 @@
 //! The meaning of a transaction's conditions and mutations, given the current value.
 
-use super::failure;
 use crate::coordinator::{Intent, PrepareError};
 use crate::limits::TTL_MS_MAX;
 use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Mutation, PatchBody};
@@ -26,7 +25,8 @@ pub(super) struct Resolved {
 
 impl Current {
     pub fn at(entry: &Entry, path: &Path, wall_ms: u64) -> Current {
-        Current { rendered: render(entry, path, wall_ms, true), wall_ms }
+        // An element that only an older sibling array has still exists, and has a tag.
+        Current { rendered: render(entry, path, wall_ms, true).or_else(|| render(entry, path, wall_ms, false)), wall_ms }
     }
 
     pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {
@@ -126,5 +126,5 @@ impl Current {
 }
 
 fn bad_request(message: &str) -> Failure {
-    failure(FailureKind::BadRequest, message)
+    Failure::new(FailureKind::BadRequest, message)
 }

@@ -6,7 +6,7 @@ use super::reply::render_reply;
 use super::{View, Written, receipt};
 use crate::broken::mutant;
 use crate::consensus::Delta;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, RETRY_AFTER_MS, ROUND_BYTES_MAX, ROUND_BYTES_TARGET};
+use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET};
 use crate::message::{
     Acks, Attempt, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, Transaction, TransactionOutcome,
     TransactionReply,
@@ -164,7 +164,7 @@ impl<'a> Evaluator<'a> {
         changes: &mut Changes,
     ) -> Result<(KeyResult, Option<u32>), Failure> {
         let (wall_ms, lww) = (self.env.wall_ms, operation.last_writer_wins);
-        let path = Path::parse(&operation.path).map_err(|error| failure(FailureKind::BadRequest, error.to_string()))?;
+        let path = Path::parse(&operation.path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
         let current = Current::at(entry, &path, wall_ms);
         let etag = current.etag(lww);
         let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
@@ -218,12 +218,9 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// A failure, with a retry delay if its kind is transient.
-pub(crate) fn failure(kind: FailureKind, message: impl Into<String>) -> Failure {
-    let is_transient = matches!(kind, FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage);
-    Failure { kind, message: message.into(), retry_after_ms: if is_transient { RETRY_AFTER_MS } else { 0 } }
-}
-
 fn too_large() -> Failure {
-    failure(FailureKind::TooLarge, format!("the transaction would read or write more than {ROUND_BYTES_MAX} bytes: use fewer keys"))
+    Failure::new(
+        FailureKind::TooLarge,
+        format!("the transaction would read or write more than {ROUND_BYTES_MAX} bytes: use fewer keys"),
+    )
 }

@@ -2,7 +2,6 @@
 
 use super::outbox::{Outbox, can_take_part};
 use crate::consensus::Votes;
-use crate::coordinator::failure;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{Failure, FailureKind, KeyOperation, Transaction};
 use crate::peer::cluster::Cluster;
@@ -22,17 +21,20 @@ pub(super) fn validate(
 ) -> Result<PartitionId, Failure> {
     let (count, bytes) = (transaction.operations.len(), transaction.bytes());
     let Some((first, others)) = transaction.operations.split_first() else {
-        return Err(failure(FailureKind::BadRequest, "a transaction needs at least one operation"));
+        return Err(Failure::new(FailureKind::BadRequest, "a transaction needs at least one operation"));
     };
     if count > TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
         let limits = format!("the limits are {TRANSACTION_OPERATIONS_MAX} and {TRANSACTION_BYTES_MAX}");
-        return Err(failure(FailureKind::TooLarge, format!("the transaction has {count} operations and {bytes} bytes; {limits}")));
+        return Err(Failure::new(
+            FailureKind::TooLarge,
+            format!("the transaction has {count} operations and {bytes} bytes; {limits}"),
+        ));
     }
     let partition = requests.admit_key(cluster, replica, &first.key, LookupHint::default())?;
     for other in others {
         requests.admit_key(cluster, replica, &other.key, LookupHint::default())?;
         if routing_key(&other.key) != routing_key(&first.key) {
-            return Err(failure(
+            return Err(Failure::new(
                 FailureKind::BadRequest,
                 "the keys of a transaction must share a hash tag, as {user:1}:a and {user:1}:b do",
             ));
@@ -40,7 +42,7 @@ pub(super) fn validate(
     }
     if outbox.is_overloaded() {
         let message = format!("{} has too many transactions in flight: try again shortly", cluster.config().name);
-        return Err(failure(FailureKind::Overloaded, message));
+        return Err(Failure::new(FailureKind::Overloaded, message));
     }
     Ok(partition)
 }
@@ -53,7 +55,7 @@ pub(super) fn check_proposer(
     transaction: &Transaction,
 ) -> Result<(), Failure> {
     let (cluster, store) = (cx.cluster, replica.store());
-    let refuse = |kind, reason: &str| Err(failure(kind, format!("{} {reason}; nothing was written", cluster.config().name)));
+    let refuse = |kind, reason: &str| Err(Failure::new(kind, format!("{} {reason}; nothing was written", cluster.config().name)));
     let is_new_key = |operation: &KeyOperation| operation.adds_data() && !store.may_contain(partition, &operation.key);
     if !cluster.is_confirmed() {
         Err(unconfirmed(cluster).into())
@@ -80,7 +82,7 @@ pub(super) fn has_quorum(cluster: &Cluster, partition: PartitionId) -> bool {
 }
 
 pub(super) fn no_quorum(cluster: &Cluster, partition: PartitionId) -> Failure {
-    failure(FailureKind::Unavailable, format!("{}; nothing was written", describe_missing(cluster, partition)))
+    Failure::new(FailureKind::Unavailable, format!("{}; nothing was written", describe_missing(cluster, partition)))
 }
 
 /// Names the replicas that cannot take part in a round.

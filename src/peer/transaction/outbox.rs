@@ -2,7 +2,6 @@
 
 use super::TransactionStats;
 use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
-use crate::coordinator::failure;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
 use crate::message::{Failure, FailureKind, Lsn, OperationId, Recipients, Transaction, TransactionReply};
 use crate::peer::cluster::Cluster;
@@ -143,9 +142,11 @@ impl Outbox {
         match may_take_effect {
             true => {
                 let message = format!("{reason}. The write may or may not take effect: check with a linearizable read");
-                self.reply(call, Err(failure(FailureKind::Unknown, message)));
+                self.reply(call, Err(Failure::new(FailureKind::Unknown, message)));
             }
-            false => self.decline(call, failure(FailureKind::Unavailable, format!("{reason}; nothing was written, try again"))),
+            false => {
+                self.decline(call, Failure::new(FailureKind::Unavailable, format!("{reason}; nothing was written, try again")))
+            }
         }
     }
 
