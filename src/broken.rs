@@ -282,6 +282,27 @@ pub enum Rule {
     ExpiredKept = 174,
     /// A delete without a context takes effect before it has collected the versions to delete.
     DeleteBeforeProbe = 175,
+    // objects
+    /// A manifest is published before all of its chunks are acknowledged.
+    PublishedEarly = 190,
+    /// A manifest is published although its record is no longer open.
+    PublishedAfterLease = 191,
+    /// An upload whose publication had an unknown outcome deletes its record in any state.
+    AbortsPublished = 192,
+    /// A download does not renew its lease.
+    DownloadUnleased = 193,
+    /// An object is retired because one replica lacks its manifest.
+    RetiredUnconfirmed = 194,
+    /// A replaced object is never retired.
+    NeverRetired = 195,
+    /// Chunks are deleted because one replica lacks their record.
+    AbsenceUnconfirmed = 196,
+    /// Garbage collection considers only one sibling of a key.
+    SiblingObjectIgnored = 197,
+    /// The expiry of a manifest is changed by a plain write.
+    ExpireRevives = 198,
+    /// A chunk is acknowledged as the sync mode allows.
+    ChunkUnsynced = 199,
 }
 
 impl Rule {
@@ -416,6 +437,16 @@ impl Rule {
         ("read_not_written_back", "coordinator", Rule::ReadNotWrittenBack),
         ("expired_kept", "coordinator", Rule::ExpiredKept),
         ("delete_before_probe", "coordinator", Rule::DeleteBeforeProbe),
+        ("published_early", "object", Rule::PublishedEarly),
+        ("published_after_lease", "object", Rule::PublishedAfterLease),
+        ("aborts_published", "object", Rule::AbortsPublished),
+        ("download_unleased", "object", Rule::DownloadUnleased),
+        ("retired_unconfirmed", "object", Rule::RetiredUnconfirmed),
+        ("never_retired", "object", Rule::NeverRetired),
+        ("absence_unconfirmed", "object", Rule::AbsenceUnconfirmed),
+        ("sibling_object_ignored", "object", Rule::SiblingObjectIgnored),
+        ("expire_revives", "peer", Rule::ExpireRevives),
+        ("chunk_unsynced", "peer", Rule::ChunkUnsynced),
     ];
 }
 

@@ -64,6 +64,9 @@ pub mod anti_entropy;
 pub mod peer;
 
 #[cfg_attr(doc, doc(hidden))]
+pub mod object;
+
+#[cfg_attr(doc, doc(hidden))]
 pub mod wire;
 
 pub mod client;

@@ -102,6 +102,19 @@ pub const TRANSACTION_BYTES_IN_FLIGHT_MAX: usize = 64 << 20;
 pub const ROUND_BYTES_TARGET: usize = 1 << 20;
 /// Size of the keys that a round reads, and of its writes and results. Each must fit a frame.
 pub const ROUND_BYTES_MAX: usize = FRAME_BYTES_MAX - (2 << 20);
+
+/// Size of a large object, which is any value above `VALUE_BYTES_MAX`. The largest has two million chunks to index.
+pub const OBJECT_BYTES_MAX: u64 = 1 << 40;
+/// Chunk size of new objects. Chunks share links and the WAL with small requests, which larger ones would delay for longer.
+pub const OBJECT_CHUNK_BYTES: u32 = 512 << 10;
+/// Consecutive chunks in one partition. An object of up to 64 MiB thus needs only the owners of its key.
+pub const OBJECT_STRIPE_CHUNKS: u32 = 128;
+/// Chunks in flight per stream, enough to overlap the network with syncs.
+pub const OBJECT_WINDOW_CHUNKS: usize = 6;
+/// The default lease of a stream on its chunks, and so the delay before garbage is deleted. Twice the clock skew that is tolerated.
+pub const OBJECT_LEASE_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
+/// How long a stream retries one step, which exceeds the time to detect a dead peer.
+pub const OBJECT_RETRY_MS: u64 = 15_000;
 /// Minimum hedge delay (milliseconds). A shorter timer costs more than it saves.
 pub const HEDGE_MS_MIN: u64 = 2;
 /// Maximum hedge delay (milliseconds). By then lost messages are resent anyway.

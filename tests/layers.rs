@@ -35,6 +35,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "anti_entropy",
         ],
     ),
+    ("object", &["ring", "message"]),
     ("wire", &["vclock", "ring", "membership", "message", "consensus"]),
     ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "wire"]),
     ("server", &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "wire"]),

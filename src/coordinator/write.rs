@@ -89,6 +89,8 @@ struct SlowPath {
     reported: DotSet,
     /// The entry for the second round, while the first is a probe.
     withheld: Option<Bytes>,
+    /// Replicas whose response is awaited even after W acks.
+    stragglers: Recipients,
     rejections: Vec<String>,
     /// Owners that rejected the write and have not accepted it since.
     rejected_by: Vec<MemberId>,
@@ -132,6 +134,21 @@ impl Write {
             self.slow_path.get_or_insert_default().withheld =
                 Some(std::mem::replace(&mut self.plan.entry, pack(&Entry::default())));
         }
+    }
+
+    /// Delays the result until these replicas have responded too, or until [`Write::stop_lingering`]. A stream of chunks that ran
+    /// at the pace of the majority would pile up in the slowest replica's link.
+    #[cold]
+    pub(crate) fn linger_for(&mut self, replicas: Recipients) {
+        self.slow_path.get_or_insert_default().stragglers = replicas;
+    }
+
+    /// Ends the round if it has W acks and only waits for stragglers.
+    pub(crate) fn stop_lingering(&mut self) -> Outcome<Written> {
+        if self.is_met() {
+            self.slow_path.iter_mut().for_each(|slow_path| slow_path.stragglers.clear());
+        }
+        self.outcome()
     }
 
     fn is_probing(&self) -> bool {
@@ -252,10 +269,12 @@ impl Write {
             if (is_owner || slow_path.fallbacks.on_rejected(from)) && !slow_path.rejections.contains(reason) {
                 slow_path.rejections.push(reason.clone());
             }
-            return Outcome::Pending;
+            slow_path.stragglers.retain(|member| *member != from);
+            return self.outcome();
         }
         if let Some(slow_path) = &mut self.slow_path {
             slow_path.rejected_by.retain(|member| *member != from);
+            slow_path.stragglers.retain(|member| *member != from);
         }
         if !self.count(from, applied.sync, applied.complete) {
             return Outcome::Pending;
@@ -266,7 +285,12 @@ impl Write {
                 self.slow_path.get_or_insert_default().reported.insert(dot);
             }
         }
-        if !self.is_met() {
+        self.outcome()
+    }
+
+    #[inline(always)]
+    fn outcome(&mut self) -> Outcome<Written> {
+        if !self.is_met() || self.slow_path.as_ref().is_some_and(|slow_path| !slow_path.stragglers.is_empty()) {
             return Outcome::Pending;
         }
         if self.is_second_round

@@ -7,6 +7,7 @@ mod etag;
 mod exchange;
 mod fence;
 mod gossip;
+mod manifest;
 mod peer;
 mod reply;
 mod request;
@@ -25,6 +26,10 @@ pub use exchange::{
 pub use fence::{ActorAsk, ActorDenial, FenceAsk, FencePromise};
 #[doc(hidden)]
 pub use gossip::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Probe, Rank, RetiredActor};
+#[doc(hidden)]
+pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
+pub use manifest::{Manifest, ObjectId};
+pub(crate) use manifest::{check_unreserved, is_record_key};
 #[doc(hidden)]
 pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,

@@ -1,6 +1,6 @@
 //! Transactions: read keys of one partition, test them and write, as one linearizable operation.
 
-use super::{Body, ETag, Failure, Found, Receipt};
+use super::{Body, ETag, Failure, Found, ObjectId, Receipt, is_record_key};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub enum Condition {
     Matches(Vec<ETag>),
     /// There is no value with one of these tags.
     NoneMatches(Vec<ETag>),
-    /// There is a value whose bytes, JSON text or decimal digits are these.
+    /// There is a value whose bytes, JSON text or decimal digits are these. A large object equals nothing.
     Equals(Bytes),
     /// The opposite of `Equals`.
     Differs(Bytes),
@@ -60,6 +60,10 @@ pub enum Condition {
     ExpiresAfter(Expiry),
     /// There is a value that never expires.
     Persistent,
+    /// The value is absent, or is not a large object of more than this many bytes.
+    NoObjectAbove(u64),
+    /// No sibling is this large object.
+    LacksObject(ObjectId),
 }
 
 /// The write of a [`KeyOperation`].
@@ -81,6 +85,8 @@ pub enum Mutation {
     /// Adds to a value that is a decimal `i64`, or to 0 if there is none, and keeps its content type and expiry. A counter becomes
     /// bytes. Any other value, or an overflow, is a `BadRequest`.
     Add(i64),
+    /// Like `Put`, but supersedes only the versions in a signed context. Others become siblings.
+    PutWithContext(Body, Expiry, Bytes),
 }
 
 /// When a value expires.
@@ -183,7 +189,7 @@ impl KeyOperation {
 
     /// True if the operation may need more space.
     pub(crate) fn adds_data(&self) -> bool {
-        !matches!(self.mutation, None | Some(Mutation::Delete(_)))
+        !matches!(self.mutation, None | Some(Mutation::Delete(_))) && !is_record_key(&self.key)
     }
 
     fn bytes(&self) -> usize {
@@ -193,16 +199,26 @@ impl KeyOperation {
             Condition::Equals(value) | Condition::Differs(value) => OVERHEAD + value.len(),
             _ => OVERHEAD,
         });
+        let size = |body: &Body| match body {
+            Body::Bytes(value) | Body::Json(value) => value.len(),
+            Body::Typed(typed) => typed.as_packed().len(),
+        };
         let mutation = match &self.mutation {
-            Some(
-                Mutation::Put(Body::Bytes(value) | Body::Json(value), _) | Mutation::Merge(value, _) | Mutation::Append(value),
-            ) => value.len(),
-            Some(Mutation::Put(Body::Typed(typed), _)) => typed.as_packed().len(),
+            Some(Mutation::Put(body, _)) => size(body),
+            Some(Mutation::PutWithContext(body, _, context)) => size(body) + context.len(),
+            Some(Mutation::Merge(value, _) | Mutation::Append(value)) => value.len(),
             Some(Mutation::Set(path, json, _)) => path.len() + json.len(),
             Some(Mutation::Delete(path)) => path.len(),
             Some(Mutation::Expire(_) | Mutation::Add(_)) | None => 0,
         };
         OVERHEAD + self.key.len() + self.path.len() + conditions.sum::<usize>() + mutation
+    }
+}
+
+impl Mutation {
+    /// The whole value that it writes, if any.
+    pub(crate) fn body(&self) -> Option<&Body> {
+        if let Mutation::Put(body, _) | Mutation::PutWithContext(body, ..) = self { Some(body) } else { None }
     }
 }
 

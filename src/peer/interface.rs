@@ -23,6 +23,11 @@ pub struct Origin {
     pub request: u64,
 }
 
+impl Origin {
+    /// The `client` of the object layer, which alone may use internal keys and write manifests.
+    pub const OBJECTS_CLIENT: u64 = u64::MAX - 3;
+}
+
 /// An event for the peer to handle.
 #[derive(Debug)]
 pub enum Input {

@@ -21,6 +21,7 @@ mod dispatch;
 mod env;
 mod interface;
 mod members;
+mod objects;
 mod outgoing;
 mod pause;
 mod prefetch;
@@ -49,7 +50,7 @@ pub use status::Load;
 pub use transaction::{TransactionOutput, TransactionStats};
 
 use crate::gossip::View;
-use crate::message::{Lsn, MemberRecord, Message, OperationId};
+use crate::message::{Lsn, MemberRecord, Message, OperationId, Reply};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, LookupHint, Store};
 use cluster::Link;
@@ -133,9 +134,12 @@ impl Peer {
         match input {
             // Discard what was queued during a very long process pause.
             Input::Message { .. } | Input::Request { .. } if !is_running => {}
-            Input::Request { from, request } => {
-                self.on_request(now, ReplyTo::Client(*from), request, lookup.first().copied().unwrap_or_default(), outbox);
-            }
+            Input::Request { from, request } => match objects::check_request(*from, request) {
+                Ok(()) => {
+                    self.on_request(now, ReplyTo::Client(*from), request, lookup.first().copied().unwrap_or_default(), outbox)
+                }
+                Err(failure) => outbox.push(Output::Reply { to: *from, reply: Reply::Failed(failure), after: Lsn(0) }),
+            },
             Input::Message { from, start: generation, message: message @ (Message::Apply(_) | Message::ApplyAll(_)) } => {
                 if self.accepts_from(*from, *generation) {
                     self.replica.apply_all(&mut self.env.cx(now, outbox), *from, (message.applies(), lookup));
@@ -179,7 +183,8 @@ impl Peer {
         self.requests.draw_batch_salt();
         self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
-        while self.transactions.is_due(now, self.durable_lsn()) {
+        while self.transactions.is_due(now, self.durable_lsn()) || self.requests.has_diverted() {
+            self.transactions.adopt_diverted(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
             self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
             self.flush_messages(now, outbox);
         }

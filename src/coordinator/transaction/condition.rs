@@ -1,14 +1,17 @@
 //! The meaning of a transaction's conditions and mutations, given the current value.
 
+use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError};
 use crate::limits::TTL_MS_MAX;
-use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Mutation, PatchBody};
+use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Manifest, Mutation, ObjectId, PatchBody};
 use crate::vclock::{Entry, Path, Rendered, Typed, Value, render};
 use bytes::Bytes;
 
 /// The value at a path at one instant, with conflicts resolved by last-writer-wins.
 pub(super) struct Current {
     rendered: Option<Rendered>,
+    /// The large objects among all versions of the key, including those that `rendered` hides.
+    objects: Vec<ObjectId>,
     wall_ms: u64,
 }
 
@@ -25,8 +28,11 @@ pub(super) struct Resolved {
 
 impl Current {
     pub fn at(entry: &Entry, path: &Path, wall_ms: u64) -> Current {
+        let mut objects: Vec<ObjectId> =
+            entry.versions().iter().filter_map(Manifest::of_version).map(|manifest| manifest.id).collect();
+        mutant!(SiblingObjectIgnored, objects.truncate(1));
         // An element that only an older sibling array has still exists, and has a tag.
-        Current { rendered: render(entry, path, wall_ms, true).or_else(|| render(entry, path, wall_ms, false)), wall_ms }
+        Current { rendered: render(entry, path, wall_ms, true).or_else(|| render(entry, path, wall_ms, false)), objects, wall_ms }
     }
 
     pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {
@@ -48,6 +54,8 @@ impl Current {
             Condition::NotACounter => !matches!(self.value(), Some(Value::Counter(_))),
             Condition::ExpiresBefore(expiry) => exists && end(Expiry::Keep) < end(*expiry),
             Condition::ExpiresAfter(expiry) => exists && end(Expiry::Keep) > end(*expiry),
+            Condition::NoObjectAbove(bytes) => self.manifest().is_none_or(|manifest| manifest.length <= *bytes),
+            Condition::LacksObject(id) => !self.objects.contains(id),
             Condition::Persistent => exists && self.expiry_ms(Expiry::Keep) == 0,
         }
     }
@@ -56,7 +64,7 @@ impl Current {
     pub fn resolve(&self, mutation: &Mutation) -> Result<Resolved, Failure> {
         let mut number = None;
         let (intent, expiry) = match mutation {
-            Mutation::Put(body, expiry) => (Intent::put(body), *expiry),
+            Mutation::Put(body, expiry) | Mutation::PutWithContext(body, expiry, _) => (Intent::put(body), *expiry),
             Mutation::Delete(path) => (Intent::remove(path), Expiry::Never),
             Mutation::Set(path, json, expiry) => {
                 (Intent::update(&PatchBody::Set { path: path.clone(), json: json.clone() }, false), *expiry)
@@ -67,6 +75,9 @@ impl Current {
             }
             Mutation::Expire(expiry) => (Ok(Intent::Expire { never: self.expiry_ms(*expiry) == 0 }), *expiry),
             Mutation::Append(_) if !self.satisfies(&Condition::NotASet) => return Err(bad_request("cannot append to a set")),
+            Mutation::Append(_) if self.manifest().is_some() => {
+                return Err(Failure::new(FailureKind::TooLarge, "cannot append to a large object: upload it again as a whole"));
+            }
             Mutation::Append(suffix) => {
                 let joined = [&self.bytes().unwrap_or_default()[..], &suffix[..]].concat();
                 number = Some(joined.len() as i64);
@@ -93,10 +104,14 @@ impl Current {
         self.rendered.as_ref()?.value.as_ref()
     }
 
+    fn manifest(&self) -> Option<Manifest> {
+        Manifest::of(self.value()?)
+    }
+
     fn bytes(&self) -> Option<Bytes> {
         match self.value()? {
             Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => Some(bytes.clone()),
-            Value::Typed(typed) => Some(typed.bytes()),
+            Value::Typed(typed) => self.manifest().is_none().then(|| typed.bytes()),
             Value::Set(_) => None,
         }
     }

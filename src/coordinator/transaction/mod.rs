@@ -11,7 +11,7 @@ use crate::message::{
     Acks, Attempt, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, Transaction, TransactionOutcome,
     TransactionReply,
 };
-use crate::vclock::{Dot, DotSet, Entry, HybridClock, Kind, Path, SigningKeys, Version, pack, unpack};
+use crate::vclock::{Dot, DotSet, Entry, HybridClock, Kind, Path, SignedContext, SigningKeys, Version, pack, unpack};
 use bytes::Bytes;
 use condition::{Current, Resolved};
 use std::collections::BTreeMap;
@@ -195,8 +195,11 @@ impl<'a> Evaluator<'a> {
     ) -> Result<(), Failure> {
         let Resolved { intent, expiry_ms, has_ttl, number } = current.resolve(mutation)?;
         let Environment { wall_ms, first_dot, coordinator, signing_keys, .. } = self.env;
+        let context = if let Mutation::PutWithContext(_, _, context) = mutation { Some(context) } else { None };
+        let signed = context.map(|context| SignedContext::verify(context, &signing_keys, key)).transpose();
+        let signed = signed.map_err(|error| Failure::new(FailureKind::BadContext, error.to_string()))?;
         let time = self.env.clock.issue(wall_ms);
-        let draft = intent.prepare(View { entry, clock: &DotSet::new(), folds: None, wall_ms, time }, None, has_ttl)?;
+        let draft = intent.prepare(View { entry, clock: &DotSet::new(), folds: None, wall_ms, time }, signed.as_ref(), has_ttl)?;
         let first = Dot { counter: first_dot.counter + u64::from(changes.dots), ..first_dot };
         changes.dots += draft.dots();
         let plan = draft.plan(key.clone(), first, time, expiry_ms);

@@ -3,7 +3,7 @@
 use super::{Replica, Task};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
-use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope};
+use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope, is_internal_key, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
@@ -99,11 +99,11 @@ impl Replica {
     #[inline]
     pub fn check_space(&self, cluster: &Cluster, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
         let store = self.store();
-        let has_versions = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
-        if store.rejects_replica_writes() || (store.is_full() && has_versions()) {
+        let needs_space = || !is_record_key(key) && unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
+        if store.rejects_replica_writes() || (store.is_full() && needs_space()) {
             return Err(format!("the disk of {} is full", cluster.config().name));
         }
-        if store.is_out_of_memory() && !store.may_contain(partition, key) && has_versions() {
+        if store.is_out_of_memory() && !store.may_contain(partition, key) && needs_space() {
             return Err(format!("{} has no memory left for new keys", cluster.config().name));
         }
         Ok(())
@@ -148,7 +148,7 @@ impl Replica {
         if to == cx.cluster.me() {
             return self.send_loopback(cx, Message::Applied(applied), after);
         }
-        let can_coalesce = applied.uncovered.is_empty() && !apply.relief;
+        let can_coalesce = applied.uncovered.is_empty() && !apply.relief && !is_internal_key(&apply.key);
         cx.outgoing.queue_ack(to, applied, after, can_coalesce);
     }
 

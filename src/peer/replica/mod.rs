@@ -12,7 +12,7 @@ use super::env::Cx;
 use super::{Now, Output};
 use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
-use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk};
+use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ApplyOutcome, DedupEntry, DiskJob, Location, Store, StoreError};
 use crate::vclock::DotSet;
@@ -174,10 +174,13 @@ impl Replica {
     }
 
     /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
-    /// including clocks merged by anti-entropy. The whole WAL must then be synced.
+    /// including clocks merged by anti-entropy. The whole WAL must then be synced. So must a chunk, which a synced manifest
+    /// will name.
     fn ack_barrier(&mut self, apply: &Apply, outcome: &ApplyOutcome) -> Lsn {
         let store = &mut self.store;
-        if !apply.relief {
+        let mut is_chunk = is_internal_key(&apply.key);
+        mutant!(ChunkUnsynced, is_chunk = false);
+        if !apply.relief && !is_chunk {
             return store.ack_barrier(outcome.position);
         }
         store.want_sync(store.appended());

@@ -25,12 +25,12 @@ use super::replica::Replica;
 use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::hedging::Budget;
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, RESEND_BURST, RESEND_PERCENT};
-use crate::message::OperationId;
+use crate::message::{OperationId, Transaction};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::storage::DedupEntry;
 use digest_read::DigestReads;
 use drain::Drain;
-use operation::Machine;
+use operation::{Caller, Machine};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use retry::recorded_write;
@@ -52,6 +52,8 @@ pub(super) struct Requests {
     batch_salt: u128,
     rng: ChaCha8Rng,
     drain: Drain,
+    /// Requests that continue as transactions at the end of the batch.
+    diverted: Vec<(Caller, Transaction)>,
     /// Operations that were in flight when the current epoch began, and may use the owners of an earlier one.
     earlier_epochs: BTreeSet<OperationId>,
 }
@@ -73,6 +75,7 @@ impl Requests {
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
+            diverted: Vec::new(),
             earlier_epochs: BTreeSet::new(),
         }
     }
@@ -118,6 +121,15 @@ impl Requests {
             self.earlier_epochs.insert(next);
         }
         next
+    }
+
+    #[inline]
+    pub fn has_diverted(&self) -> bool {
+        !self.diverted.is_empty()
+    }
+
+    pub fn take_diverted(&mut self) -> Vec<(Caller, Transaction)> {
+        std::mem::take(&mut self.diverted)
     }
 
     pub fn draw_batch_salt(&mut self) {

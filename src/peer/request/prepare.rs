@@ -11,7 +11,10 @@ use crate::coordinator::{
     Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write, WriteConcern, capped_quorum_size,
 };
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Reply};
+use crate::message::{
+    Condition, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, Mutation, OperationId, Reply, Transaction,
+    is_internal_key,
+};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
@@ -40,6 +43,8 @@ enum NotPrepared {
     ReadFirst(usize),
     /// It is a retried delete, which reports the result of its first attempt.
     WaitsForFirstAttempt,
+    /// It changes the expiry of a large object. A plain write could revive a deleted manifest whose chunks are being collected.
+    NeedsTransaction,
     /// It ends with this reply.
     Reply(Box<Reply>),
 }
@@ -158,6 +163,8 @@ impl Requests {
                 route.joint_owners().into_iter().for_each(|owners| write.require_joint_quorum(owners, w(owners)));
                 if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) {
                     write.probe_first();
+                } else if is_internal_key(&pending.key) {
+                    write.linger_for(route.writers().filter(|writer| cx.cluster.is_live(*writer)).collect());
                 }
                 let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
                 let operation = caller.operation(Machine::Write { write, delete_id });
@@ -175,6 +182,7 @@ impl Requests {
                 let id = self.suspend(cx, caller, pending);
                 self.reply_to_retried_delete(cx, replica, id);
             }
+            Err(NotPrepared::NeedsTransaction) => self.diverted.push((caller, expiry_transaction(pending.key, pending.expiry_ms))),
             Err(NotPrepared::Reply(reply)) => send_reply(cx, caller.to, *reply, Lsn(0)),
         }
     }
@@ -241,6 +249,11 @@ impl Requests {
         if matches!(intent, Intent::Expire { .. }) {
             if !(ReadFilter { path: Path::ROOT, wall_ms: cx.now.wall_ms }).any_visible(entry) {
                 return Err(NotPrepared::Reply(Box::new(missing(cx.cluster, replica, pending, entry))));
+            }
+            let mut has_object = entry.versions().iter().any(|version| Manifest::of_version(version).is_some());
+            mutant!(ExpireRevives, has_object = false);
+            if has_object {
+                return Err(NotPrepared::NeedsTransaction);
             }
             if (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
                 // A counter's TTL hides only amounts written before it ends, so a time in the past must remove them.
@@ -327,6 +340,12 @@ pub(super) fn clock_for<'a>(cluster: &Cluster, replica: &'a Replica, partition: 
 pub(super) fn as_view<'a>(cx: &Cx<'_>, replica: &'a Replica, entry: &'a Entry, partition: PartitionId) -> View<'a> {
     let (clock, time) = (clock_for(cx.cluster, replica, partition), cx.clock.next(cx.now.wall_ms));
     View { entry, clock, folds: None, wall_ms: cx.now.wall_ms, time }
+}
+
+#[cold]
+fn expiry_transaction(key: Bytes, expiry_ms: u64) -> Transaction {
+    let expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
+    Transaction::new([KeyOperation::new(key).when(Condition::Present).then(Mutation::Expire(expiry))])
 }
 
 /// The response to an expiry request whose majority read found no value.

@@ -44,9 +44,26 @@ impl Requests {
             // Another fallback node may accept it.
             Outcome::Pending if applied.refused.is_some() => self.replicate_to_fallbacks(cx, id),
             Outcome::Pending => {}
+            outcome => self.finish_round(cx, replica, id, outcome),
+        }
+    }
+
+    /// Completes a write that has its quorum and only waits for stragglers.
+    pub(super) fn stop_lingering(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+            let outcome = write.stop_lingering();
+            self.finish_round(cx, replica, id, outcome);
+        }
+    }
+
+    #[inline(always)]
+    fn finish_round(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, outcome: Outcome<Written>) {
+        match outcome {
+            Outcome::Pending => {}
             Outcome::Again => {
-                let partition = cx.cluster.partition_of(write.key());
                 let Some(operation) = self.operations.remove(&id) else { return };
+                let Machine::Write { write, .. } = &operation.machine else { return };
+                let partition = cx.cluster.partition_of(write.key());
                 let next = self.renumber(cx, id);
                 self.replicate(cx, replica, (next, false), operation, (partition, LookupHint::default()), None);
             }

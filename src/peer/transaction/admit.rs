@@ -1,11 +1,12 @@
 //! The checks that a transaction passes at the peer that receives it, and at its proposer.
 
 use super::outbox::{Outbox, can_take_part};
-use crate::consensus::Votes;
+use crate::consensus::{PROTOCOL_TRANSACTIONS, Votes};
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::{Failure, FailureKind, KeyOperation, Transaction};
+use crate::message::{Failure, FailureKind, KeyOperation, Mutation, Transaction, check_unreserved, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
+use crate::peer::interface::Origin;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::admit::unconfirmed;
@@ -32,8 +33,10 @@ pub(super) fn validate(
     }
     let partition = requests.admit_key(cluster, replica, &first.key, LookupHint::default())?;
     for other in others {
-        requests.admit_key(cluster, replica, &other.key, LookupHint::default())?;
-        if routing_key(&other.key) != routing_key(&first.key) {
+        let is_same_partition = requests.admit_key(cluster, replica, &other.key, LookupHint::default())? == partition;
+        let is_related =
+            routing_key(&other.key) == routing_key(&first.key) || is_record_key(&other.key) || is_record_key(&first.key);
+        if !(is_same_partition && is_related) {
             return Err(Failure::new(
                 FailureKind::BadRequest,
                 "the keys of a transaction must share a hash tag, as {user:1}:a and {user:1}:b do",
@@ -93,4 +96,19 @@ pub(super) fn describe_missing(cluster: &Cluster, partition: PartitionId) -> Str
     let missing: Vec<String> =
         cluster.route(partition).writers().filter(|member| !can_take_part(cluster, *member)).map(describe).collect();
     format!("a conditional operation needs a majority of the key's owners, and {}", missing.join(", "))
+}
+
+/// Keeps clients from internal keys and from forging manifests, and suspends the object layer while an older peer, which would
+/// expose both, is linked.
+pub(super) fn check_access(cluster: &Cluster, from: Origin, transaction: &Transaction) -> Result<(), Failure> {
+    if from.client != Origin::OBJECTS_CLIENT {
+        return transaction
+            .operations
+            .iter()
+            .try_for_each(|operation| check_unreserved(&operation.key, operation.mutation.as_ref().and_then(Mutation::body)));
+    }
+    let is_older = |member: &&MemberId| cluster.protocol_of(**member) < Some(PROTOCOL_TRANSACTIONS);
+    let Some(older) = cluster.links().keys().find(is_older) else { return Ok(()) };
+    let message = format!("{} runs a version without large values: upgrade every peer first", cluster.name_of(*older));
+    Err(Failure::new(FailureKind::Unavailable, message))
 }

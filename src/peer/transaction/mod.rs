@@ -34,8 +34,8 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
 use acceptor::{ReadServer, is_voter, respond, vote};
-use admit::{check_proposer, validate};
-use outbox::{Caller, Outbox};
+use admit::{check_access, check_proposer, validate};
+use outbox::{Call, Caller, Outbox};
 use recovery::Recovery;
 use rounds::Rounds;
 use router::{Routed, Router};
@@ -58,6 +58,21 @@ impl Transactions {
         cx.stats.count_transaction();
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
         let call = self.outbox.open_call(Caller::Client(from), transaction, deadline_ms);
+        match check_access(cx.cluster, from, &call.transaction) {
+            Ok(()) => self.start(cx, replica, requests, call),
+            Err(failure) => self.outbox.reply(call, Err(failure)),
+        }
+    }
+
+    /// Takes over the plain requests that have to be ordered.
+    pub fn adopt_diverted(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
+        for (caller, transaction) in requests.take_diverted() {
+            let call = self.outbox.open_call(Caller::Request(caller.to), transaction, caller.deadline_ms);
+            self.start(cx, replica, requests, call);
+        }
+    }
+
+    fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: Call) {
         match validate(cx.cluster, (replica, requests), &self.outbox, &call.transaction) {
             Ok(partition) => self.route(cx, replica, requests, Routed { call, partition, tried: Recipients::new() }, None),
             Err(failure) => self.outbox.reply(call, Err(failure)),
@@ -231,6 +246,7 @@ impl Transactions {
         while let Some(message) = self.outbox.next_loopback(cx.cluster, replica.store().durable()) {
             self.on_replica_message(cx, replica, me, message);
         }
+        self.outbox.send_plain_replies(cx);
         self.router.expire(cx, &mut self.outbox);
         if self.recovery.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
             self.recovery.poll(cx, replica, anti_entropy, &mut self.outbox, &mut self.schedule);

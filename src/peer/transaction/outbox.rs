@@ -3,10 +3,12 @@
 use super::TransactionStats;
 use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
-use crate::message::{Failure, FailureKind, Lsn, OperationId, Recipients, Transaction, TransactionReply};
+use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Recipients, Reply, Transaction, TransactionReply};
 use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
 use crate::peer::interface::Origin;
-use crate::ring::MemberId;
+use crate::peer::request::operation::{ReplyTo, send_reply};
+use crate::ring::{MemberId, PartitionId};
 use smallvec::smallvec;
 use std::collections::VecDeque;
 
@@ -38,6 +40,8 @@ pub enum TransactionOutput {
 pub(super) enum Caller {
     Client(Origin),
     Peer(MemberId, OperationId),
+    /// A plain request of one write, which gets a plain reply.
+    Request(ReplyTo),
 }
 
 /// A transaction in flight. It must end in [`Outbox::reply`] or [`Outbox::decline`].
@@ -55,6 +59,7 @@ pub(super) struct Outbox {
     loopback: VecDeque<ConsensusMessage>,
     /// Responses that wait for the WAL, in LSN order.
     held: VecDeque<(Lsn, MemberId, ConsensusMessage)>,
+    plain_replies: Vec<(ReplyTo, TransactionReply)>,
     calls: usize,
     call_bytes: usize,
     pub stats: TransactionStats,
@@ -95,7 +100,7 @@ impl Outbox {
 
     #[inline]
     pub fn has_due(&self, durable: Lsn) -> bool {
-        !self.loopback.is_empty() || self.held.front().is_some_and(|held| held.0 <= durable)
+        !self.loopback.is_empty() || !self.plain_replies.is_empty() || self.held.front().is_some_and(|held| held.0 <= durable)
     }
 
     #[inline]
@@ -119,6 +124,7 @@ impl Outbox {
 
     pub fn reply(&mut self, call: Call, reply: TransactionReply) {
         let output = match self.close_call(call) {
+            Caller::Request(to) => return self.plain_replies.push((to, reply)),
             Caller::Client(to) => {
                 self.stats.count(&reply);
                 TransactionOutput::Reply { to, reply }
@@ -128,6 +134,18 @@ impl Outbox {
             }
         };
         self.outputs.push(output);
+    }
+
+    pub fn send_plain_replies(&mut self, cx: &mut Cx<'_>) {
+        for (to, reply) in self.plain_replies.drain(..) {
+            let majority = cx.cluster.owners_of(PartitionId(0)).len() / 2 + 1;
+            let reply = match reply.map(|mut outcome| outcome.results.pop().and_then(|result| result.receipt)) {
+                Ok(Some(receipt)) => Reply::Written(receipt),
+                Ok(None) => Reply::Missing(Missing { context: bytes::Bytes::new(), answered: majority as u8 }),
+                Err(failure) => Reply::Failed(failure),
+            };
+            send_reply(cx, to, reply, Lsn(0));
+        }
     }
 
     /// Ends a call that has had no effect. A forwarding peer will try another owner.

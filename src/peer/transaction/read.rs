@@ -5,7 +5,7 @@ use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::MergedKey;
 use crate::membership::paxos::Ballot;
-use crate::message::OperationId;
+use crate::message::{OperationId, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
@@ -86,9 +86,9 @@ impl QuorumRead {
     /// Starts over if the result must be written back, and the replicas have not confirmed that they have space. A batch that a
     /// majority cannot store would block the partition.
     pub fn restart_for_write_back(&mut self, cx: &mut Cx<'_>) -> bool {
-        let mut keys = self.merged.iter().flatten();
+        let mut keys = self.merged.iter().flatten().zip(&self.request.keys).filter(|(_, (key, _))| !is_record_key(key));
         let restarts =
-            !self.request.adds_data && keys.any(|(merged, _)| merged.is_divergent && !merged.entry.versions().is_empty());
+            !self.request.adds_data && keys.any(|((merged, _), _)| merged.is_divergent && !merged.entry.versions().is_empty());
         if restarts {
             self.request.keys.iter_mut().for_each(|(_, known)| *known = None);
             (self.request.id, self.request.adds_data) = (cx.next_operation_id(), true);

@@ -1,0 +1,202 @@
+//! The manifest of a large object, and the internal keys that hold its data.
+//!
+//! ```text
+//! INTERNAL_PREFIX | 'r' | {tag} | id              control record, in the partition of the user's key
+//! INTERNAL_PREFIX | 'c' | {tag} | id | index u32  chunk
+//! ```
+//!
+//! The hash tag selects one of `PARTITIONS_MAX` *slots*, so the ring places these keys like any other, whatever its partition count.
+
+use super::{Body, Failure, FailureKind, Found, Typed, Value};
+use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
+use crate::ring::partition_of;
+use crate::vclock::{Kind, Version};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::LazyLock;
+
+/// The start of every internal key. Its last ten bytes were drawn at random, so no key stored by an earlier release has it.
+pub const INTERNAL_PREFIX: &[u8; 16] = b"\xffhenge\x9c\x41\xe7\x0b\xd2\x58\xa6\x13\xf4\x8e";
+/// The content type under which a manifest is stored. Clients cannot write it.
+const MANIFEST_TYPE: &str = "application/vnd.henge.object-9c41e70bd258a613f48e";
+/// The distance between the slots of consecutive stripes: odd, and near the golden section, which spreads any run evenly.
+const STRIPE_STRIDE: u64 = 2_531;
+
+/// For each slot, the least number whose decimal digits hash to it.
+static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+    let mut tags = std::collections::BTreeMap::new();
+    for number in 0u32.. {
+        tags.entry(slot_of(number.to_string().as_bytes())).or_insert(number);
+        if tags.len() == usize::from(PARTITIONS_MAX) {
+            break;
+        }
+    }
+    tags.into_values().collect()
+});
+
+/// True for the key of a chunk or a control record.
+#[inline]
+pub fn is_internal_key(key: &[u8]) -> bool {
+    key.first_chunk() == Some(INTERNAL_PREFIX)
+}
+
+/// True for the key of a control record. Records are written even when space is short, since reclaiming it depends on them.
+pub(crate) fn is_record_key(key: &[u8]) -> bool {
+    matches!(InternalKey::parse(key), Some(InternalKey::Record(_)))
+}
+
+/// Fails if a client must not use this key or write this value.
+#[inline]
+pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Failure> {
+    match is_internal_key(key) || matches!(body, Some(Body::Typed(typed)) if Manifest::is_reserved(typed)) {
+        true => {
+            Err(Failure::new(FailureKind::BadRequest, "this key prefix or content type is reserved for the parts of large values"))
+        }
+        false => Ok(()),
+    }
+}
+
+fn slot_of(key: &[u8]) -> u16 {
+    partition_of(key, PARTITIONS_MAX).0
+}
+
+/// Identifies one upload. The low 12 bits are the slot of the user's key, and the others are random.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct ObjectId(u128);
+
+/// A parsed internal key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum InternalKey {
+    /// The control record of an object.
+    Record(ObjectId),
+    /// One of its chunks, with its index.
+    Chunk(ObjectId, u32),
+}
+
+impl ObjectId {
+    /// The id of an upload to `key`.
+    pub fn new(key: &[u8], random: u128) -> ObjectId {
+        ObjectId(random - random % u128::from(PARTITIONS_MAX) + u128::from(slot_of(key)))
+    }
+
+    /// The key of its control record.
+    pub fn record_key(self) -> Bytes {
+        self.key(b'r', 0, &[])
+    }
+
+    fn key(self, kind: u8, stripe: u32, suffix: &[u8]) -> Bytes {
+        let slot = (self.0 as u64).wrapping_add(u64::from(stripe) * STRIPE_STRIDE) % u64::from(PARTITIONS_MAX);
+        let tag = format!("{{{}}}", TAGS[slot as usize]);
+        [&INTERNAL_PREFIX[..], &[kind], tag.as_bytes(), &self.0.to_be_bytes(), suffix].concat().into()
+    }
+}
+
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+impl InternalKey {
+    /// `None` for any other key.
+    pub fn parse(key: &[u8]) -> Option<InternalKey> {
+        let (kind, rest) = key.strip_prefix(INTERNAL_PREFIX)?.split_first()?;
+        let (id, suffix) = rest[memchr::memchr(b'}', rest)? + 1..].split_first_chunk()?;
+        let id = ObjectId(u128::from_be_bytes(*id));
+        match (kind, suffix) {
+            (b'r', []) => Some(InternalKey::Record(id)),
+            (b'c', index) => Some(InternalKey::Chunk(id, u32::from_be_bytes(index.try_into().ok()?))),
+            _ => None,
+        }
+    }
+}
+
+/// The value stored under the key of a large object. Its size does not depend on the object's.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Manifest {
+    /// Names the chunks.
+    pub id: ObjectId,
+    /// The size of the object, in bytes.
+    pub length: u64,
+    /// The size of every chunk but the last.
+    pub chunk_bytes: u32,
+    /// The number of consecutive chunks that share a partition. The first stripe is in that of the user's key.
+    pub stripe_chunks: u32,
+    /// The XXH3-64 hash of the object, as `xxhsum -H3` prints it.
+    pub checksum: u64,
+    /// Its content type; empty for none.
+    pub content_type: String,
+}
+
+impl Manifest {
+    /// The manifest that a value is, if any.
+    pub fn of(value: &Value) -> Option<Manifest> {
+        if let Value::Typed(typed) = value { Manifest::of_typed(typed) } else { None }
+    }
+
+    /// The manifest that a stored version is, if any.
+    pub fn of_version(version: &Version) -> Option<Manifest> {
+        Manifest::of_typed(&(version.kind == Kind::Typed).then(|| Typed::from_packed(version.value.clone()).ok())??)
+    }
+
+    fn of_typed(typed: &Typed) -> Option<Manifest> {
+        Manifest::is_reserved(typed).then(|| Manifest::decode(&typed.bytes()))?
+    }
+
+    /// True if a value has the content type of manifests.
+    fn is_reserved(typed: &Typed) -> bool {
+        typed.content_type() == MANIFEST_TYPE
+    }
+
+    /// Parses and validates the bytes of a stored manifest.
+    pub fn decode(bytes: &[u8]) -> Option<Manifest> {
+        rmp_serde::from_slice(bytes).ok().filter(|manifest: &Manifest| {
+            (1..=VALUE_BYTES_MAX).contains(&(manifest.chunk_bytes as usize))
+                && manifest.stripe_chunks > 0
+                && manifest.length <= OBJECT_BYTES_MAX.min(u64::from(manifest.chunk_bytes) * u64::from(u32::MAX))
+                && (manifest.content_type.is_empty() || Typed::new(&manifest.content_type, &[]).is_ok())
+        })
+    }
+
+    /// The stored form.
+    pub fn to_typed(&self) -> Typed {
+        Typed::new(MANIFEST_TYPE, &rmp_serde::to_vec(self).expect("a manifest is plain data")).expect("the type is valid")
+    }
+
+    /// The key of the chunk that holds the byte at `offset`.
+    pub fn chunk_key(&self, offset: u64) -> Bytes {
+        let index = (offset / u64::from(self.chunk_bytes)) as u32;
+        self.id.key(b'c', index / self.stripe_chunks, &index.to_be_bytes())
+    }
+}
+
+impl Found {
+    /// The large objects among the value and its siblings.
+    pub fn manifests(&self) -> impl Iterator<Item = Manifest> {
+        self.value.iter().chain(self.conflicts.iter().flat_map(|conflict| &conflict.values)).filter_map(Manifest::of)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng};
+
+    #[test]
+    fn the_record_and_first_stripe_share_the_partition_of_any_key() {
+        let mut rng = rand::rngs::ChaCha8Rng::seed_from_u64(1);
+        for _ in 0..500 {
+            let key: Vec<u8> = (0..rng.random_range(1..12)).map(|_| b"ab{}\xff"[rng.random_range(0..5)]).collect();
+            let id = ObjectId::new(&key, rng.random());
+            let manifest = Manifest { id, length: 99, chunk_bytes: 10, stripe_chunks: 4, checksum: 7, content_type: "a/b".into() };
+            assert_eq!([id.record_key(), manifest.chunk_key(39)].map(|key| slot_of(&key)), [slot_of(&key); 2]);
+            assert_ne!(partition_of(&manifest.chunk_key(40), 8), partition_of(&key, 8));
+            assert_eq!(InternalKey::parse(&id.record_key()), Some(InternalKey::Record(id)));
+            assert_eq!(InternalKey::parse(&manifest.chunk_key(98)), Some(InternalKey::Chunk(id, 9)));
+            assert_eq!(Manifest::of(&Value::Typed(manifest.to_typed())), Some(manifest));
+        }
+    }
+}

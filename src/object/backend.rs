@@ -1,0 +1,73 @@
+//! What the object layer needs from its driver.
+
+use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS};
+use crate::message::{Get, Quorum, Reply, Request, Transaction, TransactionReply};
+use crate::ring::PartitionId;
+use bytes::Bytes;
+
+/// Access to the local peer as `Origin::OBJECTS_CLIENT`, which may use internal keys.
+///
+/// Requests and transactions start when they are made, and run even if their future is dropped. Every future completes, with a
+/// failure if the peer stops.
+pub trait Backend: Clone {
+    /// A request in flight.
+    type Call: Future<Output = Reply>;
+
+    /// Starts a request.
+    fn call(&self, request: Request) -> Self::Call;
+
+    /// Starts a transaction.
+    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
+
+    /// See `Peer::partitions_to_collect`.
+    fn partitions_to_collect(&self) -> impl Future<Output = Vec<PartitionId>>;
+
+    /// See `Peer::list_internal`.
+    fn list_internal(&self, partition: PartitionId, after: Bytes) -> impl Future<Output = Option<Vec<(Bytes, u64)>>>;
+
+    /// Waits for this many milliseconds.
+    fn sleep(&self, ms: u64) -> impl Future<Output = ()>;
+
+    /// Monotonic milliseconds.
+    fn now_ms(&self) -> u64;
+
+    /// A number that no peer draws twice.
+    fn random(&self) -> u128;
+
+    /// The sizes and times to use.
+    fn settings(&self) -> Settings;
+}
+
+/// Sizes and times. `crate::limits` explains the defaults.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The chunk size of new objects.
+    pub chunk_bytes: u32,
+    /// Their chunks per stripe.
+    pub stripe_chunks: u32,
+    /// Chunks in flight per stream.
+    pub window: usize,
+    /// How long unreferenced chunks are kept after an upload or download last renewed its lease, in milliseconds.
+    pub lease_ms: u64,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            chunk_bytes: OBJECT_CHUNK_BYTES,
+            stripe_chunks: OBJECT_STRIPE_CHUNKS,
+            window: OBJECT_WINDOW_CHUNKS,
+            lease_ms: OBJECT_LEASE_MS,
+        }
+    }
+}
+
+/// A read of a whole key. A retried chunk may have siblings, but they are equal, and so read as one value.
+pub(super) fn get(key: Bytes, r: Quorum) -> Request {
+    get_in_session(key, r, Bytes::new())
+}
+
+pub(super) fn get_in_session(key: Bytes, r: Quorum, session: Bytes) -> Request {
+    Request::Get(Get { key, path: String::new(), r, session, last_writer_wins: false, deadline_ms: 0, wants_context: false })
+}

@@ -1,0 +1,22 @@
+//! Large objects: streaming uploads and downloads, and the collection of their garbage. See `docs/objects.md`.
+//!
+//! An object is a [manifest](crate::message::Manifest) under the user's key, immutable chunks under internal keys, and a control
+//! [`Record`]. All are ordinary entries, so they are replicated, repaired and moved like any other.
+//!
+//! This module is a client of the local peer. It is `async` but has no I/O, clock or randomness except through a [`Backend`], so
+//! the simulator runs the same code as the server.
+
+#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod backend;
+mod collector;
+mod download;
+mod record;
+mod retry;
+mod upload;
+
+pub use backend::{Backend, Settings};
+pub use collector::{Collector, ObjectUsage};
+pub use download::Download;
+pub use record::Record;
+pub use upload::{Publication, Published, Upload};

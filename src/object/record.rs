@@ -1,0 +1,86 @@
+//! The control record of an object, which orders its publication against garbage collection.
+//!
+//! ```text
+//! absent → Open ──publish──→ Published ──no version names it──→ Retired
+//!           └─ abort, or the lease ends ─→ absent ←─ the lease ends ─┘
+//! ```
+//!
+//! It changes only in transactions, and its lease is an ordinary TTL. It is created before the first chunk and never again, so the
+//! chunks of an object without a record are garbage for good.
+
+use super::Backend;
+use crate::message::{Body, Condition, Expiry, Found, KeyOperation, Mutation, ObjectId, Transaction, Value};
+use bytes::Bytes;
+
+/// A lease is renewed this many times during its term, which leaves room for failed renewals and clock skew.
+const RENEWALS_PER_LEASE: u64 = 6;
+
+/// The state of an object.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Record {
+    /// It is being uploaded.
+    Open,
+    /// Its manifest was written under this key.
+    Published(Bytes),
+    /// Its manifest is gone, but downloads may still be running.
+    Retired,
+}
+
+impl Record {
+    /// The inverse of [`Record::encode`].
+    pub fn decode(bytes: &Bytes) -> Option<Record> {
+        match &bytes[..] {
+            b"o" => Some(Record::Open),
+            [b'p', _, ..] => Some(Record::Published(bytes.slice(1..))),
+            b"r" => Some(Record::Retired),
+            _ => None,
+        }
+    }
+
+    /// The stored form.
+    pub fn encode(&self) -> Bytes {
+        match self {
+            Record::Open => Bytes::from_static(b"o"),
+            Record::Published(key) => [b"p", &key[..]].concat().into(),
+            Record::Retired => Bytes::from_static(b"r"),
+        }
+    }
+
+    pub(super) fn of(found: &Found) -> Option<Record> {
+        if let Some(Value::Bytes(bytes)) = &found.value { Record::decode(bytes) } else { None }
+    }
+
+    /// An operation that requires this state.
+    pub(super) fn expect(&self, id: ObjectId) -> KeyOperation {
+        KeyOperation::new(id.record_key()).when(Condition::Equals(self.encode()))
+    }
+
+    pub(super) fn write(&self, expiry: Expiry) -> Mutation {
+        Mutation::Put(Body::Bytes(self.encode()), expiry)
+    }
+}
+
+/// Keeps the chunks of an open or retired object while a stream uses them. A published record has no TTL and is left alone.
+#[derive(Debug)]
+pub(super) struct Lease {
+    id: ObjectId,
+    renewed_ms: u64,
+}
+
+impl Lease {
+    pub fn new(backend: &impl Backend, id: ObjectId) -> Lease {
+        Lease { id, renewed_ms: backend.now_ms() }
+    }
+
+    /// The transaction that renews the lease, if that is due.
+    pub fn renewal(&mut self, backend: &impl Backend) -> Option<Transaction> {
+        let lease_ms = backend.settings().lease_ms;
+        (backend.now_ms() >= self.renewed_ms + lease_ms / RENEWALS_PER_LEASE).then(|| {
+            self.renewed_ms = backend.now_ms();
+            let end = Expiry::After(lease_ms);
+            Transaction::new([KeyOperation::new(self.id.record_key())
+                .when(Condition::ExpiresBefore(end))
+                .then(Mutation::Expire(end))])
+        })
+    }
+}

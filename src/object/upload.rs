@@ -1,0 +1,281 @@
+//! Writes an object: its record, then its chunks, and then, in one transaction, the manifest and the record again.
+
+use super::Backend;
+use super::backend::get_in_session;
+use super::record::{Lease, Record};
+use super::retry::Retry;
+use crate::broken::mutant;
+use crate::limits::{OBJECT_BYTES_MAX, TTL_MS_MAX};
+use crate::message::{
+    Body, Condition, Expiry, Failure, FailureKind, KeyOperation, KeyResult, Manifest, Mutation, ObjectId, Put, Quorum, Reply,
+    Request, Transaction, TransactionOutcome, Typed, check_unreserved,
+};
+use bytes::{Buf, Bytes};
+use std::collections::VecDeque;
+use std::hash::Hasher;
+use twox_hash::XxHash3_64;
+
+/// Where and how an object is stored.
+#[derive(Clone, Debug)]
+pub struct Publication {
+    /// The key, its conditions, and whether to return its previous value. The mutation is ignored.
+    pub operation: KeyOperation,
+    /// The content type; empty for none.
+    pub content_type: String,
+    /// A TTL counts from the end of the upload.
+    pub expiry: Expiry,
+    /// The signed context whose versions are superseded. If empty, all are.
+    pub context: Bytes,
+}
+
+/// The result of an upload that reached its end.
+#[derive(Clone, Debug)]
+pub struct Published {
+    /// The object's length and checksum.
+    pub manifest: Manifest,
+    /// As for a transaction of the one operation. Nothing was stored if a condition was false. If the response to a successful
+    /// publication was lost, the result is empty: it has no tags, receipt, token or previous value.
+    pub outcome: TransactionOutcome,
+}
+
+/// An upload in progress. Dropping it aborts it, and so must any error.
+pub struct Upload<B: Backend> {
+    backend: B,
+    publication: Publication,
+    /// Its length counts the chunks that have been sent.
+    manifest: Manifest,
+    lease: Lease,
+    hasher: Box<XxHash3_64>,
+    partial: Vec<u8>,
+    in_flight: VecDeque<(Request, B::Call)>,
+    is_published: bool,
+}
+
+impl<B: Backend> Upload<B> {
+    /// Starts an upload. The conditions are tested now as well as at the end; if one is already false, that is the inner error.
+    ///
+    /// # Errors
+    /// If the publication is invalid, or a majority of the key's owners is unavailable.
+    pub async fn begin(backend: B, mut publication: Publication) -> Result<Result<Upload<B>, TransactionOutcome>, Failure> {
+        publication.operation.mutation = None;
+        publication.validate(&backend).await?;
+        let (settings, mut retry) = (backend.settings(), Retry::default());
+        let id = loop {
+            // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
+            let id = ObjectId::new(&publication.operation.key, backend.random());
+            let open = KeyOperation::new(id.record_key()).then(Record::Open.write(Expiry::After(settings.lease_ms)));
+            match backend.transact(Transaction::new([publication.operation.clone(), open])).await {
+                Ok(outcome) if outcome.succeeded() => break id,
+                Ok(outcome) => return Ok(Err(outcome)),
+                Err(failure) if failure.kind == FailureKind::Unknown => retry.after(&backend, failure).await?,
+                Err(failure) => return Err(failure),
+            }
+        };
+        let (chunk_bytes, stripe_chunks, content_type) =
+            (settings.chunk_bytes, settings.stripe_chunks, publication.content_type.clone());
+        Ok(Ok(Upload {
+            manifest: Manifest { id, length: 0, chunk_bytes, stripe_chunks, checksum: 0, content_type },
+            lease: Lease::new(&backend, id),
+            backend,
+            publication,
+            hasher: Box::default(),
+            partial: Vec::new(),
+            in_flight: VecDeque::new(),
+            is_published: false,
+        }))
+    }
+
+    /// Appends data, and waits while the window is full. It must be called, if only without data, well within each lease.
+    ///
+    /// # Errors
+    /// If the object is too large, its lease has ended, or a chunk cannot be stored.
+    pub async fn write(&mut self, mut data: Bytes) -> Result<(), Failure> {
+        Publication::check_length(self.manifest.length + (self.partial.len() + data.len()) as u64)?;
+        self.renew().await?;
+        self.hasher.write(&data);
+        let chunk_bytes = self.manifest.chunk_bytes as usize;
+        while self.partial.len() + data.len() >= chunk_bytes {
+            let missing = chunk_bytes - self.partial.len();
+            let chunk = if self.partial.is_empty() {
+                data.split_to(missing)
+            } else {
+                self.partial.extend_from_slice(&data[..missing]);
+                data.advance(missing);
+                std::mem::take(&mut self.partial).into()
+            };
+            self.send(chunk).await?;
+        }
+        if !data.is_empty() {
+            self.partial.reserve_exact(chunk_bytes - self.partial.len());
+            self.partial.extend_from_slice(&data);
+        }
+        Ok(())
+    }
+
+    /// Waits for the chunks in flight. The upload then holds less than one chunk of memory.
+    ///
+    /// # Errors
+    /// As for [`Upload::write`].
+    pub async fn drain(&mut self) -> Result<(), Failure> {
+        self.partial.shrink_to_fit();
+        self.shrink_window_to(0).await
+    }
+
+    /// Publishes the object, if it has the checksum that the client expects.
+    ///
+    /// # Errors
+    /// The key is unchanged unless the kind is `Unknown`.
+    pub async fn finish(mut self, checksum: Option<u64>) -> Result<Published, Failure> {
+        self.manifest.checksum = self.hasher.finish();
+        Publication::check_checksum(checksum, self.manifest.checksum)?;
+        let last = std::mem::take(&mut self.partial);
+        if !last.is_empty() {
+            self.send(last.into()).await?;
+        }
+        mutant!(PublishedEarly, self.in_flight.clear());
+        self.drain().await?;
+        let outcome = self.publish().await?;
+        self.is_published = outcome.succeeded();
+        Ok(Published { manifest: self.manifest.clone(), outcome })
+    }
+
+    async fn send(&mut self, chunk: Bytes) -> Result<(), Failure> {
+        self.shrink_window_to(self.backend.settings().window - 1).await?;
+        let key = self.manifest.chunk_key(self.manifest.length);
+        self.manifest.length += chunk.len() as u64;
+        // Strict, because chunks would fill the fallback nodes' hint storage in seconds.
+        let put = Request::Put(Put {
+            key,
+            body: Body::Bytes(chunk),
+            context: Bytes::new(),
+            w: Quorum::Default,
+            deadline_ms: 0,
+            retry: None,
+            strict: true,
+            ttl_ms: 0,
+            wants_context: false,
+        });
+        self.in_flight.push_back((put.clone(), self.backend.call(put)));
+        Ok(())
+    }
+
+    async fn shrink_window_to(&mut self, chunks: usize) -> Result<(), Failure> {
+        while self.in_flight.len() > chunks
+            && let Some((put, mut call)) = self.in_flight.pop_front()
+        {
+            let mut retry = Retry::default();
+            while let Reply::Failed(failure) = call.await {
+                retry.after(&self.backend, failure).await?;
+                self.renew().await?;
+                call = self.backend.call(put.clone());
+            }
+        }
+        Ok(())
+    }
+
+    async fn renew(&mut self) -> Result<(), Failure> {
+        let Some(renewal) = self.lease.renewal(&self.backend) else { return Ok(()) };
+        match self.backend.transact(renewal).await {
+            Ok(outcome) if outcome.results[0].previous_etag.is_none() => Err(lease_ended()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn publish(&mut self) -> Result<TransactionOutcome, Failure> {
+        let Publication { operation, expiry, context, .. } = self.publication.clone();
+        let mut record = Record::Open.expect(self.manifest.id).then(Record::Published(operation.key.clone()).write(Expiry::Never));
+        mutant!(PublishedAfterLease, record.conditions.clear());
+        let body = Body::Typed(self.manifest.to_typed());
+        let put = if context.is_empty() { Mutation::Put(body, expiry) } else { Mutation::PutWithContext(body, expiry, context) };
+        let transaction = Transaction::new([record, operation.then(put)]);
+        let (mut retry, mut unknown) = (Retry::default(), None);
+        let result = loop {
+            match self.backend.transact(transaction.clone()).await {
+                Ok(outcome) if outcome.results.len() == 1 => break Err(lease_ended()),
+                Ok(mut outcome) => break Ok(TransactionOutcome { results: outcome.results.split_off(1), ..outcome }),
+                Err(failure) => {
+                    unknown = unknown.or_else(|| (failure.kind == FailureKind::Unknown).then(|| failure.clone()));
+                    if let Err(failure) = retry.after(&self.backend, failure).await {
+                        break Err(failure);
+                    }
+                }
+            }
+        };
+        let Some(unknown) = unknown.filter(|_| !result.as_ref().is_ok_and(TransactionOutcome::succeeded)) else { return result };
+        // An earlier attempt may have succeeded, or still succeed. Only one of it and the abort can find the record open.
+        let abort = self.abort();
+        match self.backend.transact(abort).await {
+            Ok(aborted) if aborted.succeeded() => result,
+            Ok(aborted) if aborted.results[0].previous_etag.is_some() => {
+                Ok(TransactionOutcome { results: vec![KeyResult::default()], failed_condition: None, fencing_token: 0 })
+            }
+            _ => Err(unknown),
+        }
+    }
+
+    fn abort(&self) -> Transaction {
+        let mut abort = Record::Open.expect(self.manifest.id).then(Mutation::Delete(String::new()));
+        mutant!(AbortsPublished, abort.conditions = vec![Condition::Present]);
+        Transaction::new([abort])
+    }
+}
+
+/// If the abort is lost, the lease has the same effect later.
+impl<B: Backend> Drop for Upload<B> {
+    fn drop(&mut self) {
+        if !self.is_published {
+            drop(self.backend.transact(self.abort()));
+        }
+    }
+}
+
+impl Publication {
+    /// Checks a declared length, so that an upload can be refused before its data.
+    ///
+    /// # Errors
+    /// `TooLarge` above `limits::OBJECT_BYTES_MAX`.
+    pub fn check_length(length: u64) -> Result<(), Failure> {
+        let too_large = || {
+            Failure::new(
+                FailureKind::TooLarge,
+                format!("a value must be at most {} GiB, got {length} bytes", OBJECT_BYTES_MAX >> 30),
+            )
+        };
+        (length <= OBJECT_BYTES_MAX).then_some(()).ok_or_else(too_large)
+    }
+
+    /// Compares the checksum that a client declared, if any, with that of the data received.
+    ///
+    /// # Errors
+    /// `BadRequest` if they differ.
+    pub fn check_checksum(declared: Option<u64>, actual: u64) -> Result<(), Failure> {
+        let Some(declared) = declared.filter(|declared| *declared != actual) else { return Ok(()) };
+        let message = format!("the data has checksum {actual:016x} instead of {declared:016x}; nothing was written, send it again");
+        Err(Failure::new(FailureKind::BadRequest, message))
+    }
+
+    /// Rejects now what would otherwise fail after the last byte. The backend is privileged, so the key is checked here too.
+    async fn validate(&self, backend: &impl Backend) -> Result<(), Failure> {
+        let typed = (!self.content_type.is_empty()).then(|| Typed::new(&self.content_type, &[])).transpose();
+        let body = typed.map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?.map(Body::Typed);
+        check_unreserved(&self.operation.key, body.as_ref())?;
+        if matches!(self.expiry, Expiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX) {
+            return Err(Failure::new(FailureKind::BadRequest, format!("a TTL must be at most {} days", TTL_MS_MAX / 86_400_000)));
+        }
+        if self.context.is_empty() {
+            return Ok(());
+        }
+        let call = backend.call(get_in_session(self.operation.key.clone(), Quorum::Exactly(1), self.context.clone()));
+        match call.await {
+            Reply::Failed(failure) if failure.kind == FailureKind::BadContext => Err(failure),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn lease_ended() -> Failure {
+    Failure::new(
+        FailureKind::Unavailable,
+        "the upload made no progress for too long and was discarded; the key is unchanged, upload it again",
+    )
+}
