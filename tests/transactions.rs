@@ -163,9 +163,9 @@ async fn the_command_line_writes_conditionally() -> TestResult {
     update_keeps_the_type_and_loses_no_change(&cluster, &db).await?;
     a_failed_update_writes_nothing(&cluster).await;
 
-    let script = r#"printf 'PUT s a --if-absent\nPUT s b --if-absent\nUPDATE s -- tr a c\n' | "$0" --peer "$1" shell"#;
+    let script = r#"printf 'PUT s a --if-absent\nPUT s b --if-absent\nGET s\n' | "$0" --peer "$1" shell"#;
     let shell = run(command("sh").args(["-c", script, PROGRAM, &cluster.peers[0].address])).await;
-    assert_eq!(shell.stdout, "c\n");
+    assert_eq!(shell.stdout, "a\n");
     assert_contains(&shell.stderr, &["condition failed: s already exists"]);
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 mod lexer;
 
-use super::{Exit, Global, del, expire, get, help, incr, output, patch, put, query, scan, status, update, why};
+use super::{Exit, Global, del, expire, get, help, incr, output, patch, put, query, scan, status, why};
 use crate::client::Client;
 use clap::{Parser, Subcommand};
 use rustyline::DefaultEditor;
@@ -46,8 +46,6 @@ enum ShellCommand {
     Why(why::Args),
     /// Update part of a document
     Patch(patch::Args),
-    /// Filter a value through a command, with compare-and-swap
-    Update(update::Args),
     /// Delete a key or a document path
     #[command(alias = "del")]
     Delete(del::Args),
@@ -151,7 +149,6 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<bool, Exit> 
         ShellCommand::Query(args) => query::run_with_client(args, client, json).await,
         ShellCommand::Why(args) => why::run_with_client(args, client, json).await,
         ShellCommand::Patch(args) => patch::run_with_client(args, client, json).await,
-        ShellCommand::Update(args) => update::run_with_client(args, client, json).await,
         ShellCommand::Delete(args) => del::run_with_client(args, client, json).await,
         ShellCommand::Incr(args) => incr::run_with_client(args, client, json).await,
         ShellCommand::Expire(args) => expire::run_with_client(args, client, json).await,
@@ -190,7 +187,6 @@ mod tests {
             "query k.a",
             "patch k.a 1",
             "patch k --merge {}",
-            "update k -- jq .",
             "put k v --if-absent",
             "get k --linearizable --etag",
             "delete k",

@@ -5,7 +5,6 @@ use super::key_path::parse_key;
 use super::layout::plural;
 use super::request_flags::{parse_deadline, parse_ttl};
 use super::{Exit, Global, condition, dotted_key, output};
-use crate::client::Client;
 use crate::client::conditional::{SWAP_ATTEMPTS, Swap, Verdict};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Expiry, Found, Value};
@@ -51,17 +50,13 @@ pub struct Args {
     deadline: Option<u32>,
 }
 
-/// Connects and updates.
+/// Updates the key, and prints the value written.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    parse_key(&args.key)?;
-    run_with_client(args, &global.connect().await?, global.json).await
-}
-
-/// Runs the command with an existing client, and prints the value written.
-pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+    let key = parse_key(&args.key)?;
+    let (client, json) = (&global.connect().await?, global.json);
     let default =
         args.default.as_ref().map(|text| argument_json(text, &Path::ROOT)).transpose()?.map(|json| trimmed(&json)).map(Value::Json);
-    let mut swap = Swap::new(client, parse_key(&args.key)?);
+    let mut swap = Swap::new(client, key);
     swap.expiry = if args.persist { Expiry::Never } else { args.ttl.map_or(Expiry::Keep, Expiry::After) };
     (swap.last_writer_wins, swap.attempts_max, swap.deadline_ms) = (args.lww, args.attempts, args.deadline.unwrap_or(0));
     dotted_key::warn_if_path(&args.key, client).await;
