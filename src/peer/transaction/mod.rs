@@ -56,6 +56,8 @@ pub(super) struct Transactions {
 impl Transactions {
     pub fn on_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, from: Origin, transaction: Transaction) {
         cx.stats.count_transaction();
+        // The driver logs the request under this id.
+        cx.next_operation_id();
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
         let call = self.outbox.open_call(Caller::Client(from), transaction, deadline_ms);
         match check_access(cx.cluster, from, &call.transaction) {
