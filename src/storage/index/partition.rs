@@ -4,7 +4,7 @@ use super::expiry::Expiry;
 use super::location_of;
 use super::usage::Usage;
 use crate::broken::mutant;
-use crate::message::Lsn;
+use crate::message::{INTERNAL_PREFIX, Lsn};
 use crate::storage::log::location::Location;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Summary, Trie};
@@ -17,8 +17,7 @@ use std::collections::BTreeMap;
 pub(in crate::storage) struct Partition {
     /// The live keys; empty while unloaded.
     trie: Trie,
-    /// While unloaded: the key count and Merkle hash, and the bytes of memory reserved for reloading.
-    unloaded: Option<(Summary, usize)>,
+    unloaded: Option<UnloadedTrie>,
     /// While unloaded: its live bytes per segment, so that it can be dropped without its keys.
     unloaded_usage: Usage,
     /// Size of the live keys' records, by their size classes.
@@ -42,6 +41,15 @@ pub(in crate::storage) struct Partition {
     issued: u32,
     /// The value of `issued` when the partition was last reset.
     issued_before: u32,
+}
+
+/// What is remembered of a trie while it is unloaded.
+#[derive(Clone, Copy, Debug)]
+struct UnloadedTrie {
+    summary: Summary,
+    internal_keys: u64,
+    /// The memory reserved for reloading it.
+    bytes: usize,
 }
 
 impl Partition {
@@ -142,7 +150,12 @@ impl Partition {
 
     /// The key count and Merkle hash, available even while unloaded.
     pub fn summary(&self) -> Summary {
-        self.unloaded.map_or_else(|| Summary { count: self.trie.len(), sum: self.trie.root_hash() }, |(summary, _)| summary)
+        self.unloaded.map_or_else(|| Summary { count: self.trie.len(), sum: self.trie.root_hash() }, |trie| trie.summary)
+    }
+
+    /// The number of chunks and control records, available even while unloaded. The trie counts the keys of every subtree.
+    pub fn internal_keys(&self) -> u64 {
+        self.unloaded.map_or_else(|| self.trie.summary(INTERNAL_PREFIX).count, |trie| trie.internal_keys)
     }
 
     /// The locations of the live keys' records; none while unloaded.
@@ -161,7 +174,8 @@ impl Partition {
         let mut usage = Usage::default();
         self.loaded_locations().for_each(|location| usage.add(location));
         self.unloaded_usage = usage;
-        self.unloaded = Some((self.summary(), self.trie.bytes()));
+        self.unloaded =
+            Some(UnloadedTrie { summary: self.summary(), internal_keys: self.internal_keys(), bytes: self.trie.bytes() });
         self.replace_trie(Trie::new());
     }
 
@@ -287,7 +301,7 @@ impl Partition {
     /// Approximate memory of keys, versions and contexts; `Index` accounts for expiries. Includes unloaded keys, or new keys could
     /// use up the memory needed to reload them.
     pub fn bytes(&self) -> usize {
-        self.unloaded.map_or_else(|| self.trie.bytes(), |(_, bytes)| bytes) + self.context_bytes
+        self.unloaded.map_or_else(|| self.trie.bytes(), |trie| trie.bytes) + self.context_bytes
     }
 
     /// Memory currently used by the trie.

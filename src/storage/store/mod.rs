@@ -7,6 +7,7 @@ pub(super) mod jobs;
 mod maintenance;
 mod memory;
 mod meta;
+mod objects;
 pub(super) mod open;
 pub(super) mod read;
 mod registers;
