@@ -35,6 +35,11 @@ mod status;
 
 pub use codec::FrameCodec;
 pub use error::WireError;
+pub use extension::stream::{
+    DownloadRequest, StreamReply, StreamRequest, UploadRequest, decode_http_address, decode_stream_data, decode_stream_reply,
+    decode_stream_request, encode_http_address, encode_stream_data, encode_stream_reply, encode_stream_request,
+    take_stream_data_header,
+};
 pub use extension::transaction::{
     decode_consensus, decode_transaction, decode_transaction_reply, encode_consensus, encode_transaction, encode_transaction_reply,
 };

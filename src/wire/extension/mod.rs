@@ -1,11 +1,13 @@
 //! Frames added after protocol version 1. Each may be sent only on a connection that negotiated its version or a newer one.
 
+pub(super) mod stream;
 pub(super) mod transaction;
 
+use super::body_reader::skip_bounded;
 use super::frame::write_numbered_frame;
 use super::{Frame, WireError, positional, printable};
 use crate::consensus::PROTOCOL_TRANSACTIONS;
-use crate::limits::{FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX};
+use crate::limits::{FRAME_BYTES_MAX, MEMBERSHIP_BODY_BYTES_MAX, REQUEST_FRAME_BYTES_MAX, TRANSACTION_ELEMENTS_MAX};
 use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
 use bytes::BytesMut;
 use serde::Serialize;
@@ -20,27 +22,51 @@ pub enum ExtensionKind {
     AdminRequest = 27,
     /// A [`Transaction`](crate::message::Transaction), on a client connection.
     Transaction = 28,
+    /// A [`StreamRequest`](super::StreamRequest), on a client connection.
+    StreamRequest = 29,
+    /// A piece of an upload or download, on a client connection.
+    StreamData = 30,
     /// An [`AdminReply`], on a client connection.
     AdminReply = 42,
     /// A [`TransactionReply`](crate::message::TransactionReply), on a client connection.
     TransactionReply = 43,
+    /// A [`StreamReply`](super::StreamReply), on a client connection.
+    StreamReply = 44,
     /// A [`Control`] message, on a link.
     Control = 96,
     /// A [`ConsensusMessage`](crate::consensus::ConsensusMessage), on a link.
     Consensus = 97,
+    /// The sender's advertised HTTP address, on a link.
+    HttpAddress = 98,
 }
 
 impl ExtensionKind {
     /// Every kind, in numeric order.
-    pub const ALL: &[ExtensionKind] =
-        &[Self::AdminRequest, Self::Transaction, Self::AdminReply, Self::TransactionReply, Self::Control, Self::Consensus];
+    pub const ALL: &[ExtensionKind] = &[
+        Self::AdminRequest,
+        Self::Transaction,
+        Self::StreamRequest,
+        Self::StreamData,
+        Self::AdminReply,
+        Self::TransactionReply,
+        Self::StreamReply,
+        Self::Control,
+        Self::Consensus,
+        Self::HttpAddress,
+    ];
 
     /// Whether a connection with this negotiated version may carry the kind.
     #[inline]
     pub fn is_in(self, protocol: u16) -> bool {
         match self {
             Self::AdminRequest | Self::AdminReply | Self::Control => protocol >= PROTOCOL_RING_CHANGES,
-            Self::Transaction | Self::TransactionReply | Self::Consensus => protocol >= PROTOCOL_TRANSACTIONS,
+            Self::Transaction
+            | Self::TransactionReply
+            | Self::Consensus
+            | Self::StreamRequest
+            | Self::StreamData
+            | Self::StreamReply
+            | Self::HttpAddress => protocol >= PROTOCOL_TRANSACTIONS,
         }
     }
 
@@ -52,9 +78,10 @@ impl ExtensionKind {
 
     fn body_bytes_max(self) -> usize {
         match self {
-            Self::AdminRequest | Self::AdminReply | Self::Control => MEMBERSHIP_BODY_BYTES_MAX,
-            Self::Transaction => REQUEST_FRAME_BYTES_MAX,
-            Self::TransactionReply | Self::Consensus => FRAME_BYTES_MAX,
+            Self::AdminRequest | Self::AdminReply | Self::Control | Self::HttpAddress => MEMBERSHIP_BODY_BYTES_MAX,
+            Self::StreamData => 0,
+            Self::Transaction | Self::StreamRequest => REQUEST_FRAME_BYTES_MAX,
+            Self::TransactionReply | Self::StreamReply | Self::Consensus => FRAME_BYTES_MAX,
         }
     }
 }
@@ -118,6 +145,15 @@ pub fn decode_admin_reply(frame: &Frame) -> Result<AdminReply, ExtensionError> {
 /// The value is the first element of an array, so that the body can gain fields like any other.
 fn encode(kind: ExtensionKind, id: u64, value: &impl Serialize, out: &mut BytesMut) -> Result<(), WireError> {
     write_numbered_frame(out, kind as u8, id, 0, |out| positional::write(out, &(value,)), &[])
+}
+
+/// Like `decode`, for a client's operations, whose elements take far more memory decoded than encoded.
+fn decode_bounded<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {
+    if skip_bounded(frame.body(), 1, TRANSACTION_ELEMENTS_MAX).is_none() {
+        let what = format!("its body is malformed, or has more than {TRANSACTION_ELEMENTS_MAX} elements");
+        return Err(ExtensionError { kind, what });
+    }
+    decode(kind, frame)
 }
 
 fn decode<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {

@@ -1,10 +1,8 @@
 //! The frames of protocol 3: transactions, and the consensus messages that order them.
 
-use super::{ExtensionError, ExtensionKind, decode, encode};
+use super::{ExtensionError, ExtensionKind, decode, decode_bounded, encode};
 use crate::consensus::ConsensusMessage;
-use crate::limits::TRANSACTION_ELEMENTS_MAX;
 use crate::message::{Transaction, TransactionReply};
-use crate::wire::body_reader::skip_bounded;
 use crate::wire::{Frame, WireError};
 use bytes::BytesMut;
 
@@ -21,12 +19,7 @@ pub fn encode_transaction(id: u64, transaction: &Transaction, out: &mut BytesMut
 /// # Errors
 /// If the frame has another kind, or is oversized or malformed.
 pub fn decode_transaction(frame: &Frame) -> Result<Transaction, ExtensionError> {
-    let kind = ExtensionKind::Transaction;
-    if skip_bounded(frame.body(), 1, TRANSACTION_ELEMENTS_MAX).is_none() {
-        let what = format!("its body is malformed, or has more than {TRANSACTION_ELEMENTS_MAX} elements");
-        return Err(ExtensionError { kind, what });
-    }
-    decode(kind, frame)
+    decode_bounded(ExtensionKind::Transaction, frame)
 }
 
 /// Appends the reply to transaction `id` to a send buffer.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::consensus::{Batch, Delta, KeyState, ReadRequest, ReadResponse};
-use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_MAX};
+use crate::limits::{REQUEST_FRAME_BYTES_MAX, ROUND_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ELEMENTS_MAX};
 use crate::membership::paxos::{Acceptor, Ballot};
 use crate::message::*;
 use crate::ring::MemberId;
