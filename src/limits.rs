@@ -115,6 +115,10 @@ pub const OBJECT_WINDOW_CHUNKS: usize = 6;
 pub const OBJECT_LEASE_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
 /// How long a stream retries one step, which exceeds the time to detect a dead peer.
 pub const OBJECT_RETRY_MS: u64 = 15_000;
+/// A stream ends when it has waited this long for its client, or for memory.
+pub const STREAM_IDLE_MS: u64 = 30_000;
+/// The unit in which a stream's data passes through a frontend, and so the memory that a stalled client occupies there.
+pub const STREAM_PIECE_BYTES: usize = 64 << 10;
 /// Minimum hedge delay (milliseconds). A shorter timer costs more than it saves.
 pub const HEDGE_MS_MIN: u64 = 2;
 /// Maximum hedge delay (milliseconds). By then lost messages are resent anyway.

@@ -1,0 +1,91 @@
+//! The streaming service behind all frontends. It runs `crate::object` against the local peer, and adds what depends on clients:
+//! a memory budget, fairness, idle timeouts and lease renewal.
+
+mod backend;
+mod budget;
+mod download;
+mod source;
+mod upload;
+
+pub use download::{ObjectStream, limit_unsent};
+pub use source::Source;
+pub use upload::{Stored, UploadError};
+
+pub(super) use backend::{ObjectCalls, serve_objects};
+
+use super::local_client::LifecycleWatch;
+use crate::message::{Failure, FailureKind, Manifest};
+use crate::object::{ObjectUsage, Publication, Settings};
+use backend::PeerBackend;
+use budget::Budget;
+use bytes::Bytes;
+use std::ops::Range;
+use std::time::Duration;
+
+/// A stream that has waited this long for one chunk closes its window. From then on it checks its lease at this interval.
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Uploads and downloads values of any size. Clones share one memory budget.
+#[derive(Clone, Debug)]
+pub struct Objects {
+    backend: PeerBackend,
+    budget: Budget,
+    lifecycle: LifecycleWatch,
+}
+
+impl Objects {
+    /// `memory_bytes` is the limit of the whole process.
+    pub(super) fn new(settings: Settings, memory_bytes: usize, lifecycle: LifecycleWatch) -> (Objects, ObjectCalls) {
+        let (backend, calls) = PeerBackend::new(settings);
+        (Objects { backend, budget: Budget::new(memory_bytes / 4), lifecycle }, calls)
+    }
+
+    /// Reads a value to its end, and stores it if it exceeds `limits::VALUE_BYTES_MAX`. With such a declared length, the source is
+    /// not read until the size, the conditions and the key's owners have been checked. Dropping the future aborts the upload.
+    ///
+    /// # Errors
+    /// The key is unchanged unless the failure's kind is `Unknown`. The source may have unread data.
+    pub async fn upload(
+        &self,
+        publication: Publication,
+        declared_length: Option<u64>,
+        source: impl Source,
+    ) -> Result<Stored, UploadError> {
+        upload::run(self, publication, declared_length, source).await
+    }
+
+    /// Streams a range of an object, cut off at its end. The manifest must come from a read of its key, never from a client.
+    pub fn download(&self, manifest: Manifest, range: Range<u64>) -> ObjectStream {
+        download::start(self, manifest, range)
+    }
+
+    /// The HTTP address of a live owner of a key, which may be that of a chunk, as a `HOST:PORT` that is safe in a URL. `None` if
+    /// this peer should serve the request: it is an owner itself, or no live owner has an HTTP listener.
+    pub async fn http_address_of_owner(&self, key: &[u8]) -> Option<String> {
+        let key = Bytes::copy_from_slice(key);
+        self.backend.with_driver(move |driver| driver.http_address_of_owner(&key)).await?
+    }
+
+    /// The result of this peer's last garbage collection pass.
+    pub async fn usage(&self) -> ObjectUsage {
+        self.backend.with_driver(|driver| driver.object_usage).await.unwrap_or_default()
+    }
+
+    /// The number of open streams, and the bytes reserved for them.
+    pub(super) fn load(&self) -> (usize, usize) {
+        self.budget.load()
+    }
+
+    /// Completes when all streams must end.
+    fn interrupted(&self) -> impl Future<Output = Failure> + use<> {
+        let (lifecycle, disconnected) = (self.lifecycle.clone(), self.lifecycle.disconnected());
+        async move {
+            let state = tokio::select! {
+                biased;
+                () = lifecycle.stopping() => "is stopping",
+                () = disconnected => "was paused",
+            };
+            Failure::new(FailureKind::Unavailable, format!("this peer {state}; nothing was changed; try another peer"))
+        }
+    }
+}

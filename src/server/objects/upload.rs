@@ -1,0 +1,201 @@
+//! Gathers a client's data into chunks, within the memory budget.
+
+use super::backend::PeerBackend;
+use super::budget::{Account, Direction, Stall};
+use super::{Objects, Source, UPKEEP_INTERVAL};
+use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_PIECE_BYTES, VALUE_BYTES_MAX};
+use crate::message::{Failure, FailureKind, TransactionOutcome};
+use crate::object::{Publication, Published, Upload};
+use bytes::Bytes;
+use std::pin::pin;
+use tokio::time::{Instant, timeout_at};
+use twox_hash::XxHash3_64;
+
+const CHUNK_BYTES: usize = OBJECT_CHUNK_BYTES as usize;
+const _: () = assert!(VALUE_BYTES_MAX.is_multiple_of(CHUNK_BYTES), "the first buffer leaves no partial chunk");
+
+/// The result of an upload.
+#[derive(Debug)]
+pub enum Stored {
+    /// The whole value, of at most `limits::VALUE_BYTES_MAX`. Only its length and checksum have been checked, and nothing has been
+    /// written: the frontend must store it as an ordinary value.
+    Small(Bytes),
+    /// A large object was published. Its conditions held.
+    Object(Published),
+    /// A condition was false, and nothing was written. The source may have unread data.
+    ConditionFailed(TransactionOutcome),
+}
+
+/// Why an upload failed.
+#[derive(Debug, thiserror::Error)]
+pub enum UploadError {
+    /// The source failed, or its length was not the declared one.
+    #[error("cannot read the value: {0}; nothing was written")]
+    Source(#[from] std::io::Error),
+    /// The client sent nothing for too long, or too little while others needed its memory.
+    #[error("the upload stalled and was discarded; nothing was written")]
+    Stalled,
+    /// The value was refused or could not be stored.
+    #[error("{0}")]
+    Failed(Failure),
+}
+
+impl From<Failure> for UploadError {
+    fn from(failure: Failure) -> UploadError {
+        UploadError::Failed(failure)
+    }
+}
+
+impl From<UploadError> for Failure {
+    fn from(error: UploadError) -> Failure {
+        match error {
+            UploadError::Source(_) => Failure::new(FailureKind::BadRequest, error.to_string()),
+            UploadError::Stalled => Failure::new(FailureKind::Unavailable, error.to_string()),
+            UploadError::Failed(failure) => failure,
+        }
+    }
+}
+
+pub(super) async fn run(
+    objects: &Objects,
+    publication: Publication,
+    declared_length: Option<u64>,
+    source: impl Source,
+) -> Result<Stored, UploadError> {
+    declared_length.map(Publication::check_length).transpose()?;
+    let account = objects.budget.open(Direction::Upload);
+    let writer = Writer { account: &account, upload: None, upkeep_at: Instant::now() + UPKEEP_INTERVAL };
+    let mut receiver = Receiver { source, declared_length, length: 0, piece: Bytes::new(), buffer: Vec::new(), writer };
+    let refusal = tokio::select! {
+        biased;
+        failure = objects.interrupted() => return Err(failure.into()),
+        refusal = receiver.receive(&objects.backend, publication) => refusal?,
+    };
+    if let Some(outcome) = refusal {
+        return Ok(Stored::ConditionFailed(outcome));
+    }
+    // Publication is not interrupted, since that would leave its outcome unknown.
+    let (rest, checksum) = (Bytes::from(receiver.buffer), receiver.source.checksum());
+    let Some(mut upload) = receiver.writer.upload else {
+        Publication::check_checksum(checksum, XxHash3_64::oneshot(&rest))?;
+        return Ok(Stored::Small(rest));
+    };
+    upload.write(rest).await?;
+    let published = upload.finish(checksum).await?;
+    Ok(if published.outcome.succeeded() { Stored::Object(published) } else { Stored::ConditionFailed(published.outcome) })
+}
+
+/// The client's side of an upload.
+struct Receiver<'a, S> {
+    source: S,
+    declared_length: Option<u64>,
+    /// Bytes read from the source.
+    length: u64,
+    /// Data that has been read and is not yet in `buffer`.
+    piece: Bytes,
+    buffer: Vec<u8>,
+    writer: Writer<'a>,
+}
+
+impl<S: Source> Receiver<'_, S> {
+    /// Reads all data and leaves its last part in the buffer, unless a condition is false.
+    async fn receive(&mut self, backend: &PeerBackend, publication: Publication) -> Result<Option<TransactionOutcome>, UploadError> {
+        let may_be_small = self.declared_length.is_none_or(|length| length <= VALUE_BYTES_MAX as u64);
+        if may_be_small && !self.fill(0, VALUE_BYTES_MAX).await? {
+            return Ok(None);
+        }
+        backend.check_admission().await?;
+        match Upload::begin(backend.clone(), publication).await? {
+            Ok(upload) => self.writer.upload = Some(upload),
+            Err(outcome) => return Ok(Some(outcome)),
+        }
+        loop {
+            // A slow client's buffer grows with its data. That of a fast one is allocated once.
+            let capacity = if self.buffer.is_empty() || self.writer.account.is_slow() { 0 } else { CHUNK_BYTES };
+            self.writer.write(std::mem::take(&mut self.buffer)).await?;
+            if !self.fill(capacity, CHUNK_BYTES).await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Fills the buffer up to `bytes_max`, starting with this capacity. Returns whether more data follows.
+    async fn fill(&mut self, capacity: usize, bytes_max: usize) -> Result<bool, UploadError> {
+        self.grow(capacity).await?;
+        loop {
+            let length = (self.buffer.len() + self.piece.len()).min(bytes_max);
+            if length > self.buffer.capacity() {
+                self.grow(length.next_power_of_two().min(bytes_max)).await?;
+            }
+            self.buffer.extend_from_slice(&self.piece.split_to(length - self.buffer.len()));
+            if !self.piece.is_empty() {
+                return Ok(true);
+            }
+            // Even an empty slice may keep its allocation alive.
+            self.piece = Bytes::new();
+            match self.read().await? {
+                Some(piece) => self.piece = piece,
+                None => return Ok(false),
+            }
+        }
+    }
+
+    async fn grow(&mut self, capacity: usize) -> Result<(), Failure> {
+        let account = self.writer.account;
+        let mut reserved = pin!(account.reserve(capacity + STREAM_PIECE_BYTES));
+        while self.writer.until_upkeep(&mut reserved).await?.transpose()?.is_none() {}
+        self.buffer.reserve_exact(capacity - self.buffer.len());
+        Ok(())
+    }
+
+    async fn read(&mut self) -> Result<Option<Bytes>, UploadError> {
+        let (account, mut next) = (self.writer.account, pin!(self.source.next()));
+        let piece = loop {
+            if let Some(piece) = self.writer.until_upkeep(account.wait_for_client(&mut next)).await? {
+                break piece.map_err(|_: Stall| UploadError::Stalled)??;
+            }
+        };
+        let bytes = piece.as_ref().map_or(0, Bytes::len);
+        account.record_progress(bytes);
+        self.length += bytes as u64;
+        match self.declared_length {
+            Some(declared) if self.length > declared || (piece.is_none() && self.length < declared) => {
+                Err(std::io::Error::other(format!("got {} bytes instead of the declared {declared}", self.length)).into())
+            }
+            _ => Ok(piece),
+        }
+    }
+}
+
+/// The cluster's side of an upload.
+struct Writer<'a> {
+    account: &'a Account,
+    /// Absent until the value is known to be large.
+    upload: Option<Upload<PeerBackend>>,
+    upkeep_at: Instant,
+}
+
+impl Writer<'_> {
+    /// Sends whole chunks, and releases their memory once they are stored or the window covers them.
+    async fn write(&mut self, chunks: Vec<u8>) -> Result<(), Failure> {
+        let Some(upload) = self.upload.as_mut().filter(|_| !chunks.is_empty()) else { return Ok(()) };
+        upload.write(chunks.into()).await?;
+        upload.shrink_window_to(self.account.open_window()).await?;
+        self.account.release_to(STREAM_PIECE_BYTES);
+        self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;
+        Ok(())
+    }
+
+    /// Runs `wait` until upkeep is due. Upkeep closes the window and renews the lease.
+    async fn until_upkeep<T>(&mut self, wait: impl Future<Output = T>) -> Result<Option<T>, Failure> {
+        if Instant::now() >= self.upkeep_at {
+            if let Some(upload) = &mut self.upload {
+                upload.drain().await?;
+                self.account.close_window();
+                upload.write(Bytes::new()).await?;
+            }
+            self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;
+        }
+        Ok(timeout_at(self.upkeep_at, wait).await.ok())
+    }
+}
