@@ -65,7 +65,7 @@ pub struct RecoveredState {
     pub partitions: usize,
     /// Number of partitions that lost data and have not been repaired yet.
     pub incomplete: usize,
-    /// Live keys.
+    /// Live keys, not counting internal ones.
     pub keys: u64,
     /// Total size of the live keys' records, in bytes.
     pub bytes: u64,
@@ -229,7 +229,7 @@ impl CheckReport {
                 let location = Location { segment: slot.segment, offset: slot.offset, class: slot.class };
                 locations.push((location, key.clone(), false));
             }
-            state.keys += locations.len() as u64;
+            state.keys += index.partition(partition).user_keys();
             let hints = index.hints().in_partition(partition).map(|(key, hint)| (hint.location, key.to_vec(), true));
             locations.extend(hints.inspect(|_| state.hints += 1));
             locations.sort_unstable();

@@ -4,7 +4,7 @@ use super::expiry::Expiry;
 use super::location_of;
 use super::usage::Usage;
 use crate::broken::mutant;
-use crate::message::{INTERNAL_PREFIX, Lsn};
+use crate::message::{INTERNAL_PREFIX, Lsn, is_internal_key};
 use crate::storage::log::location::Location;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Summary, Trie};
@@ -156,6 +156,17 @@ impl Partition {
     /// The number of chunks and control records, available even while unloaded. The trie counts the keys of every subtree.
     pub fn internal_keys(&self) -> u64 {
         self.unloaded.map_or_else(|| self.trie.summary(INTERNAL_PREFIX).count, |trie| trie.internal_keys)
+    }
+
+    /// The number of live keys that clients can see.
+    pub fn user_keys(&self) -> u64 {
+        self.summary().count - self.internal_keys()
+    }
+
+    /// The number of those with an expiring version. Few internal keys have one: the records of open and retired objects.
+    pub fn expiring_user_keys(&self) -> u64 {
+        let internal = self.expiries.range(Bytes::from_static(INTERNAL_PREFIX)..).take_while(|(key, _)| is_internal_key(key));
+        (self.expiries.len() - internal.count()) as u64
     }
 
     /// The locations of the live keys' records; none while unloaded.

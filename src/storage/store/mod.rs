@@ -483,14 +483,14 @@ impl Store {
         }
     }
 
-    /// Live keys.
+    /// Live keys, not counting internal ones.
     pub fn keys(&self) -> u64 {
-        self.index.partitions().iter().map(|partition| partition.summary().count).sum()
+        self.index.partitions().iter().map(Partition::user_keys).sum()
     }
 
-    /// Keys with at least one version that has an expiry time.
+    /// Keys with at least one version that has an expiry time, not counting internal ones.
     pub fn expiring_keys(&self) -> u64 {
-        self.index.partitions().iter().map(|partition| partition.expiries().len() as u64).sum()
+        self.index.partitions().iter().map(Partition::expiring_user_keys).sum()
     }
 
     /// Keys with an explicit context.

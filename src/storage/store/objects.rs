@@ -1,4 +1,4 @@
-//! Internal keys: the chunks and control records of large objects. They are stored like other keys, but hidden from scans and counts.
+//! Internal keys: the chunks and control records of large objects. They are ordinary entries, hidden from scans and counts.
 
 use super::Store;
 use crate::message::INTERNAL_PREFIX;

@@ -2,14 +2,14 @@
 
 use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
-use crate::limits::{INPUTS_PER_BATCH_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{Lsn, ScanAsk};
+use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::message::{INTERNAL_PREFIX, Lsn, ScanAsk, is_internal_key};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::PartitionId;
 use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
-use crate::storage::trie::{Descent, LeafRef, Scan, Slot, Trie, descend_interleaved};
+use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
 use crate::vclock::{Dot, Entry, Kind, PackError, Path, PlainHeader, Timestamp, Version, plain, unpack};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
@@ -33,6 +33,13 @@ struct Lookup<'a> {
     key: &'a [u8],
     /// Whether the value will be read too.
     is_read: bool,
+}
+
+/// Whether a listing includes chunks and control records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InternalKeys {
+    Listed,
+    Skipped,
 }
 
 impl Store {
@@ -147,16 +154,16 @@ impl Store {
     }
 
     /// Lists up to `limit` keys with `prefix` after `after`, in order across `partitions`, and whether more follow. Includes
-    /// expired keys that have not been dropped yet.
+    /// internal keys, and expired keys that have not been dropped yet.
     pub fn list(&self, partitions: &[u16], prefix: &[u8], after: &[u8], limit: usize) -> (Vec<ListedKey>, bool) {
-        self.list_while(partitions, prefix, after, |listed| listed.len() < limit)
+        self.list_while(partitions, prefix, after, InternalKeys::Listed, |listed| listed.len() < limit)
     }
 
-    /// Like [`Store::list`], but expired keys do not count towards `limit`, up to a full page. Otherwise a scan with a small limit
-    /// would need a round trip for every few expired keys.
+    /// Like [`Store::list`], but without internal keys. Expired keys do not count towards `limit`, up to a full page. Otherwise a
+    /// scan with a small limit would need a round trip for every few expired keys.
     pub(crate) fn scan_page(&self, request: &ScanAsk, wall_ms: u64) -> (Vec<ListedKey>, bool) {
         let mut visible = 0;
-        self.list_while(&request.partitions, &request.prefix, &request.after, |listed| {
+        self.list_while(&request.partitions, &request.prefix, &request.after, InternalKeys::Skipped, |listed| {
             visible += u32::from(listed.last().is_some_and(|last| last.hidden_ms == 0 || last.hidden_ms > wall_ms));
             visible < request.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX
         })
@@ -168,6 +175,7 @@ impl Store {
         partitions: &[u16],
         prefix: &[u8],
         after: &[u8],
+        internal: InternalKeys,
         mut wants_more: impl FnMut(&[ListedKey]) -> bool,
     ) -> (Vec<ListedKey>, bool) {
         let after = (!after.is_empty()).then_some(after);
@@ -175,14 +183,22 @@ impl Store {
         let states: Vec<_> = partitions.map(|partition| self.index.partition(partition)).collect();
         let mut scans: Vec<_> = states.iter().map(|state| state.trie().scan(prefix, after)).collect();
         // A min-heap of each partition's next key.
-        let next = |scan: &mut Scan<'_>, at| scan.next_key().map(|(key, slot)| Reverse((key.to_vec(), at, slot.hash)));
-        let mut heads: BinaryHeap<_> = scans.iter_mut().enumerate().filter_map(|(at, scan)| next(scan, at)).collect();
+        let mut next = |at: usize| {
+            let (mut key, mut slot) = scans[at].next()?;
+            if internal == InternalKeys::Skipped && is_internal_key(&key) {
+                let last_internal = [&INTERNAL_PREFIX[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
+                scans[at] = states[at].trie().scan(prefix, Some(&last_internal));
+                (key, slot) = scans[at].next()?;
+            }
+            Some(Reverse((key, at, slot.hash)))
+        };
+        let mut heads: BinaryHeap<_> = (0..states.len()).filter_map(&mut next).collect();
         let mut listed = Vec::new();
         while wants_more(&listed)
             && let Some(mut head) = heads.peek_mut()
         {
             let at = head.0.1;
-            let Reverse((key, _, hash)) = match next(&mut scans[at], at) {
+            let Reverse((key, _, hash)) = match next(at) {
                 Some(following) => std::mem::replace(&mut *head, following),
                 None => PeekMut::pop(head),
             };

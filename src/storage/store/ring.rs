@@ -72,12 +72,12 @@ impl Store {
         !state.clock().is_empty() || !state.contexts().is_empty() || state.summary().count > 0
     }
 
-    /// The size of a replica, loaded or not. Hints do not count.
+    /// The size of a replica, loaded or not. Hints do not count, and internal keys count only towards the bytes.
     pub fn partition_usage(&self, partition: PartitionId) -> PartitionUsage {
         let state = self.index.partition(partition);
         PartitionUsage {
             partition: partition.0,
-            keys: state.summary().count,
+            keys: state.user_keys(),
             disk_bytes: state.record_bytes(),
             memory_bytes: (state.bytes() + self.index.expiry_bytes_of(partition)) as u64,
             is_complete: state.is_complete(),
