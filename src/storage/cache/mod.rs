@@ -27,6 +27,8 @@ pub(super) struct Cache {
     newest: u64,
     bytes: usize,
     bytes_max: usize,
+    /// The last chunk of a large object that was read. It is outside the table and its limit, so a download evicts nothing.
+    chunk: Option<(Location, Bytes)>,
 }
 
 /// Per-entry overhead: its bucket, an empty bucket, and allocation slack.
@@ -40,7 +42,7 @@ const BUCKETS_KEPT: usize = 16;
 impl Cache {
     pub fn new(bytes_max: usize) -> Cache {
         let shards = (0..SHARDS).map(|_| Buckets::default()).collect();
-        Cache { shards, hand: (0, 0), count: 0, newest: 0, bytes: 0, bytes_max }
+        Cache { shards, hand: (0, 0), count: 0, newest: 0, bytes: 0, bytes_max, chunk: None }
     }
 
     /// Approximate memory usage.
@@ -57,7 +59,9 @@ impl Cache {
     pub fn get(&mut self, location: Location) -> Option<Bytes> {
         let key = key_of(location);
         let shard = &mut self.shards[shard_of(key)];
-        let bucket = shard.find(key)?;
+        let Some(bucket) = shard.find(key) else {
+            return self.chunk.as_ref().filter(|(held, _)| *held == location).map(|(_, entry)| entry.clone());
+        };
         shard.mark(bucket);
         shard.get(bucket).map(|(_, entry)| entry.clone())
     }
@@ -82,6 +86,11 @@ impl Cache {
         let entry = shared_copy(entry);
         self.insert_shared(location, entry.clone());
         entry
+    }
+
+    /// Keeps a chunk until the next one. That suffices, because the tasks that wait for a disk read run as soon as it completes.
+    pub fn hold_chunk(&mut self, location: Location, entry: Bytes) {
+        self.chunk = Some((location, entry));
     }
 
     fn insert_shared(&mut self, location: Location, entry: Bytes) {
@@ -119,6 +128,7 @@ impl Cache {
 
     /// Evicts the entries of all other segments and releases excess capacity.
     pub fn retain_segments(&mut self, is_kept: impl Fn(u32) -> bool) {
+        self.chunk = None;
         for shard in &mut self.shards {
             for bucket in 0..shard.buckets() {
                 // A removal may shift another entry into this bucket.

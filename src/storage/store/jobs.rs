@@ -1,6 +1,7 @@
 //! Scheduling disk jobs, handling their completions, and tracking durability.
 
 use super::Store;
+use super::objects::is_chunk_key;
 use crate::broken::mutant;
 use crate::message::{Lsn, SyncMode};
 use crate::ring::PartitionId;
@@ -198,8 +199,12 @@ impl Store {
         }
     }
 
-    fn warm(&mut self, location: Location, bytes: &[u8]) -> Result<(), String> {
+    fn warm(&mut self, location: Location, bytes: &Bytes) -> Result<(), String> {
         match Record::read(bytes).map_err(|error| error.to_string())? {
+            (_, Record::Entry { key, entry, .. }) if is_chunk_key(key) => {
+                self.cache.hold_chunk(location, bytes.slice_ref(entry));
+                Ok(())
+            }
             (_, Record::Entry { entry, .. } | Record::Hint { entry, .. }) => {
                 self.cache.insert(location, entry);
                 Ok(())

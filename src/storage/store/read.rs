@@ -1,5 +1,6 @@
 //! The store's read path: entries, dots and key listings, and the LSNs that reads depend on.
 
+use super::objects::is_chunk_key;
 use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
 use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
@@ -229,6 +230,7 @@ impl Store {
             return Err(StoreError::Cold(location));
         };
         match Record::read(bytes) {
+            Ok((_, Record::Entry { key, entry, .. })) if is_chunk_key(key) => Ok(Bytes::copy_from_slice(entry)),
             Ok((_, Record::Entry { entry, .. } | Record::Hint { entry, .. })) => Ok(self.cache.insert(location, entry)),
             _ => Err(StoreError::Unreadable(format!("the record at {location:?} holds no entry"))),
         }
