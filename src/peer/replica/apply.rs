@@ -8,7 +8,7 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ApplyOutcome, DedupEntry, KeyState, LookupHint, StoreError};
-use crate::vclock::{DotSet, Dots, Entry, Kind, Path, Version, unpack};
+use crate::vclock::{DotSet, Dots, Entry, Kind, Path, Timestamp, Version, unpack};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -121,7 +121,13 @@ impl Replica {
     ) -> Result<WriteAck, StoreError> {
         let (store, is_holder) = (&mut self.store, cx.cluster.is_holder(partition));
         let outcome = match is_holder {
-            true => store.apply_at(partition, (&apply.key, lookup), &apply.entry, dedup_entry)?,
+            true => match store.apply_at(partition, (&apply.key, lookup), &apply.entry, dedup_entry) {
+                // A dedup record is logged together with the value.
+                Err(cold @ StoreError::Cold(_)) if dedup_entry.is_none() && selects_every_version(&apply.naming) => {
+                    store.probe(partition, &apply.key, &apply.entry).ok_or(cold)?
+                }
+                outcome => outcome?,
+            },
             false => store.store_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
         };
         if !cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
@@ -173,6 +179,11 @@ fn dots_to_report(apply: &Apply, outcome: &ApplyOutcome) -> Dots {
             .map_or_else(|_| Dots::new(), |written| superseded_dots(&DotFilter::for_whole_value(&written), entry)),
         DotReport::Of(filter) => superseded_dots(filter, entry),
     }
+}
+
+/// True for the report of a key delete, which depends on neither the kinds nor the timestamps of versions.
+fn selects_every_version(report: &DotReport) -> bool {
+    matches!(report, DotReport::Of(filter) if filter.scope.is_whole() && filter.before == Timestamp(u64::MAX))
 }
 
 fn superseded_dots(filter: &DotFilter, entry: &Entry) -> Dots {

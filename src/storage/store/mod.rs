@@ -359,7 +359,9 @@ impl Store {
         let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let incoming = unpack(incoming).map_err(malformed)?;
         let newest = incoming.versions().iter().map(|version| version.time).max().unwrap_or_default();
-        let (before, position) = self.read(partition, key)?;
+        let deletes_plain = incoming.versions().is_empty()
+            && matches!(self.index.locate_with_dot(partition, key), Some((_, Some(dot))) if incoming.context().contains(dot));
+        let (before, position) = if deletes_plain { self.read_dots(partition, key)? } else { self.read(partition, key)? };
         let bytes = |entry: &Entry| {
             entry.versions().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
         };
@@ -384,6 +386,15 @@ impl Store {
         let position =
             if unchanged && dedup_entry.is_none() { position } else { self.put(partition, key, &entry, &gone, dedup_entry) };
         Ok(ApplyOutcome { position, held: key_state(entry), newest })
+    }
+
+    /// The outcome of applying `incoming` if it is empty, as the probe of a delete is, and no disk read is needed. Only the dots of
+    /// the returned versions are meaningful.
+    #[cold]
+    pub(crate) fn probe(&mut self, partition: PartitionId, key: &[u8], incoming: &Bytes) -> Option<ApplyOutcome> {
+        unpack(incoming).ok().filter(Entry::is_empty)?;
+        let (entry, position) = self.read_dots(partition, key).ok()?;
+        Some(ApplyOutcome { position, held: key_state(entry), newest: Timestamp::default() })
     }
 
     /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
