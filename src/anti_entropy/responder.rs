@@ -123,6 +123,8 @@ impl PullResponder {
         let digest = clock_digest(&clock);
         let mut keys = request.keys;
         keys.truncate(FETCH_KEYS_MAX);
+        // The others are requested again, so reading them now would cost memory and disk time for nothing.
+        keys.truncate(store.count_fitting(PartitionId(request.partition), &keys, FETCH_RESPONSE_BYTES).max(1));
         self.last_response_id += 1;
         let response = PendingResponse {
             to: from,

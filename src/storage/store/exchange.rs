@@ -3,6 +3,7 @@
 use super::{Store, StoreError};
 use crate::message::Lsn;
 use crate::ring::PartitionId;
+use crate::storage::index::location_of;
 use crate::storage::index::watches::LateArrivals;
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
@@ -43,6 +44,17 @@ impl Store {
         let state = self.index.partition_mut(partition);
         state.strip_contexts();
         state.contexts()
+    }
+
+    /// How many of the first `keys` have records that fit in `bytes_max` together; 0 while the partition is unloaded.
+    pub(crate) fn count_fitting(&self, partition: PartitionId, keys: &[Bytes], bytes_max: usize) -> usize {
+        let Some(trie) = self.index.partition(partition).loaded() else { return 0 };
+        let mut bytes = 0;
+        let fits = |key: &&Bytes| {
+            bytes += trie.get(key).map_or(0, |slot| location_of(slot).bytes_max());
+            bytes <= bytes_max
+        };
+        keys.iter().take_while(fits).count()
     }
 
     /// True if a partition exists.
