@@ -278,10 +278,11 @@ impl Checkpoints {
         (step + step.saturating_mul(self.overshoot) / CHECKPOINT_BATCH_BYTES).min(self.round_bytes)
     }
 
-    /// The next dirty part in round-robin order.
-    fn next_part(&self, parts: usize) -> Option<usize> {
+    /// The next dirty part in round-robin order. A bulk load dirties the same partition again during every file write, so it gets
+    /// only one file per part and batch.
+    fn next_part(&self, parts: usize, is_bulk_load: bool) -> Option<usize> {
         let dirty_from = |part: usize| match self.pending.get(&part) {
-            Some(pending) => pending.dirty_from.is_some(),
+            Some(pending) => pending.dirty_from.is_some() && !is_bulk_load,
             None => self.dirty.get(part).is_some(),
         };
         (0..parts).map(|step| (self.cursor + step) % parts).find(|part| dirty_from(*part))
@@ -327,7 +328,7 @@ impl Checkpoints {
             self.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, files: CHECKPOINT_BATCH_FILES };
         }
         if let Stage::Encoding { bytes, files } = self.stage {
-            match self.next_part(parts).filter(|_| bytes > 0 && files > 0) {
+            match self.next_part(parts, flush.is_bulk_load()).filter(|_| bytes > 0 && files > 0) {
                 Some(part) => return Some((part, (bytes, files))),
                 None if self.pending.is_empty() => self.stage = Stage::Idle,
                 None => {

@@ -6,6 +6,11 @@ use crate::broken::mutant;
 use crate::limits::{IDLE_MARK_MS, LAZY_BATCH_BYTES, LAZY_BATCH_MS};
 use crate::message::{Lsn, SyncMode};
 
+/// A batch of at least this size is a bulk write: writing its bytes costs more than syncing file metadata.
+const BULK_BATCH_BYTES: usize = 384 << 10;
+/// Smaller batches that add up to half of this end a bulk load.
+const BULK_SURPLUS_BYTES_MAX: usize = 2 << 20;
+
 /// The log's write and sync schedule. Times are in monotonic milliseconds.
 #[derive(Debug)]
 pub(in crate::storage) struct FlushPolicy {
@@ -22,12 +27,23 @@ pub(in crate::storage) struct FlushPolicy {
     is_active: bool,
     /// True if a synced batch is followed by a mark once the log is idle.
     has_idle_marks: bool,
+    /// The bytes by which bulk writes have recently outweighed the others.
+    bulk_surplus: usize,
 }
 
 impl FlushPolicy {
     pub fn new(mode: SyncMode) -> FlushPolicy {
         let has_idle_marks = mode != SyncMode::Never;
-        FlushPolicy { mode, sync_wanted: Lsn(0), written_ms: 0, synced_ms: 0, active_ms: 0, is_active: false, has_idle_marks }
+        FlushPolicy {
+            mode,
+            sync_wanted: Lsn(0),
+            written_ms: 0,
+            synced_ms: 0,
+            active_ms: 0,
+            is_active: false,
+            has_idle_marks,
+            bulk_surplus: 0,
+        }
     }
 
     #[inline]
@@ -38,6 +54,11 @@ impl FlushPolicy {
     /// When records other than compaction's were last written.
     pub fn active_ms(&self) -> u64 {
         self.active_ms
+    }
+
+    /// True while most bytes are written in large batches, as during an upload.
+    pub fn is_bulk_load(&self) -> bool {
+        self.bulk_surplus > BULK_SURPLUS_BYTES_MAX / 2
     }
 
     /// Reports an append that did not come from compaction.
@@ -73,6 +94,10 @@ impl FlushPolicy {
             write => write,
         }?;
         self.written_ms = monotonic_ms;
+        self.bulk_surplus = match write.bytes.len() {
+            bytes @ BULK_BATCH_BYTES.. => (self.bulk_surplus + bytes).min(BULK_SURPLUS_BYTES_MAX),
+            bytes => self.bulk_surplus.saturating_sub(bytes),
+        };
         if std::mem::take(&mut self.is_active) {
             self.active_ms = monotonic_ms;
         }

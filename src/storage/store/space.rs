@@ -37,8 +37,8 @@ impl Store {
     /// The job that prepares the next log segment, if one is due.
     pub(super) fn take_prepare(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
         let prepare = self.log.take_prepare(monotonic_ms, wall_ms)?;
-        // Zero-filling only pays off when syncs are frequent.
-        let with_zeros = self.flush.mode() == SyncMode::Always;
+        // Zero-filling only pays off when syncs are frequent and small.
+        let with_zeros = self.flush.mode() == SyncMode::Always && !self.flush.is_bulk_load();
         // After startup on a full disk the first segment may use the reserve: neither deletes nor compaction can proceed without
         // it.
         let is_first = self.log.first_lsn(prepare.segment.id).is_some_and(|first| first.0 == self.durable().0 + 1);
