@@ -69,7 +69,7 @@ impl Store {
         }
     }
 
-    /// Advances the cleanup after dropped partitions. When it ends, evicts their remaining records from the caches.
+    /// Advances the cleanup after dropped partitions and chunks. When it ends, evicts their remaining records from the caches.
     pub(super) fn advance_cleanup(&mut self, monotonic_ms: u64) {
         let (mut cx, compaction, _) = self.maintenance();
         if compaction.advance_cleanup(&mut cx, monotonic_ms) {

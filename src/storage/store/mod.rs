@@ -50,6 +50,7 @@ use crate::vclock::{
     unpack, without_context,
 };
 use bytes::Bytes;
+use objects::is_chunk_key;
 use read::LookupHint;
 
 /// A peer's open store. It performs no I/O itself and issues disk jobs instead.
@@ -437,6 +438,9 @@ impl Store {
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
         let old = self.index.update(partition, key, entry, location);
         self.evict(old);
+        if let Some(old) = old.filter(|_| entry.versions().is_empty() && is_chunk_key(key)) {
+            self.compaction.note_chunk_deleted(&self.index, old.bytes_max() as u64);
+        }
         if entry.versions().is_empty() && self.flush.mode() == SyncMode::Always {
             self.unsynced.note_removal(partition, key, position);
         }

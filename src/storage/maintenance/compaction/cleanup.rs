@@ -1,4 +1,4 @@
-//! Returns the space of dropped partitions to the file system.
+//! Returns the space of dropped partitions and deleted objects to the file system.
 //!
 //! Ordinary compaction tolerates a fixed amount of garbage and keeps segments for recycling, because it expects more writes. After
 //! a large drop, an idle store instead closes its open segments, checkpoints past them, compacts to a lower threshold and deletes
@@ -19,6 +19,8 @@ const STEP_MS: u64 = 1_000;
 pub(super) struct Cleanup {
     /// Record bytes dropped since the last cleanup began.
     dropped_bytes: u64,
+    /// True once a chunk has been deleted in this generation.
+    has_deleted_chunks: bool,
     stage: Stage,
     /// The earliest next step, in monotonic milliseconds.
     next_ms: u64,
@@ -34,6 +36,12 @@ enum Stage {
 }
 
 impl Cleanup {
+    /// True if empty segments are dropped even below the garbage threshold. Objects die in whole segments, which cost nothing to
+    /// free, and the threshold of a store with many objects is gigabytes.
+    pub fn drops_empty_segments(&self) -> bool {
+        self.has_deleted_chunks
+    }
+
     pub fn is_running(&self) -> bool {
         matches!(self.stage, Stage::Running(_))
     }
@@ -48,6 +56,12 @@ impl Compaction {
         if self.cleanup.dropped_bytes > self.cleanup_bytes_min().max(index.live_bytes() / COMPACTION_GARBAGE_DIVISOR_IDLE) {
             self.cleanup.stage = Stage::Due;
         }
+    }
+
+    /// Reports that a chunk with a record of this size has been deleted.
+    pub fn note_chunk_deleted(&mut self, index: &Index, bytes: u64) {
+        self.cleanup.has_deleted_chunks = true;
+        self.note_dropped(index, bytes);
     }
 
     pub(super) fn cleanup_bytes_min(&self) -> u64 {

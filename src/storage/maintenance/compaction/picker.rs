@@ -136,7 +136,7 @@ impl Compaction {
         }
         let is_worth_it = |(score, _): &(f64, Victim)| *score == f64::INFINITY || reclaimable > allowed || cx.is_full();
         let best = best.filter(is_worth_it);
-        if garbage > allowed || cx.is_full() {
+        if garbage > allowed || cx.is_full() || self.cleanup.drops_empty_segments() {
             empty.into_iter().for_each(|id| self.note_empty(cx, id));
         }
         // Garbage cannot be reclaimed until the checkpoint passes its segment. Under write load that happens anyway; an idle store
