@@ -23,3 +23,6 @@ impl Store {
         scan.take(limit).map(|(key, slot)| (key.into(), location_of(slot).bytes_max() as u64)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -344,6 +344,25 @@ impl Harness {
     }
 }
 
+/// Runs the store on nothing but its own timers.
+pub fn idle_for_a_minute(harness: &mut Harness) {
+    let end_ms = harness.ms + 60_000;
+    while harness.ms < end_ms {
+        while let Some(job) = harness.store.take_log_write(harness.ms).or_else(|| harness.store.take_background_job(harness.ms, 0))
+        {
+            harness.store.on_disk(execute(&harness.disk, &mut harness.files, job));
+        }
+        let wake_ms = harness.store.next_wake().unwrap_or(end_ms).min(end_ms);
+        harness.sleep(wake_ms.saturating_sub(harness.ms).max(1));
+    }
+    harness.store.account_memory(0);
+}
+
+pub fn reopen_with_default_limits(harness: &mut Harness, sync: SyncMode) {
+    let log = OpenOptions::new(WALL_MS, 77 + harness.ms);
+    harness.store = Store::open(&harness.disk, &StoreOptions { sync, cache_bytes: 128 << 20, log }).unwrap().0;
+}
+
 /// A dump of the store's state that does not depend on which parts were loaded from a checkpoint.
 pub fn state(store: &Store) -> String {
     let registers: Vec<_> = store.index().registers().iter().collect();

@@ -2,8 +2,8 @@
 
 use crate::message::SyncMode;
 use crate::ring::PartitionId;
-use crate::storage::testing::harness::{Harness, WALL_MS, copy, open, state};
-use crate::storage::{DiskEvent, DiskJob, OpenOptions, Store, StoreOptions, check, execute};
+use crate::storage::testing::harness::{Harness, copy, idle_for_a_minute, open, reopen_with_default_limits, state};
+use crate::storage::{DiskEvent, DiskJob, check, execute};
 use crate::vclock::{DotSet, Entry, Kind, Path, Timestamp, Version, pack};
 use bytes::Bytes;
 
@@ -23,25 +23,6 @@ fn drop_three_quarters(harness: &mut Harness) {
     for partition in 1..4 {
         harness.store.reset_partition(PartitionId(partition));
     }
-}
-
-/// Runs the store on nothing but its own timers.
-fn idle_for_a_minute(harness: &mut Harness) {
-    let end_ms = harness.ms + 60_000;
-    while harness.ms < end_ms {
-        while let Some(job) = harness.store.take_log_write(harness.ms).or_else(|| harness.store.take_background_job(harness.ms, 0))
-        {
-            harness.store.on_disk(execute(&harness.disk, &mut harness.files, job));
-        }
-        let wake_ms = harness.store.next_wake().unwrap_or(end_ms).min(end_ms);
-        harness.sleep(wake_ms.saturating_sub(harness.ms).max(1));
-    }
-    harness.store.account_memory(0);
-}
-
-fn reopen_with_default_limits(harness: &mut Harness, sync: SyncMode) {
-    let log = OpenOptions::new(WALL_MS, 77 + harness.ms);
-    harness.store = Store::open(&harness.disk, &StoreOptions { sync, cache_bytes: 128 << 20, log }).unwrap().0;
 }
 
 fn assert_intact(harness: &mut Harness, keys: u64) {
