@@ -1,16 +1,21 @@
 //! Pins storage format 3. tests/fixtures/format-3/README.md describes the fixture.
 
 use crate::harness::fixture::{Driver, Fixture, ME, entry, formed, key, log_options};
+use bytes::Bytes;
 use henge::consensus::{Batch, Delta, Register};
 use henge::membership::paxos::Ballot;
-use henge::ring::PartitionId;
+use henge::message::{Manifest, ObjectId};
+use henge::object::Record;
+use henge::ring::{PartitionId, partition_of};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{StoreBounds, check, replace};
-use henge::vclock::{Actor, Generation, pack};
+use henge::vclock::{Actor, DotSet, Entry, Generation, Kind, Version, pack};
 
 const FIXTURE: Fixture = Fixture { format: 3, write: write_directory, assert: assert_directory };
 const KEYS: u64 = 10;
 const KEPT: PartitionId = PartitionId(0);
+const FILM: &[u8] = b"film.txt";
+const FILM_DATA: &[u8] = b"five chunks in three stripes";
 
 /// A register whose batch follows one of another proposer.
 fn unsettled(round: u64) -> Register {
@@ -33,6 +38,27 @@ fn recovering(mut register: Register) -> Register {
     register
 }
 
+fn manifest() -> Manifest {
+    let id = ObjectId::new(FILM, 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
+    let fields = (id, FILM_DATA.len(), 6, 2, twox_hash::XxHash3_64::oneshot(FILM_DATA), "text/plain");
+    Manifest::decode(&rmp_serde::to_vec(&fields).unwrap()).unwrap()
+}
+
+/// The record, manifest and chunks of a published object.
+fn object() -> Vec<(Bytes, Entry)> {
+    let manifest = manifest();
+    let mut values = vec![
+        (manifest.id.record_key(), Kind::Bytes, Record::Published(FILM.into()).encode()),
+        (FILM.into(), Kind::Typed, manifest.to_typed().as_packed().clone()),
+    ];
+    let chunks = FILM_DATA.chunks(manifest.chunk_bytes as usize).zip((0..).step_by(manifest.chunk_bytes as usize));
+    values.extend(chunks.map(|(chunk, offset)| (manifest.chunk_key(offset), Kind::Bytes, chunk.into())));
+    let to_entry = |((key, kind, value), number)| {
+        (key, Entry::new([Version { kind, value, ..entry(number).versions()[0].clone() }], DotSet::new()))
+    };
+    values.into_iter().zip(100..).map(to_entry).collect()
+}
+
 fn write_directory(disk: FileDisk) {
     replace(&disk, &log_options(1), (ME, Generation(1)), &[formed()]).unwrap();
     let mut driver = Driver::open(disk, 2);
@@ -50,6 +76,9 @@ fn write_directory(disk: FileDisk) {
     driver.store.set_register(PartitionId(2), settled(30));
     driver.store.set_register(PartitionId(3), recovering(unsettled(40)));
     driver.store.reset_partition(PartitionId(1));
+    for (key, entry) in object() {
+        driver.store.apply(partition_of(&key, 4), &key, &pack(&entry), None).unwrap();
+    }
     driver.write_log();
 }
 
@@ -58,7 +87,7 @@ fn assert_directory(disk: FileDisk) {
     assert_eq!(report.findings, []);
     assert!(matches!(&report.notes[..], [note] if note.starts_with("partitions with unsettled transactions: 2.")), "{report:?}");
     let holds = report.holds.unwrap();
-    assert_eq!((holds.keys, holds.has_images), (KEYS, true));
+    assert_eq!((holds.keys, holds.has_images), (KEYS + 1, true));
 
     let mut driver = Driver::open(disk, 3);
     assert!(driver.store.checkpoint_lag() > 0);
@@ -68,10 +97,16 @@ fn assert_directory(disk: FileDisk) {
     for number in 0..KEYS {
         assert_eq!(driver.with_reads(|store| store.read(KEPT, &key(number))).0.versions(), entry(number).versions());
     }
+    let mut read = |key: &[u8]| driver.with_reads(|store| store.read(partition_of(key, 4), key)).0;
+    for (key, entry) in object() {
+        assert_eq!(read(&key).versions(), entry.versions(), "{key:?}");
+    }
+    assert_eq!(Manifest::of_version(&read(FILM).versions()[0]), Some(manifest()));
+    assert_eq!(Record::decode(&read(&manifest().id.record_key()).versions()[0].value), Some(Record::Published(FILM.into())));
 }
 
 #[tokio::test]
-async fn the_fixture_opens_with_all_its_registers() {
+async fn the_fixture_opens_with_its_registers_and_its_object() {
     FIXTURE.verify().await;
 }
 
