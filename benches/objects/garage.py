@@ -1,0 +1,92 @@
+"""A Garage cluster on loopback, with a replica on every node. It syncs data and metadata, and does not try to compress."""
+
+import os
+import secrets
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from peers import TIMEOUT_S, require, wait_until
+from transfer import Endpoint
+
+BUCKET = "bench"
+# Nodes must not inherit settings from the shell.
+ENVIRONMENT = {"PATH": os.environ["PATH"], "RUST_LOG": "warn"}
+CONFIG = """\
+metadata_dir = "{directory}/meta"
+data_dir = "{directory}/data"
+db_engine = "lmdb"
+replication_factor = {replicas}
+metadata_fsync = true
+data_fsync = true
+compression_level = "none"
+rpc_secret = "{secret}"
+rpc_bind_addr = "{rpc}"
+rpc_public_addr = "{rpc}"
+
+[s3_api]
+s3_region = "garage"
+api_bind_addr = "{s3}"
+"""
+
+
+class Node:
+    def __init__(self, program: str, directory: Path, ports: Iterator[int], replicas: int, secret: str) -> None:
+        rpc, self.s3 = (f"127.0.0.1:{next(ports)}" for _ in range(2))
+        config = directory.with_suffix(".toml")
+        config.write_text(CONFIG.format(directory=directory, replicas=replicas, secret=secret, rpc=rpc, s3=self.s3))
+        self.command = [program, "--config", str(config)]
+        with directory.with_suffix(".log").open("wb") as log:
+            self.process = subprocess.Popen([*self.command, "server"], stdout=log, stderr=log, env=ENVIRONMENT)
+
+    def attempt(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        require(self.process.poll() is None, f"the Garage node at {self.s3} exited; see its log")
+        command = [*self.command, *arguments]
+        return subprocess.run(command, capture_output=True, text=True, env=ENVIRONMENT, timeout=TIMEOUT_S, check=False)
+
+    def run(self, *arguments: str) -> str:
+        result = self.attempt(*arguments)
+        require(result.returncode == 0, f"garage {' '.join(arguments)}: {result.stderr}")
+        return result.stdout.strip()
+
+    def wait_for(self, *arguments: str) -> None:
+        wait_until(f"garage {' '.join(arguments)} to succeed", lambda: self.attempt(*arguments).returncode == 0)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
+def form(nodes: list[Node]) -> None:
+    for number, node in enumerate(nodes):
+        node.wait_for("status")
+        address = node.run("node", "id", "--quiet")
+        for earlier in nodes[:number]:
+            earlier.run("node", "connect", address)
+        nodes[0].wait_for("layout", "assign", "--zone", f"zone-{number}", "--capacity", "1T", address.partition("@")[0])
+    nodes[0].run("layout", "apply", "--version", "1")
+    for node in nodes:
+        node.wait_for("bucket", "list")
+
+
+def create_bucket(node: Node) -> Endpoint:
+    key, secret = f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
+    node.run("key", "import", "--yes", key, secret)
+    node.run("bucket", "create", BUCKET)
+    node.run("bucket", "allow", "--read", "--write", "--key", key, BUCKET)
+    # An unsigned payload spares both sides a SHA-256 of the data.
+    flags = ["--aws-sigv4", "aws:amz:garage:s3", "--user", f"{key}:{secret}", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
+    return Endpoint(f"http://{node.s3}/{BUCKET}", flags)
+
+
+@contextmanager
+def garage_cluster(program: str, count: int, directory: Path, ports: Iterator[int]) -> Iterator[Endpoint]:
+    """Yields an empty bucket. The processes always end."""
+    nodes, secret = [], secrets.token_hex(32)
+    with ExitStack() as cleanup:
+        for number in range(count):
+            nodes.append(Node(program, directory / f"garage-{number + 1}", ports, count, secret))
+            cleanup.callback(nodes[-1].kill)
+        form(nodes)
+        yield create_bucket(nodes[0])
