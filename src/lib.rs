@@ -83,7 +83,9 @@ pub mod cli;
 // No `Result` alias: it would shadow the prelude's in programs that import `henge::*`.
 #[doc(no_inline)]
 pub use bytes::Bytes;
-pub use client::db::{CausalContext, Committed, Db, Error, Scan, Siblings, Swapped, Versioned, builder, connect};
+pub use client::db::{
+    CausalContext, Committed, Db, Error, Scan, Siblings, Swapped, Uploaded, ValueReader, Versioned, builder, connect,
+};
 #[doc(inline)]
 pub use message::{ETag, Quorum};
 

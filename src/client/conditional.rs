@@ -1,10 +1,11 @@
 //! Transactions on one key, shared by [`Db`](crate::Db) and the command line.
 
+use super::manifests::check_no_object;
 use super::request::failure;
 use super::{Client, Read};
 use crate::message::{
     Body, Condition, ETag, Expiry, Failure, FailureKind, Found, Get, KeyOperation, Missing, Mutation, PatchBody, Quorum, Receipt,
-    Transaction, Typed, Value,
+    Transaction, TransactionOutcome, Typed, Value,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -19,6 +20,17 @@ const SWAP_BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub(crate) enum Verdict {
     Applied { etag: Option<ETag>, fencing_token: u64, receipt: Option<Box<Receipt>> },
     ConditionFailed { current: Option<ETag> },
+}
+
+/// Requires: the first operation is on the whole key, and the last one is the write.
+impl From<TransactionOutcome> for Verdict {
+    fn from(mut outcome: TransactionOutcome) -> Verdict {
+        if !outcome.succeeded() {
+            return Verdict::ConditionFailed { current: outcome.results[0].previous_etag };
+        }
+        let result = outcome.results.pop().expect("each operation has a result");
+        Verdict::Applied { etag: result.etag, fencing_token: outcome.fencing_token, receipt: result.receipt.map(Box::new) }
+    }
 }
 
 impl Client {
@@ -37,16 +49,11 @@ impl Client {
             }
             _ => vec![whole.when(condition).then(mutation)],
         };
-        let mut outcome = self.transact(Transaction { operations, deadline_ms }).await?;
-        if !outcome.succeeded() {
-            return Ok(Verdict::ConditionFailed { current: outcome.results[0].previous_etag });
-        }
-        let result = outcome.results.pop().expect("each operation has a result");
-        Ok(Verdict::Applied { etag: result.etag, fencing_token: outcome.fencing_token, receipt: result.receipt.map(Box::new) })
+        Ok(self.transact(Transaction { operations, deadline_ms }).await?.into())
     }
 
-    /// Like [`Client::get`], as a transaction. A missing value has no context.
-    pub(crate) async fn get_linearizable(&self, get: Get) -> Result<Read, Failure> {
+    /// Reads in a transaction. A missing value has no context.
+    pub(super) async fn get_linearizable(&self, get: Get) -> Result<Read, Failure> {
         if get.r != Quorum::Default || !get.session.is_empty() {
             return Err(invalid("a linearizable read takes no quorum or session"));
         }
@@ -56,7 +63,7 @@ impl Client {
 
     async fn read(&self, target: KeyOperation, last_writer_wins: bool, deadline_ms: u32) -> Result<Option<Found>, Failure> {
         let operations = vec![KeyOperation { last_writer_wins, ..target.returning_value() }];
-        Ok(self.transact(Transaction { operations, deadline_ms }).await?.results.remove(0).previous)
+        Ok(self.transact_with_manifests(Transaction { operations, deadline_ms }).await?.results.remove(0).previous)
     }
 }
 
@@ -104,14 +111,14 @@ impl Swap {
         }
     }
 
-    /// Refuses a counter or a set, which a put would turn into a plain value.
+    /// Refuses a large object, and a counter or a set, which a put would turn into a plain value.
     pub(crate) async fn read(&self) -> Result<Observed, Failure> {
         let started = Instant::now();
         match self.client.read(KeyOperation::new(self.key.clone()), self.last_writer_wins, self.deadline_ms).await? {
             Some(Found { value: Some(Value::Counter(_) | Value::Set(_)), .. }) => {
                 Err(invalid("the key holds a counter or a set, which compare-and-swap would replace with a plain value"))
             }
-            found => Ok(Observed { found, started }),
+            found => found.iter().try_for_each(check_no_object).map(|()| Observed { found, started }),
         }
     }
 

@@ -1,6 +1,7 @@
 //! A single TCP connection with no background tasks.
 
 use super::dial::{Dialed, dial, refusal};
+use super::manifests::refuse_objects;
 use super::request::encode;
 use super::{ClientError, Options};
 use crate::limits;
@@ -152,7 +153,7 @@ impl Reader {
     }
 
     fn decode(&self, frame: &Frame) -> Result<(u64, Reply), ClientError> {
-        Ok((frame.id(), decode_reply(frame).map_err(|error| self.violation(error))?))
+        Ok((frame.id(), decode_reply(frame).map(refuse_objects).map_err(|error| self.violation(error))?))
     }
 
     pub(super) fn violation(&self, reason: impl ToString) -> ClientError {

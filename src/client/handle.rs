@@ -2,6 +2,7 @@
 
 use super::channel::{CallError, Channel};
 use super::endpoint::Endpoint;
+use super::manifests::refuse_objects;
 use super::request::{failed, is_write, key, resolve_deadline, retry_mut, set_first_attempt};
 use super::ring::RingCache;
 use super::routing::{Routed, Target, append_reason};
@@ -101,7 +102,12 @@ impl Client {
     /// * `Unknown` if a write may have been applied and its coordinator cannot confirm it. The caller may reissue it as a new
     ///   write.
     /// * `Overloaded` only once there is no time left to back off and retry.
-    pub async fn request(&self, mut request: Request) -> Reply {
+    /// * `TooLarge` if a read finds a large object. Use [`Db::get_stream`](crate::Db::get_stream).
+    pub async fn request(&self, request: Request) -> Reply {
+        refuse_objects(self.request_with_manifests(request).await)
+    }
+
+    pub(super) async fn request_with_manifests(&self, mut request: Request) -> Reply {
         let timeout = resolve_deadline(&mut request, self.inner.options.deadline);
         self.assign_retry_id(&mut request);
         self.route(&mut request, timeout).await.unwrap_or_else(Reply::Failed)
@@ -124,11 +130,7 @@ impl Client {
 
     /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn get(&self, get: Get) -> Result<Read, Failure> {
-        match self.request(Request::Get(get)).await {
-            Reply::Found(found) => Ok(Read::Found(found)),
-            Reply::Missing(missing) => Ok(Read::Missing(missing)),
-            other => Err(unexpected(other)),
-        }
+        self.look_up(get, false).await?.without_objects()
     }
 
     /// Lists a page of keys. Fails as described for [`Client::request`].
@@ -172,7 +174,7 @@ impl Client {
             Err(error) => return failed(FailureKind::Unavailable, error.to_string()),
         };
         match channel.call(&request, timeout).await {
-            Ok(reply) => reply,
+            Ok(reply) => refuse_objects(reply),
             Err(CallError::TooLarge(error)) => failed(FailureKind::TooLarge, error.to_string()),
             Err(CallError::NotSent) => failed(FailureKind::Unavailable, format!("the connection to {address} was lost; try again")),
             Err(error) if is_write(&request) => failed(FailureKind::Unknown, unknown_outcome(address, &error)),

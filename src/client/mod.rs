@@ -10,20 +10,24 @@ pub(crate) mod conditional;
 mod connection;
 pub(crate) mod db;
 mod dial;
+pub(crate) mod download;
 mod endpoint;
 mod error;
 mod handle;
 mod hedge;
+mod manifests;
 mod options;
 mod request;
 mod ring;
 mod routing;
+mod stream;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod transaction;
 mod updates;
+pub(crate) mod upload;
 
 pub use admin::Admin;
 pub use connection::Connection;

@@ -10,12 +10,8 @@ use crate::message::{Failure, FailureKind, Transaction, TransactionOutcome, Tran
 use tokio::time::Instant;
 
 impl Client {
-    /// Runs a transaction at the first reachable owner of its keys. A false condition is an outcome, not an error.
-    ///
-    /// # Errors
-    /// `Unknown` if it may still take effect, at most once. After any other failure nothing was written. It is `Unavailable` unless
-    /// a majority of the owners are reachable and support transactions.
-    pub async fn transact(&self, mut transaction: Transaction) -> Result<TransactionOutcome, Failure> {
+    /// Like [`Client::transact`], but returns large objects as their manifests.
+    pub(super) async fn transact_with_manifests(&self, mut transaction: Transaction) -> Result<TransactionOutcome, Failure> {
         // An oversized frame would make the peer close a connection that other requests share.
         let bytes = transaction.bytes();
         if bytes > TRANSACTION_BYTES_MAX {

@@ -51,6 +51,9 @@ pub enum Error {
         /// Its tag at that time; `None` if it did not exist.
         current: Option<ETag>,
     },
+    /// The source of [`put_stream`](crate::Db::put_stream) failed, or did not have the declared length. Nothing was written.
+    #[error("cannot read the value: {0}; nothing was written")]
+    Source(std::io::Error),
 }
 
 impl Error {

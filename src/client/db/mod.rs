@@ -5,26 +5,35 @@ pub mod builder;
 mod conditional;
 mod connect;
 mod error;
+mod get_stream;
+mod put_stream;
 mod read;
 mod scan;
 mod siblings;
 mod swap;
+mod value_reader;
 mod write;
 
 pub use conditional::Committed;
 pub use connect::connect;
 pub use error::Error;
+pub use put_stream::Uploaded;
 pub use read::Versioned;
 pub use scan::Scan;
 pub use siblings::{CausalContext, Siblings};
 pub use swap::Swapped;
+pub use value_reader::ValueReader;
 
 use super::Client;
+use super::upload::Upload;
 use crate::message::{Body, KeyOperation, PatchBody, Transaction};
-use builder::{DeleteBuilder, GetBuilder, SwapBuilder, TransactionBuilder, UpdateBuilder, WriteBuilder};
+use builder::{
+    DeleteBuilder, GetBuilder, GetStreamBuilder, PutStreamBuilder, SwapBuilder, TransactionBuilder, UpdateBuilder, WriteBuilder,
+};
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{fmt, pin::Pin, time::Duration};
+use tokio::io::AsyncRead;
 use write::Edit;
 
 /// A handle to a cluster, created by [`connect()`]. Clones are cheap and share their connections.
@@ -39,7 +48,7 @@ pub struct Db {
 impl Db {
     /// Reads a key; `None` if it does not exist. Documents, counters and sets are returned as JSON text.
     ///
-    /// Fails with [`Error::Conflict`] if concurrent writes left siblings.
+    /// Fails with [`Error::Conflict`] if concurrent writes left siblings. A value above 1 MiB needs [`get_stream`](Db::get_stream).
     pub fn get(&self, key: impl AsRef<[u8]>) -> GetBuilder<Bytes> {
         GetBuilder::new(self, copy(key), Ok)
     }
@@ -55,7 +64,7 @@ impl Db {
         GetBuilder::new(self, copy(key), |json| Ok(serde_json::from_slice(&json)?))
     }
 
-    /// Writes opaque bytes, replacing the key's value and expiry.
+    /// Writes opaque bytes, replacing the key's value and expiry. A value above 1 MiB needs [`put_stream`](Db::put_stream).
     ///
     /// ```no_run
     /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
@@ -64,6 +73,17 @@ impl Db {
     /// ```
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> WriteBuilder {
         WriteBuilder::new(self, copy(key), Ok(Edit::Put(Body::Bytes(copy(value)))))
+    }
+
+    /// Like [`put`](Db::put), for a value of up to 1 TiB. The key changes only once all of `source` is stored, so an error or a
+    /// cancellation before its end leaves the old value.
+    pub fn put_stream<'a>(&self, key: impl AsRef<[u8]>, source: impl AsyncRead + Send + 'a) -> PutStreamBuilder<'a> {
+        PutStreamBuilder { db: self.clone(), upload: Upload { key: copy(key), ..Upload::default() }, source: Box::pin(source) }
+    }
+
+    /// Like [`get`](Db::get), for a value of any size.
+    pub fn get_stream(&self, key: impl AsRef<[u8]>) -> GetStreamBuilder {
+        GetStreamBuilder { read: self.get(key), range: 0..u64::MAX }
     }
 
     /// Writes a document, replacing the key's value and expiry. Its fields are versioned independently.

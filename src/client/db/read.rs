@@ -1,6 +1,6 @@
 //! Reads of one key.
 
-use super::siblings::{sole_value, whole_values};
+use super::siblings::{sole_value, to_bytes, whole_values};
 use super::{BoxFuture, CausalContext, Db, Error, Siblings, timeout_ms};
 use crate::client::Read;
 use crate::client::conditional::invalid;
@@ -19,7 +19,7 @@ pub struct Versioned<T> {
 }
 
 async fn send(db: &Db, request: Get, is_linearizable: bool) -> Result<Read, Failure> {
-    if is_linearizable { db.client.get_linearizable(request).await } else { db.client.get(request).await }
+    db.client.look_up(request, is_linearizable).await?.without_objects()
 }
 
 /// Options for [`Db::get`] and [`Db::get_json`].
@@ -30,7 +30,7 @@ pub struct GetBuilder<T> {
     pub(super) db: Db,
     pub(super) request: Get,
     pub(super) decode: fn(Bytes) -> Result<T, Error>,
-    is_linearizable: bool,
+    pub(super) is_linearizable: bool,
 }
 
 impl<T> GetBuilder<T> {
@@ -94,7 +94,7 @@ impl<T> GetBuilder<T> {
             Read::Found(found) => (whole_values(&found, &path)?, found.context),
             Read::Missing(missing) => (Vec::new(), missing.context),
         };
-        let values = values.into_iter().map(self.decode).collect::<Result<_, _>>()?;
+        let values = values.iter().map(to_bytes).map(self.decode).collect::<Result<_, _>>()?;
         Ok(Siblings { values, context: CausalContext(context) })
     }
 }

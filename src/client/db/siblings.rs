@@ -38,12 +38,17 @@ impl CausalContext {
 }
 
 /// The value that was found, unless it has siblings.
+pub(super) fn sole<'a>(key: &Bytes, found: &'a Found) -> Result<&'a Value, Error> {
+    found.value.as_ref().filter(|_| found.conflicts.is_empty()).ok_or_else(|| Error::Conflict { key: key.clone() })
+}
+
+/// The bytes of [`sole`].
 pub(super) fn sole_value(key: &Bytes, found: &Found) -> Result<Bytes, Error> {
-    found.value.as_ref().filter(|_| found.conflicts.is_empty()).map(to_bytes).ok_or_else(|| Error::Conflict { key: key.clone() })
+    sole(key, found).map(to_bytes)
 }
 
 /// Opaque values as stored; all others as the JSON text that they have inside a document.
-fn to_bytes(value: &Value) -> Bytes {
+pub(super) fn to_bytes(value: &Value) -> Bytes {
     let text_or_hex = |member: Bytes| match str::from_utf8(&member) {
         Ok(text) => text.to_string(),
         Err(_) => member.iter().map(|byte| format!("{byte:02x}")).collect(),
@@ -59,7 +64,7 @@ fn to_bytes(value: &Value) -> Bytes {
 type Conflict<'a> = (Path, &'a [Value]);
 
 /// Builds [`Siblings::values`] from the response to a read of `path`.
-pub(super) fn whole_values(found: &Found, path: &str) -> Result<Vec<Bytes>, Error> {
+pub(super) fn whole_values(found: &Found, path: &str) -> Result<Vec<Value>, Error> {
     let parse = |path: &str| Path::parse(path).map_err(|error| Error::Protocol(error.to_string()));
     let conflicts = found.conflicts.iter().map(|conflict| Ok((parse(&conflict.path)?, &conflict.values[..])));
     let conflicts: Vec<Conflict> = conflicts.collect::<Result<_, Error>>()?;
@@ -70,19 +75,19 @@ pub(super) fn whole_values(found: &Found, path: &str) -> Result<Vec<Bytes>, Erro
 }
 
 /// Completes the siblings at one path, `depth` segments deep. At most one is an object, and the `nested` conflicts belong to it.
-fn expand(values: &[Value], depth: usize, nested: &[Conflict]) -> Result<Vec<Bytes>, Error> {
+fn expand(values: &[Value], depth: usize, nested: &[Conflict]) -> Result<Vec<Value>, Error> {
     let mut whole = Vec::new();
     for value in values {
         match value {
             Value::Json(json) if json.starts_with(b"{") && !nested.is_empty() => whole.extend(fill(json, depth, nested)?),
-            value => whole.push(to_bytes(value)),
+            value => whole.push(value.clone()),
         }
     }
     if whole.is_empty() { Err(malformed()) } else { Ok(whole) }
 }
 
 /// Copies `object`, giving the nth copy the nth value of each conflict. All combinations would be exponentially many.
-fn fill(object: &[u8], depth: usize, mut conflicts: &[Conflict]) -> Result<Vec<Bytes>, Error> {
+fn fill(object: &[u8], depth: usize, mut conflicts: &[Conflict]) -> Result<Vec<Value>, Error> {
     let mut fields = Vec::new();
     while let [(path, values), rest @ ..] = conflicts {
         // Also bounds the recursion, since paths have a depth limit.
@@ -102,9 +107,9 @@ fn fill(object: &[u8], depth: usize, mut conflicts: &[Conflict]) -> Result<Vec<B
             for name in path.segments().skip(depth) {
                 field = field.as_object_mut().ok_or_else(malformed)?.entry(name).or_insert(Json::Null);
             }
-            *field = serde_json::from_slice(value)?;
+            *field = serde_json::from_slice(&to_bytes(value))?;
         }
-        copies.push(to_json(&document)?);
+        copies.push(Value::Json(to_json(&document)?));
     }
     Ok(copies)
 }

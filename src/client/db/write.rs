@@ -3,7 +3,10 @@
 use super::builder::ConditionalBuilder;
 use super::{BoxFuture, CausalContext, Committed, Db, Error, GetBuilder, Siblings, timeout_ms};
 use crate::client::conditional::{invalid, patch_mutation};
-use crate::message::{Body, Condition, ETag, Expiry, Mutation, PatchBody, Put, Quorum, Receipt, Remove, TTL_ABSOLUTE, Update};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::message::{
+    Body, Condition, ETag, Expiry, Failure, FailureKind, Mutation, PatchBody, Put, Quorum, Receipt, Remove, TTL_ABSOLUTE, Update,
+};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -15,7 +18,7 @@ pub(super) enum Edit {
 }
 
 #[derive(Debug, Default)]
-struct WriteOptions {
+pub(super) struct WriteOptions {
     context: Bytes,
     w: Quorum,
     deadline_ms: u32,
@@ -24,7 +27,26 @@ struct WriteOptions {
     wants_context: bool,
 }
 
-async fn send(db: Db, key: Bytes, edit: Edit, options: WriteOptions) -> Result<Receipt, Error> {
+impl WriteOptions {
+    pub(super) fn with(context: Bytes, ttl_ms: u64) -> WriteOptions {
+        WriteOptions { context, ttl_ms, ..WriteOptions::default() }
+    }
+}
+
+impl Edit {
+    fn check_size(&self) -> Result<(), Failure> {
+        match self {
+            Edit::Put(Body::Bytes(value)) if value.len() > VALUE_BYTES_MAX => {
+                let message = format!("`put` takes at most {VALUE_BYTES_MAX} bytes, got {}; use `Db::put_stream`", value.len());
+                Err(Failure::new(FailureKind::TooLarge, message))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(super) async fn send(db: Db, key: Bytes, edit: Edit, options: WriteOptions) -> Result<Receipt, Error> {
+    edit.check_size()?;
     let WriteOptions { context, w, deadline_ms, strict, ttl_ms, wants_context } = options;
     let (client, retry) = (db.client, None);
     Ok(match edit {
@@ -34,7 +56,7 @@ async fn send(db: Db, key: Bytes, edit: Edit, options: WriteOptions) -> Result<R
     })
 }
 
-async fn send_if(
+pub(super) async fn send_if(
     db: Db,
     key: Bytes,
     edit: Edit,
@@ -44,6 +66,7 @@ async fn send_if(
     if options.w != Quorum::Default || !options.context.is_empty() {
         return Err(invalid("a conditional write takes no quorum or context").into());
     }
+    edit.check_size()?;
     let mutation = match edit {
         Edit::Put(body) => Mutation::Put(body, Expiry::from_ttl(options.ttl_ms)),
         Edit::Patch(patch) => patch_mutation(patch, options.ttl_ms)?,

@@ -1,0 +1,138 @@
+//! The dedicated connection of an upload or download. An error here is the reason why the connection is unusable.
+
+use super::Client;
+use super::dial::{Dialed, dial, refusal};
+use crate::limits::{FRAME_BYTES_MAX, OBJECT_RETRY_MS, STREAM_IDLE_MS, STREAM_PIECE_BYTES};
+use crate::message::{Failure, FailureKind, Reply};
+use crate::object::ObjectUsage;
+use crate::wire::{
+    ExtensionKind, StreamReply, StreamRequest, decode_reply, decode_stream_data, decode_stream_reply, encode_stream_data,
+    encode_stream_request, take_frame,
+};
+use bytes::{Bytes, BytesMut};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::timeout;
+
+/// Longer than a peer waits for memory and retries a step, so that its own explanation arrives.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_millis(STREAM_IDLE_MS + 2 * OBJECT_RETRY_MS);
+/// How long to look for a peer that accepts a stream.
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_millis(OBJECT_RETRY_MS);
+/// The connection carries only one request.
+const REQUEST_ID: u64 = 1;
+
+/// The halves are separate so that a failure can be received while a send is blocked.
+pub(super) struct Stream {
+    pub(super) sender: Sender,
+    pub(super) receiver: Receiver,
+}
+
+pub(super) struct Sender {
+    socket: OwnedWriteHalf,
+    buffer: BytesMut,
+}
+
+pub(super) struct Receiver {
+    socket: OwnedReadHalf,
+    buffer: BytesMut,
+}
+
+pub(super) enum Received {
+    Data(Bytes),
+    Reply(Box<StreamReply>),
+}
+
+impl Client {
+    /// The large objects that the peer at `address` collects. The sum over all peers counts each once.
+    ///
+    /// # Errors
+    /// `Unavailable` if the peer does not respond or predates large objects.
+    pub async fn object_usage_at(&self, address: &str) -> Result<ObjectUsage, Failure> {
+        let reason = match self.open_stream(address, &StreamRequest::Usage, self.options().deadline).await {
+            Ok((_, StreamReply::Usage(usage))) => return Ok(usage),
+            Ok((_, StreamReply::Failed(failure))) => return Err(failure),
+            Ok(_) => unexpected_frame(),
+            Err(reason) => reason,
+        };
+        Err(Failure::new(FailureKind::Unavailable, format!("{address}: {reason}")))
+    }
+
+    /// Connects, sends the request and waits for its first reply.
+    pub(super) async fn open_stream(
+        &self,
+        address: &str,
+        request: &StreamRequest,
+        wait: Duration,
+    ) -> Result<(Stream, StreamReply), String> {
+        let Dialed { stream, read_buffer, protocol, .. } =
+            dial(address, self.options()).await.map_err(|error| error.to_string())?;
+        if !ExtensionKind::StreamRequest.is_in(protocol) {
+            return Err("it needs an upgrade for values above 1 MiB".into());
+        }
+        let (reader, writer) = stream.into_split();
+        let mut sender = Sender { socket: writer, buffer: BytesMut::new() };
+        let mut receiver = Receiver { socket: reader, buffer: read_buffer };
+        sender.request(request).await?;
+        let reply = within(wait, receiver.reply()).await?;
+        Ok((Stream { sender, receiver }, reply))
+    }
+}
+
+impl Sender {
+    pub(super) async fn request(&mut self, request: &StreamRequest) -> Result<(), String> {
+        encode_stream_request(REQUEST_ID, request, &mut self.buffer).map_err(|error| error.to_string())?;
+        within(STEP_TIMEOUT, self.flush()).await
+    }
+
+    pub(super) async fn data(&mut self, data: &[u8]) -> Result<(), String> {
+        encode_stream_data(REQUEST_ID, data, &mut self.buffer).map_err(|error| error.to_string())?;
+        within(STEP_TIMEOUT, self.flush()).await
+    }
+
+    async fn flush(&mut self) -> Result<(), String> {
+        self.socket.write_all_buf(&mut self.buffer).await.map_err(|_| lost())
+    }
+}
+
+impl Receiver {
+    /// Cancelling it loses nothing.
+    pub(super) async fn next(&mut self) -> Result<Received, String> {
+        let frame = loop {
+            if let Some(frame) = take_frame(&mut self.buffer, FRAME_BYTES_MAX).map_err(|error| error.to_string())? {
+                break frame;
+            }
+            self.buffer.reserve(STREAM_PIECE_BYTES);
+            if self.socket.read_buf(&mut self.buffer).await.unwrap_or(0) == 0 {
+                return Err(lost());
+            }
+        };
+        if let Some(data) = decode_stream_data(&frame) {
+            return Ok(Received::Data(data));
+        }
+        let reply = decode_stream_reply(&frame).or_else(|error| match decode_reply(&frame) {
+            Ok(Reply::Failed(failure)) => Ok(StreamReply::Failed(failure)),
+            _ => Err(refusal(&frame).unwrap_or_else(|| error.to_string())),
+        });
+        Ok(Received::Reply(Box::new(reply?)))
+    }
+
+    pub(super) async fn reply(&mut self) -> Result<StreamReply, String> {
+        match self.next().await? {
+            Received::Reply(reply) => Ok(*reply),
+            Received::Data(_) => Err(unexpected_frame()),
+        }
+    }
+}
+
+pub(super) async fn within<T>(wait: Duration, step: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    timeout(wait, step).await.unwrap_or_else(|_| Err("the peer did not respond in time".into()))
+}
+
+pub(super) fn unexpected_frame() -> String {
+    "the peer sent an unexpected frame".into()
+}
+
+fn lost() -> String {
+    "the connection was lost".into()
+}

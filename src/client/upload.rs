@@ -1,0 +1,147 @@
+//! Uploads of large objects. The source can be read only once, so failover ends when a peer accepts the upload.
+
+use super::conditional::{Verdict, invalid};
+use super::handle::{Client, Outcome, RESPONSE_GRACE};
+use super::routing::{Routed, Target};
+use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, unexpected_frame, within};
+use crate::limits::OBJECT_CHUNK_BYTES;
+use crate::message::{Body, Condition, Expiry, Failure, FailureKind, Typed};
+use crate::wire::{StreamReply, StreamRequest, UploadRequest};
+use bytes::Bytes;
+use std::hash::Hasher;
+use std::io;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::Instant;
+use twox_hash::XxHash3_64;
+
+/// Where and how to store a value.
+#[derive(Default)]
+pub(crate) struct Upload {
+    pub(crate) key: Bytes,
+    /// Empty for none.
+    pub(crate) content_type: String,
+    /// 0 for none.
+    pub(crate) ttl_ms: u64,
+    pub(crate) context: Bytes,
+    pub(crate) condition: Option<Condition>,
+    pub(crate) length: Option<u64>,
+}
+
+/// The verdict on an upload, with the length and checksum of the data sent before it.
+pub(crate) struct Sent {
+    pub(crate) verdict: Verdict,
+    pub(crate) length: u64,
+    pub(crate) checksum: u64,
+}
+
+pub(crate) enum UploadError {
+    Source(io::Error),
+    Request(Failure),
+}
+
+impl Upload {
+    /// The body for a value that needs no stream. Like an object, it is opaque whatever its content type.
+    pub(crate) fn small_body(&self, value: Bytes) -> Result<Body, Failure> {
+        let body = Body::of_type(&self.content_type, value).and_then(|body| match body {
+            Body::Json(text) => Typed::new(&self.content_type, &text).map(Body::Typed),
+            opaque => Ok(opaque),
+        });
+        body.map_err(|error| invalid(&error.to_string()))
+    }
+
+    /// Compares the number of bytes read so far with the declared length.
+    pub(super) fn check_length(&self, read: u64, is_complete: bool) -> Result<(), UploadError> {
+        let (kind, reason) = match self.length {
+            Some(length) if read > length => (io::ErrorKind::InvalidData, format!("it exceeds the declared {length} bytes")),
+            Some(length) if read < length && is_complete => {
+                (io::ErrorKind::UnexpectedEof, format!("it ended after {read} of {length} bytes"))
+            }
+            _ => return Ok(()),
+        };
+        Err(UploadError::Source(io::Error::new(kind, reason)))
+    }
+
+    fn request(&self) -> UploadRequest {
+        let mut request = UploadRequest::new(self.key.clone());
+        request.operation.conditions.extend(self.condition.clone());
+        let (content_type, context) = (self.content_type.clone(), self.context.clone());
+        UploadRequest { content_type, context, expiry: Expiry::from_ttl(self.ttl_ms), length: self.length, ..request }
+    }
+}
+
+impl Client {
+    /// Streams a value of more than `VALUE_BYTES_MAX` bytes. Closing the connection before its end aborts the upload.
+    pub(crate) async fn upload(
+        &self,
+        upload: &Upload,
+        source: &mut (dyn AsyncRead + Send + Unpin + '_),
+    ) -> Result<Sent, UploadError> {
+        let (Stream { mut sender, mut receiver }, first) =
+            self.route(&mut upload.request(), OPEN_TIMEOUT).await.map_err(UploadError::Request)?;
+        let (mut length, mut hasher, mut is_complete) = (0, Box::<XxHash3_64>::default(), false);
+        let mut buffer = vec![0; OBJECT_CHUNK_BYTES as usize];
+        let send = async {
+            loop {
+                let count = source.read(&mut buffer).await.map_err(UploadError::Source)?;
+                length += count as u64;
+                upload.check_length(length, count == 0)?;
+                if count == 0 {
+                    is_complete = true;
+                    return Ok::<_, UploadError>(sender.request(&StreamRequest::End(Some(hasher.finish()))).await);
+                }
+                hasher.write(&buffer[..count]);
+                if let Err(reason) = sender.data(&buffer[..count]).await {
+                    return Ok(Err(reason));
+                }
+            }
+        };
+        let reply = if first == StreamReply::Ready {
+            tokio::select! {
+                early = receiver.reply() => early,
+                sent = send => match sent? {
+                    Ok(()) => within(STEP_TIMEOUT, receiver.reply()).await,
+                    // The peer may have explained itself before it closed the connection.
+                    Err(reason) => within(RESPONSE_GRACE, receiver.reply()).await.or(Err(reason)),
+                },
+            }
+        } else {
+            drop(send);
+            Ok(first)
+        };
+        Ok(Sent { verdict: verdict(reply, is_complete).map_err(UploadError::Request)?, length, checksum: hasher.finish() })
+    }
+}
+
+/// Interprets the last reply. Only an upload that was sent completely can take effect.
+fn verdict(reply: Result<StreamReply, String>, is_complete: bool) -> Result<Verdict, Failure> {
+    let reason = match reply {
+        Ok(StreamReply::Transacted(outcome)) if !outcome.results.is_empty() && (is_complete || !outcome.succeeded()) => {
+            return Ok(outcome.into());
+        }
+        Ok(StreamReply::Failed(failure)) => return Err(failure),
+        Ok(_) => unexpected_frame(),
+        Err(reason) => reason,
+    };
+    let (kind, consequence) = match is_complete {
+        true => (FailureKind::Unknown, "after the upload was sent; it may or may not take effect; check with a linearizable read"),
+        false => (FailureKind::Unavailable, "during the upload; the key is unchanged, upload it again"),
+    };
+    Err(Failure::new(kind, format!("{reason} {consequence}")))
+}
+
+impl Routed for UploadRequest {
+    type Output = (Stream, StreamReply);
+
+    fn key(&self) -> Option<&[u8]> {
+        Some(&self.operation.key)
+    }
+
+    async fn attempt(&mut self, client: &Client, target: Target<'_>, _: Instant) -> Outcome<Result<Self::Output, Failure>> {
+        let address = target.endpoint.address();
+        match client.open_stream(address, &StreamRequest::Upload(Box::new(self.clone())), STEP_TIMEOUT).await {
+            Ok((_, StreamReply::Failed(failure))) => Outcome::Response(Err(failure)),
+            Ok(opened) => Outcome::Response(Ok(opened)),
+            Err(reason) => Outcome::FailOver(format!("{address}: {reason}")),
+        }
+    }
+}
