@@ -131,7 +131,12 @@ fn versions_text(explained: &Explained) -> String {
         table.add_row([
             dot_text(explained, version.dot),
             if version.path.is_empty() { "-".to_string() } else { version.path.clone() },
-            format!("{}, {} bytes", kind_text(version.kind), version.bytes),
+            format!(
+                "{}, {} bytes{}",
+                kind_text(version.kind),
+                version.bytes,
+                if version.bytes == u32::MAX { " or more" } else { "" }
+            ),
             time_text(version.wall_ms),
             names(explained, &version.held_by),
             status_text(explained, version),

@@ -4,7 +4,7 @@ use super::read::{ReadFilter, Verdict, is_plain_version, verdict};
 use super::{Effects, Outcome};
 use crate::limits::WHY_VERSIONS_MAX;
 use crate::message::{
-    Choice, Fate, Fetch, FetchMode, Fetched, Held, Judged, Message, OperationId, ReplicaDiagnostics, Says, Would,
+    Choice, Fate, Fetch, FetchMode, Fetched, Held, Judged, Manifest, Message, OperationId, ReplicaDiagnostics, Says, Would,
 };
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Typed, Version, unpack};
@@ -306,8 +306,11 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
     versions.iter().map(status).collect()
 }
 
-/// The size of a value without its content type.
+/// The size of a value without its content type. That of a large object saturates at `u32::MAX`.
 fn value_bytes(version: &Version) -> usize {
+    if let Some(manifest) = Manifest::of_version(version) {
+        return manifest.length.min(u32::MAX.into()) as usize;
+    }
     match version.kind {
         Kind::Typed => Typed::from_packed(version.value.clone()).map_or(version.value.len(), |typed| typed.bytes().len()),
         _ => version.value.len(),
