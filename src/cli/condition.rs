@@ -27,6 +27,10 @@ impl ConditionFlags {
         self.if_absent || self.if_match.is_some()
     }
 
+    pub(super) fn condition(&self) -> Condition {
+        self.if_match.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag]))
+    }
+
     /// Sends the write and prints its receipt. `action` is the command's verb in the past tense.
     pub(super) async fn write(
         &self,
@@ -40,30 +44,47 @@ impl ConditionFlags {
         let name = output::key_text(&key);
         let target = match &mutation {
             Mutation::Set(path, ..) | Mutation::Delete(path) if !path.is_empty() => format!("path {path} of {name}"),
-            _ => name.clone(),
+            _ => name,
         };
-        let condition = self.if_match.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag]));
-        let verdict = client.write_if(key.clone(), condition, mutation, flags.deadline_ms()).await?;
+        let verdict = client.write_if(key.clone(), self.condition(), mutation, flags.deadline_ms()).await?;
         if json {
             output::print_line(verdict_json(&key, &verdict, client))?;
         }
+        self.check(&key, &target, &verdict)?;
+        if json { Ok(()) } else { self.show(action, &key, &target, verdict, flags, client) }
+    }
+
+    /// Exit code 7 if the condition was false. `target` names the key or its path.
+    pub(super) fn check(&self, key: &[u8], target: &str, verdict: &Verdict) -> Result<(), Exit> {
+        let name = output::key_text(key);
         match verdict {
             Verdict::ConditionFailed { .. } if self.if_absent => Err(failed(&format!("{target} already exists"))),
             Verdict::ConditionFailed { current: Some(etag) } => Err(failed(&format!("{name} has ETag {etag}"))),
             Verdict::ConditionFailed { current: None } => Err(failed(&format!("{name} does not exist"))),
-            Verdict::Applied { .. } if json => Ok(()),
-            Verdict::Applied { etag, fencing_token, receipt } => {
-                let report: fn(String) = if flags.verbose { output::eprint_line } else { output::eprint_if_terminal };
-                if let Some(receipt) = receipt.filter(|_| fencing_token != 0) {
-                    receipt::show(action, &key, &receipt, flags, client, false)?;
-                    let etag = etag.map_or(String::new(), |etag| format!("etag {etag}, "));
-                    report(format!("  {etag}fencing token {fencing_token}"));
-                } else {
-                    report(format!("{target}: the condition holds, and there was nothing to change"));
-                }
-                etag.filter(|_| self.etag).map_or(Ok(()), output::print_line)
-            }
+            Verdict::Applied { .. } => Ok(()),
         }
+    }
+
+    /// Prints the receipt of an applied write as text.
+    pub(super) fn show(
+        &self,
+        action: &str,
+        key: &[u8],
+        target: &str,
+        verdict: Verdict,
+        flags: &WriteFlags,
+        client: &Client,
+    ) -> Result<(), Exit> {
+        let Verdict::Applied { etag, fencing_token, receipt } = verdict else { return Ok(()) };
+        let report: fn(String) = if flags.verbose { output::eprint_line } else { output::eprint_if_terminal };
+        if let Some(receipt) = receipt.filter(|_| fencing_token != 0) {
+            receipt::show(action, key, &receipt, flags, client, false)?;
+            let etag = etag.map_or(String::new(), |etag| format!("etag {etag}, "));
+            report(format!("  {etag}fencing token {fencing_token}"));
+        } else {
+            report(format!("{target}: the condition holds, and there was nothing to change"));
+        }
+        etag.filter(|_| self.etag).map_or(Ok(()), output::print_line)
     }
 }
 

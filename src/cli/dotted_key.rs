@@ -101,9 +101,9 @@ pub(super) async fn look_up(key: &[u8], path: &str, client: &Client) -> Result<R
         deadline_ms: LOOKUP_DEADLINE_MS,
         wants_context: false,
     };
-    match client.get(get(Quorum::Default)).await {
+    match client.look_up(get(Quorum::Default), false).await {
         Ok(read) => Ok(read),
-        Err(_) => client.get(get(Quorum::Exactly(1))).await,
+        Err(_) => client.look_up(get(Quorum::Exactly(1)), false).await,
     }
 }
 

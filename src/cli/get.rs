@@ -2,27 +2,30 @@
 
 use super::key_path::parse_key;
 use super::layout::plural;
+use super::output_file::{OutputFile, STDOUT};
 use super::request_flags::ReadFlags;
-use super::{Exit, Global, output};
+use super::{Exit, Global, output, transfer};
 use crate::client::{Client, Read};
 use crate::gateway::json::{ConflictJson, ValueJson};
-use crate::message::{Conflict, ETag, Found, Get, Missing, Value};
+use crate::message::{Conflict, ETag, Found, Get, Manifest, Missing, Value};
 use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
 
 /// The flags of `henge get`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Documents are printed as JSON (indented on a terminal, one line in a pipe), strings unquoted and bytes \
                   verbatim. Exit code 1: the key does not exist. Exit code 5: the key has siblings; each is printed in its \
-                  own block.")]
+                  own block. A value above 1 MiB is streamed to a file or a pipe and its checksum verified; on a terminal, \
+                  as a sibling or with --json it is only described.")]
 pub struct Args {
     /// The key, taken literally
     key: String,
-    /// Write only the value to this file
+    /// Write only the value to this file, which is replaced once the value is complete; - is standard output
     #[arg(short, long, value_name = "FILE", help_heading = "Output")]
     output: Option<PathBuf>,
     /// Print the ETag, for --if-match, instead of the value; add --output to get both
@@ -74,6 +77,9 @@ fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
 
 /// Performs the read and prints the result.
 pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) -> Result<(), Exit> {
+    if command.output.as_deref() == Some(Path::new(STDOUT)) && (json || command.etag) {
+        return Err(Exit::new(Exit::USAGE, "--output - would mix the value with the output of --json or --etag; name a file"));
+    }
     let flags = command.flags;
     let get = Get {
         key: command.key.clone(),
@@ -84,27 +90,43 @@ pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) 
         deadline_ms: flags.deadline_ms(),
         wants_context: true,
     };
-    let read = if command.linearizable { client.get_linearizable(get).await } else { client.get(get).await };
-    match read? {
-        Read::Found(found) => show_found(&command, &found, json),
+    match client.look_up(get, command.linearizable).await? {
+        Read::Found(found) => {
+            if let Some(value) = found.value.as_ref().filter(|_| found.conflicts.is_empty()) {
+                deliver(&command, value, client, json).await?;
+            }
+            show_found(&command, &found, json)
+        }
         Read::Missing(missing) => show_missing(&command, &missing, json),
     }
 }
 
-fn show_found(command: &ReadCommand, found: &Found, json: bool) -> Result<(), Exit> {
-    if let (Some(file), Some(value), true) = (&command.output, &found.value, found.conflicts.is_empty()) {
-        let write_error = |error| Exit::new(Exit::REFUSED, format!("cannot write {}: {error}", file.display()));
-        std::fs::write(file, output::value_bytes(value, false)).map_err(write_error)?;
+/// Writes the value to `--output`, or else to standard output unless that is for `--json` or `--etag`.
+async fn deliver(command: &ReadCommand<'_>, value: &Value, client: &Client, json: bool) -> Result<(), Exit> {
+    match (Manifest::of(value), command.output.as_deref()) {
+        (_, None) if json || command.etag => Ok(()),
+        (None, None) => output::print_value(value),
+        (None, Some(path)) => transfer::check_written(path, OutputFile::save(path, &output::value_bytes(value, false))),
+        (Some(manifest), None) if std::io::stdout().is_terminal() => {
+            let object = output::object_text(&manifest);
+            Err(Exit::new(
+                Exit::REFUSED,
+                format!("too large for a terminal {object}; use -o FILE, a pipe, or -o - to print it anyway"),
+            ))
+        }
+        (Some(manifest), path) => {
+            transfer::download(client, command.key.clone(), manifest, path.unwrap_or(Path::new(STDOUT))).await
+        }
     }
+}
+
+/// Prints everything but a conflict-free value.
+fn show_found(command: &ReadCommand, found: &Found, json: bool) -> Result<(), Exit> {
     if json {
         output::print_line(found_json(command, found))?;
     } else if command.etag {
         output::print_line(ETag::of(&found.dots, command.flags.lww))?;
-    } else if found.conflicts.is_empty() {
-        if let (Some(value), None) = (&found.value, &command.output) {
-            output::print_value(value)?;
-        }
-    } else {
+    } else if !found.conflicts.is_empty() {
         show_conflicts(found)?;
     }
     if command.flags.print_context && !json {
@@ -132,6 +154,10 @@ fn show_conflicts(found: &Found) -> Result<(), Exit> {
         let location = if path.is_empty() { String::new() } else { format!("{path}: ") };
         for (nth, value) in (1..).zip(values) {
             output::print_line(format!("--- {location}sibling {nth} of {}", values.len()))?;
+            if let Some(manifest) = Manifest::of(value) {
+                output::print_line(output::object_text(&manifest))?;
+                continue;
+            }
             output::print_value(value)?;
             let is_bytes = matches!(value, Value::Bytes(_) | Value::Typed(_));
             if is_bytes && !output::value_bytes(value, false).ends_with(b"\n") {
@@ -160,7 +186,9 @@ fn found_json(command: &ReadCommand, found: &Found) -> String {
         "key": output::key_text(&command.key),
         "path": command.path,
         "found": true,
-        "kind": match &found.value { Some(Value::Bytes(_) | Value::Typed(_)) => "bytes", Some(Value::Json(_)) => "json",
+        "kind": match &found.value {
+            Some(value) if Manifest::of(value).is_some() => "object",
+            Some(Value::Bytes(_) | Value::Typed(_)) => "bytes", Some(Value::Json(_)) => "json",
             Some(Value::Counter(_)) => "counter", Some(Value::Set(_)) => "set", None => "conflict",
         },
         "hidden": found.hidden,

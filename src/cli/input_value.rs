@@ -73,7 +73,7 @@ pub(super) fn strict_json(text: &str) -> Result<Bytes, Exit> {
     }
 }
 
-fn looks_like_json(bytes: &[u8]) -> bool {
+pub(super) fn looks_like_json(bytes: &[u8]) -> bool {
     let first = strip_bom(bytes).iter().find(|byte| !byte.is_ascii_whitespace());
     matches!(first, Some(b'{' | b'[' | b'"')) && std::str::from_utf8(bytes).is_ok()
 }

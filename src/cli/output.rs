@@ -2,8 +2,8 @@
 
 use super::Exit;
 use super::indent::indent;
-use crate::gateway::json::ValueJson;
-use crate::message::Value;
+use crate::gateway::json::{ValueJson, checksum_text};
+use crate::message::{Manifest, Value};
 use std::io::{ErrorKind, IsTerminal, Write};
 
 tokio::task_local! {
@@ -55,6 +55,12 @@ pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
             _ => json.to_vec(),
         },
     }
+}
+
+/// Stands in for the bytes of a large object.
+pub(super) fn object_text(Manifest { length, content_type, checksum, .. }: &Manifest) -> String {
+    let separator = if content_type.is_empty() { "" } else { ", " };
+    format!("(large object: {length} bytes{separator}{content_type}, {})", checksum_text(*checksum))
 }
 
 /// Prints a value and a newline on standard output. Raw bytes get the newline only on a terminal.

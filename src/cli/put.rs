@@ -1,17 +1,19 @@
 //! `henge put`: writes a whole value.
 
-use super::condition::ConditionFlags;
-use super::input_value::{argument_json, piped_body};
+use super::condition::{ConditionFlags, verdict_json};
+use super::input_file::InputFile;
+use super::input_value::{argument_json, looks_like_json, piped_body};
 use super::key_path::parse_key;
 use super::request_flags::{WriteFlags, parse_ttl};
-use super::{Exit, Global, dotted_key, output, receipt};
+use super::{Exit, Global, dotted_key, output, receipt, transfer};
 use crate::client::Client;
-use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{Body, Expiry, Mutation, Put};
+use crate::client::conditional::Verdict;
+use crate::client::upload::{Sent, Upload};
+use crate::gateway::json::checksum_text;
+use crate::message::{Body, Expiry, Mutation, Put, Quorum};
 use crate::vclock::Path;
 use bytes::Bytes;
-use std::io::Read;
-use std::path::{Path as FilePath, PathBuf};
+use std::path::PathBuf;
 
 /// The flags of `henge put`.
 #[derive(clap::Args, Clone, Debug)]
@@ -19,18 +21,20 @@ use std::path::{Path as FilePath, PathBuf};
     allow_negative_numbers = true,
     after_help = "A JSON VALUE becomes a document and other text a string: `put greeting hello` and `put greeting \
                   '\"hello\"'` are equivalent. Malformed JSON starting with {, [ or \" is rejected. Standard input (-) is \
-                  stored as a document if it is JSON, and verbatim otherwise."
+                  stored as a document if it is JSON, and verbatim otherwise. A file or standard input above 1 MiB is \
+                  streamed and stored verbatim; the key changes only once all of it is stored."
 )]
 pub struct Args {
-    /// The key
-    key: String,
+    /// The key; with --file it defaults to the file's name, without the directory
+    #[arg(required_unless_present = "file")]
+    key: Option<String>,
     /// JSON, or a string; - reads standard input
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     value: Option<String>,
-    /// Store the contents of this file verbatim
+    /// Store the contents of this file verbatim, with the content type that its extension suggests
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Store VALUE or standard input verbatim, without parsing it as JSON
+    /// Store the input verbatim, without parsing it as JSON or guessing a content type
     #[arg(long)]
     raw: bool,
     /// Store the input verbatim with this content type, such as image/png; application/json stores a document instead
@@ -45,10 +49,15 @@ pub struct Args {
     flags: WriteFlags,
 }
 
+/// The value to write.
+enum Contents {
+    Small(Body),
+    Large(Box<InputFile>),
+}
+
 /// Connects and writes.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    let put = request(&args)?;
-    write(put, &args, &global.connect().await?, global.json).await
+    write(request(&args)?, &args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client. Rejects `-`, because the caller owns standard input.
@@ -59,41 +68,89 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     write(request(&args)?, &args, client, json).await
 }
 
-async fn write(put: Put, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
-    let key = put.key.clone();
-    dotted_key::warn_if_path(&output::key_text(&key), client).await;
+async fn write((upload, contents): (Upload, Contents), args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+    dotted_key::warn_if_path(&output::key_text(&upload.key), client).await;
+    let body = match contents {
+        Contents::Small(body) => body,
+        Contents::Large(input) => return write_large(upload, *input, args, client, json).await,
+    };
+    let (Upload { key, context, ttl_ms, .. }, flags) = (upload, &args.flags);
     if args.condition.is_set() {
-        let mutation = Mutation::Put(put.body, Expiry::from_ttl(put.ttl_ms));
-        return args.condition.write("put", key, mutation, &args.flags, client, json).await;
+        return args.condition.write("put", key, Mutation::Put(body, Expiry::from_ttl(ttl_ms)), flags, client, json).await;
     }
-    let receipt = client.put(put).await?;
-    receipt::show("put", &key, &receipt, &args.flags, client, json)
+    let (w, deadline_ms, strict) = (flags.w, flags.deadline_ms(), flags.strict);
+    let put = Put { key: key.clone(), body, context, w, deadline_ms, retry: None, strict, ttl_ms, wants_context: true };
+    receipt::show("put", &key, &client.put(put).await?, flags, client, json)
+}
+
+async fn write_large(upload: Upload, input: InputFile, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+    if args.flags.w != Quorum::Default {
+        return Err(Exit::new(Exit::USAGE, "a value above 1 MiB is always written to a majority; omit -w; nothing was written"));
+    }
+    let Sent { verdict, length, checksum } = transfer::upload(client, &upload, input).await?;
+    let (key, name) = (&upload.key, output::key_text(&upload.key));
+    if json {
+        let mut fields = verdict_json(key, &verdict, client);
+        if matches!(verdict, Verdict::Applied { .. }) {
+            (fields["length"], fields["checksum"]) = (length.into(), checksum_text(checksum).into());
+        }
+        output::print_line(fields)?;
+    }
+    args.condition.check(key, &name, &verdict)?;
+    match verdict {
+        _ if json => {}
+        Verdict::Applied { receipt: None, .. } => {
+            output::eprint_line(format!("warning: {name} was stored, but its receipt was lost"))
+        }
+        verdict => args.condition.show("put", key, &name, verdict, &args.flags, client)?,
+    }
+    Ok(())
 }
 
 /// Builds the request, validating the input before any peer is contacted.
-fn request(args: &Args) -> Result<Put, Exit> {
-    let key = parse_key(&args.key)?;
-    let body = match (&args.file, args.value.as_deref().unwrap_or_default()) {
-        (Some(file), _) => body_of(args, read_file(file)?)?,
-        (None, "-") => {
-            let bytes = read_bounded(std::io::stdin().lock(), "standard input")?;
-            if is_verbatim(args) { body_of(args, bytes)? } else { piped_body(bytes)? }
-        }
-        (None, text) if is_verbatim(args) => body_of(args, Bytes::copy_from_slice(text.as_bytes()))?,
-        (None, text) => Body::Json(argument_json(text, &Path::ROOT)?),
-    };
-    let (context, w, deadline_ms) = (args.flags.context()?, args.flags.w, args.flags.deadline_ms());
-    Ok(Put {
-        key,
-        body,
-        context,
-        w,
-        deadline_ms,
-        retry: None,
-        strict: args.flags.strict,
+fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
+    let key = args.key.as_deref().or_else(|| args.file.as_ref()?.file_name()?.to_str());
+    let mut upload = Upload {
+        key: parse_key(key.ok_or_else(|| Exit::new(Exit::USAGE, "the file has no name that can be a key; give a KEY"))?)?,
+        content_type: content_type(args).unwrap_or_default().into(),
+        context: args.flags.context()?,
         ttl_ms: args.ttl.unwrap_or(0),
-        wants_context: true,
-    })
+        condition: args.condition.is_set().then(|| args.condition.condition()),
+        length: None,
+    };
+    let input = match (&args.file, args.value.as_deref().unwrap_or_default()) {
+        (Some(file), _) => InputFile::open(file)?,
+        (None, "-") => InputFile::stdin()?,
+        (None, text) if is_verbatim(args) => return Ok((upload, Contents::Small(body_of(args, text.to_owned().into())?))),
+        (None, text) => return Ok((upload, Contents::Small(Body::Json(argument_json(text, &Path::ROOT)?)))),
+    };
+    if input.is_large() {
+        warn_if_document(args, &input)?;
+        upload.length = input.length;
+        return Ok((upload, Contents::Large(Box::new(input))));
+    }
+    let body = match args.file {
+        _ if is_verbatim(args) => body_of(args, input.head)?,
+        Some(_) => upload.small_body(input.head)?,
+        None => piped_body(input.head)?,
+    };
+    Ok((upload, Contents::Small(body)))
+}
+
+/// The declared content type, or else the one that the file's extension suggests.
+fn content_type(args: &Args) -> Option<&str> {
+    let guess = || mime_guess::from_path(args.file.as_ref().filter(|_| !args.raw)?).first_raw();
+    args.content_type.as_deref().map(str::trim).or_else(guess)
+}
+
+/// Warns about large input that would have become a document if it were smaller.
+fn warn_if_document(args: &Args, input: &InputFile) -> Result<(), Exit> {
+    let text = input.head.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let is_detected = args.file.is_none() && !is_verbatim(args) && looks_like_json(text.as_bytes());
+    if is_detected || matches!(body_of(args, Bytes::new())?, Body::Json(_)) {
+        output::eprint_line(format!("warning: {} is too large for a document, so it is stored as bytes", input.name));
+    }
+    Ok(())
 }
 
 /// True if JSON auto-detection is disabled.
@@ -105,25 +162,4 @@ fn is_verbatim(args: &Args) -> bool {
 fn body_of(args: &Args, bytes: Bytes) -> Result<Body, Exit> {
     let body = Body::of_type(args.content_type.as_deref().unwrap_or_default(), bytes);
     body.map_err(|error| Exit::new(Exit::USAGE, format!("--type: {error}; nothing was written")))
-}
-
-fn read_file(file: &FilePath) -> Result<Bytes, Exit> {
-    let opened = std::fs::File::open(file).map_err(|error| unreadable(&file.display().to_string(), &error))?;
-    read_bounded(opened, &file.display().to_string())
-}
-
-/// Reads up to the value size limit, so that an endless device cannot exhaust memory.
-fn read_bounded(source: impl Read, name: &str) -> Result<Bytes, Exit> {
-    let mut bytes = Vec::new();
-    source.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| unreadable(name, &error))?;
-    if bytes.len() > VALUE_BYTES_MAX {
-        let limit = output::bytes_text(VALUE_BYTES_MAX as u64);
-        let message = format!("{name} exceeds the value size limit of {limit}; nothing was written; split it over several keys");
-        return Err(Exit::new(Exit::REFUSED, message));
-    }
-    Ok(bytes.into())
-}
-
-fn unreadable(name: &str, error: &std::io::Error) -> Exit {
-    Exit::new(Exit::USAGE, format!("cannot read {name}: {error}; nothing was written"))
 }

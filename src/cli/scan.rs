@@ -4,7 +4,7 @@ use super::request_flags::ReadFlags;
 use super::{Exit, Global, output};
 use crate::client::{Client, Read};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Get, List, Value};
+use crate::message::{Get, List, Manifest, Value};
 use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
@@ -82,7 +82,7 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Clien
             .iter()
             .map(|key| {
                 let (client, get) = (client.clone(), get(args, key.clone(), session.clone()));
-                tokio::spawn(async move { client.get(get).await })
+                tokio::spawn(async move { client.look_up(get, false).await })
             })
             .collect();
         for (key, response) in chunk.iter().zip(tasks) {
@@ -124,8 +124,11 @@ fn show_value(key: &[u8], response: Read, out: &mut Vec<u8>, json: bool) {
     out.push(b'\n');
 }
 
-/// Renders a value on one line: text with control characters as a JSON string, binary data as its length.
+/// Renders a value on one line: text with control characters as a JSON string, binary data and large objects as their length.
 fn one_line(value: &Value) -> Vec<u8> {
+    if let Some(manifest) = Manifest::of(value) {
+        return output::object_text(&manifest).into_bytes();
+    }
     let bytes = output::value_bytes(value, false);
     match (value, std::str::from_utf8(&bytes)) {
         (_, Ok(text)) if !text.contains(char::is_control) => bytes,

@@ -1,5 +1,6 @@
 //! `henge status`: shows the status of every member.
 
+mod objects;
 mod render;
 #[cfg(test)]
 mod tests;
@@ -10,6 +11,7 @@ use crate::client::Client;
 use crate::gateway::json::{RingChange, status_json};
 use crate::membership::RingReport;
 use crate::message::{Failure, Status};
+use crate::object::ObjectUsage;
 use crate::ring::Founder;
 use crate::server::names::DisplayNames;
 use serde_json::json;
@@ -28,6 +30,8 @@ struct Report {
     name: String,
     address: String,
     response: Result<Status, Failure>,
+    /// `None` if it is down or predates large objects.
+    objects: Option<ObjectUsage>,
 }
 
 /// Connects and prints the cluster's status.
@@ -55,7 +59,12 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Option<Rin
         Err(_) => {
             let status = client.status().await?;
             return Ok((
-                vec![Report { name: status.member.name.clone(), address: status.member.address.clone(), response: Ok(status) }],
+                vec![Report {
+                    name: status.member.name.clone(),
+                    address: status.member.address.clone(),
+                    response: Ok(status),
+                    objects: None,
+                }],
                 None,
             ));
         }
@@ -72,8 +81,8 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Option<Rin
         .map(|Founder { name, address, .. }| {
             let client = client.clone();
             tokio::spawn(async move {
-                let response = client.status_at(&address).await;
-                Report { name, address, response }
+                let (response, objects) = tokio::join!(client.status_at(&address), client.object_usage_at(&address));
+                Report { name, address, response, objects: objects.ok() }
             })
         })
         .collect();
@@ -111,11 +120,12 @@ async fn first_view(client: &Client, members: &[Founder]) -> Option<RingReport> 
     }
 }
 
-fn report_json(Report { name, address, response }: &Report, change: Option<&RingChange>) -> serde_json::Value {
+fn report_json(Report { name, address, response, objects }: &Report, change: Option<&RingChange>) -> serde_json::Value {
     let mut line = match response {
         Err(failure) => json!({ "name": name, "address": address, "state": "down", "reason": failure.message }),
         Ok(status) => status_json(name, address, status),
     };
     line["ring_change"] = json!(change);
+    line["objects"] = json!(objects);
     line
 }

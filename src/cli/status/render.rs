@@ -37,8 +37,8 @@ pub(super) fn render(reports: &[Report], change: Option<&RingChange>, wide: bool
     };
 
     let mut lines = vec![health, table(reports, wide).to_string()];
-    let change = change.map(change_text);
-    let details = change.iter().chain(problems.into_iter().flat_map(|(lines, ..)| lines));
+    let (change, objects) = (change.map(change_text), super::objects::summary(reports));
+    let details = objects.iter().chain(&change).chain(problems.into_iter().flat_map(|(lines, ..)| lines));
     if wide {
         lines.extend(details.cloned());
         lines.extend(responding(reports).filter_map(|(name, status)| sync_summary(name, status)));
@@ -87,7 +87,7 @@ fn table(reports: &[Report], wide: bool) -> Table {
         columns.extend_from_slice(WIDE_COLUMNS);
     }
     table.set_header(["peer", "address"].into_iter().chain(columns.iter().map(|(heading, _)| *heading)));
-    for Report { name, address, response } in reports {
+    for Report { name, address, response, .. } in reports {
         let mut row = vec![name.clone(), address.clone()];
         match response {
             Ok(status) => row.extend(columns.iter().map(|(_, cell)| cell(status))),

@@ -48,7 +48,12 @@ fn cluster(prefix: &str, host: &str) -> Vec<Report> {
             scrub_damage: 0,
         };
         let links = (1..=5).filter(|other| *other != id).map(link).collect();
-        Report { name, address, response: Ok(Status { member, links, comparisons: Vec::new(), gossip: Default::default() }) }
+        Report {
+            name,
+            address,
+            objects: None,
+            response: Ok(Status { member, links, comparisons: Vec::new(), gossip: Default::default() }),
+        }
     };
     (1..=5).map(report).collect()
 }

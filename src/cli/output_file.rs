@@ -1,0 +1,130 @@
+//! The target of `--output`. A regular file is replaced by a rename once it is complete; devices and pipes are written directly.
+
+use rustix::fs::{Access, AtFlags, CWD};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+/// The name that selects standard output.
+pub(super) const STDOUT: &str = "-";
+/// These name open descriptors, which would not follow a rename of their file.
+const DESCRIPTOR_PATHS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
+
+/// Dropping it before [`OutputFile::commit`] leaves an existing regular file intact.
+pub(super) struct OutputFile {
+    file: File,
+    replacement: Option<Replacement>,
+}
+
+struct Replacement {
+    target: PathBuf,
+    temporary: PathBuf,
+    /// If set, the file gets its temporary name only when it is complete, so that no signal can leave it behind.
+    is_unnamed: bool,
+}
+
+impl OutputFile {
+    pub(super) fn create(path: &Path) -> io::Result<OutputFile> {
+        let direct = |file| Ok(OutputFile { file, replacement: None });
+        if path == Path::new(STDOUT) {
+            return direct(io::stdout().as_fd().try_clone_to_owned()?.into());
+        }
+        match fs::metadata(path) {
+            Ok(old) if old.is_file() && !DESCRIPTOR_PATHS.iter().any(|prefix| path.starts_with(prefix)) => {
+                rustix::fs::access(path, Access::WRITE_OK)?;
+                let output = OutputFile::replacing(fs::canonicalize(path)?, 0o600)?;
+                // Only root may give a file away, and some file systems have neither owners nor modes.
+                let _ = std::os::unix::fs::fchown(&output.file, None, Some(old.gid()));
+                let _ = std::os::unix::fs::fchown(&output.file, Some(old.uid()), None);
+                let _ = output.file.set_permissions(fs::Permissions::from_mode(old.mode() & 0o777));
+                Ok(output)
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => match fs::read_link(path) {
+                Ok(target) => OutputFile::create(&path.with_file_name(target)),
+                Err(_) => OutputFile::replacing(std::path::absolute(path)?, 0o666),
+            },
+            _ => direct(File::create(path)?),
+        }
+    }
+
+    fn replacing(target: PathBuf, mode: u32) -> io::Result<OutputFile> {
+        let temporary = target.with_file_name(format!(".henge-{:016x}.part", rand::random::<u64>()));
+        let (file, is_unnamed) = match target.parent().and_then(|directory| create_unnamed(directory, mode)) {
+            Some(file) => (file, true),
+            None => (File::options().write(true).create_new(true).mode(mode).open(&temporary)?, false),
+        };
+        Ok(OutputFile { file, replacement: Some(Replacement { target, temporary, is_unnamed }) })
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)
+    }
+
+    pub(super) fn commit(self) -> io::Result<()> {
+        let Some(Replacement { target, temporary, is_unnamed }) = &self.replacement else { return Ok(()) };
+        // A power cut must not replace the old contents with unwritten ones.
+        if target.exists() {
+            self.file.sync_data()?;
+        }
+        if *is_unnamed {
+            rustix::fs::linkat(CWD, descriptor_path(&self.file), CWD, temporary, AtFlags::SYMLINK_FOLLOW)?;
+        }
+        fs::rename(temporary, target)
+    }
+
+    /// Writes contents that are already in memory. A file that is a mount point or in a read-only directory is overwritten in place.
+    pub(super) fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
+        use ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+        match OutputFile::create(path).and_then(|mut output| output.write(bytes).and_then(|()| output.commit())) {
+            Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy) && path.is_file() => {
+                fs::write(path, bytes)
+            }
+            result => result,
+        }
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.temporary);
+    }
+}
+
+fn descriptor_path(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+#[cfg(target_os = "linux")]
+fn create_unnamed(directory: &Path, mode: u32) -> Option<File> {
+    let flags = rustix::fs::OFlags::TMPFILE.bits().cast_signed();
+    File::options().write(true).custom_flags(flags).mode(mode).open(directory).ok().filter(|file| descriptor_path(file).exists())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn create_unnamed(_directory: &Path, _mode: u32) -> Option<File> {
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_commit_replaces_a_file_and_it_keeps_the_mode_and_symbolic_links() -> io::Result<()> {
+        let directory = std::env::temp_dir().join(format!("henge-output-{:x}", rand::random::<u64>()));
+        let (file, link) = (directory.join("file"), directory.join("link"));
+        fs::create_dir(&directory)?;
+        std::os::unix::fs::symlink("file", &link)?;
+        OutputFile::save(&link, b"old")?;
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o640))?;
+
+        OutputFile::create(&link)?.write(b"abandoned")?;
+        assert_eq!(fs::read(&file)?, b"old");
+        OutputFile::save(&link, b"new")?;
+        assert_eq!((fs::read(&file)?, fs::metadata(&file)?.mode() & 0o777), (b"new".to_vec(), 0o640));
+        assert_eq!(fs::read_dir(&directory)?.count(), 2);
+        fs::remove_dir_all(directory)
+    }
+}
