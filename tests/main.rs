@@ -23,6 +23,7 @@ mod layers;
 mod links;
 mod membership;
 mod negotiation;
+mod objects;
 mod pause;
 mod protocol;
 mod resp;
