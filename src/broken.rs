@@ -303,6 +303,8 @@ pub enum Rule {
     ExpireRevives = 198,
     /// A chunk is acknowledged as the sync mode allows.
     ChunkUnsynced = 199,
+    /// A lease that was granted by a clock far ahead is never shortened.
+    LeaseUncapped = 200,
 }
 
 impl Rule {
@@ -447,6 +449,7 @@ impl Rule {
         ("sibling_object_ignored", "object", Rule::SiblingObjectIgnored),
         ("expire_revives", "peer", Rule::ExpireRevives),
         ("chunk_unsynced", "peer", Rule::ChunkUnsynced),
+        ("lease_uncapped", "object", Rule::LeaseUncapped),
     ];
 }
 

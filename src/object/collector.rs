@@ -44,12 +44,13 @@ pub struct Collector<B> {
     backend: B,
     usage: ObjectUsage,
     reads: u64,
+    passes: u64,
 }
 
 impl<B: Backend> Collector<B> {
     /// Collects until the future is dropped, and reports after each pass.
     pub async fn run(backend: B, mut report: impl FnMut(ObjectUsage)) {
-        let mut collector = Collector { backend, usage: ObjectUsage::default(), reads: 0 };
+        let mut collector = Collector { backend, usage: ObjectUsage::default(), reads: 0, passes: 0 };
         loop {
             let pause_ms = std::mem::take(&mut collector.reads) * PAUSE_MS_PER_READ;
             collector.backend.sleep(pause_ms.max(collector.backend.settings().lease_ms / PASSES_PER_LEASE)).await;
@@ -57,6 +58,7 @@ impl<B: Backend> Collector<B> {
             for partition in collector.backend.partitions_to_collect().await {
                 collector.sweep(partition).await;
             }
+            collector.passes += 1;
             report(collector.usage);
         }
     }
@@ -91,7 +93,7 @@ impl<B: Backend> Collector<B> {
     /// Retires an object that no version of its key names. The transaction also makes that fact durable on a majority.
     async fn check_record(&mut self, id: ObjectId) {
         let Reply::Found(found) = self.read(id.record_key()).await else { return };
-        let Some(Record::Published(key)) = Record::of(&found) else { return };
+        let Some(Record::Published(key)) = Record::of(&found) else { return self.cap_lease(id).await };
         let mut is_named =
             matches!(self.read(key.clone()).await, Reply::Found(found) if found.manifests().any(|manifest| manifest.id == id));
         let mut unnamed = KeyOperation::new(key.clone()).when(Condition::LacksObject(id));
@@ -104,6 +106,18 @@ impl<B: Backend> Collector<B> {
             let retire =
                 Record::Published(key).expect(id).then(Record::Retired.write(Expiry::After(self.backend.settings().lease_ms)));
             drop(self.backend.transact(Transaction::new([unnamed, retire])).await);
+        }
+    }
+
+    /// Now and then, shortens a lease that a proposer granted while its clock was far ahead.
+    async fn cap_lease(&mut self, id: ObjectId) {
+        mutant!(LeaseUncapped, return);
+        if self.passes.is_multiple_of(PASSES_PER_LEASE) {
+            let lease_ms = self.backend.settings().lease_ms;
+            let too_long = KeyOperation::new(id.record_key())
+                .when(Condition::ExpiresBefore(Expiry::Never))
+                .when(Condition::ExpiresAfter(Expiry::After(2 * lease_ms)));
+            _ = self.backend.transact(Transaction::new([too_long.then(Mutation::Expire(Expiry::After(lease_ms)))])).await;
         }
     }
 
