@@ -19,7 +19,7 @@
 //! | [`scenarios`] | scripted runs |
 //! | [`runner`] | batches of seeds, shrinking, regression seeds and the ledger |
 //! | [`gossip`] | gossip alone, with hundreds of peers |
-//! | [`model`] | exhaustive model checking of ring changes and transactions |
+//! | [`model`] | exhaustive model checking of ring changes, transactions and large objects |
 //! | [`crash`] | exhaustive crash testing of storage |
 //! | [`fuzz`] | decoder fuzzing |
 //! | [`chaos`] | fault injection against real processes |

@@ -1,4 +1,4 @@
-//! `cargo sim model`: exhaustive checking of ring changes and transactions at small sizes.
+//! `cargo sim model`: exhaustive checking of ring changes, transactions and large objects at small sizes.
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;

@@ -7,7 +7,7 @@ use super::{Case, Counts, Failure, Id, PEERS_MAX, Scenario, Set, search};
 use stateright::{Model, Property};
 
 /// A set of versions, as a bit mask.
-type Versions = u8;
+pub(super) type Versions = u8;
 
 const FIRST: Versions = 1;
 const SECOND: Versions = 2;
@@ -65,21 +65,21 @@ impl Scenario for Lock {
 }
 
 #[derive(Clone, Copy, PartialEq, Hash, Default)]
-struct Entry {
-    seen: Versions,
-    deleted: Versions,
+pub(super) struct Entry {
+    pub seen: Versions,
+    pub deleted: Versions,
 }
 
 impl Entry {
-    fn live(self) -> Versions {
+    pub fn live(self) -> Versions {
         self.seen & !self.deleted
     }
 
-    fn merge(&mut self, other: Entry) {
+    pub fn merge(&mut self, other: Entry) {
         *self = Entry { seen: self.seen | other.seen, deleted: self.deleted | other.deleted };
     }
 
-    fn delete(&mut self, versions: Versions) {
+    pub fn delete(&mut self, versions: Versions) {
         self.merge(Entry { seen: versions, deleted: versions });
     }
 }

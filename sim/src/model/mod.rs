@@ -1,11 +1,13 @@
-//! Bounded model checking of ring changes and transactions, with `stateright`.
+//! Bounded model checking of ring changes, transactions and large objects, with `stateright`.
 //!
 //! `consensus` checks that the real agents agree on configurations and keep the barrier between phases. `transfer` assumes both,
 //! and checks that the real phases and routes preserve data. `rounds` checks that the real registers and proposers order
-//! transactions. `lock` assumes that, and adds expiry and plain writes. Members are named by letters, and sets of them by strings.
+//! transactions. `lock` assumes that, and adds expiry and plain writes. `object` does the same for garbage collection.
+//! Members are named by letters, and sets of them by strings.
 
 mod consensus;
 mod lock;
+mod object;
 mod rounds;
 mod transfer;
 
@@ -41,7 +43,7 @@ pub const MUTANTS: [(Rule, &str); 15] = [
 
 /// All cases, quick and thorough.
 pub fn cases() -> Vec<Case> {
-    [consensus::cases(), transfer::cases(), rounds::cases(), lock::cases()].into_iter().flatten().collect()
+    [consensus::cases(), transfer::cases(), rounds::cases(), lock::cases(), object::cases()].into_iter().flatten().collect()
 }
 
 /// A model with fixed bounds.
