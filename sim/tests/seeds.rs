@@ -12,12 +12,13 @@ fn fifty_seeds_pass() {
     assert!(summary.stats.ring_changes > 0, "no ring change ended");
     let transactions = summary.stats.transactions;
     assert!(transactions.succeeded > 0 && transactions.condition_failed > 0 && transactions.unknown > 0, "{transactions:?}");
+    assert!(summary.stats.uploads > 0 && summary.stats.downloads > 0, "no large object was streamed");
     assert!(summary.stats.expiring > 0 && summary.stats.dropped > 0, "too few values expired");
 }
 
 #[test]
 fn runs_are_deterministic() {
-    for seed in [5, 6] {
+    for seed in [5, 6, 9] {
         assert_eq!(run(seed, EnvBug::None, false).hash, run(seed, EnvBug::None, false).hash);
     }
 }

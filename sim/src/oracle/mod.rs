@@ -14,6 +14,7 @@
 //! | i | liveness: in bounded time after healing all links are up, requests answered and hints delivered; no livelock | at the end of each run and batch (`world::phases`, `runner::batch`) |
 //! | m | membership views never go backwards, and converge on each member's own record | every 64th event and after healing (`views`) |
 //! | n | no acknowledged increment is lost or counted twice; a set member is present from its addition to its removal | for every response and after healing (`crdts`) |
+//! | o | a download returns the bytes of one upload or an error; a failed upload is never visible; visible objects are whole; garbage is collected; scans and key counts omit internal keys | for every operation (`objects`) and after healing (`world::objects`) |
 //! | r | one ring configuration per epoch; peers are at most one phase apart; new owners hold the data before reads switch and before replicas are dropped; changes end, removed peers stop and former owners hold nothing; without faults no request fails | at every epoch (`epochs`) and after healing (`world::ring`) |
 //! | t | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
 //! | x | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); a and b check the effect on other values |
@@ -23,6 +24,7 @@ pub mod dots;
 pub mod durability;
 pub mod epochs;
 pub mod expiry;
+pub mod objects;
 pub mod owners;
 pub mod placement;
 pub mod promises;

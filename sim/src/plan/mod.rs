@@ -5,6 +5,7 @@
 //! acknowledged writes, so those seeds have no crashes, unless all their writes are transactions.
 
 pub mod disk_faults;
+pub mod objects;
 pub mod ring;
 pub mod schedule;
 pub mod transactions;
@@ -14,6 +15,7 @@ use crate::network::CutShape;
 use crate::rng::SimRng;
 use disk_faults::DiskFaultPlan;
 use henge::message::SyncMode;
+use objects::ObjectPlan;
 use ring::RingPlan;
 use schedule::{Kind, Selection};
 use transactions::TransactionPlan;
@@ -104,6 +106,8 @@ pub struct Plan {
     pub ring: Option<RingPlan>,
     /// The transactional workload, if enabled.
     pub transactions: Option<TransactionPlan>,
+    /// The large-object workload, if enabled.
+    pub objects: Option<ObjectPlan>,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -325,15 +329,16 @@ impl Plan {
         Plan::draw_selected(seed, env_bug, &Selection::default())
     }
 
-    /// The plan of a seed, without ring changes or transactions if `selection` denies them.
+    /// The plan of a seed, without ring changes, transactions or objects if `selection` denies them.
     pub fn draw_selected(seed: u64, env_bug: EnvBug, selection: &Selection) -> Plan {
         let allows = |kind| env_bug == EnvBug::None && !selection.denies(kind);
         let plan = Plan::with_fixed_ring(seed, env_bug);
         let plan = if allows(Kind::RingChange) && ring::changes_ring(seed) { plan.with_ring_changes() } else { plan };
-        if allows(Kind::Transactions) && transactions::has_transactions(seed) { plan.with_transactions() } else { plan }
+        let plan = if allows(Kind::Transactions) && transactions::has_transactions(seed) { plan.with_transactions() } else { plan };
+        if allows(Kind::Objects) && objects::has_objects(seed) { plan.with_objects() } else { plan }
     }
 
-    /// The plan of a seed, without ring changes or transactions.
+    /// The plan of a seed, without ring changes, transactions or objects.
     pub fn with_fixed_ring(seed: u64, env_bug: EnvBug) -> Plan {
         let rng = &mut SimRng::new(seed, 0);
         let peers = rng.between(3, 7) as usize;
@@ -409,6 +414,7 @@ impl Plan {
             crdts: env_bug == EnvBug::None && SimRng::new(seed, CRDT_STREAM).chance(CRDT_FRACTION),
             ring: None,
             transactions: None,
+            objects: None,
         }
     }
 

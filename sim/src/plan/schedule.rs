@@ -67,11 +67,13 @@ pub enum Kind {
     RingChange,
     /// The transactional workload. It has no occurrences, and is omitted as a whole.
     Transactions,
+    /// The large-object workload, likewise.
+    Objects,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 28] = [
+    pub const ALL: [(&'static str, Kind); 29] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -100,6 +102,7 @@ impl Kind {
         ("uptime", Kind::Uptime),
         ("ring-change", Kind::RingChange),
         ("transactions", Kind::Transactions),
+        ("objects", Kind::Objects),
     ];
 
     /// The command-line name.

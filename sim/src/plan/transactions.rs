@@ -5,7 +5,7 @@ use super::{Plan, SECOND};
 use crate::rng::SimRng;
 use henge::message::SyncMode;
 
-/// Every seed from this one up has transactions. Below it, one in seven does.
+/// Adding this to a seed gives one with transactions. Of the others, one in seven has them.
 pub const TRANSACTION_SEEDS: u64 = 2 * RING_SEEDS;
 const STREAM: u64 = 42;
 
@@ -31,7 +31,7 @@ impl TransactionPlan {
 }
 
 pub(super) fn has_transactions(seed: u64) -> bool {
-    seed >= TRANSACTION_SEEDS || seed % 7 == 5
+    seed / TRANSACTION_SEEDS % 2 == 1 || seed % 7 == 5
 }
 
 impl Plan {

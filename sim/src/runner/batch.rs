@@ -204,6 +204,7 @@ impl Summary {
             "transactions",
             format!("{succeeded} succeeded, {condition_failed} with a false condition, {unknown} unknown, {refused} refused"),
         );
+        row("large objects", format!("{} uploaded, {} downloaded", stats.uploads, stats.downloads));
         row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
         row(
@@ -234,6 +235,8 @@ impl Stats {
         self.retries += other.retries;
         self.ring_changes += other.ring_changes;
         self.transactions.add(&other.transactions);
+        self.uploads += other.uploads;
+        self.downloads += other.downloads;
         self.retried += other.retried;
         self.fallback_writes += other.fallback_writes;
         for (fault, count) in &other.faults {

@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{replica_repair, ring_changes, transactions};
+use super::{objects, replica_repair, ring_changes, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 43] = [
+pub const DIRECTED: [Directed; 54] = [
     Directed { rule: Rule::IncompleteCounts, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
     Directed { rule: Rule::HoleClock, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
     Directed { rule: Rule::HoleFill, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
@@ -156,6 +156,17 @@ pub const DIRECTED: [Directed; 43] = [
         name: "a commit misses the future owners",
         run: transactions::commit_misses_new_owners,
     },
+    Directed { rule: Rule::PublishedEarly, name: "the last chunk of an upload is lost", run: objects::last_chunk_is_lost },
+    Directed { rule: Rule::PublishedAfterLease, name: "an upload outlasts its lease", run: objects::upload_outlasts_lease },
+    Directed { rule: Rule::AbortsPublished, name: "a publication gets no response", run: objects::publication_is_unanswered },
+    Directed { rule: Rule::DownloadUnleased, name: "slow streams outlive a peer", run: objects::streams_outlive_a_peer },
+    Directed { rule: Rule::RetiredUnconfirmed, name: "a collector is stale", run: objects::collector_misses_publication },
+    Directed { rule: Rule::AbsenceUnconfirmed, name: "a collector is stale", run: objects::collector_misses_publication },
+    Directed { rule: Rule::NeverRetired, name: "an upload fills the disks", run: objects::disks_fill_up },
+    Directed { rule: Rule::SiblingObjectIgnored, name: "two objects are siblings", run: objects::sibling_objects },
+    Directed { rule: Rule::ExpireRevives, name: "a new TTL races with a delete", run: objects::expire_races_with_delete },
+    Directed { rule: Rule::ChunkUnsynced, name: "power fails during an upload", run: objects::power_fails_before_publication },
+    Directed { rule: Rule::LeaseUncapped, name: "a lease starts a year ahead", run: objects::retired_in_the_future },
 ];
 
 pub(crate) const SECOND: u64 = 1_000_000;

@@ -2,6 +2,7 @@
 
 mod array_edits;
 pub mod directed;
+mod objects;
 mod replica_repair;
 mod ring_changes;
 mod transactions;

@@ -24,9 +24,9 @@ const Y: &str = "{tag}y";
 const CLIENT: u64 = 800;
 const DEADLINE_MS: u32 = 10_000;
 /// Ample for a round that nothing blocks.
-const MOMENT: u64 = SECOND / 10;
+pub(super) const MOMENT: u64 = SECOND / 10;
 
-fn plan(seed: u64, peers: usize) -> Plan {
+pub(super) fn plan(seed: u64, peers: usize) -> Plan {
     Plan { partitions: 8, idles_after_healing: false, transactions: Some(TransactionPlan::SCRIPTED), ..quiet_plan(seed, peers, 1) }
 }
 
@@ -82,7 +82,7 @@ fn let_settle(world: &mut World) {
     world.run_until(2 * SECOND, World::registers_are_settled);
 }
 
-fn sever(world: &mut World, a: usize, b: usize) {
+pub(super) fn sever(world: &mut World, a: usize, b: usize) {
     world.network.set_cut(a, b, true);
     world.network.set_cut(b, a, true);
     world.break_link(a, b, 1_000);
@@ -90,7 +90,7 @@ fn sever(world: &mut World, a: usize, b: usize) {
 }
 
 /// Drops anti-entropy, and the replication messages selected by sender, recipient and key.
-fn block_applies(world: &mut World, is_blocked: impl Fn(usize, usize, &Bytes) -> bool + 'static) {
+pub(super) fn block_applies(world: &mut World, is_blocked: impl Fn(usize, usize, &Bytes) -> bool + 'static) {
     block(world, move |from, to, message| {
         exchange_partition(message).is_some() || message.applies().iter().any(|apply| is_blocked(from, to, &apply.key))
     });

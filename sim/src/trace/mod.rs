@@ -5,7 +5,7 @@ pub mod transactions;
 
 use bytes::Bytes;
 use filter::{Category, TraceFilter};
-use henge::message::{Apply, DotReport, ExchangeMessage, Message, Reply, Request};
+use henge::message::{Apply, DotReport, ExchangeMessage, InternalKey, Message, Reply, Request};
 use henge::vclock::{Entry, unpack};
 use std::fmt::{self, Write};
 use std::hash::Hasher;
@@ -251,6 +251,11 @@ pub fn entry(entry: &Entry) -> String {
 }
 
 fn text(bytes: &[u8]) -> String {
+    match InternalKey::parse(bytes) {
+        Some(InternalKey::Record(id)) => return format!("record:{:.8}", id.to_string()),
+        Some(InternalKey::Chunk(id, index)) => return format!("chunk:{:.8}/{index}", id.to_string()),
+        _ => {}
+    }
     let text = String::from_utf8_lossy(bytes);
     let trimmed = text.trim_end();
     match trimmed.char_indices().nth(60) {

@@ -5,7 +5,7 @@ use crate::oracle::Violation;
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::Bytes;
-use henge::message::{Reply, Request, Transaction, TransactionReply};
+use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use henge::peer::Origin;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +28,25 @@ pub(crate) enum Response {
     Refused,
     /// The connection broke or the client timed out. The call may still take effect.
     Lost,
+}
+
+impl Response {
+    pub fn into_reply(self) -> Reply {
+        if let Response::Request(reply) = self { reply } else { Reply::Failed(self.failure()) }
+    }
+
+    pub fn into_transaction_reply(self) -> TransactionReply {
+        if let Response::Transaction(reply) = self { reply } else { Err(self.failure()) }
+    }
+
+    fn failure(&self) -> Failure {
+        let (kind, message) = match self {
+            Response::Refused => (FailureKind::Unavailable, "the peer is down"),
+            Response::Lost => (FailureKind::Unknown, "there was no response"),
+            other => unreachable!("a call got the wrong kind of response: {other:?}"),
+        };
+        Failure { kind, message: message.into(), retry_after_ms: 0 }
+    }
 }
 
 type Handler = Box<dyn FnOnce(&mut World, Response)>;

@@ -17,6 +17,7 @@ mod faults;
 mod frames;
 mod interceptor;
 mod links;
+pub(crate) mod objects;
 mod observer;
 mod phases;
 mod restarts;
@@ -30,6 +31,7 @@ use calls::{Calls, Response};
 use client::Client;
 pub use faults::Fault;
 pub(crate) use interceptor::Action;
+use objects::Objects;
 pub use phases::Report;
 use ring::{Ring, RingEvent};
 pub use stats::{Stats, TransactionCounts};
@@ -162,6 +164,7 @@ pub struct World {
     /// The keys that have no [`KeyId`]. A workload adds each before its first use, for the oracles that inspect replicas.
     named_keys: BTreeSet<Bytes>,
     transactions: Transactions,
+    objects: Objects,
     pub(crate) stats: Stats,
     /// The bootstrap membership change (change 0).
     change: Option<Change>,
@@ -238,6 +241,7 @@ impl World {
             calls: Calls::default(),
             named_keys: BTreeSet::new(),
             transactions: Transactions::default(),
+            objects: Objects::default(),
             stats: Stats::default(),
             change: None,
             faults_active: false,

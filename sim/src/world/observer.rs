@@ -38,6 +38,7 @@ impl World {
                 }
             }
             Message::Applied(applied) if applied.refused.is_none() => requests.into_iter().for_each(|request| match request {
+                PeerRequest::Apply(key, _) if self.has_unsynced_writes(&key) => {}
                 PeerRequest::Apply(key, entry) => self.nodes[n].shadow.on_applied(&key, &entry),
                 PeerRequest::StoreHint(key, entry, targets) => {
                     match key_of(&key).is_some_and(|key| self.holds(n, self.partition(key))) {

@@ -59,8 +59,10 @@ pub struct Report {
 
 impl Report {
     /// Fraction of requests that succeeded during the fault phase or, in a run without any, of transactions that were evaluated.
+    /// A run with only large objects counts as answered if one was stored.
     pub fn answered_fraction(&self) -> f64 {
         let (answered, sent) = match self.stats.requests {
+            0 if self.stats.transactions.sent() == 0 => (self.stats.uploads.min(1), 1),
             0 => (self.stats.transactions.evaluated(), self.stats.transactions.sent()),
             requests => (self.stats.answered, requests),
         };
@@ -141,6 +143,7 @@ impl World {
         self.limit_clients(self.plan.clients.healed_requests);
         self.wait_until("every request is answered after healing", |world| world.clients_are_done());
         self.finish_transactions();
+        self.finish_objects();
         self.await_settled_registers();
         self.wait_until("all hints are delivered after healing", |world| world.no_hints_pending());
         self.converge();
@@ -234,7 +237,7 @@ impl World {
     }
 
     /// Like `wait_until`, but polls every 100 ms, for expensive conditions.
-    pub(super) fn poll_until(&mut self, limit: u64, oracle: &'static str, what: &str, condition: impl Fn(&World) -> bool) {
+    pub(crate) fn poll_until(&mut self, limit: u64, oracle: &'static str, what: &str, condition: impl Fn(&World) -> bool) {
         let end = self.time + limit;
         while self.violations.is_empty() && !condition(self) {
             if self.time >= end {

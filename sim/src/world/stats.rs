@@ -38,6 +38,10 @@ pub struct Stats {
     pub ring_changes: u64,
     /// The outcomes of transactions.
     pub transactions: TransactionCounts,
+    /// Large objects that were published.
+    pub uploads: u64,
+    /// Downloads that completed.
+    pub downloads: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
 }

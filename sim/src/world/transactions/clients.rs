@@ -42,7 +42,7 @@ impl World {
     }
 
     /// The members to which a client may connect.
-    fn contacts(&self) -> Vec<usize> {
+    pub(in crate::world) fn contacts(&self) -> Vec<usize> {
         self.config().serving().iter().filter_map(|known| self.index_of(known.member)).collect()
     }
 

@@ -34,13 +34,7 @@ impl World {
         let (call, deadline_ms) = (Call::Transaction(transaction.clone()), transaction.deadline_ms);
         let invocation = self.record_invocation(transaction);
         self.call(client, node, &call, deadline_ms, move |world, response| {
-            let failure = |kind, message: &str| Err(Failure { kind, message: message.into(), retry_after_ms: 0 });
-            let reply = match response {
-                Response::Transaction(reply) => reply,
-                Response::Refused => failure(FailureKind::Unavailable, "the peer is down"),
-                Response::Lost => failure(FailureKind::Unknown, "there was no response"),
-                Response::Request(reply) => unreachable!("a transaction got the response {reply:?}"),
-            };
+            let reply = response.into_transaction_reply();
             world.record_reply(&invocation, &reply);
             on_end(world, &invocation.transaction, reply.ok());
         });
@@ -116,6 +110,7 @@ impl World {
     /// generation must then leave neither clock gaps nor contexts.
     pub(super) fn accounts_for_every_dot(&self, partition: PartitionId) -> bool {
         self.transactions.histories.contains_key(&partition)
+            && self.plan.objects.is_none()
             && self.disks_lost == 0
             && self.history.writes().iter().all(|write| self.partition(write.key) != partition)
             && self.members().filter_map(|node| node.peer.as_ref()).all(|peer| peer.transaction_stats().undecided == 0)

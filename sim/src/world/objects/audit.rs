@@ -1,0 +1,91 @@
+//! Oracle o, after healing: every visible object is whole, and nothing else takes space.
+
+use super::operations::USER;
+use super::{DownloadSpec, Task, object_key};
+use crate::oracle::Violation;
+use crate::world::World;
+use bytes::Bytes;
+use henge::limits::EXPIRY_GRACE_MS;
+use henge::message::{Failure, FetchMode, KeyOperation, Mutation, Quorum, Reply, Request, Transaction, is_internal_key};
+use std::collections::BTreeMap;
+
+/// The time for each step (microseconds). An expired record without chunks is purged only after the grace period.
+const TIMEOUT: u64 = 2_000 * EXPIRY_GRACE_MS;
+/// The time between two attempts at a step (microseconds).
+const RETRY_DELAY: u64 = 1_000_000;
+
+impl World {
+    /// Audits the objects, deletes them, and stops the collectors when nothing is left.
+    pub(in crate::world) fn finish_objects(&mut self) {
+        let Some(plan) = self.plan.objects else { return };
+        self.wait_until("every stream has ended", |world| world.objects.clients.iter().all(Option::is_none));
+        let keys = move || (0..plan.keys).map(object_key);
+        let read_all = async move |task: Task| {
+            for key in keys() {
+                task.download_all(&key, Quorum::All, DownloadSpec::WHOLE).await?;
+            }
+            task.scan().await.map(|()| true)
+        };
+        self.audit("every visible object can be read", read_all);
+        self.audit("only visible objects have chunks and records", async move |task| task.finds_no_garbage(keys()).await);
+        self.audit("every visible object can still be read", read_all);
+        self.audit("the key count omits internal keys", async |task| task.counts_only_user_keys().await);
+        self.audit("deleted objects leave nothing behind", async move |task| {
+            for key in keys() {
+                task.transact_as(USER, Transaction::new([KeyOperation::new(key).then(Mutation::Delete(String::new()))])).await?;
+            }
+            Ok(task.query(|world| world.internal_keys() == 0).await)
+        });
+        self.objects.is_collecting = false;
+        self.objects.tasks.kill_all();
+    }
+
+    /// Repeats a check, at one member after the other, until it returns true.
+    fn audit(&mut self, what: &str, check: impl AsyncFnOnce(Task) -> Result<bool, Failure> + Copy + 'static) {
+        let end = self.time + TIMEOUT;
+        for node in self.contacts().into_iter().cycle() {
+            let result = self.run_task(node, check);
+            if matches!(result, Some(Ok(true))) || !self.violations.is_empty() {
+                return;
+            }
+            if self.time >= end {
+                let what = format!("timed out waiting until {what}: {result:?}, with {} internal keys", self.internal_keys());
+                return self.violations.push(Violation::new("o", what));
+            }
+            self.run_to(self.time + RETRY_DELAY);
+        }
+    }
+
+    /// The chunks and records of all running peers, counting every replica.
+    pub(crate) fn internal_keys(&self) -> u64 {
+        let stores = self.members().filter_map(|node| Some(node.peer.as_ref()?.store()));
+        stores
+            .flat_map(|store| self.partitions().into_iter().filter(|it| store.has_partition(*it)).map(|it| store.internal_keys(it)))
+            .sum()
+    }
+
+    fn user_keys_at(&mut self, n: usize) -> u64 {
+        let mut keys = self.all_keys();
+        keys.retain(|key| !is_internal_key(key) && self.holds(n, self.partition_of(key)));
+        keys.retain(|key| self.fetch_entry(n, key, FetchMode::Dots).is_some_and(|entry| !entry.versions().is_empty()));
+        keys.len() as u64
+    }
+}
+
+impl Task {
+    async fn finds_no_garbage(&self, keys: impl Iterator<Item = Bytes>) -> Result<bool, Failure> {
+        let mut chunks = BTreeMap::new();
+        for key in keys {
+            let manifests = self.read(&key, Quorum::All).await?.manifests;
+            chunks.extend(manifests.iter().map(|manifest| (manifest.id, manifest.length.div_ceil(manifest.chunk_bytes.into()))));
+        }
+        let needed = chunks.values().sum::<u64>() + chunks.len() as u64;
+        Ok(self.query(move |world| world.roots_are_equal() && world.internal_keys() == needed * world.replicas() as u64).await)
+    }
+
+    async fn counts_only_user_keys(&self) -> Result<bool, Failure> {
+        let n = self.node;
+        let expected = self.query(move |world| world.user_keys_at(n)).await;
+        Ok(matches!(self.request(Request::Status).await?, Reply::Status(status) if status.member.keys == expected))
+    }
+}

@@ -1,0 +1,59 @@
+//! The large-object workload, which runs the real `henge::object` on the simulated peers.
+
+mod audit;
+mod backend;
+mod clients;
+mod operations;
+mod tasks;
+
+pub(crate) use operations::{DownloadSpec, UploadEnd, UploadSpec};
+pub(crate) use tasks::{Promise, Task};
+
+use super::{Event, World};
+use crate::oracle::objects::Uploads;
+use crate::rng::SimRng;
+use bytes::Bytes;
+use henge::message::SyncMode;
+use henge::object::Collector;
+use tasks::Tasks;
+
+const KEY_PREFIX: &str = "object";
+/// The time between attempts to start a peer's collector (microseconds).
+const RESTART_DELAY: u64 = 300_000;
+
+/// The state of the workload.
+#[derive(Default)]
+pub(super) struct Objects {
+    tasks: Tasks,
+    uploads: Uploads,
+    /// The RNG of each client, until it stops.
+    clients: Vec<Option<SimRng>>,
+    is_collecting: bool,
+}
+
+/// The name of one of the workload's keys.
+pub(crate) fn object_key(number: u64) -> Bytes {
+    format!("{KEY_PREFIX}{number}").into()
+}
+
+impl World {
+    /// Runs a collector in every process from now on.
+    pub(crate) fn start_collectors(&mut self) {
+        self.objects.is_collecting = true;
+        (0..self.nodes.len()).for_each(|n| self.start_collector(n));
+    }
+
+    fn start_collector(&mut self, n: usize) {
+        if self.objects.is_collecting {
+            let restart =
+                move |world: &mut World| world.after(RESTART_DELAY, Event::Resume { client: n, step: World::start_collector });
+            self.spawn_then(n, async |task| Collector::run(task, |_| {}).await, restart);
+        }
+    }
+
+    /// True if a power cut may undo acknowledged writes of this key. The workload makes plain writes in every sync mode, because
+    /// a lost delete must not bring back a collected object.
+    pub(super) fn has_unsynced_writes(&self, key: &[u8]) -> bool {
+        self.plan.sync != SyncMode::Always && key.starts_with(KEY_PREFIX.as_bytes())
+    }
+}
