@@ -5,7 +5,7 @@ use bytes::{Buf, BytesMut};
 use std::cell::{Cell, Ref, RefCell};
 use std::io::ErrorKind;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
@@ -52,6 +52,8 @@ pub(super) struct Connection {
     socket: OwnedWriteHalf,
     /// Encoded frames that wait for the flusher.
     queue: RefCell<BytesMut>,
+    /// When the queue was last long. `None` if a large buffer is freed at once.
+    last_burst: Cell<Option<Instant>>,
     /// Unsent bytes of all connections that share this bound.
     budget: BufferBudget,
     /// Whether the connection is in the flusher's list.
@@ -71,6 +73,7 @@ impl Connection {
             address,
             socket,
             queue: RefCell::default(),
+            last_burst: Cell::new(None),
             budget,
             flush_scheduled: Cell::new(false),
             blocked: Cell::new(false),
@@ -78,6 +81,11 @@ impl Connection {
             paused: Cell::new(false),
             wake: Notify::new(),
         })
+    }
+
+    /// Saves regrowing the queue for every few chunks of a stream. Only for links, where gossip causes the write that frees it.
+    pub(super) fn keep_buffer_between_bursts(&self) {
+        self.last_burst.set(Some(Instant::now()));
     }
 
     /// Lets `encode` append to the queue. Returns true if the caller must add this connection to the flusher's list.
@@ -118,6 +126,9 @@ impl Connection {
     /// Writes without blocking. Returns true if the queue is now empty or the connection closed.
     fn try_write(&self) -> bool {
         let mut queue = self.queue.borrow_mut();
+        if queue.len() > RETAINED_BYTES_MAX {
+            self.last_burst.set(self.last_burst.get().map(|_| Instant::now()));
+        }
         while !queue.is_empty() {
             match self.socket.try_write(&queue) {
                 Ok(written) => {
@@ -133,8 +144,8 @@ impl Connection {
                 }
             }
         }
-        if queue.capacity() > RETAINED_BYTES_MAX {
-            // Release the memory left by a burst.
+        // Release the memory left by a burst. `capacity` would miss the part that has been written.
+        if queue.try_reclaim(RETAINED_BYTES_MAX + 1) && self.last_burst.get().is_none_or(|last| last.elapsed() > BURST_GAP_MAX) {
             *queue = BytesMut::new();
         }
         true
@@ -198,6 +209,8 @@ pub(super) fn queue_for_all<'a>(
 
 /// A queue with a larger capacity is freed once it is empty.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
+/// How long a link keeps such a queue for another burst.
+const BURST_GAP_MAX: Duration = Duration::from_millis(200);
 
 impl Drop for Connection {
     fn drop(&mut self) {
