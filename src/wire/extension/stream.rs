@@ -198,3 +198,6 @@ pub fn encode_http_address(address: &str, out: &mut BytesMut) -> Result<(), Wire
 pub fn decode_http_address(frame: &Frame) -> Result<String, ExtensionError> {
     decode(ExtensionKind::HttpAddress, frame)
 }
+
+#[cfg(test)]
+mod tests;
