@@ -113,6 +113,10 @@ pub const OBJECT_STRIPE_CHUNKS: u32 = 128;
 pub const OBJECT_WINDOW_CHUNKS: usize = 6;
 /// The default lease of a stream on its chunks, and so the delay before garbage is deleted. Twice the clock skew that is tolerated.
 pub const OBJECT_LEASE_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
+/// The shortest configurable lease, which a waiting stream still renews several times.
+pub const OBJECT_LEASE_MS_MIN: u64 = 1_000;
+/// The longest. Garbage collection then runs once an hour.
+pub const OBJECT_LEASE_MS_MAX: u64 = 86_400_000;
 /// How long a stream retries one step, which exceeds the time to detect a dead peer.
 pub const OBJECT_RETRY_MS: u64 = 15_000;
 /// A stream ends when it has waited this long for its client, or for memory.

@@ -36,9 +36,9 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("object", &["ring", "message"]),
-    ("wire", &["vclock", "ring", "membership", "message", "consensus"]),
+    ("wire", &["vclock", "ring", "membership", "message", "consensus", "object"]),
     ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "wire"]),
-    ("server", &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "wire"]),
+    ("server", &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "wire", "object"]),
     ("gateway", &["vclock", "ring", "membership", "message", "server"]),
     (
         "cli",

@@ -2,6 +2,7 @@
 //!
 //! Each option is declared once, in [`PeerOptions`], with its flag and `HENGE_…` variable. Its key in the file is the flag's name.
 
+use super::request_flags::parse_ttl;
 use super::size::{format_size, parse_size};
 use super::{Exit, Global, cgroup};
 use crate::limits;
@@ -64,9 +65,16 @@ pub struct PeerOptions {
     #[arg(help_heading = "Storage")]
     #[serde(deserialize_with = "deserialize_seconds")]
     pub unload_after: Option<u32>,
+    /// How long the data of a replaced large value or an abandoned upload is kept after its last use [default: 2m]
+    #[arg(long, env = "HENGE_OBJECT_LEASE", value_name = "DURATION", value_parser = parse_lease, help_heading = "Storage")]
+    #[serde(serialize_with = "serialize_lease", deserialize_with = "deserialize_lease")]
+    pub object_lease: Option<u64>,
     /// Address of the HTTP listener
     #[arg(long, env = "HENGE_HTTP", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
     pub http: Option<String>,
+    /// Address to which other peers redirect HTTP clients [default: --http, with the advertised host for a wildcard]
+    #[arg(long, env = "HENGE_HTTP_ADVERTISE", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
+    pub http_advertise: Option<String>,
     /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
     #[arg(long, env = "HENGE_HTTP_ALLOWED_HOSTS", value_name = "NAME,...", value_delimiter = ',')]
     #[arg(help_heading = "HTTP and Redis frontends")]
@@ -140,6 +148,7 @@ impl PeerOptions {
             sync: Some(SyncMode::Always),
             memory: Some(cgroup::default_memory(cgroup::memory_limit(), 1)),
             unload_after: Some((limits::UNLOAD_AFTER_MS / 1_000) as u32),
+            object_lease: Some(limits::OBJECT_LEASE_MS),
             insecure: Some(false),
             no_hedge: Some(false),
             log: Some(LogFormat::Text),
@@ -293,6 +302,24 @@ fn deserialize_addresses<'de, D: serde::Deserializer<'de>>(deserializer: D) -> R
         Addresses::Text(text) => text.split(',').map(String::from).collect(),
         Addresses::List(list) => list,
     }))
+}
+
+/// Parses `--object-lease` into milliseconds.
+pub(super) fn parse_lease(text: &str) -> Result<u64, String> {
+    let lease_ms = parse_ttl(text).ok().filter(|ms| (limits::OBJECT_LEASE_MS_MIN..=limits::OBJECT_LEASE_MS_MAX).contains(ms));
+    lease_ms.ok_or_else(|| "expected a duration from 1s to 1d, such as 2m (units: ms, s, m, h, d)".to_string())
+}
+
+pub(super) fn format_lease(ms: u64) -> String {
+    if ms.is_multiple_of(1_000) { format!("{}s", ms / 1_000) } else { format!("{ms}ms") }
+}
+
+fn serialize_lease<S: serde::Serializer>(lease_ms: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    lease_ms.map(format_lease).serialize(serializer)
+}
+
+fn deserialize_lease<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    Option::<String>::deserialize(deserializer)?.map(|text| parse_lease(&text).map_err(D::Error::custom)).transpose()
 }
 
 fn deserialize_weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {

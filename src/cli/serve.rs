@@ -9,7 +9,7 @@ use super::{Exit, Global, cgroup, replace};
 use crate::client::Options;
 use crate::gateway::{Token, http, resp};
 use crate::limits;
-use crate::server::{Config, Gateway, ServeError, ServeOptions, check_dial_address, serve_with};
+use crate::server::{Config, Gateway, ServeError, ServeOptions, check_dial_address, check_http_address, serve_with};
 use clap::ArgMatches;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -110,7 +110,13 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
             .map_or(Duration::from_millis(limits::UNLOAD_AFTER_MS), |seconds| Duration::from_secs(seconds.into())),
         stop_at_eof: false,
     };
-    let serve_options = ServeOptions { seeds: addresses("--seeds", &options.seeds)?, ..ServeOptions::default() };
+    let http_advertise = options.http_advertise.as_ref().map(|text| checked_address("--http-advertise", text, check_http_address));
+    let serve_options = ServeOptions {
+        seeds: addresses("--seeds", &options.seeds)?,
+        object_lease: options.object_lease.map(Duration::from_millis),
+        http_advertise: http_advertise.transpose()?,
+        ..ServeOptions::default()
+    };
     Ok((config, serve_options, gateways(options)?))
 }
 
@@ -139,7 +145,11 @@ fn join_addresses(options: &PeerOptions) -> Result<Vec<String>, Exit> {
 }
 
 fn dial_address(flag: &str, address: &str) -> Result<String, Exit> {
-    check_dial_address(address).map(|()| address.to_string()).map_err(|reason| {
+    checked_address(flag, address, check_dial_address)
+}
+
+fn checked_address(flag: &str, address: &str, check: fn(&str) -> Result<(), &'static str>) -> Result<String, Exit> {
+    check(address).map(|()| address.to_string()).map_err(|reason| {
         Exit::new(Exit::USAGE, format!("invalid {flag} {address:?}: {reason}; use HOST:PORT, for example 10.0.0.1:7401"))
     })
 }

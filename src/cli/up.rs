@@ -4,7 +4,7 @@ mod roster;
 
 use super::form::parse_partitions;
 use super::layout::plural;
-use super::options::{PeerOptions, format_sync, parse_memory, parse_sync};
+use super::options::{PeerOptions, format_lease, format_sync, parse_lease, parse_memory, parse_sync};
 use super::signals::{StopSignals, ignore_reload_signals};
 use super::size::format_size;
 use super::{Exit, Global, cgroup, cluster, output};
@@ -49,6 +49,9 @@ pub struct Args {
     /// Memory limit per peer, for example 4GiB [default: 1GiB, less under a cgroup limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
     memory: Option<u64>,
+    /// How long the data of a replaced large value or an abandoned upload is kept after its last use [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_lease, help_heading = "Storage")]
+    object_lease: Option<u64>,
     /// Disable hedged reads
     #[arg(long, help_heading = "Network")]
     no_hedge: bool,
@@ -135,6 +138,9 @@ impl PeerSpec {
         }
         if let Some(memory) = args.memory {
             arguments.extend(["--memory".to_string(), format_size(memory)]);
+        }
+        if let Some(lease_ms) = args.object_lease {
+            arguments.extend(["--object-lease".to_string(), format_lease(lease_ms)]);
         }
         if args.no_hedge {
             arguments.push("--no-hedge".to_string());

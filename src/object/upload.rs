@@ -159,7 +159,11 @@ impl<B: Backend> Upload<B> {
         Ok(())
     }
 
-    async fn shrink_window_to(&mut self, chunks: usize) -> Result<(), Failure> {
+    /// Waits until at most this many chunks are in flight.
+    ///
+    /// # Errors
+    /// As for [`Upload::write`].
+    pub async fn shrink_window_to(&mut self, chunks: usize) -> Result<(), Failure> {
         while self.in_flight.len() > chunks
             && let Some((put, mut call)) = self.in_flight.pop_front()
         {

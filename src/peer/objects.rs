@@ -3,7 +3,7 @@
 use super::{Origin, Peer};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::{Expire, Failure, Get, Remove, Request, Update, Why, check_unreserved};
-use crate::ring::PartitionId;
+use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
 
 impl Peer {
@@ -16,6 +16,13 @@ impl Peer {
             .partitions()
             .filter(|partition| is_first(*partition) && self.replica.store().internal_keys(*partition) > 0)
             .collect()
+    }
+
+    /// The live owners of a key, in preference order.
+    pub(crate) fn live_owners(&self, key: &[u8]) -> Vec<MemberId> {
+        let cluster = &self.env.cluster;
+        let owners = self.topology().map_or(&[][..], |_| cluster.owners_of(cluster.partition_of(key)));
+        owners.iter().copied().filter(|owner| cluster.is_live(*owner)).collect()
     }
 
     /// The next page of a partition's internal keys, each with its approximate size. `None` while its index is being loaded, which

@@ -1,7 +1,7 @@
 //! Syntax of the `HOST:PORT` addresses that peers advertise and dial.
 
 use crate::limits::MEMBER_ADDRESS_BYTES_MAX;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Checks that another process could dial `address`. A host name is not resolved: its record may not exist yet, or not be visible
 /// from here.
@@ -34,6 +34,32 @@ pub(super) fn advertised(listen: &str, bound: SocketAddr) -> String {
     }
 }
 
+/// Like [`check_dial_address`], for an address that becomes the authority of a URL.
+///
+/// # Errors
+/// The reason, also if the host is a wildcard, or an IPv6 address without brackets or with an interface.
+pub fn check_http_address(address: &str) -> Result<(), &'static str> {
+    check_dial_address(address)?;
+    match address.parse::<SocketAddr>() {
+        _ if address.contains(['%', '+']) => Err("it is not valid in a URL"),
+        Ok(socket) if socket.ip().is_unspecified() => Err("clients cannot connect to a wildcard address"),
+        Err(_) if address.matches(':').count() > 1 => Err("an IPv6 address needs brackets"),
+        _ => Ok(()),
+    }
+}
+
+/// The HTTP address to advertise by default. A wildcard takes the host of `native`, the peer's advertised address. Loopback is
+/// advertised only if `native` is loopback too: on another machine it would lead to a different process.
+pub(super) fn advertised_http(bound: SocketAddr, native: &str) -> Option<String> {
+    let (host, _) = native.rsplit_once(':')?;
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    if bound.ip().is_unspecified() {
+        return Some(ip.map_or_else(|| format!("{host}:{}", bound.port()), |ip| SocketAddr::new(ip, bound.port()).to_string()));
+    }
+    let is_local = host == "localhost" || ip.is_some_and(|ip| ip.is_loopback());
+    (is_local || !bound.ip().is_loopback()).then(|| bound.to_string())
+}
+
 fn is_host(host: &str) -> bool {
     // Underscores are not valid in host names, but container platforms generate them and resolvers accept them.
     let is_label =
@@ -46,6 +72,27 @@ fn is_host(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_default_http_address_is_reachable_from_other_peers() {
+        for (bound, native, expected) in [
+            ("0.0.0.0:80", "db-1:7", Some("db-1:80")),
+            ("[::]:80", "fd00::1:7", Some("[fd00::1]:80")),
+            ("10.0.0.2:80", "db-1:7", Some("10.0.0.2:80")),
+            ("127.0.0.1:80", "127.0.0.1:7", Some("127.0.0.1:80")),
+            ("127.0.0.1:80", "db-1:7", None),
+        ] {
+            assert_eq!(advertised_http(bound.parse().unwrap(), native).as_deref(), expected);
+            assert!(expected.is_none_or(|address| check_http_address(address).is_ok()));
+        }
+    }
+
+    #[test]
+    fn an_http_address_cannot_alter_its_url() {
+        for bad in ["a/b:1", "u@a:1", "a:1\r\nb:1", "::1%/a:1", "::1:1", "a:+1", "0.0.0.0:1"] {
+            assert!(check_http_address(bad).is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn a_listen_name_is_advertised_with_the_bound_port() {

@@ -1,13 +1,16 @@
 //! Serves native client connections after the handshake.
 
+use super::LocalClient;
 use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Established};
 use super::reader::FrameReader;
+use super::streams::{Transfer, serve_stream};
 use crate::limits;
 use crate::message::{Failure, FailureKind};
 use crate::wire::{
-    ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, WireError, decode_admin_request, decode_request, decode_transaction,
+    ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, StreamReply, StreamRequest, WireError, decode_admin_request,
+    decode_request, decode_stream_request, decode_transaction,
 };
 use std::time::Duration;
 use tokio::time::timeout;
@@ -15,31 +18,46 @@ use tokio::time::timeout;
 /// Serves one client until its connection ends.
 pub(super) async fn serve_client(driver: SharedDriver, established: Established) {
     let Established { mut reader, connection, protocol } = established;
-    let client = driver.borrow_mut().add_client(connection.clone());
-    let refused = match client {
+    let client = driver.borrow_mut().add_client(connection.clone(), protocol);
+    let ending = match client {
         Some(client) => {
-            let refused = serve_requests(&driver, &mut reader, &connection, client, protocol).await;
+            let ending = serve_requests(&driver, &mut reader, &connection, client, protocol).await;
             driver.borrow_mut().remove_client(client);
-            refused
+            ending
         }
-        None => Some(Refused::too_many_connections(limits::CLIENT_CONNECTIONS_MAX)),
+        None => Ending::Refused(Refused::too_many_connections(limits::CLIENT_CONNECTIONS_MAX)),
     };
-    let Some(refused) = refused else { return connection.close() };
-    tracing::debug!(address = %connection.address, reason = %refused.message, "closed a client connection");
-    handshake::reject(&connection, &refused);
+    match ending {
+        Ending::Closed => return connection.close(),
+        Ending::Streamed => {}
+        Ending::Refused(refused) => {
+            tracing::debug!(address = %connection.address, reason = %refused.message, "closed a client connection");
+            handshake::reject(&connection, &refused);
+        }
+    }
     // Dropping it shuts down the write half.
     drop(connection);
     reader.linger().await;
 }
 
-/// Serves requests until the connection ends. Returns the refusal to send if the server must close it.
+/// How a connection ends.
+enum Ending {
+    /// Nothing more can be delivered.
+    Closed,
+    /// The last frame of a stream has been sent, perhaps while the client is still uploading.
+    Streamed,
+    /// The server must send this and close it.
+    Refused(Refused),
+}
+
+/// Serves requests until the connection ends.
 async fn serve_requests(
     driver: &SharedDriver,
     reader: &mut FrameReader,
     connection: &Connection,
     client: u64,
     protocol: u16,
-) -> Option<Refused> {
+) -> Ending {
     let mut has_waited = false;
     while !connection.is_closed() {
         match submit_frames(driver, reader, client, protocol, std::mem::take(&mut has_waited)) {
@@ -54,10 +72,14 @@ async fn serve_requests(
                 let _ = timeout(Duration::from_millis(limits::RETRY_AFTER_MS.into()), connection.closed()).await;
                 has_waited = true;
             }
-            NextAction::Close(error) => return Some(Refused { code: RefusalCode::NoHello, message: error.to_string() }),
+            NextAction::Stream(local, id, transfer) => {
+                // Boxed, so that other connections do not pay for its state.
+                return Box::pin(serve_stream(&local, reader, id, transfer)).await.map_or(Ending::Closed, |()| Ending::Streamed);
+            }
+            NextAction::Close(error) => return Ending::Refused(Refused { code: RefusalCode::NoHello, message: error.to_string() }),
         }
     }
-    None
+    Ending::Closed
 }
 
 /// A reader task's next action after submitting a batch.
@@ -70,6 +92,8 @@ enum NextAction {
     Wait,
     /// Pause because the peer is overloaded. Rejecting immediately would only add load through retries.
     Backoff,
+    /// Hand the connection to the stream with this request ID.
+    Stream(Box<LocalClient>, u64, Transfer),
     /// Close the connection after a framing error.
     Close(WireError),
 }
@@ -86,6 +110,11 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: u64, p
             return NextAction::Backoff;
         }
         match reader.next_frame() {
+            Ok(Some(frame)) if ExtensionKind::StreamRequest.matches(&frame, protocol) => {
+                if let Some(stream) = submit_stream_request(&mut driver, &frame, client) {
+                    return stream;
+                }
+            }
             Ok(Some(frame)) => {
                 if let Err(error) = submit_request(&mut driver, &frame, client, protocol) {
                     return NextAction::Close(error);
@@ -114,6 +143,27 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: u64, protocol: u16
         }
     }
     Ok(())
+}
+
+/// Answers the request, unless it starts a stream.
+fn submit_stream_request(driver: &mut Driver, frame: &Frame, client: u64) -> Option<NextAction> {
+    let misplaced = |message: &str| StreamReply::Failed(Failure::new(FailureKind::BadRequest, message));
+    let transfer = match decode_stream_request(frame) {
+        Ok(StreamRequest::Upload(request)) => Ok(Transfer::Upload(request)),
+        Ok(StreamRequest::Download(request)) => Ok(Transfer::Download(request)),
+        Ok(StreamRequest::Usage) => Err(StreamReply::Usage(driver.object_usage)),
+        Ok(StreamRequest::End(_)) => Err(misplaced("no upload is in progress on this connection")),
+        Err(error) => Err(StreamReply::Failed(bad_request(error))),
+    };
+    let reply = match transfer {
+        Ok(transfer) => match driver.begin_stream(client) {
+            Some(local) => return Some(NextAction::Stream(Box::new(local), frame.id(), transfer)),
+            None => misplaced("a stream needs a connection with no request in flight; open another one"),
+        },
+        Err(reply) => reply,
+    };
+    driver.reply_to_stream_request(client, frame.id(), &reply);
+    None
 }
 
 fn bad_request(error: ExtensionError) -> Failure {

@@ -1,7 +1,9 @@
 //! Server configuration and errors.
 
+use crate::limits::{OBJECT_LEASE_MS, OBJECT_LEASE_MS_MAX, OBJECT_LEASE_MS_MIN};
 use crate::membership::Snapshot;
 use crate::message::SyncMode;
+use crate::object::Settings;
 use crate::ring::{Change, MemberId};
 use crate::vclock::Generation;
 use crate::wire::Secret;
@@ -54,12 +56,22 @@ pub struct Config {
 pub struct ServeOptions {
     /// Extra `HOST:PORT` addresses to dial while a member is unreachable at its known addresses. May include this peer's own.
     pub seeds: Vec<String>,
+    /// How long the chunks of a replaced object or abandoned upload outlive their last use. Defaults to `limits::OBJECT_LEASE_MS`,
+    /// and is clamped to `limits::OBJECT_LEASE_MS_MIN..=limits::OBJECT_LEASE_MS_MAX`.
+    pub object_lease: Option<Duration>,
+    /// The `HOST:PORT` to which other peers redirect HTTP clients. By default it is derived from the HTTP listener.
+    pub http_advertise: Option<String>,
     pub(crate) replace_in: Option<Snapshot>,
     /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
     pub(crate) advertised: Arc<OnceLock<String>>,
 }
 
 impl ServeOptions {
+    pub(super) fn object_settings(&self) -> Settings {
+        let clamped = |lease: Duration| lease.as_millis().clamp(OBJECT_LEASE_MS_MIN.into(), OBJECT_LEASE_MS_MAX.into()) as u64;
+        Settings { lease_ms: self.object_lease.map_or(OBJECT_LEASE_MS, clamped), ..Settings::default() }
+    }
+
     /// Makes [`Config::replace`] use a running peer's snapshot instead of [`Replacement::changes`], which lacks ring changes. Take
     /// it from the reply to `AdminRequest::Exchange(None)`; the one in a report has no signing key.
     pub fn replace_in(&mut self, snapshot: Snapshot) {

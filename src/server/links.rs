@@ -10,7 +10,7 @@ use crate::limits;
 use crate::peer::NodeIdentity;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use crate::wire::{ExtensionKind, RefusalCode, decode_consensus, decode_control, decode_message};
+use crate::wire::{ExtensionKind, RefusalCode, decode_consensus, decode_control, decode_http_address, decode_message};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -22,6 +22,7 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
     let Established { mut reader, connection, protocol } = established;
     let (member, generation) = (other.member, other.start);
     let Some(link_id) = driver.borrow_mut().add_link(&other, protocol, connection.clone()) else { return connection.close() };
+    connection.keep_buffer_between_bursts();
     while !connection.is_closed() {
         match submit_frames(&driver, &mut reader, &connection, (member, generation), link_id, protocol) {
             Ok(true) => tokio::task::yield_now().await,
@@ -68,6 +69,8 @@ fn submit_frames(
             driver.on_consensus(member, generation, decode_consensus(&frame).map_err(|error| error.to_string())?);
         } else if ExtensionKind::Control.matches(&frame, protocol) {
             driver.on_control(member, generation, decode_control(&frame).map_err(|error| error.to_string())?);
+        } else if ExtensionKind::HttpAddress.matches(&frame, protocol) {
+            driver.on_http_address(member, decode_http_address(&frame).map_err(|error| error.to_string())?);
         } else {
             driver.on_message(member, generation, decode_message(&frame).map_err(|error| error.to_string())?);
         }

@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 /// A port that is bound but not yet listening, so that connections during startup are refused rather than left waiting.
 pub(super) struct ReservedPort {
     socket: TcpSocket,
-    local_addr: SocketAddr,
+    pub(super) local_addr: SocketAddr,
     /// The advertised address.
     pub(super) address: String,
 }

@@ -4,6 +4,8 @@
 //! same guarantees. It never accesses the peer directly.
 
 use super::driver::{Driver, SharedDriver};
+use super::lifecycle::{Lifecycle, LifecycleWatch};
+use super::objects::Objects;
 use crate::limits;
 use crate::membership::RingReport;
 use crate::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
@@ -13,14 +15,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 /// A frontend's client for the coordinator in this process.
 #[derive(Clone, Debug)]
 pub struct LocalClient {
     name: &'static str,
     calls: mpsc::Sender<Call>,
-    lifecycle: watch::Receiver<Lifecycle>,
+    lifecycle: LifecycleWatch,
+    objects: Objects,
     open: Arc<AtomicUsize>,
     bytes_max: usize,
 }
@@ -33,15 +36,6 @@ impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-/// Lifecycle state broadcast to all frontends.
-#[derive(Clone, Copy, Default, Debug)]
-struct Lifecycle {
-    /// Whether shutdown has begun.
-    stopping: bool,
-    /// Number of times the peer has dropped all connections.
-    disconnects: u64,
 }
 
 /// A call from a frontend, with its response channel.
@@ -108,6 +102,11 @@ impl LocalClient {
         reply.await.map_err(|_| unanswered(is_write))?
     }
 
+    /// The service that streams values of any size.
+    pub fn objects(&self) -> Objects {
+        self.objects.clone()
+    }
+
     /// This peer's metrics, as OpenMetrics text. `None` once it has stopped.
     pub async fn metrics(&self) -> Option<String> {
         let (responder, metrics) = oneshot::channel();
@@ -142,25 +141,21 @@ impl LocalClient {
 
     /// Completes when shutdown begins. New requests are rejected from then on.
     pub async fn stopping(&self) {
-        // A closed channel also means that the peer has stopped.
-        let _ = self.lifecycle.clone().wait_for(|lifecycle| lifecycle.stopping).await;
+        self.lifecycle.stopping().await;
     }
 
     /// Completes when the peer drops all connections after a long process pause. Clients have timed out by then, so requests still
     /// buffered in their connections must not be read.
     pub fn disconnected(&self) -> impl Future<Output = ()> + use<> {
-        let (mut lifecycle, before) = (self.lifecycle.clone(), self.lifecycle.borrow().disconnects);
-        async move {
-            let _ = lifecycle.wait_for(|lifecycle| lifecycle.disconnects > before).await;
-        }
+        self.lifecycle.disconnected()
     }
 }
 
-fn not_submitted() -> Failure {
+pub(super) fn not_submitted() -> Failure {
     stopping(FailureKind::Unavailable, "nothing was done")
 }
 
-fn unanswered(is_write: bool) -> Failure {
+pub(super) fn unanswered(is_write: bool) -> Failure {
     match is_write {
         true => stopping(FailureKind::Unknown, "it is not known whether the write took effect"),
         false => stopping(FailureKind::Unavailable, "no result is available"),
@@ -175,9 +170,8 @@ fn stopping(kind: FailureKind, outcome: &str) -> Failure {
 pub(super) type Calls = mpsc::Receiver<Call>;
 
 /// Creates the call channel and the driver's frontend state. `bytes_max` is the connection memory limit per frontend, in bytes.
-pub(super) fn frontend_channel(bytes_max: usize) -> (Calls, Frontends) {
+pub(super) fn frontend_channel(bytes_max: usize, lifecycle: Lifecycle, objects: Objects) -> (Calls, Frontends) {
     let (sender, calls) = mpsc::channel(limits::FRAMES_PER_BATCH_MAX);
-    let (lifecycle, _) = watch::channel(Lifecycle::default());
     (
         calls,
         Frontends {
@@ -185,6 +179,7 @@ pub(super) fn frontend_channel(bytes_max: usize) -> (Calls, Frontends) {
             transactions: HashMap::new(),
             last_id: 0,
             lifecycle,
+            objects,
             sender,
             open: Vec::new(),
             bytes_max,
@@ -197,7 +192,8 @@ pub(super) struct Frontends {
     replies: HashMap<u64, oneshot::Sender<Reply>>,
     transactions: HashMap<u64, oneshot::Sender<TransactionReply>>,
     last_id: u64,
-    lifecycle: watch::Sender<Lifecycle>,
+    lifecycle: Lifecycle,
+    objects: Objects,
     sender: mpsc::Sender<Call>,
     /// Open connections per frontend.
     open: Vec<(&'static str, Arc<AtomicUsize>)>,
@@ -207,9 +203,19 @@ pub(super) struct Frontends {
 impl Frontends {
     /// Registers a frontend and returns its client.
     pub(super) fn register(&mut self, name: &'static str) -> LocalClient {
-        let open = Arc::new(AtomicUsize::new(0));
-        self.open.push((name, open.clone()));
-        LocalClient { name, calls: self.sender.clone(), lifecycle: self.lifecycle.subscribe(), open, bytes_max: self.bytes_max }
+        let client = self.client(name);
+        self.open.push((name, client.open.clone()));
+        client
+    }
+
+    /// A client whose connections are not counted.
+    pub(super) fn client(&self, name: &'static str) -> LocalClient {
+        let (calls, lifecycle, objects) = (self.sender.clone(), self.lifecycle.watch(), self.objects.clone());
+        LocalClient { name, calls, lifecycle, objects, open: Arc::default(), bytes_max: self.bytes_max }
+    }
+
+    pub(super) fn objects(&self) -> &Objects {
+        &self.objects
     }
 
     /// Open connections per frontend.
@@ -218,7 +224,7 @@ impl Frontends {
     }
 
     /// Registers a pending response and returns its request ID.
-    fn add(&mut self, responder: oneshot::Sender<Reply>) -> u64 {
+    pub(super) fn add(&mut self, responder: oneshot::Sender<Reply>) -> u64 {
         self.last_id += 1;
         self.replies.insert(self.last_id, responder);
         self.last_id
@@ -231,7 +237,7 @@ impl Frontends {
         }
     }
 
-    fn add_transaction(&mut self, responder: oneshot::Sender<TransactionReply>) -> u64 {
+    pub(super) fn add_transaction(&mut self, responder: oneshot::Sender<TransactionReply>) -> u64 {
         self.last_id += 1;
         self.transactions.insert(self.last_id, responder);
         self.last_id
@@ -250,14 +256,14 @@ impl Frontends {
 
     /// Signals the frontends to stop accepting clients.
     pub(super) fn begin_drain(&self) {
-        self.lifecycle.send_modify(|lifecycle| lifecycle.stopping = true);
+        self.lifecycle.stop();
     }
 
     /// Signals the frontends to close all connections.
     pub(super) fn disconnect_all(&mut self) {
         self.replies.clear();
         self.transactions.clear();
-        self.lifecycle.send_modify(|lifecycle| lifecycle.disconnects += 1);
+        self.lifecycle.disconnect();
     }
 }
 

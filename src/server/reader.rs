@@ -2,8 +2,9 @@
 
 use super::connection::{BufferBudget, Connection};
 use super::linger::linger;
+use super::stream_input::StreamInput;
 use crate::limits;
-use crate::wire::{Frame, WireError, take_frame};
+use crate::wire::{Frame, WireError, declared_frame_bytes, take_frame};
 use bytes::{BufMut, BytesMut};
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -21,6 +22,8 @@ pub(super) struct FrameReader {
     inbox: BytesMut,
     /// Frame size limit.
     frame_bytes_max: usize,
+    /// Whether a declared length may reserve memory, which a client's may not.
+    is_trusted: bool,
     /// Size of the next read, adapted by `next_read_bytes`.
     read_bytes: usize,
     /// When the wait for the rest of a partial frame began.
@@ -50,6 +53,7 @@ impl FrameReader {
             socket,
             inbox,
             frame_bytes_max: limits::FRAME_BYTES_MAX,
+            is_trusted: true,
             read_bytes: READ_BYTES_MIN,
             partial_since: None,
             partial_frames: BufferBudget::default(),
@@ -60,7 +64,16 @@ impl FrameReader {
     /// Applies the client limits: a smaller frame size, and a shared budget for partial frames.
     pub(super) fn restrict(&mut self, frame_bytes_max: usize, partial_frames: BufferBudget) {
         self.frame_bytes_max = frame_bytes_max;
+        self.is_trusted = false;
         self.partial_frames = partial_frames;
+    }
+
+    /// Hands the input to a stream, whose memory has its own budget.
+    pub(super) fn stream_input(&mut self) -> StreamInput<'_> {
+        // A copy, so that a stream that waits does not keep the shared buffer alive.
+        let inbox = BytesMut::from(&std::mem::take(&mut self.inbox)[..]);
+        self.update_budget();
+        StreamInput::new(self.socket.as_ref(), inbox)
     }
 
     /// Returns the next frame if it is fully buffered.
@@ -112,11 +125,11 @@ impl FrameReader {
 
     /// Appends to the inbox if it holds a partial frame; otherwise reads into the shared buffer.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let socket = Pin::new(&mut self.socket);
         if !self.inbox.is_empty() {
-            self.inbox.reserve(self.read_bytes);
-            return poll_read_buf(socket, context, &mut (&mut self.inbox).limit(self.read_bytes));
+            let bytes = self.make_room();
+            return poll_read_buf(Pin::new(&mut self.socket), context, &mut (&mut self.inbox).limit(bytes));
         }
+        let socket = Pin::new(&mut self.socket);
         // An idle connection must not keep the shared buffer alive.
         self.inbox = BytesMut::new();
         SHARED_BUFFER.with_borrow_mut(|buffer| {
@@ -127,6 +140,23 @@ impl FrameReader {
             self.inbox = buffer.split();
             Poll::Ready(Ok(read))
         })
+    }
+
+    /// Prepares to extend a partial frame, and returns the size of the read. A link's large frame gets a buffer of exactly its size:
+    /// it is not copied as it grows, and its slices keep nothing else alive.
+    fn make_room(&mut self) -> usize {
+        let large = limits::SOCKET_READ_BYTES_MAX.max(self.inbox.len()) as u64 + 1..=self.frame_bytes_max as u64;
+        let Some(bytes) = declared_frame_bytes(&self.inbox).filter(|bytes| self.is_trusted && large.contains(bytes)) else {
+            self.inbox.reserve(self.read_bytes);
+            return self.read_bytes;
+        };
+        if self.inbox.capacity() < bytes as usize {
+            let start = std::mem::replace(&mut self.inbox, BytesMut::with_capacity(bytes as usize));
+            self.inbox.extend_from_slice(&start);
+        }
+        // Another large frame is likely to follow, and its first read will be copied.
+        self.read_bytes = READ_BYTES_MIN;
+        bytes as usize - self.inbox.len()
     }
 
     /// Discards buffered and incoming data, so that the remote side can read the refusal before the socket closes.

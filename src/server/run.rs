@@ -1,5 +1,6 @@
 //! Server startup, event loop and shutdown.
 
+use super::address::advertised_http;
 use super::clock::{Clock, wall_ms};
 use super::config::{Config, Replacement, ServeError, ServeOptions};
 use super::disk::DiskThreads;
@@ -7,10 +8,12 @@ use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
 use super::fd_limit::connection_limits;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
 use super::handshake::Credentials;
+use super::lifecycle::Lifecycle;
 use super::links::maintain_links;
 use super::listener::{ReservedPort, accept_loop, reserve, reserve_frontend};
 use super::local_client::{Gateway, frontend_channel, serve_frontends};
 use super::metrics::RequestMetrics;
+use super::objects::{Objects, serve_objects};
 use super::seeds::spawn_seed_dialers;
 use super::{check, data_dir, refusal};
 use crate::limits;
@@ -74,9 +77,12 @@ async fn serve_local(
     let (threads, results) = DiskThreads::start(disk).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let signals = Rc::new(Signals::default());
     let identity = peer.identity();
-    let (calls, frontends) = frontend_channel(buffer_limit(config.memory_bytes) / 2);
+    let lifecycle = Lifecycle::default();
+    let (objects, object_calls) = Objects::new(options.object_settings(), config.memory_bytes, lifecycle.watch());
+    let (calls, frontends) = frontend_channel(buffer_limit(config.memory_bytes) / 2, lifecycle, objects);
     let request_metrics = RequestMetrics::new(config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics)));
+    driver.borrow_mut().http_address = http_address(&reserved_frontends, &options, &address);
     let credentials = Credentials { secret: config.secret.clone() };
     spawn_local(forward_disk_results(driver.clone(), results));
     spawn_local(run_flusher(driver.clone()));
@@ -87,6 +93,7 @@ async fn serve_local(
     spawn_local(maintain_links(driver.clone(), credentials.clone()));
     let accepting = spawn_local(accept_loop(driver.clone(), listener, credentials, connections.native));
     spawn_local(serve_frontends(driver.clone(), calls));
+    spawn_local(serve_objects(driver.clone(), object_calls));
     let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
     tracing::info!(name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(), "ready");
     ready();
@@ -128,6 +135,12 @@ async fn serve_local(
     // The process is about to exit, and freeing a large store's tries node by node would take seconds.
     std::mem::forget(driver);
     stopped
+}
+
+/// The address to advertise for the HTTP listener, if there is one.
+fn http_address(frontends: &[(ReservedPort, Gateway)], options: &ServeOptions, native: &str) -> Option<String> {
+    let (port, _) = frontends.iter().find(|(_, gateway)| gateway.name == "http")?;
+    options.http_advertise.clone().or_else(|| advertised_http(port.local_addr, native))
 }
 
 /// Starts the HTTP and RESP frontends.

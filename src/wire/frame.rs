@@ -15,7 +15,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// Size of the length field.
 pub(super) const LENGTH_BYTES: usize = 4;
 /// Size of the header, including the length field.
-pub(super) const HEADER_BYTES: usize = 17;
+pub(crate) const HEADER_BYTES: usize = 17;
 
 /// A received frame. Its body and payload are slices of the receive buffer.
 ///
@@ -63,6 +63,12 @@ impl Frame {
     }
 }
 
+/// The size of the first frame in a receive buffer, according to its length field.
+#[inline]
+pub(crate) fn declared_frame_bytes(buffer: &[u8]) -> Option<u64> {
+    Some(u64::from(u32::from_be_bytes(*buffer.first_chunk()?)) + LENGTH_BYTES as u64)
+}
+
 /// Removes the first frame from a receive buffer if it is complete. `max` limits the frame size, in bytes.
 ///
 /// Copies nothing and reserves no space for an incomplete frame, so a declared length alone cannot consume memory.
@@ -71,8 +77,7 @@ impl Frame {
 /// `FrameTooLarge` or `BrokenHeader`, as soon as the header reveals it. The buffer is unchanged and the stream is unusable.
 #[inline]
 pub fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Frame>, WireError> {
-    let Some(length) = buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
-    let bytes = u64::from(u32::from_be_bytes(*length)) + LENGTH_BYTES as u64;
+    let Some(bytes) = declared_frame_bytes(buffer) else { return Ok(None) };
     if bytes > max as u64 {
         return Err(WireError::FrameTooLarge { bytes, max });
     }

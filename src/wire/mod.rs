@@ -48,6 +48,7 @@ pub use extension::{
     encode_admin_request, encode_control,
 };
 pub use frame::{Frame, take_frame};
+pub(crate) use frame::{HEADER_BYTES, declared_frame_bytes};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};
 pub use kind::Kind;
 pub use peer::{decode_message, encode_message};

@@ -1,6 +1,7 @@
 //! The driver's state: the peer and the destinations of its outputs. One thread owns it, and the socket tasks borrow it.
 
 mod batch;
+mod objects;
 mod ring;
 mod signals;
 mod transactions;
@@ -16,10 +17,11 @@ use super::pending_outputs::PendingOutputs;
 use crate::limits;
 use crate::membership::{AdminReply, PROTOCOL};
 use crate::message::{Failure, FailureKind, Lsn, Message, Recipients, Reply, Request};
+use crate::object::ObjectUsage;
 use crate::peer::{HandshakeVerdict, Input, NodeIdentity, Origin, Output, Peer};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use crate::wire::{self, WireError};
+use crate::wire::{self, ExtensionKind, WireError};
 use batch::Queued;
 use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, SlotMap};
@@ -46,6 +48,10 @@ pub(super) struct Driver {
     clients: SlotMap<DefaultKey, ClientState>,
     pub(super) frontends: Frontends,
     pub(super) request_metrics: RequestMetrics,
+    /// The garbage collector's last report.
+    pub(super) object_usage: ObjectUsage,
+    /// The address to which other peers redirect HTTP clients.
+    pub(super) http_address: Option<String>,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
     /// An `Output::Members` awaits the end of its batch.
@@ -85,6 +91,8 @@ enum Phase {
 struct ClientState {
     connection: Rc<Connection>,
     in_flight: usize,
+    /// The negotiated protocol version.
+    protocol: u16,
 }
 
 struct LinkState {
@@ -93,6 +101,7 @@ struct LinkState {
     generation: Generation,
     /// The negotiated protocol version.
     protocol: u16,
+    http_address: Option<String>,
 }
 
 impl Driver {
@@ -116,6 +125,8 @@ impl Driver {
             clients: SlotMap::new(),
             frontends,
             request_metrics,
+            object_usage: ObjectUsage::default(),
+            http_address: None,
             links: BTreeMap::new(),
             next_link: 0,
             have_members_changed: false,
@@ -202,7 +213,8 @@ impl Driver {
         }
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.partial_frames.bytes() + links;
-        self.peer.set_memory_overhead(limits::MEMORY_BYTES_BASELINE + connections);
+        let (_, streams) = self.frontends.objects().load();
+        self.peer.set_memory_overhead(limits::MEMORY_BYTES_BASELINE + connections + streams);
         let now_ms = self.clock.now().monotonic_ms;
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS
             && let Some(resident) = metrics::resident_bytes()
@@ -214,11 +226,11 @@ impl Driver {
     }
 
     /// Registers a client connection; `None` at the connection limit.
-    pub(super) fn add_client(&mut self, connection: Rc<Connection>) -> Option<u64> {
+    pub(super) fn add_client(&mut self, connection: Rc<Connection>, protocol: u16) -> Option<u64> {
         if self.clients.len() >= limits::CLIENT_CONNECTIONS_MAX {
             return None;
         }
-        Some(self.clients.insert(ClientState { connection, in_flight: 0 }).data().as_ffi())
+        Some(self.clients.insert(ClientState { connection, in_flight: 0, protocol }).data().as_ffi())
     }
 
     /// Deregisters a client connection. Later responses to it are dropped.
@@ -260,14 +272,24 @@ impl Driver {
     /// This peer's metrics, as OpenMetrics text.
     pub(super) fn metrics(&mut self) -> String {
         let now = self.clock.now();
+        let (streams, stream_bytes) = self.frontends.objects().load();
         let queues = Queues {
+            streams,
+            stream_bytes,
             connections: std::iter::once((NATIVE, self.clients.len())).chain(self.frontends.connections()).collect(),
             held_replies: self.held_replies.len(),
             held_messages: self.held_messages.len(),
             unsent_bytes: self.unsent.bytes(),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
-        metrics::render(&self.peer, now, &self.request_metrics, &queues, self.disk.as_ref().map(DiskThreads::metrics))
+        metrics::render(
+            &self.peer,
+            now,
+            &self.request_metrics,
+            &queues,
+            self.object_usage,
+            self.disk.as_ref().map(DiskThreads::metrics),
+        )
     }
 
     pub(super) fn usage(&self) -> Usage {
@@ -308,8 +330,12 @@ impl Driver {
         }
         self.peer.accept_handshake(remote);
         self.next_link += 1;
-        self.links.insert(remote.member, LinkState { connection, link_id: self.next_link, generation: remote.start, protocol });
+        self.links.insert(
+            remote.member,
+            LinkState { connection, link_id: self.next_link, generation: remote.start, protocol, http_address: None },
+        );
         tracing::info!(member = %remote.member, name = %remote.name, protocol, "link up");
+        self.announce_http_address(remote.member, protocol);
         self.peer.set_link_protocol(remote.member, protocol);
         self.step(Input::LinkUp { member: remote.member, actor: remote.actor, start: remote.start });
         Some(self.next_link)
@@ -430,8 +456,14 @@ impl Driver {
     }
 
     fn deliver_reply(&mut self, to: Origin, reply: &mut Reply) {
-        if to.client == FRONTEND_CLIENT_ID {
+        if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
             return self.frontends.reply(to.request, std::mem::replace(reply, Reply::Formed));
+        }
+        if let Reply::Found(found) = reply
+            && self.clients.get(slot_key(to.client)).is_some_and(|state| !ExtensionKind::StreamRequest.is_in(state.protocol))
+            && let Some(failure) = objects::refuse_manifest(found)
+        {
+            *reply = Reply::Failed(failure);
         }
         self.queue_reply(to.client, |out| encode_reply(to.request, reply, out));
     }

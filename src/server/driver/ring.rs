@@ -49,7 +49,7 @@ impl Driver {
         self.execute_outputs();
     }
 
-    fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.phase != Phase::Stopping && self.signals.halted.borrow().is_none()
     }
 

@@ -29,11 +29,18 @@ impl Driver {
         self.enqueue(Queued::Consensus(from, generation, Some(message)));
     }
 
+    /// Fails if the peer is about to exit, and so starts no transaction or upload.
+    pub(in crate::server) fn check_admission(&self) -> Result<(), Failure> {
+        match self.phase {
+            Phase::Serving if self.peer.is_departing() => Err(departure_failure(FailureKind::Unavailable)),
+            Phase::Serving => Ok(()),
+            Phase::Draining | Phase::Stopping => Err(shutdown_failure()),
+        }
+    }
+
     fn admit(&mut self, from: Origin, frontend: &'static str, decoded: Result<Transaction, Failure>) {
-        let failure = match decoded {
+        let failure = match decoded.and_then(|transaction| self.check_admission().map(|()| transaction)) {
             Err(failure) => failure,
-            Ok(_) if self.phase != Phase::Serving => shutdown_failure(),
-            Ok(_) if self.peer.is_departing() => departure_failure(FailureKind::Unavailable),
             Ok(transaction) => return self.enqueue(Queued::Transaction(from, frontend, Some(transaction))),
         };
         self.deliver_transaction_reply(from, Err(failure));
@@ -58,7 +65,7 @@ impl Driver {
     }
 
     fn deliver_transaction_reply(&mut self, to: Origin, reply: TransactionReply) {
-        if to.client == FRONTEND_CLIENT_ID {
+        if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
             return self.frontends.reply_to_transaction(to.request, reply);
         }
         self.queue_reply(to.client, |out| encode_reply(to.request, &reply, out));

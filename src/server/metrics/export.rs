@@ -6,6 +6,7 @@
 use super::requests::{Labels, LatencyHistogram, OutcomeLabels, RequestMetrics, Series};
 use crate::membership::{MemberReport, Phase, RingReport};
 use crate::message::{Status, ViewState};
+use crate::object::ObjectUsage;
 use crate::peer::{Load, Now, Peer, TransactionStats};
 use crate::ring::MemberId;
 use crate::server::disk::DiskMetrics;
@@ -30,6 +31,9 @@ pub(in crate::server) struct Queues {
     pub held_messages: usize,
     /// Response bytes queued for clients.
     pub unsent_bytes: usize,
+    /// Open uploads and downloads, and the memory reserved for them.
+    pub streams: usize,
+    pub stream_bytes: usize,
     /// Bytes queued on each link.
     pub links: Vec<(MemberId, usize)>,
 }
@@ -99,6 +103,7 @@ pub(in crate::server) fn render(
     now: Now,
     request_metrics: &RequestMetrics,
     queues: &Queues,
+    object_usage: ObjectUsage,
     disk: Option<&DiskMetrics>,
 ) -> String {
     let mut scrape = Scrape { registry: Registry::with_prefix("henge") };
@@ -109,6 +114,7 @@ pub(in crate::server) fn render(
     requests(&mut scrape, request_metrics);
     queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
     transactions(&mut scrape, peer.transaction_stats());
+    objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status);
     on_disk(&mut scrape, peer.store());
     repair(&mut scrape, &status);
@@ -193,6 +199,16 @@ fn transactions(scrape: &mut Scrape, stats: TransactionStats) {
     scrape.counter("consensus_undecided", "Batches with an unknown outcome, which may leave clock gaps", stats.undecided);
     scrape.gauge("partitions_recovering", "Partitions that cannot vote on transactions yet", stats.recovering_partitions);
     scrape.gauge("partitions_unsettled", "Partitions with a batch that is not known to be committed", stats.unsettled_partitions);
+}
+
+fn objects(scrape: &mut Scrape, usage: ObjectUsage, queues: &Queues) {
+    scrape.gauge("objects", "Large objects in the partitions whose garbage this peer collects", usage.objects);
+    scrape.bytes("object_stored", "Chunks of published objects in those partitions", usage.stored_bytes);
+    scrape.bytes("object_uploading", "Chunks of unfinished uploads in those partitions", usage.uploading_bytes);
+    scrape.bytes("object_pending", "Chunks awaiting deletion in those partitions", usage.pending_bytes);
+    scrape.counter("object_reclaimed_bytes", "Chunks deleted by this peer's garbage collector", usage.reclaimed_bytes);
+    scrape.gauge("streams", "Uploads and downloads in progress", queues.streams);
+    scrape.bytes("stream_memory", "Memory reserved for uploads and downloads", queues.stream_bytes);
 }
 
 fn contents(scrape: &mut Scrape, status: &Status) {

@@ -207,6 +207,9 @@ impl RequestMetrics {
 
     #[inline]
     fn track(&mut self, from: Origin, frontend: &'static str, (kind, key): (&'static str, Bytes), id: RequestId) -> Origin {
+        if !is_tracked(from) {
+            return from;
+        }
         tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
         let series = self.series_index(Labels { kind, door: frontend });
         let tracked = InFlight { from, series, key, id, started_ns: self.now, ready_ns: None };
@@ -215,13 +218,18 @@ impl RequestMetrics {
 
     /// Records that the response is ready but may have to wait for local durability.
     pub(in crate::server) fn mark_ready(&mut self, origin: Origin) {
-        if let Some(tracked) = self.in_flight.get_mut(slot_key(origin.request)) {
+        if is_tracked(origin)
+            && let Some(tracked) = self.in_flight.get_mut(slot_key(origin.request))
+        {
             tracked.ready_ns = Some(self.now);
         }
     }
 
     /// Records a completed request. Returns the client's own origin, or `None` if it has disconnected.
     pub(in crate::server) fn end(&mut self, origin: Origin, reply: &Reply) -> Option<Origin> {
+        if !is_tracked(origin) {
+            return Some(origin);
+        }
         let from = self.finish(origin, outcome(reply))?;
         if let Reply::Found(found) = reply {
             self.count_siblings(found);
@@ -231,6 +239,9 @@ impl RequestMetrics {
 
     /// Like `end`, for a transaction.
     pub(in crate::server) fn end_transaction(&mut self, origin: Origin, reply: &TransactionReply) -> Option<Origin> {
+        if !is_tracked(origin) {
+            return Some(origin);
+        }
         let from = self.finish(origin, transaction_outcome(reply))?;
         let results = reply.iter().flat_map(|outcome| &outcome.results);
         results.filter_map(|result| result.previous.as_ref()).for_each(|found| self.count_siblings(found));
@@ -283,6 +294,11 @@ impl RequestMetrics {
     pub(in crate::server) fn remove_client(&mut self, client: u64) {
         self.in_flight.retain(|_, tracked| tracked.from.client != client);
     }
+}
+
+/// The object layer's calls are not client requests. They keep their own origin.
+fn is_tracked(origin: Origin) -> bool {
+    origin.client != Origin::OBJECTS_CLIENT
 }
 
 /// Converts a request or client ID to its slot map key.

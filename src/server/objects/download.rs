@@ -4,7 +4,8 @@
 //! copies on demand and so never keeps a chunk alive. A slow client's chunk can thus be dropped, and read again later.
 
 use super::backend::PeerBackend;
-use super::budget::{Account, Direction, Stall};
+use super::budget::{Account, Stall};
+use super::ledger::Direction;
 use super::{Objects, UPKEEP_INTERVAL};
 use crate::limits::STREAM_PIECE_BYTES;
 use crate::message::{Failure, FailureKind, Manifest};
@@ -74,7 +75,8 @@ pub(super) fn start(objects: &Objects, manifest: Manifest, range: Range<u64>) ->
     let range = range.start..range.end.min(manifest.length).max(range.start);
     let ((sender, pieces), (report, failure), demand) = (mpsc::channel(1), watch::channel(None), Arc::new(Notify::new()));
     let stream = ObjectStream { remaining: range.end - range.start, demand: demand.clone(), has_demanded: false, pieces, failure };
-    let (account, backend, interrupted) = (objects.budget.open(Direction::Download), objects.backend.clone(), objects.interrupted());
+    let (account, backend, interrupted) =
+        (objects.budget.open(Direction::Download), objects.backend.clone(), objects.interrupted());
     tokio::spawn(async move {
         let download = Download::new(backend.clone(), manifest.clone(), range.clone());
         let mut feeder = Feeder { account: &account, backend, manifest, download, chunk: None, upkeep_at: Instant::now() };

@@ -4,6 +4,7 @@
 mod backend;
 mod budget;
 mod download;
+mod ledger;
 mod source;
 mod upload;
 
@@ -13,7 +14,7 @@ pub use upload::{Stored, UploadError};
 
 pub(super) use backend::{ObjectCalls, serve_objects};
 
-use super::local_client::LifecycleWatch;
+use super::lifecycle::LifecycleWatch;
 use crate::message::{Failure, FailureKind, Manifest};
 use crate::object::{ObjectUsage, Publication, Settings};
 use backend::PeerBackend;
@@ -89,3 +90,6 @@ impl Objects {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

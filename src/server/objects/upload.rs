@@ -1,7 +1,8 @@
 //! Gathers a client's data into chunks, within the memory budget.
 
 use super::backend::PeerBackend;
-use super::budget::{Account, Direction, Stall};
+use super::budget::{Account, Stall};
+use super::ledger::Direction;
 use super::{Objects, Source, UPKEEP_INTERVAL};
 use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_PIECE_BYTES, VALUE_BYTES_MAX};
 use crate::message::{Failure, FailureKind, TransactionOutcome};
@@ -99,7 +100,11 @@ struct Receiver<'a, S> {
 
 impl<S: Source> Receiver<'_, S> {
     /// Reads all data and leaves its last part in the buffer, unless a condition is false.
-    async fn receive(&mut self, backend: &PeerBackend, publication: Publication) -> Result<Option<TransactionOutcome>, UploadError> {
+    async fn receive(
+        &mut self,
+        backend: &PeerBackend,
+        publication: Publication,
+    ) -> Result<Option<TransactionOutcome>, UploadError> {
         let may_be_small = self.declared_length.is_none_or(|length| length <= VALUE_BYTES_MAX as u64);
         if may_be_small && !self.fill(0, VALUE_BYTES_MAX).await? {
             return Ok(None);
@@ -182,6 +187,8 @@ impl Writer<'_> {
         upload.write(chunks.into()).await?;
         upload.shrink_window_to(self.account.open_window()).await?;
         self.account.release_to(STREAM_PIECE_BYTES);
+        // Lets the peer start on the chunk, and serve other requests, before a fast client fills the window.
+        tokio::task::yield_now().await;
         self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;
         Ok(())
     }

@@ -1,0 +1,90 @@
+//! The service without a peer. `tests/` covers publication.
+
+use super::*;
+use crate::limits::{OBJECT_BYTES_MAX, OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
+use crate::message::{Expiry, Found, InternalKey, KeyOperation, ObjectId, Reply, Request, Value};
+use crate::server::lifecycle::Lifecycle;
+use twox_hash::XxHash3_64;
+
+const CHUNK_BYTES: usize = OBJECT_CHUNK_BYTES as usize;
+
+fn data(length: usize) -> Bytes {
+    (0..length).map(|index| (index % 251) as u8).collect()
+}
+
+fn publication() -> Publication {
+    Publication { operation: KeyOperation::new("k"), content_type: String::new(), expiry: Expiry::Never, context: Bytes::new() }
+}
+
+/// A service with memory for one chunk. Its backend serves the chunks of `object`, and fails all other calls.
+fn service(lifecycle: &Lifecycle, object: Bytes) -> (Objects, Manifest) {
+    let (objects, ObjectCalls { mut reads, .. }) = Objects::new(Settings::default(), 6 * CHUNK_BYTES, lifecycle.watch());
+    let (id, length, checksum) = (ObjectId::new(b"k", 0), object.len() as u64, XxHash3_64::oneshot(&object));
+    tokio::spawn(async move {
+        while let Some((Request::Get(get), responder)) = reads.recv().await {
+            let Some(InternalKey::Chunk(_, index)) = InternalKey::parse(&get.key) else { panic!("{get:?} is not for a chunk") };
+            let value = object.chunks(CHUNK_BYTES).nth(index as usize).map(|chunk| Value::Bytes(object.slice_ref(chunk)));
+            let (conflicts, context, dots) = Default::default();
+            let found = Found { value, conflicts, hidden: 0, context, answered: 1, agreed: 1, dots, stood_in: 0, expiry_ms: 0 };
+            drop(responder.send(Reply::Found(found)));
+        }
+    });
+    (objects, Manifest { id, length, chunk_bytes: OBJECT_CHUNK_BYTES, stripe_chunks: 2, checksum, content_type: String::new() })
+}
+
+async fn read_all(mut stream: ObjectStream) -> Vec<u8> {
+    let mut data = Vec::new();
+    while let Some(piece) = stream.next().await {
+        data.extend_from_slice(&piece.unwrap());
+    }
+    data
+}
+
+#[tokio::test]
+async fn a_small_value_is_handed_back_if_it_has_its_declared_length() {
+    let lifecycle = Lifecycle::default();
+    let (objects, _) = service(&lifecycle, Bytes::new());
+    for value in [0, 1, CHUNK_BYTES + 1, VALUE_BYTES_MAX].map(data) {
+        let stored = objects.upload(publication(), None, value.clone()).await;
+        assert!(matches!(stored, Ok(Stored::Small(small)) if small == value));
+    }
+    for declared in [9, 11] {
+        assert!(matches!(objects.upload(publication(), Some(declared), data(10)).await, Err(UploadError::Source(_))));
+    }
+    assert_eq!(objects.load(), (0, 0));
+}
+
+#[tokio::test]
+async fn a_declared_large_value_is_refused_before_its_data() {
+    let lifecycle = Lifecycle::default();
+    let (objects, _) = service(&lifecycle, Bytes::new());
+    for (declared, kind) in [(OBJECT_BYTES_MAX + 1, FailureKind::TooLarge), (VALUE_BYTES_MAX as u64 + 1, FailureKind::Unavailable)]
+    {
+        let mut source = data(10);
+        let error = objects.upload(publication(), Some(declared), &mut source).await.unwrap_err();
+        assert_eq!((Failure::from(error).kind, source.len()), (kind, 10));
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_download_yields_its_memory_and_resumes() {
+    let (lifecycle, object) = (Lifecycle::default(), data(2 * CHUNK_BYTES + 9));
+    let (objects, manifest) = service(&lifecycle, object.clone());
+    let mut stalled = objects.download(manifest.clone(), 0..u64::MAX);
+    let first = stalled.next().await.unwrap().unwrap();
+    assert!(read_all(objects.download(manifest, 5..600_000)).await == object[5..600_000]);
+    assert!([first.to_vec(), read_all(stalled).await].concat() == object);
+    assert_eq!(objects.load().1, 0);
+}
+
+#[tokio::test]
+async fn shutdown_fails_a_download_that_is_not_being_read() {
+    let lifecycle = Lifecycle::default();
+    let (objects, manifest) = service(&lifecycle, data(CHUNK_BYTES));
+    let mut stream = objects.download(manifest, 0..u64::MAX);
+    stream.next().await.unwrap().unwrap();
+    lifecycle.stop();
+    stream.failed().await;
+    assert!(stream.next().await.unwrap().unwrap_err().message.contains("stopping"));
+    assert!(stream.next().await.is_none());
+}
