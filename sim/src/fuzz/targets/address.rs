@@ -1,8 +1,8 @@
-//! The `HOST:PORT` values of `--advertise` and `--seeds`.
+//! The `HOST:PORT` values of `--advertise`, `--http-advertise` and `--seeds`.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
-use henge::server::check_dial_address;
+use henge::server::{check_dial_address, check_http_address};
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {
@@ -26,6 +26,9 @@ fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<std::num::NonZeroU16>().is_ok());
     if !has_port || text.len() > henge::limits::MEMBER_ADDRESS_BYTES_MAX || text.contains(char::is_control) {
         return Err(format!("{text:?} was accepted"));
+    }
+    if check_http_address(&text).is_ok() && !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte)) {
+        return Err(format!("{text:?} was accepted for a URL"));
     }
     Ok(Outcome::Accepted(outcome_class("address", &[text.len(), text.matches(':').count(), text.matches('.').count()])))
 }

@@ -7,10 +7,12 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
 use henge::wire::{
-    Frame, WireError, decode_admin_reply, decode_admin_request, decode_consensus, decode_control, decode_hello, decode_message,
-    decode_proof, decode_refused, decode_reply, decode_request, decode_transaction, decode_transaction_reply, encode_admin_reply,
-    encode_admin_request, encode_consensus, encode_control, encode_hello, encode_message, encode_proof, encode_refused,
-    encode_reply, encode_request, encode_transaction, encode_transaction_reply, take_frame,
+    Frame, WireError, decode_admin_reply, decode_admin_request, decode_consensus, decode_control, decode_hello,
+    decode_http_address, decode_message, decode_proof, decode_refused, decode_reply, decode_request, decode_stream_data,
+    decode_stream_reply, decode_stream_request, decode_transaction, decode_transaction_reply, encode_admin_reply,
+    encode_admin_request, encode_consensus, encode_control, encode_hello, encode_http_address, encode_message, encode_proof,
+    encode_refused, encode_reply, encode_request, encode_stream_data, encode_stream_reply, encode_stream_request,
+    encode_transaction, encode_transaction_reply, take_frame, take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -71,6 +73,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("replies", || frames_of_kinds(32..=41), check_reply, list_memory_max),
         body("membership", || [27..=27, 42..=42, 96..=96].map(frames_of_kinds).concat(), check_membership, list_memory_max),
         body("transactions", || [28..=28, 43..=43, 97..=97].map(frames_of_kinds).concat(), check_transaction, result_memory_max),
+        body("transfers", || [29..=30, 44..=44, 98..=98].map(frames_of_kinds).concat(), check_transfer, result_memory_max),
         body("messages", || frames_of_kinds(MESSAGES), |input, probe| check_message(MESSAGES, input, probe), list_memory_max),
         body("gossip", || frames_of_kinds(GOSSIP), |input, probe| check_message(GOSSIP, input, probe), |bytes| 2_048 + 16 * bytes),
         body(
@@ -268,6 +271,26 @@ fn check_transaction(input: &[u8], probe: &mut Probe) -> Result<Outcome, String>
         Some(28) => check_frame(input, probe, decode_transaction, encode_transaction),
         Some(43) => check_frame(input, probe, decode_transaction_reply, encode_transaction_reply),
         _ => check_frame(input, probe, decode_consensus, |_, message, out: &mut BytesMut| encode_consensus(message, out)),
+    }
+}
+
+fn check_transfer(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let data_bytes = take_stream_data_header(&mut input.into());
+    if let Ok(Some(frame)) = take_frame(&mut input.into(), FRAME_BYTES_MAX)
+        && decode_stream_data(&frame).map(|data| data.len()) != data_bytes
+    {
+        return Err(format!("the header alone gives {data_bytes:?} bytes of data for {frame:?}"));
+    }
+    match input.get(4) {
+        Some(29) => check_frame(input, probe, decode_stream_request, encode_stream_request),
+        Some(30) => check_frame(
+            input,
+            probe,
+            |frame| decode_stream_data(frame).ok_or("a body"),
+            |id, data: &Bytes, out| encode_stream_data(id, data, out),
+        ),
+        Some(44) => check_frame(input, probe, decode_stream_reply, encode_stream_reply),
+        _ => check_frame(input, probe, decode_http_address, |_, address: &String, out| encode_http_address(address, out)),
     }
 }
 

@@ -6,6 +6,7 @@ mod etag;
 mod frames;
 mod hosts;
 mod msgpack;
+mod objects;
 mod resp;
 mod ring_state;
 mod texts;
@@ -26,6 +27,7 @@ pub fn all() -> Vec<Target> {
         address::targets(),
         etag::targets(),
         hosts::targets(),
+        objects::targets(),
         resp::targets(),
         ring_state::targets(),
     ]
