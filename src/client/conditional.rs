@@ -5,7 +5,7 @@ use super::request::failure;
 use super::{Client, Read};
 use crate::message::{
     Body, Condition, ETag, Expiry, Failure, FailureKind, Found, Get, KeyOperation, Missing, Mutation, PatchBody, Quorum, Receipt,
-    Transaction, TransactionOutcome, Typed, Value,
+    Transaction, TransactionOutcome, Value,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -127,9 +127,7 @@ impl Swap {
         let Observed { found, started } = observed;
         let condition = found.as_ref().map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, false)]));
         let body = match (found.and_then(|found| found.value), body) {
-            (Some(Value::Typed(old)), Body::Bytes(bytes)) => {
-                Body::Typed(Typed::new(old.content_type(), &bytes).expect("a decoded content type is valid"))
-            }
+            (Some(Value::Typed(old)), Body::Bytes(bytes)) => Body::Typed(old.with_bytes(&bytes)),
             (_, body) => body,
         };
         let verdict = self.client.write_if(self.key.clone(), condition, Mutation::Put(body, self.expiry), self.deadline_ms).await?;

@@ -49,6 +49,9 @@ pub(crate) fn is_record_key(key: &[u8]) -> bool {
 /// Fails if a client must not use this key or write this value.
 #[inline]
 pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Failure> {
+    if let Some(Body::Typed(typed)) = body {
+        typed.check_writable().map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
+    }
     match is_internal_key(key) || matches!(body, Some(Body::Typed(typed)) if Manifest::is_reserved(typed)) {
         true => {
             Err(Failure::new(FailureKind::BadRequest, "this key prefix or content type is reserved for the parts of large values"))

@@ -26,10 +26,13 @@ pub enum TypedError {
 /// Maximum content type length in bytes. Registered types are under 100 bytes, and this leaves the length byte room to grow.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 127;
 
+const LINE_BREAKS: [char; 3] = ['\r', '\n', '\x0c'];
+
 impl Typed {
     /// Creates a typed value. Fails if the content type is invalid.
     pub fn new(content_type: &str, bytes: &[u8]) -> Result<Typed, TypedError> {
         check(content_type.as_bytes())?;
+        check_single_line(content_type)?;
         // With exact capacity, the conversion to `Bytes` does not allocate.
         let mut packed = Vec::with_capacity(1 + content_type.len() + bytes.len());
         packed.push(content_type.len() as u8);
@@ -38,7 +41,17 @@ impl Typed {
         Ok(Typed(packed.into()))
     }
 
-    /// Validates untrusted packed bytes.
+    /// Other bytes with the same content type, less any line breaks.
+    pub(crate) fn with_bytes(&self, bytes: &[u8]) -> Typed {
+        Typed::new(&self.content_type().replace(LINE_BREAKS, ""), bytes).expect("line breaks can only precede the semicolon")
+    }
+
+    /// Fails for a decoded value that [`Typed::new`] would reject.
+    pub(crate) fn check_writable(&self) -> Result<(), TypedError> {
+        check_single_line(self.content_type())
+    }
+
+    /// Validates untrusted packed bytes. Line breaks before the semicolon are accepted, because earlier releases stored them.
     pub fn from_packed(packed: Bytes) -> Result<Typed, TypedError> {
         let (length, rest) = packed.split_first().ok_or(TypedError::Truncated)?;
         match usize::from(*length) {
@@ -53,7 +66,7 @@ impl Typed {
         &self.0
     }
 
-    /// The content type: `type/subtype` and any parameters, in visible ASCII and spaces.
+    /// The content type: `type/subtype` and any parameters, in visible ASCII and whitespace.
     pub fn content_type(&self) -> &str {
         std::str::from_utf8(&self.0[1..self.data_offset()]).expect("validated on construction")
     }
@@ -99,6 +112,10 @@ fn check(content_type: &[u8]) -> Result<(), TypedError> {
     if has_valid_essence && is_printable { Ok(()) } else { Err(TypedError::Form(content_type.escape_ascii().to_string())) }
 }
 
+fn check_single_line(content_type: &str) -> Result<(), TypedError> {
+    if content_type.contains(LINE_BREAKS) { Err(TypedError::Form(content_type.escape_default().to_string())) } else { Ok(()) }
+}
+
 /// True for a token of RFC 9110, section 5.6.2.
 fn is_token(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte))
@@ -136,8 +153,11 @@ mod tests {
         check("mangled typed bytes", 10_000, mangled(valid), |bytes| {
             match Typed::from_packed(bytes.into()) {
                 Ok(typed) => {
+                    let typed = typed.with_bytes(&typed.bytes());
                     let parsed = typed.content_type();
-                    prop_assert!(parsed.len() <= CONTENT_TYPE_BYTES_MAX && parsed.bytes().all(|byte| matches!(byte, b' '..=b'~')));
+                    prop_assert!(
+                        parsed.len() <= CONTENT_TYPE_BYTES_MAX && parsed.bytes().all(|byte| matches!(byte, b'\t' | b' '..=b'~'))
+                    );
                     prop_assert_eq!(Typed::new(parsed, &typed.bytes()), Ok(typed.clone()));
                 }
                 Err(_) => rejected.set(rejected.get() + 1),
@@ -145,6 +165,19 @@ mod tests {
             Ok(())
         });
         assert!(rejected.get() > 1_000, "only {} were refused", rejected.get());
+    }
+
+    #[test]
+    fn a_line_break_before_the_semicolon_can_be_read_but_not_written() {
+        for content_type in ["a/b\r;c", "a/b\n;c", "a/b\r\n\r\n;c", "a/b\x0c;c"] {
+            assert!(matches!(Typed::new(content_type, b""), Err(TypedError::Form(_))), "{content_type:?}");
+            let packed = [&[content_type.len() as u8], content_type.as_bytes(), b"old"].concat();
+            let stored = Typed::from_packed(packed.into()).unwrap();
+            assert_eq!(stored.bytes(), "old");
+            assert!(stored.check_writable().is_err());
+            assert_eq!(Ok(stored.with_bytes(b"new")), Typed::new("a/b;c", b"new"));
+        }
+        assert!(Typed::new("a/b\t;c", b"").is_ok());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError};
 use crate::limits::TTL_MS_MAX;
 use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Manifest, Mutation, ObjectId, PatchBody};
-use crate::vclock::{Entry, Path, Rendered, Typed, Value, render};
+use crate::vclock::{Entry, Path, Rendered, Value, render};
 use bytes::Bytes;
 
 /// The value at a path at one instant, with conflicts resolved by last-writer-wins.
@@ -124,7 +124,7 @@ impl Current {
 
     fn with_content_type(&self, bytes: Bytes) -> Body {
         match self.value() {
-            Some(Value::Typed(typed)) => Typed::new(typed.content_type(), &bytes).map_or(Body::Bytes(bytes), Body::Typed),
+            Some(Value::Typed(typed)) => Body::Typed(typed.with_bytes(&bytes)),
             _ => Body::Bytes(bytes),
         }
     }
