@@ -2,6 +2,7 @@
 
 mod access;
 mod conditional;
+mod objects;
 mod proxy;
 mod semantics;
 
@@ -600,12 +601,13 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
     // An oversized body is rejected from its declared length, or while it is read if chunked.
     let first = |received: &[u8]| Response::take(&mut &received[..], false).map(|response| response.status);
     let head = |rest: &str| format!("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n{rest}\r\n\r\n");
-    let huge = one.raw(head("Content-Length: 99999999999").as_bytes()).await;
+    let huge = one.raw(head("Content-Length: 9999999999999").as_bytes()).await;
     Response::take(&mut huge.as_slice(), false).unwrap().assert_status(413, "too-large");
-    let sent = [head("Content-Length: 3000000").into_bytes(), vec![b'x'; 3_000_000]].concat();
+    let document = |rest: &str| head(&format!("Content-Type: application/json\r\n{rest}")).replace("/kv/", "/doc/");
+    let sent = [document("Content-Length: 3000000").into_bytes(), vec![b'x'; 3_000_000]].concat();
     assert_eq!(first(&one.raw(&sent).await), Some(413));
     let chunk = [b"10000\r\n".to_vec(), vec![b'x'; 0x10000], b"\r\n".to_vec()].concat();
-    let sent = [head("Transfer-Encoding: chunked").into_bytes(), chunk.repeat(40), b"0\r\n\r\n".to_vec()].concat();
+    let sent = [document("Transfer-Encoding: chunked").into_bytes(), chunk.repeat(40), b"0\r\n\r\n".to_vec()].concat();
     assert_eq!(first(&one.raw(&sent).await), Some(413));
     let sent = head("Transfer-Encoding: chunked\r\nConnection: close") + "5\r\nhello\r\n0\r\n\r\n";
     assert_eq!(first(&one.raw(sent.as_bytes()).await), Some(201));
@@ -697,7 +699,7 @@ async fn pipelining_and_expect_continue_work() {
     socket.read_to_end(&mut received).await.unwrap();
     assert_eq!(Response::take(&mut received.as_slice(), false).unwrap().status, 201);
     // A rejected request gets no 100 Continue.
-    let refused = one.raw(head.replace("Content-Length: 5", "Content-Length: 5000000").as_bytes()).await;
+    let refused = one.raw(head.replace("Content-Length: 5", "Content-Length: 5000000000000").as_bytes()).await;
     assert!(refused.starts_with(b"HTTP/1.1 413 "));
     cluster.check_events();
 }

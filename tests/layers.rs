@@ -39,7 +39,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("wire", &["vclock", "ring", "membership", "message", "consensus", "object"]),
     ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "wire"]),
     ("server", &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "wire", "object"]),
-    ("gateway", &["vclock", "ring", "membership", "message", "server"]),
+    ("gateway", &["vclock", "ring", "membership", "message", "object", "server"]),
     (
         "cli",
         &[

@@ -8,7 +8,7 @@ pub const HTTP_CONTEXT_CHARS_MAX: usize = 48 << 10;
 /// Timeout for the next complete request head, in milliseconds. Client pools keep idle connections about this long, and a slow
 /// sender costs no more than an idle one.
 pub const HTTP_HEAD_DEADLINE_MS: u64 = 60_000;
-/// Timeout for a request body, in milliseconds from the end of the head. Partial bodies hold memory.
+/// Timeout for a buffered request body, in milliseconds from the end of the head. Partial bodies hold memory.
 pub const HTTP_BODY_DEADLINE_MS: u64 = 30_000;
 /// Granularity of memory reservations for request bodies, in bytes. Memory is reserved as data arrives, not for the declared
 /// length. The first step is free, so small requests are never starved.

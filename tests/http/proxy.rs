@@ -76,6 +76,9 @@ async fn the_recipe_passes_hosts_keys_large_contexts_and_large_bodies() {
     proxy.get("/kv/%00").await.assert_status(400, "");
     let batch = format!(r#"{{"keys":["a"]}}{}"#, " ".repeat(2 << 20));
     proxy.send_json("POST", "/batch/get", &batch).await.assert_status(200, "");
+    let large = "x".repeat(9 << 20);
+    proxy.put("/kv/large", &large).await.assert_status(201, "");
+    assert!(proxy.get("/kv/large").await.body == large.as_bytes());
     let found = proxy.get("/kv/a").await;
     proxy.request("GET", "/kv/a", &[("If-None-Match", found.header("etag").unwrap())], None).await.assert_status(304, "");
 

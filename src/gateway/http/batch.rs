@@ -13,7 +13,7 @@ use super::state::{AppState, unexpected_reply};
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
 use crate::message::Request as PeerRequest;
-use crate::message::{Found, Get, Put, Reply, Value};
+use crate::message::{Found, Get, Manifest, Put, Reply, Value};
 use crate::vclock::SignedContext;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -72,6 +72,7 @@ impl Outcome {
         Outcome {
             kind: found.value.as_ref().map(|value| match value {
                 Value::Json(_) => "json",
+                Value::Typed(_) if Manifest::of(value).is_some() => "object",
                 Value::Bytes(_) | Value::Typed(_) => "bytes",
                 Value::Counter(_) => "counter",
                 Value::Set(_) => "set",

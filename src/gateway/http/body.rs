@@ -18,6 +18,16 @@ pub(super) struct BufferedBody {
     _permits: Vec<OwnedSemaphorePermit>,
 }
 
+/// The length of the body; `None` if it is chunked.
+pub(super) fn declared_length(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
+    match headers.get(CONTENT_LENGTH) {
+        _ if headers.contains_key(TRANSFER_ENCODING) => Ok(None),
+        // hyper has already checked that the header is numeric.
+        Some(length) => Ok(Some(length.to_str().ok().and_then(|length| length.parse().ok()).unwrap_or(u64::MAX))),
+        None => Err(Problem::new(Kind::LengthRequired, "the request has neither Content-Length nor Transfer-Encoding")),
+    }
+}
+
 /// Reads a body of at most `bytes_max` bytes.
 pub(super) async fn read_body(
     state: &AppState,
@@ -25,16 +35,8 @@ pub(super) async fn read_body(
     body: Body,
     bytes_max: usize,
 ) -> Result<BufferedBody, Problem> {
-    match headers.get(CONTENT_LENGTH) {
-        // hyper has already checked that the header is numeric.
-        Some(length) => match length.to_str().ok().and_then(|length| length.parse::<u64>().ok()) {
-            Some(declared) if declared <= bytes_max as u64 => {}
-            _ => return Err(too_large(&format!("has {} bytes", length.to_str().unwrap_or("too many")), bytes_max)),
-        },
-        None if headers.contains_key(TRANSFER_ENCODING) => {}
-        None => {
-            return Err(Problem::new(Kind::LengthRequired, "the request has neither Content-Length nor Transfer-Encoding"));
-        }
+    if let Some(length) = declared_length(headers)?.filter(|length| *length > bytes_max as u64) {
+        return Err(too_large(&format!("has {length} bytes"), bytes_max));
     }
     let collecting = timeout(Duration::from_millis(HTTP_BODY_DEADLINE_MS), collect(state, body, bytes_max));
     collecting.await.unwrap_or_else(|_| {
@@ -69,5 +71,5 @@ async fn collect(state: &AppState, mut body: Body, bytes_max: usize) -> Result<B
 fn too_large(detail: &str, bytes_max: usize) -> Problem {
     let problem =
         Problem::new(Kind::TooLarge, format!("the body size limit is {bytes_max} bytes, and this body {detail}; nothing was done"));
-    problem.closing()
+    problem.next("send less, or store it as bytes with PUT /kv/KEY, which streams large values").closing()
 }

@@ -143,13 +143,13 @@ pub(super) enum RangeSelection {
     /// The whole value.
     Whole,
     /// A byte range.
-    Part(Range<usize>),
+    Part(Range<u64>),
     /// The range is unsatisfiable.
     Unsatisfiable,
 }
 
 /// Evaluates `Range` for a value of `length` bytes. Malformed or multiple ranges select the whole value.
-pub(super) fn select_range(headers: &HeaderMap, etag: ETag, length: usize) -> RangeSelection {
+pub(super) fn select_range(headers: &HeaderMap, etag: ETag, length: u64) -> RangeSelection {
     let mut ranges = headers.get_all(RANGE).iter();
     let (Some(range), None) = (ranges.next(), ranges.next()) else { return RangeSelection::Whole };
     if headers.get(IF_RANGE).is_some_and(|validator| *validator != etag_header(etag)) {
@@ -158,7 +158,7 @@ pub(super) fn select_range(headers: &HeaderMap, etag: ETag, length: usize) -> Ra
     range.to_str().ok().and_then(|text| parse_range(text, length)).unwrap_or(RangeSelection::Whole)
 }
 
-fn parse_range(text: &str, length: usize) -> Option<RangeSelection> {
+fn parse_range(text: &str, length: u64) -> Option<RangeSelection> {
     let (unit, range) = text.split_once('=')?;
     if !unit.trim().eq_ignore_ascii_case("bytes") {
         return None;
@@ -180,13 +180,13 @@ fn parse_range(text: &str, length: usize) -> Option<RangeSelection> {
 }
 
 /// Parses decimal digits, saturating on overflow.
-fn parse_offset(text: &str) -> Option<usize> {
+fn parse_offset(text: &str) -> Option<u64> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    is_number.then(|| text.parse().unwrap_or(usize::MAX))
+    is_number.then(|| text.parse().unwrap_or(u64::MAX))
 }
 
 /// The 416 response for an unsatisfiable range.
-pub(super) fn range_not_satisfiable(length: usize) -> Problem {
+pub(super) fn range_not_satisfiable(length: u64) -> Problem {
     let content_range = HeaderValue::try_from(format!("bytes */{length}")).unwrap_or(HeaderValue::from_static("bytes */0"));
     Problem::new(Kind::RangeNotSatisfiable, format!("the value has {length} bytes")).with(CONTENT_RANGE, content_range)
 }
@@ -263,6 +263,7 @@ mod tests {
         {
             assert_eq!(wanted(range), RangeSelection::Whole, "{range}");
         }
+        assert_eq!(parse_range("bytes=4294967296-", 1 << 40), Some(RangeSelection::Part(1 << 32..1 << 40)));
         assert_eq!(select_range(&headers(&[("range", "bytes=0-0")]), tag(), 0), RangeSelection::Unsatisfiable);
         assert_eq!(select_range(&headers(&[("range", "bytes=0-1"), ("range", "bytes=0-1")]), tag(), 10), RangeSelection::Whole);
     }

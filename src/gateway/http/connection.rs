@@ -1,7 +1,7 @@
 //! An HTTP/1 connection: sequential requests, size limits, timeouts and graceful shutdown.
 
 use super::write_timeout::WriteTimeout;
-use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
+use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS, STREAM_IDLE_MS};
 use crate::server::linger;
 use axum::extract::Request;
 use axum::response::Response;
@@ -9,12 +9,17 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
+
+/// Marks a response that streams an object. Its reader may pause for longer, since only the write buffer waits for it.
+#[derive(Clone, Copy)]
+pub(super) struct Streamed;
 
 /// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
@@ -41,24 +46,35 @@ pub(super) async fn serve_connection<S, F>(
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Response>,
 {
+    let is_streamed = &Cell::new(false);
     let service = service_fn(|request| {
+        is_streamed.set(false);
         let response = handler(request);
-        Box::pin(async move { Ok::<_, Infallible>(response.await) })
+        Box::pin(async move {
+            let response = response.await;
+            is_streamed.set(response.extensions().get::<Streamed>().is_some());
+            Ok::<_, Infallible>(response)
+        })
     });
+    let write_timeout = || if is_streamed.get() { Duration::from_millis(STREAM_IDLE_MS) } else { timeouts.drain };
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(timeouts.head)
-        // Cap the read buffer at the maximum size of a request head.
+        // Cap the read buffer at the maximum size of a request head. hyper also stops polling a body once this much is unsent.
         .max_buf_size(HTTP_HEAD_BYTES_MAX)
         // A client may close its sending side and still wait for the response.
         .half_close(true)
-        .serve_connection(TokioIo::new(WriteTimeout::new(socket, timeouts.drain)), service);
+        .serve_connection(TokioIo::new(WriteTimeout::new(socket, &write_timeout)), service);
     let mut stopping = pin!(stopping);
     let mut is_stopping = false;
     let result = loop {
         tokio::select! {
             result = poll_fn(|context| connection.poll_without_shutdown(context)) => break result,
             () = &mut stopping, if !is_stopping => is_stopping = true,
+        }
+        // Shutdown ends downloads, but hyper would not notice while the client is not reading.
+        if is_streamed.get() {
+            break Ok(());
         }
         Pin::new(&mut connection).graceful_shutdown();
     };
@@ -132,7 +148,7 @@ mod tests {
         let (ours, mut theirs) = duplex(1 << 16);
         theirs.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
         let (started, wait) = tokio::sync::oneshot::channel::<()>();
-        let started = std::cell::Cell::new(Some(started));
+        let started = Cell::new(Some(started));
         let handler = |_: Request<Incoming>| {
             let _ = started.take().expect("one request").send(());
             async {

@@ -21,6 +21,7 @@ pub(super) async fn status(State(state): State<AppState>, request: Request) -> H
     let status = fetch_status(&state).await?;
     let mut body = status_json(&status.member.name, &status.member.address, &status);
     body["ring_change"] = serde_json::json!(RingChange::of(&state.ring_report().await?));
+    body["objects"] = serde_json::json!(state.objects().usage().await);
     Ok(json_response(StatusCode::OK, &body))
 }
 

@@ -19,7 +19,7 @@ use bytes::Bytes;
 pub(super) async fn get(State(state): State<AppState>, request: Request) -> HandlerResult {
     let KeyPath { key, path } = parse_document_url(request.uri().path())?;
     let target = ReadTarget { key, path: path.to_text(), document: true };
-    read(&state, target, request.method(), request.uri().query(), request.headers()).await
+    read(&state, target, request.method(), request.uri(), request.headers()).await
 }
 
 pub(super) async fn put(State(state): State<AppState>, request: Request) -> HandlerResult {

@@ -7,26 +7,31 @@ mod array_patch;
 mod batch;
 mod batch_body;
 mod body;
+mod checksum;
 mod conditional;
 mod connection;
 mod context;
 mod diagnostics;
 mod doc;
+mod download;
 mod health;
 mod host;
 mod key_path;
 mod keys;
 mod kv;
+mod media;
 mod metrics;
 mod openapi;
 mod page;
 mod problem;
 mod query;
 mod read;
+mod redirect;
 mod representation;
 mod routes;
 mod state;
 mod transaction;
+mod upload;
 mod write;
 mod write_timeout;
 
@@ -34,7 +39,7 @@ pub use host::{AllowedHost, AllowedHostError};
 
 use super::Token;
 use super::accept::accept_loop;
-use crate::server::{Gateway, LocalClient};
+use crate::server::{Gateway, LocalClient, limit_unsent};
 use connection::{Timeouts, serve_connection};
 use routes::App;
 use state::AppState;
@@ -63,8 +68,9 @@ pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allo
         let acceptor = accept_loop(listener, client, connections_max, BUSY, move |stream, _| {
             let (app, client) = (app.clone(), shared_client.clone());
             async move {
-                // Responses are written whole, so Nagle's algorithm would only add latency.
+                // Responses are written whole or in large pieces, so Nagle's algorithm would only add latency.
                 let _ = stream.set_nodelay(true);
+                limit_unsent(&stream);
                 let is_loopback = stream.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
                 let handler = move |request| app.handle(request, is_loopback);
                 serve_connection(stream, handler, async move { client.stopping().await }, Timeouts::default()).await;

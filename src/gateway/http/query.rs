@@ -88,7 +88,8 @@ impl Query {
         self.pairs.iter().find(|(given, _)| given == name).map(|(_, value)| value)
     }
 
-    fn text(&self, name: &str) -> Option<String> {
+    /// A parameter as text, if present.
+    pub(super) fn text(&self, name: &str) -> Option<String> {
         self.find(name).map(|value| String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned())
     }
 

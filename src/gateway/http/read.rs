@@ -1,24 +1,31 @@
 //! Read handling shared by `/kv` and `/doc`.
 
+use super::checksum::set_checksum_header;
 use super::conditional::{
     Precondition, RangeSelection, etag_header, evaluate_preconditions, precondition_failed, range_not_satisfiable, select_range,
 };
+use super::connection::Streamed;
 use super::context::{request_context, set_context_header};
+use super::download::start_body;
 use super::problem::{Kind, Problem};
 use super::query::Query;
-use super::representation::represent;
+use super::redirect::redirect;
+use super::representation::{Content, Representation};
 use super::routes::HandlerResult;
 use super::state::{AppState, unexpected_reply};
 use super::transaction;
 use crate::gateway::json::{ConflictJson, ValueJson};
 use crate::message::Request as PeerRequest;
-use crate::message::{ETag, Found, Get, KeyOperation, Reply, Value};
+use crate::message::{Conflict, ETag, Found, Get, KeyOperation, Manifest, Quorum, Reply, Value};
 use axum::body::Body;
-use axum::http::header::{ACCEPT_RANGES, CACHE_CONTROL, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderName};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
-use axum::response::Response;
+use axum::http::header::{
+    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderName,
+};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
+use std::ops::Range;
 
 /// Number of siblings hidden by last-writer-wins.
 const HIDDEN: HeaderName = HeaderName::from_static("henge-hidden");
@@ -35,41 +42,134 @@ pub(super) struct ReadTarget {
 }
 
 /// Performs a read and builds the response.
-pub(super) async fn read(
-    state: &AppState,
-    target: ReadTarget,
-    method: &Method,
-    query: Option<&str>,
-    headers: &HeaderMap,
-) -> HandlerResult {
-    let query = Query::parse(query, &["r", "lww", "linearizable", "deadline"])?;
-    let lww = query.flag("lww")?;
+pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
+    let known: &[&str] = match target.document {
+        true => &["r", "lww", "linearizable", "deadline"],
+        false => &["r", "lww", "linearizable", "deadline", "object", "redirect"],
+    };
+    let query = Query::parse(uri.query(), known)?;
     let get = Get {
         key: target.key,
         path: target.path,
         r: query.quorum("r")?,
         session: request_context(headers)?,
-        last_writer_wins: lww,
+        last_writer_wins: query.flag("lww")?,
         deadline_ms: query.deadline_ms()?,
         wants_context: true,
     };
-    let detail = if get.path.is_empty() { "the key does not exist" } else { "the key has nothing at this path" };
-    let reply = if query.flag("linearizable")? {
-        Reply::Found(read_linearizable(state, get).await?.ok_or_else(|| Problem::new(Kind::NotFound, detail))?)
-    } else {
-        state.call(PeerRequest::Get(get)).await?
-    };
-    match reply {
-        Reply::Found(found) if target.document && is_bytes(&found) => {
-            Err(Problem::new(Kind::NotADocument, "the value was stored as bytes, without Content-Type: application/json"))
+    let (linearizable, object) = (query.flag("linearizable")?, query.text("object"));
+    if query.flag("redirect")? {
+        return Ok(redirect(state, &get.key, uri).await);
+    }
+    let mut read = Read { state, method, headers, get, document: target.document, linearizable, object, download_failed: false };
+    let result = read.attempt().await;
+    if !read.download_failed {
+        return result;
+    }
+    // A stale replica may have returned an object that has since been replaced and collected.
+    if read.get.r == Quorum::Exactly(1) {
+        read.get.r = Quorum::Default;
+    }
+    read.attempt().await
+}
+
+/// A validated GET or HEAD.
+struct Read<'a> {
+    state: &'a AppState,
+    method: &'a Method,
+    headers: &'a HeaderMap,
+    get: Get,
+    document: bool,
+    linearizable: bool,
+    /// The id of the large object to select among the siblings.
+    object: Option<String>,
+    /// True if an attempt found an object but could not read its first piece.
+    download_failed: bool,
+}
+
+impl Read<'_> {
+    async fn attempt(&mut self) -> HandlerResult {
+        let (state, get) = (self.state, self.get.clone());
+        let detail = if get.path.is_empty() { "the key does not exist" } else { "the key has nothing at this path" };
+        let reply = if self.linearizable {
+            Reply::Found(read_linearizable(state, get).await?.ok_or_else(|| Problem::new(Kind::NotFound, detail))?)
+        } else {
+            state.call(PeerRequest::Get(get)).await?
+        };
+        match reply {
+            Reply::Found(Found { value: Some(value @ (Value::Bytes(_) | Value::Typed(_))), .. }) if self.document => {
+                Err(not_a_document(&value))
+            }
+            Reply::Found(found) => self.found_response(found).await,
+            Reply::Missing(missing) => {
+                let mut response = Problem::new(Kind::NotFound, detail).into_response();
+                set_context_header(response.headers_mut(), &missing.context);
+                Ok(response)
+            }
+            _ => Err(unexpected_reply()),
         }
-        Reply::Found(found) => found_response(found, lww, method, headers),
-        Reply::Missing(missing) => {
-            let mut response = axum::response::IntoResponse::into_response(Problem::new(Kind::NotFound, detail));
-            set_context_header(response.headers_mut(), &missing.context);
-            Ok(response)
+    }
+
+    async fn found_response(&mut self, found: Found) -> HandlerResult {
+        let etag = ETag::of(&found.dots, self.get.last_writer_wins);
+        let selected = self.object.as_deref().map(|id| select_object(&found, id)).transpose()?;
+        let mut response = match (selected, found.value, found.conflicts.as_slice()) {
+            (Some(value), ..) | (None, Some(value), []) => self.value_response(value, etag).await?,
+            (None, value, conflicts) => siblings_response(value.as_ref(), conflicts),
+        };
+        let out = response.headers_mut();
+        out.insert(ETAG, etag_header(etag));
+        set_context_header(out, &found.context);
+        out.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        if self.get.last_writer_wins {
+            out.insert(HIDDEN, found.hidden.into());
         }
-        _ => Err(unexpected_reply()),
+        if found.stood_in > 0 {
+            out.insert(FALLBACK_COUNT, u16::from(found.stood_in).into());
+        }
+        Ok(response)
+    }
+
+    async fn value_response(&mut self, value: Value, etag: ETag) -> HandlerResult {
+        match evaluate_preconditions(self.headers, Some(etag)) {
+            Precondition::Failed => return Err(precondition_failed(Some(etag))),
+            Precondition::NotModified => return Ok(StatusCode::NOT_MODIFIED.into_response()),
+            Precondition::Passed => {}
+        }
+        let Representation { content_type, security_policy, length, content } = Representation::of(&self.get.key, value);
+        // `Range` applies only to GET; HEAD describes the whole value.
+        let selection = if *self.method == Method::GET { select_range(self.headers, etag, length) } else { RangeSelection::Whole };
+        let (status, range) = match selection {
+            RangeSelection::Whole => (StatusCode::OK, 0..length),
+            RangeSelection::Part(part) => (StatusCode::PARTIAL_CONTENT, part),
+            RangeSelection::Unsatisfiable => return Err(range_not_satisfiable(length)),
+        };
+        let mut response = match content {
+            Content::Inline(bytes) => Response::new(bytes.slice(range.start as usize..range.end as usize).into()),
+            Content::Object(manifest) => self.object_response(manifest, range.clone()).await?,
+        };
+        *response.status_mut() = status;
+        let out = response.headers_mut();
+        out.insert(CONTENT_TYPE, content_type);
+        out.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        out.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(security_policy));
+        if status == StatusCode::PARTIAL_CONTENT {
+            out.insert(CONTENT_RANGE, header_value(&format!("bytes {}-{}/{length}", range.start, range.end - 1)));
+        }
+        Ok(response)
+    }
+
+    async fn object_response(&mut self, manifest: Manifest, range: Range<u64>) -> HandlerResult {
+        let mut response = Response::new(Body::empty());
+        response.headers_mut().insert(CONTENT_LENGTH, (range.end - range.start).into());
+        set_checksum_header(response.headers_mut(), manifest.checksum);
+        if *self.method == Method::GET {
+            let body = start_body(self.state.objects().download(manifest, range)).await;
+            self.download_failed = body.is_err();
+            *response.body_mut() = body.map_err(|failure| Problem::from(failure).next("try again, or try another peer"))?;
+            response.extensions_mut().insert(Streamed);
+        }
+        Ok(response)
     }
 }
 
@@ -80,55 +180,21 @@ async fn read_linearizable(state: &AppState, get: Get) -> Result<Option<Found>, 
     Ok(result.previous)
 }
 
-fn is_bytes(found: &Found) -> bool {
-    matches!(found.value, Some(Value::Bytes(_) | Value::Typed(_)))
+fn not_a_document(value: &Value) -> Problem {
+    let detail = match Manifest::of(value) {
+        Some(manifest) => format!("the value is a large object of {} bytes, stored unparsed even if it is JSON", manifest.length),
+        None => "the value was stored as bytes, without Content-Type: application/json".to_string(),
+    };
+    Problem::new(Kind::NotADocument, detail)
 }
 
-fn found_response(found: Found, lww: bool, method: &Method, headers: &HeaderMap) -> HandlerResult {
-    let etag = ETag::of(&found.dots, lww);
-    let mut response = match (found.value, found.conflicts.as_slice()) {
-        (Some(value), []) => value_response(value, etag, method, headers)?,
-        (value, conflicts) => siblings_response(value.as_ref(), ConflictJson::all(conflicts)),
-    };
-    let out = response.headers_mut();
-    out.insert(ETAG, etag_header(etag));
-    set_context_header(out, &found.context);
-    out.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    if lww {
-        out.insert(HIDDEN, found.hidden.into());
+fn select_object(found: &Found, id: &str) -> Result<Value, Problem> {
+    match found.manifests().find(|manifest| manifest.id.to_string() == id) {
+        Some(manifest) => Ok(Value::Typed(manifest.to_typed())),
+        None => {
+            Err(Problem::new(Kind::NotFound, "the key holds no object with this id").next("GET the key for its current versions"))
+        }
     }
-    if found.stood_in > 0 {
-        out.insert(FALLBACK_COUNT, u16::from(found.stood_in).into());
-    }
-    Ok(response)
-}
-
-fn value_response(value: Value, etag: ETag, method: &Method, headers: &HeaderMap) -> HandlerResult {
-    let (content_type, bytes) = represent(value);
-    let length = bytes.len();
-    let precondition = evaluate_preconditions(headers, Some(etag));
-    // `Range` applies only to GET; HEAD describes the whole value.
-    let range = if *method == Method::GET { select_range(headers, etag, length) } else { RangeSelection::Whole };
-    let (status, body) = match (precondition, &range) {
-        (Precondition::Failed, _) => return Err(precondition_failed(Some(etag))),
-        (Precondition::NotModified, _) => (StatusCode::NOT_MODIFIED, Body::empty()),
-        (Precondition::Passed, RangeSelection::Whole) => (StatusCode::OK, bytes.into()),
-        (Precondition::Passed, RangeSelection::Part(part)) => (StatusCode::PARTIAL_CONTENT, bytes.slice(part.clone()).into()),
-        (Precondition::Passed, RangeSelection::Unsatisfiable) => return Err(range_not_satisfiable(length)),
-    };
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
-    let out = response.headers_mut();
-    if status != StatusCode::NOT_MODIFIED {
-        out.insert(CONTENT_TYPE, content_type);
-        out.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-        // Stored content is untrusted: browsers must not execute it in this peer's origin.
-        out.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("default-src 'none'; sandbox"));
-    }
-    if let (Precondition::Passed, RangeSelection::Part(part)) = (precondition, range) {
-        out.insert(CONTENT_RANGE, header_value(&format!("bytes {}-{}/{length}", part.start, part.end - 1)));
-    }
-    Ok(response)
 }
 
 /// The response body for unresolved siblings.
@@ -136,13 +202,15 @@ fn value_response(value: Value, etag: ETag, method: &Method, headers: &HeaderMap
 struct Siblings {
     value: Option<ValueJson>,
     conflicts: Vec<ConflictJson>,
-    next: &'static str,
+    next: String,
 }
 
-fn siblings_response(value: Option<&Value>, conflicts: Vec<ConflictJson>) -> Response {
+fn siblings_response(value: Option<&Value>, conflicts: &[Conflict]) -> Response {
     const NEXT: &str = "to resolve, PUT one value with the Henge-Context of this response (below a path of a document: PATCH or \
          DELETE, too); to read the newest only, add ?lww";
-    let siblings = Siblings { value: value.map(ValueJson::new), conflicts, next: NEXT };
+    let has_object = conflicts.iter().flat_map(|conflict| &conflict.values).any(|value| Manifest::of(value).is_some());
+    let next = [NEXT, if has_object { "; to download an object, GET /kv/KEY?object=ID" } else { "" }].concat();
+    let siblings = Siblings { value: value.map(ValueJson::new), conflicts: ConflictJson::all(conflicts), next };
     json_response(StatusCode::MULTIPLE_CHOICES, &siblings)
 }
 

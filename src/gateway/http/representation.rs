@@ -1,13 +1,17 @@
 //! Content types and conversion between HTTP bodies and stored values.
 
+use super::media::{MEDIA_POLICY, implied_type, is_media};
 use super::problem::{Kind, Problem};
 use super::read::header_value;
 use crate::gateway::json::ValueJson;
-use crate::message::{Body, Value};
+use crate::message::{Body, Manifest, Value};
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, HeaderName, TRANSFER_ENCODING};
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
 
+const OPAQUE: &str = "application/octet-stream";
+/// Stored content is untrusted: browsers must not execute it in this peer's origin.
+const SANDBOX_POLICY: &str = "default-src 'none'; sandbox";
 const PATCH_TYPES: [&str; 2] = ["application/merge-patch+json", "application/json"];
 
 /// The value that a PUT stores: a document if the content type is JSON, otherwise bytes with their declared type.
@@ -16,7 +20,7 @@ pub(super) fn value_from_body(headers: &HeaderMap, bytes: Bytes) -> Result<Body,
 }
 
 /// The request's single `Content-Type`; empty if there is none.
-fn content_type(headers: &HeaderMap) -> Result<&str, Problem> {
+pub(super) fn content_type(headers: &HeaderMap) -> Result<&str, Problem> {
     let mut lines = headers.get_all(CONTENT_TYPE).iter();
     match (lines.next(), lines.next()) {
         (None, _) => Ok(""),
@@ -29,20 +33,51 @@ fn bad_type(detail: String) -> Problem {
     Problem::new(Kind::BadHeader, detail).next("send one Content-Type such as image/png, or none for untyped bytes")
 }
 
-/// The response content type and body for a value.
-pub(super) fn represent(value: Value) -> (HeaderValue, Bytes) {
-    let json = HeaderValue::from_static("application/json");
-    match value {
-        Value::Json(text) | Value::Counter(text) => (json, text),
-        Value::Set(_) => (json, serde_json::to_vec(&ValueJson::new(&value)).expect("set members serialize to JSON").into()),
-        Value::Bytes(bytes) => (opaque(), bytes),
-        // Stored content types are always valid header values.
-        Value::Typed(typed) => (HeaderValue::from_str(typed.content_type()).unwrap_or(opaque()), typed.bytes()),
+/// A value as a response.
+pub(super) struct Representation {
+    pub(super) content_type: HeaderValue,
+    pub(super) security_policy: &'static str,
+    pub(super) length: u64,
+    pub(super) content: Content,
+}
+
+/// The data of a [`Representation`].
+pub(super) enum Content {
+    Inline(Bytes),
+    Object(Manifest),
+}
+
+impl Representation {
+    pub(super) fn of(key: &[u8], value: Value) -> Representation {
+        if let Some(manifest) = Manifest::of(&value) {
+            let content_type =
+                if manifest.content_type.is_empty() { implied_type(key).unwrap_or(OPAQUE) } else { &manifest.content_type };
+            return Representation {
+                content_type: type_header(content_type),
+                security_policy: if is_media(content_type) { MEDIA_POLICY } else { SANDBOX_POLICY },
+                length: manifest.length,
+                content: Content::Object(manifest),
+            };
+        }
+        let json = HeaderValue::from_static("application/json");
+        let (content_type, bytes) = match value {
+            Value::Json(text) | Value::Counter(text) => (json, text),
+            Value::Set(_) => (json, serde_json::to_vec(&ValueJson::new(&value)).expect("set members serialize to JSON").into()),
+            Value::Bytes(bytes) => (HeaderValue::from_static(OPAQUE), bytes),
+            Value::Typed(typed) => (type_header(typed.content_type()), typed.bytes()),
+        };
+        Representation {
+            content_type,
+            security_policy: SANDBOX_POLICY,
+            length: bytes.len() as u64,
+            content: Content::Inline(bytes),
+        }
     }
 }
 
-fn opaque() -> HeaderValue {
-    HeaderValue::from_static("application/octet-stream")
+/// A type that an earlier release stored may contain a line break, which a header cannot.
+fn type_header(content_type: &str) -> HeaderValue {
+    HeaderValue::from_str(content_type).unwrap_or(HeaderValue::from_static(OPAQUE))
 }
 
 /// Requires an explicit `Content-Type` from `types`. This prevents cross-site writes, because browsers never send a JSON type
@@ -94,4 +129,17 @@ fn coding_other_than(supported: &str, headers: &HeaderMap, name: HeaderName) -> 
     let other =
         codings.map(<[u8]>::trim_ascii).find(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(supported.as_bytes()));
     other.map(|coding| String::from_utf8_lossy(coding).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::Typed;
+
+    #[test]
+    fn a_stored_line_break_never_reaches_a_header() {
+        let stored = Typed::from_packed(Bytes::from_static(b"\x07a/b\r\n;cdata")).unwrap();
+        let representation = Representation::of(b"key", Value::Typed(stored));
+        assert_eq!((representation.content_type.to_str().unwrap(), representation.length), (OPAQUE, 4));
+    }
 }

@@ -5,7 +5,7 @@ use crate::gateway::Token;
 use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP};
 use crate::membership::RingReport;
 use crate::message::{FailureKind, Reply, Request, Transaction, TransactionOutcome};
-use crate::server::LocalClient;
+use crate::server::{LocalClient, Objects};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -40,6 +40,10 @@ impl AppState {
                 .next("GET the key with ?linearizable to check; a retry may get 412 because this attempt took effect"),
             _ => Problem::from(failure),
         })
+    }
+
+    pub(super) fn objects(&self) -> Objects {
+        self.client.objects()
     }
 
     /// The peer's metrics in text format.

@@ -11,7 +11,9 @@ use super::state::{AppState, unexpected_reply};
 use super::transaction;
 use crate::gateway::json::{Names, receipt_json};
 use crate::message::Request as PeerRequest;
-use crate::message::{Body, Condition, Expiry, KeyOperation, Mutation, PatchBody, Put, Quorum, Receipt, Remove, Reply, Update};
+use crate::message::{
+    Body, Condition, Expiry, KeyOperation, KeyResult, Mutation, PatchBody, Put, Quorum, Receipt, Remove, Reply, Update,
+};
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -39,8 +41,8 @@ pub(super) struct WriteOptions {
     pub(super) conditions: Vec<Condition>,
     /// For a conditional write that was computed from a read: the condition that the value is unchanged.
     pub(super) guard: Option<Condition>,
-    w: Quorum,
-    ttl_ms: u64,
+    pub(super) w: Quorum,
+    pub(super) ttl_ms: u64,
     strict: bool,
     pub(super) deadline_ms: u32,
     /// True if the response should contain the write receipt.
@@ -96,17 +98,31 @@ pub(super) async fn write(
     }
     let operation = conditional_operation(target, options, change);
     let (result, fencing_token) = transaction::run(state, operation, options.guard.clone(), options.deadline_ms).await?;
-    // Unlike a plain PUT, this one can tell whether it created the value (RFC 9110, section 9.3.4).
-    let status = if result.previous_etag.is_some() { StatusCode::NO_CONTENT } else { status };
-    let receipt = result.receipt.ok_or_else(unexpected_reply)?;
-    let mut response = respond(state, &target.key, options, &receipt, status).await;
+    Ok(respond_to_transaction(state, &target.key, options, &result, fencing_token, status).await)
+}
+
+/// The response to a conditional write, or to the publication of an object.
+pub(super) async fn respond_to_transaction(
+    state: &AppState,
+    key: &[u8],
+    options: &WriteOptions,
+    result: &KeyResult,
+    fencing_token: u64,
+    status: StatusCode,
+) -> Response {
+    // A small plain PUT cannot tell whether it created the value (RFC 9110, section 9.3.4), and size must not affect the status.
+    let status = if options.is_conditional() && result.previous_etag.is_some() { StatusCode::NO_CONTENT } else { status };
+    let mut response = match &result.receipt {
+        Some(receipt) => respond(state, key, options, receipt, status).await,
+        None => status.into_response(),
+    };
     if let Some(etag) = result.etag {
         response.headers_mut().insert(ETAG, etag_header(etag));
     }
-    if fencing_token != 0 {
+    if options.is_conditional() && fencing_token != 0 {
         response.headers_mut().insert(FENCING_TOKEN, fencing_token.into());
     }
-    Ok(response)
+    response
 }
 
 fn plain_request(target: &KeyPath, options: &WriteOptions, change: Change) -> PeerRequest {

@@ -7,16 +7,16 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// A socket whose writes fail after making no progress for `timeout`.
-pub(super) struct WriteTimeout<S> {
+/// A socket whose writes fail after making no progress for `timeout()`.
+pub(super) struct WriteTimeout<'a, S> {
     socket: S,
-    timeout: Duration,
+    timeout: &'a dyn Fn() -> Duration,
     /// The timer that runs while writes are blocked.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> WriteTimeout<S> {
-    pub(super) fn new(socket: S, timeout: Duration) -> WriteTimeout<S> {
+impl<'a, S> WriteTimeout<'a, S> {
+    pub(super) fn new(socket: S, timeout: &'a dyn Fn() -> Duration) -> WriteTimeout<'a, S> {
         WriteTimeout { socket, timeout, timer: None }
     }
 
@@ -25,18 +25,18 @@ impl<S> WriteTimeout<S> {
             self.timer = None;
             return written;
         }
-        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(self.timeout)));
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep((self.timeout)())));
         timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<'_, S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_read(context, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<'_, S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.socket).poll_write(context, bytes);
         self.check_timeout(context, written)

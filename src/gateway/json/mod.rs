@@ -1,6 +1,7 @@
 //! JSON representations shared by `--json` and the HTTP frontend.
 
 mod membership;
+mod object;
 mod receipt;
 mod ring;
 mod status;
@@ -10,6 +11,7 @@ mod why;
 #[allow(deprecated)]
 pub use super::compat::{ConflictShown, KeyShown, ValueShown};
 pub(crate) use membership::{RingChange, membership_json, role_text};
+pub(crate) use object::checksum_text;
 pub use receipt::{Names, receipt_json};
 pub use ring::{founder_json, member_lines, ring_json, shares};
 pub use status::{state_text, status_json, sync_text};

@@ -1,10 +1,11 @@
 //! Keys and values in JSON responses.
 
-use crate::message::{Conflict, Value};
+use super::object::object_json;
+use crate::message::{Conflict, Manifest, Value};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 
 /// A key: its text if it is UTF-8, else `{"base64": …}`.
 #[derive(Serialize, Clone, PartialEq, Eq, Debug)]
@@ -30,11 +31,11 @@ impl KeyJson {
 }
 
 /// A value in JSON. Documents are embedded verbatim, preserving number precision. Bytes become `{"text": …}` if they are UTF-8 and
-/// `{"base64": …}` otherwise, plus any `content_type`.
+/// `{"base64": …}` otherwise, plus any `content_type`. A large object is only described, as `{"object": …}`.
 #[derive(Serialize, Clone, Debug)]
 #[serde(untagged)]
 pub enum ValueJson {
-    /// A document or counter.
+    /// A document, a counter or the description of a large object.
     Json(Box<RawValue>),
     /// The members of a set.
     Set(Vec<KeyJson>),
@@ -59,6 +60,9 @@ pub enum ValueJson {
 impl ValueJson {
     /// Chooses the JSON representation of a value.
     pub fn new(value: &Value) -> ValueJson {
+        if let Some(manifest) = Manifest::of(value) {
+            return ValueJson::Json(to_raw_value(&object_json(&manifest)).expect("a JSON value serializes"));
+        }
         match value {
             Value::Set(members) => ValueJson::Set(members.iter().map(|member| KeyJson::new(&member)).collect()),
             Value::Json(json) | Value::Counter(json) => match serde_json::from_slice(json) {

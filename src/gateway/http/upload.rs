@@ -1,0 +1,137 @@
+//! `PUT /kv/KEY`: buffers a small value, and streams a larger one into an object.
+
+use super::body::{declared_length, read_body};
+use super::checksum::{request_checksum, set_checksum_header};
+use super::conditional::precondition_failed;
+use super::diagnostics::fetch_ring;
+use super::key_path::KeyPath;
+use super::problem::{Kind, Problem};
+use super::representation::{content_type, value_from_body};
+use super::routes::HandlerResult;
+use super::state::{AppState, unexpected_reply};
+use super::write::{Change, WriteOptions, respond_to_transaction, write};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::message::{self, Expiry, FailureKind, KeyOperation, Quorum};
+use crate::object::{Publication, Published};
+use crate::server::{Source, Stored, UploadError};
+use axum::body::Body;
+use axum::http::{HeaderMap, StatusCode};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use std::io;
+use twox_hash::XxHash3_64;
+
+/// Stores a request body. hyper sends `100 Continue` only when the body is first read, so a refusal before that saves the transfer.
+pub(super) async fn store(
+    state: &AppState,
+    target: &KeyPath,
+    options: &WriteOptions,
+    headers: &HeaderMap,
+    body: Body,
+) -> HandlerResult {
+    let put = Put { state, target, options, headers, length: declared_length(headers)?, checksum: request_checksum(headers)? };
+    let small_bytes_max = match value_from_body(headers, Bytes::new())? {
+        message::Body::Typed(empty) => VALUE_BYTES_MAX - empty.as_packed().len(),
+        _ => VALUE_BYTES_MAX,
+    };
+    let may_be_large = put.length.is_none_or(|length| length > small_bytes_max as u64);
+    if may_be_large && majority_satisfies(state, options.w).await? {
+        // Boxed, so that the future of a small write stays small.
+        return Box::pin(put.stream(body)).await;
+    }
+    match read_body(state, headers, body, small_bytes_max).await {
+        Ok(buffered) => put.write_small(buffered.bytes.clone()).await,
+        Err(problem) if problem.status() == StatusCode::PAYLOAD_TOO_LARGE => {
+            let detail =
+                format!("a value above {small_bytes_max} bytes waits only for a majority of its owners; nothing was written");
+            Err(Problem::new(Kind::BadQuery, detail).next("omit w").closing())
+        }
+        Err(problem) => Err(problem),
+    }
+}
+
+/// True if an object can honour this write quorum.
+async fn majority_satisfies(state: &AppState, w: Quorum) -> Result<bool, Problem> {
+    if matches!(w, Quorum::Default | Quorum::Exactly(1)) {
+        return Ok(true);
+    }
+    let replicas = fetch_ring(state).await?.replicas;
+    let wanted = if let Quorum::Exactly(count) = w { count } else { replicas };
+    Ok(wanted <= replicas / 2 + 1)
+}
+
+/// A validated request head.
+struct Put<'a> {
+    state: &'a AppState,
+    target: &'a KeyPath,
+    options: &'a WriteOptions,
+    headers: &'a HeaderMap,
+    length: Option<u64>,
+    checksum: Option<u64>,
+}
+
+impl Put<'_> {
+    async fn write_small(&self, bytes: Bytes) -> HandlerResult {
+        if self.checksum.is_some() {
+            Publication::check_checksum(self.checksum, XxHash3_64::oneshot(&bytes))?;
+        }
+        let change = Change::Put(value_from_body(self.headers, bytes)?);
+        let mut response = write(self.state, self.target, self.options, change, StatusCode::CREATED).await?;
+        if let Some(checksum) = self.checksum {
+            set_checksum_header(response.headers_mut(), checksum);
+        }
+        Ok(response)
+    }
+
+    async fn stream(&self, body: Body) -> HandlerResult {
+        let Put { state, target, options, headers, length, checksum } = *self;
+        let publication = Publication {
+            operation: KeyOperation { conditions: options.conditions.clone(), ..KeyOperation::new(target.key.clone()) },
+            content_type: content_type(headers)?.to_string(),
+            expiry: Expiry::from_ttl(options.ttl_ms),
+            context: options.context.clone(),
+        };
+        match state.objects().upload(publication, length, BodySource { body, checksum }).await.map_err(upload_problem)? {
+            Stored::Small(bytes) => self.write_small(bytes).await,
+            Stored::ConditionFailed(outcome) => {
+                Err(precondition_failed(outcome.results.last().and_then(|result| result.previous_etag)).closing())
+            }
+            Stored::Object(Published { manifest, outcome }) => {
+                let result = outcome.results.last().ok_or_else(unexpected_reply)?;
+                let mut response =
+                    respond_to_transaction(state, &target.key, options, result, outcome.fencing_token, StatusCode::CREATED).await;
+                set_checksum_header(response.headers_mut(), manifest.checksum);
+                Ok(response)
+            }
+        }
+    }
+}
+
+fn upload_problem(error: UploadError) -> Problem {
+    let problem = match error {
+        UploadError::Source(_) => Problem::new(Kind::BadBody, error.to_string()),
+        UploadError::Stalled => Problem::new(Kind::SlowBody, error.to_string()),
+        UploadError::Failed(failure) if failure.kind == FailureKind::Unavailable => {
+            Problem::from(failure).next("try again: a large value needs a majority of the owners of each of its parts")
+        }
+        UploadError::Failed(failure) => Problem::from(failure),
+    };
+    problem.closing()
+}
+
+struct BodySource {
+    body: Body,
+    checksum: Option<u64>,
+}
+
+impl Source for BodySource {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let frame = self.body.frame().await.transpose().map_err(io::Error::other)?;
+        // The only other kind of frame holds trailers, which end the body.
+        Ok(frame.and_then(|frame| frame.into_data().ok()))
+    }
+
+    fn checksum(&self) -> Option<u64> {
+        self.checksum
+    }
+}

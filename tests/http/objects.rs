@@ -1,0 +1,156 @@
+//! Large values.
+
+use super::{Endpoint, JSON, Response, http_cluster};
+use crate::harness::process::run;
+use crate::harness::{Cluster, assert_contains, put, tools, until};
+use henge::message::{Body, Typed};
+use serde_json::json;
+use std::path::Path;
+use std::process::Command;
+use twox_hash::XxHash3_64;
+
+const LENGTH: usize = 1_300_000;
+
+/// Its period does not divide the chunk size, so misplaced chunks show.
+fn data(seed: usize) -> Vec<u8> {
+    (seed..seed + LENGTH).map(|index| (index % 251) as u8).collect()
+}
+
+fn checksum(data: &[u8]) -> String {
+    format!("xxh3={:016x}", XxHash3_64::oneshot(data))
+}
+
+#[tokio::test]
+async fn large_values_share_the_routes_of_small_ones() {
+    let (cluster, endpoints) = http_cluster("http-objects").await;
+    let [one, other] = [&endpoints[0], &endpoints[1]];
+    check_headers_and_ranges(one, other).await;
+    check_refusals(one).await;
+    check_siblings(one, other).await;
+    check_types(one, &cluster).await;
+    if tools::available("curl", &["--version"]) {
+        check_curl(one, cluster.folder.path()).await;
+    }
+    one.request("DELETE", "/kv/film.mp4", &[], None).await.assert_status(204, "");
+    other.get("/kv/film.mp4").await.assert_status(404, "not-found");
+    until("the object to expire", async || (other.get("/kv/brief").await.status == 404).then_some(())).await;
+    assert!(one.get("/status").await.json()["objects"]["pending_bytes"].is_u64());
+    cluster.check_events();
+}
+
+async fn check_headers_and_ranges(one: &Endpoint, other: &Endpoint) {
+    let (path, film) = ("/kv/film.mp4", data(0));
+    let brief = one.request("PUT", "/kv/brief?ttl=1&w=2&receipt", &[], Some(&film)).await;
+    assert_eq!(brief.assert_status(201, "").json()["key"], "brief");
+    let stored = one.request("PUT", path, &[("Henge-Checksum", &checksum(&film))], Some(&film)).await;
+    assert_eq!(stored.assert_status(201, "").header("henge-checksum"), Some(checksum(&film).as_str()));
+    for method in ["GET", "HEAD"] {
+        let found = other.request(method, path, &[], None).await;
+        assert!(found.status == 200 && (method == "HEAD" || found.body == film));
+        for (name, value) in [
+            ("etag", stored.etag()),
+            ("henge-checksum", &checksum(&film)),
+            ("content-length", "1300000"),
+            ("content-type", "video/mp4"),
+            ("accept-ranges", "bytes"),
+            ("content-security-policy", "default-src 'none'; media-src 'self'; sandbox allow-same-origin"),
+        ] {
+            assert_eq!(found.header(name), Some(value), "{method} {name}");
+        }
+    }
+    let range = ("Range", "bytes=524280-524299");
+    let part = other.request("GET", path, &[range, ("If-Range", stored.etag())], None).await;
+    assert_eq!(part.assert_status(206, "").header("content-range"), Some("bytes 524280-524299/1300000"));
+    assert_eq!(part.body, film[524_280..524_300]);
+    assert_eq!(other.request("GET", path, &[range, ("If-Range", "\"old\"")], None).await.status, 200);
+    other.request("GET", path, &[("Range", "bytes=1300000-")], None).await.assert_status(416, "range-not-satisfiable");
+    other.request("GET", path, &[("If-None-Match", stored.etag())], None).await.assert_status(304, "");
+    assert_eq!(
+        other.get("/kv/film%2Emp4?redirect&lww").await.assert_status(307, "").header("location"),
+        Some("/kv/film%2Emp4?lww")
+    );
+}
+
+async fn check_refusals(one: &Endpoint) {
+    // No body is sent, and the first response must be the final one.
+    for (query, header, status, kind) in [
+        ("", "If-None-Match: *", 412, "precondition-failed"),
+        ("?w=all", "Accept: */*", 400, "bad-query"),
+        ("", "Content-Range: bytes 1-1300000/1300001", 400, "bad-header"),
+        ("", "Content-Type: video", 400, "bad-header"),
+        ("", "Henge-Checksum: md5=0", 400, "bad-header"),
+        ("", "Henge-Context: AAEC", 400, "bad-context"),
+    ] {
+        let head = format!(
+            "PUT /kv/film.mp4{query} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {LENGTH}\r\n\
+             Expect: 100-continue\r\n{header}\r\n\r\n"
+        );
+        Response::take(&mut one.raw(head.as_bytes()).await.as_slice(), false).unwrap().assert_status(status, kind);
+    }
+    for body in [data(1), b"small".to_vec()] {
+        one.request("PUT", "/kv/film.mp4", &[("Henge-Checksum", &checksum(b""))], Some(&body))
+            .await
+            .assert_status(400, "bad-request");
+    }
+    let head = format!("PUT /kv/film.mp4 HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n{LENGTH:x}\r\n");
+    let broken = one.raw(&[head.as_bytes(), &data(1), b"\r\nno size\r\n"].concat()).await;
+    Response::take(&mut broken.as_slice(), false).unwrap().assert_status(400, "bad-body");
+    assert!(one.get("/kv/film.mp4").await.body == data(0));
+}
+
+async fn check_siblings(one: &Endpoint, other: &Endpoint) {
+    let base = one.request("PUT", "/kv/both", &[], Some(&data(0))).await;
+    for seed in [1, 2] {
+        one.request("PUT", "/kv/both", &[("Henge-Context", base.context())], Some(&data(seed))).await.assert_status(201, "");
+    }
+    let siblings = other.get("/kv/both").await;
+    let mut bodies = Vec::new();
+    for value in siblings.assert_status(300, "").json()["conflicts"][0]["values"].as_array().unwrap() {
+        let id = value["object"]["id"].as_str().unwrap();
+        let body = other.get(&format!("/kv/both?object={id}")).await.body;
+        assert_eq!(*value, json!({"object": {"id": id, "length": LENGTH, "checksum": checksum(&body)}}));
+        bodies.push(body);
+    }
+    bodies.sort();
+    assert!(bodies == [data(1), data(2)]);
+    other.get("/kv/both?object=0").await.assert_status(404, "not-found");
+    one.request("PUT", "/kv/both", &[("If-Match", siblings.etag())], Some(&data(3))).await.assert_status(204, "");
+    let batch = other.send_json("POST", "/batch/get", r#"{"keys":["both"]}"#).await.json();
+    assert_eq!(batch["results"][0]["kind"], "object");
+    assert_eq!(batch["results"][0]["value"]["object"]["checksum"], checksum(&data(3)));
+}
+
+async fn check_types(one: &Endpoint, cluster: &Cluster) {
+    // The second is large only together with its type.
+    for (header, body) in [(JSON, format!("[{}]", " ".repeat(LENGTH))), (("Content-Type", "text/html"), "x".repeat(1 << 20))] {
+        one.request("PUT", "/kv/typed.mp4", &[header], Some(body.as_bytes())).await.assert_status(201, "");
+        let found = one.get("/kv/typed.mp4").await;
+        assert!(found.body == body.as_bytes());
+        assert_eq!(found.header("content-type"), Some(header.1));
+        assert_eq!(found.header("content-security-policy"), Some("default-src 'none'; sandbox"));
+        let problem = one.get("/doc/typed.mp4").await.assert_status(409, "not-a-document").json();
+        assert_contains(problem["detail"].as_str().unwrap(), &["large object"]);
+    }
+    one.put("/kv/small.mp4", "x").await.assert_status(201, "");
+    assert_eq!(one.get("/kv/small.mp4").await.header("content-type"), Some("application/octet-stream"));
+
+    let with_line_break = Typed::from_packed("\x07a/b\r\n;c".into()).unwrap();
+    let refusal = cluster.client().await.put(put("broken", Body::Typed(with_line_break))).await.unwrap_err();
+    assert_contains(&refusal.to_string(), &["not a valid content type"]);
+}
+
+async fn check_curl(one: &Endpoint, folder: &Path) {
+    std::fs::write(folder.join("file"), data(4)).unwrap();
+    let script = r#"
+        status() { curl -s -w '%{http_code} ' "$@"; }
+        status -T file "$URL"
+        status -o copy "$URL"; cmp file copy
+        status -o problem -T - "$URL?w=all" < file
+        status -T - "$URL" < file
+        status -r 0-599999 -o copy "$URL"
+        status -L -C - -o copy "$URL?redirect"; cmp file copy
+    "#;
+    let url = format!("http://{}/kv/file", one.0);
+    let output = run(Command::new("bash").args(["-ec", script]).env("URL", url).current_dir(folder)).await;
+    assert_eq!((output.code, output.stdout.as_str()), (Some(0), "201 200 400 201 206 206 "), "{}", output.stderr);
+}
