@@ -6,6 +6,7 @@ mod counters;
 mod differential;
 mod expiry;
 mod info;
+mod objects;
 
 use crate::harness;
 use crate::harness::{Cluster, Folder, Peer, free_ports, json, put, tools, until};

@@ -1,6 +1,6 @@
 //! Limits of the Redis (RESP) frontend.
 
-/// Maximum command size in bytes. Commands are buffered whole; this fits an MSET of a dozen maximum-size values.
+/// Maximum command size in bytes. Commands are buffered whole. Also the longest string that a command returns.
 pub const RESP_COMMAND_BYTES_MAX: usize = 16 << 20;
 /// Maximum arguments per command. Each has about 100 bytes of overhead while the command is in flight.
 pub const RESP_ARGS_MAX: usize = 131_072;
@@ -24,6 +24,8 @@ pub const RESP_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 pub const RESP_CONCURRENT_KEYS: usize = 64;
 /// Maximum size of an MGET or KEYS response, in bytes. Responses are buffered whole.
 pub const RESP_RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// Attempts of APPEND or a comparison on a large object that other clients keep changing. Each may rewrite the whole value.
+pub const RESP_SWAP_ATTEMPTS_MAX: usize = 16;
 /// Maximum SCAN cursors per peer; the least recently used are evicted. Each holds a key.
 pub const RESP_CURSORS_MAX: usize = 4_096;
 /// DBSIZE counts up to this many keys, which takes only about ten scan pages, and estimates beyond that.

@@ -31,9 +31,10 @@ async fn a_command_over_a_limit_changes_nothing_and_keeps_the_connection() {
     let (cluster, addresses) = resp_cluster("resp-oversized", 1, &["--memory", "128MiB"]).await;
     let mut redis = Redis::connect(&addresses[0]).await;
     assert_eq!(redis.call("SET k kept").await, "+OK");
-    let (commands, largest) = ("DEL k\r\n".repeat(200_000), "x".repeat(1 << 20));
+    let (commands, largest) = ("DEL k\r\n".repeat(2_400_000), "x".repeat(1 << 20));
     for (command, error) in [
-        (vec!["SET", "k", &commands, "EX", "100"], "at most 1048576 bytes"),
+        (vec!["SET", "k", &commands, "EX", "100"], "at most 16777216 bytes"),
+        (vec!["KEYS", &commands[..2 << 20]], "at most 1048576 bytes"),
         ([vec!["MSET"], ["k", &largest].repeat(17)].concat(), "more than 16777216 bytes"),
         ([vec!["DEL"], vec!["k"; 131_072]].concat(), "at most 131072 arguments"),
         (vec!["MSET", "k", "lost", "", "v"], "a key must be 1 to 4096 bytes"),

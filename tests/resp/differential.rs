@@ -19,10 +19,10 @@ use tokio::process::{Child, Command};
 #[rustfmt::skip]
 const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("atomic only within a hash tag", "MSETNX a v {g}h v", ":1", "-CROSSSLOT "),
-    ("size limits", "SET a x#1048576; APPEND a x", ":1048577", "-ERR "),
+    ("size limits", "SET a x#1048576; APPEND a x#15728641", ":16777217", "-ERR string exceeds"),
     ("size limits", "GET ''", "nil", "-ERR a key must be 1 to 4096 bytes"),
     ("size limits", "SET x#4097 v", "+OK", "-ERR a key must be 1 to 4096 bytes"),
-    ("size limits", "SET a x#1048577", "+OK", "-ERR invalid bulk length"),
+    ("size limits", "SET a x#16777217", "+OK", "-ERR invalid bulk length"),
     ("size limits", "SADD a x#70000", ":1", "-ERR "),
     ("size limits", "CLIENT SETNAME x#257", "+OK", "-ERR Client names"),
     ("expiry within 100 years", "SET a v EX 3153600001", "+OK", "-ERR invalid expire time"),

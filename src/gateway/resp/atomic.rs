@@ -1,16 +1,19 @@
-//! String commands that read and write atomically, such as SET NX and APPEND. Each is one transaction.
+//! String commands that read and write atomically, such as SET NX and APPEND. Each takes effect in one transaction.
 
 use super::expiry::clamp;
 use super::framing::Args;
 use super::frontend::Frontend;
+use super::objects::{self, execute};
 use super::queue::CommandFuture;
-use super::request::{boxed, failure_response, get_text, text, transact};
+use super::request::{boxed, get, transact};
 use super::response::Response;
 use super::session::CommandResult;
 use super::string_options::{GetexOptions, SetOptions};
 use super::strings::distinct_pairs;
+use super::text::{TEXT_BYTES_MAX, get_text, text_reply};
 use super::unsupported;
-use crate::message::{Body, Condition, Expiry, KeyOperation, Mutation, Transaction};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::message::{Body, Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
 use crate::ring::routing_key;
 use bytes::Bytes;
 use std::rc::Rc;
@@ -31,12 +34,13 @@ fn on_string(key: &Bytes) -> KeyOperation {
 }
 
 /// Replies with the previous string, whether or not the operation's other conditions held.
-async fn exchange(frontend: &Frontend, operation: KeyOperation) -> CommandResult {
-    let previous = transact(frontend, operation.returning_value()).await?.check_type()?.previous;
-    Ok(previous.map(text).transpose()?.map_or(Response::Null, Response::Bulk))
+async fn exchange(frontend: &Frontend, mut operation: KeyOperation) -> CommandResult {
+    // A value that is too large to return must not be changed.
+    operation.conditions.insert(0, Condition::NoObjectAbove(TEXT_BYTES_MAX));
+    text_reply(execute(frontend, operation.returning_value()).await?.check_type()?.previous)
 }
 
-/// SET with a condition or `GET`.
+/// SET with a condition, `GET` or a large value.
 pub(super) async fn set(frontend: &Frontend, key: &Bytes, value: &Bytes, options: SetOptions) -> CommandResult {
     let SetOptions { condition, returns_previous, expiry } = options;
     let reads_value = returns_previous || matches!(condition, Some(Condition::Equals(_) | Condition::Differs(_)));
@@ -45,13 +49,13 @@ pub(super) async fn set(frontend: &Frontend, key: &Bytes, value: &Bytes, options
     if returns_previous {
         return exchange(frontend, operation).await;
     }
-    let outcome = transact(frontend, operation).await?.check_type()?;
+    let outcome = execute(frontend, operation).await?.check_type()?;
     Ok(if outcome.failed.is_none() { Response::OK } else { Response::Null })
 }
 
 /// `SETNX key value`.
 pub(super) fn setnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(transact(&frontend, create(&args[1], &args[2])).await?.flag()) })
+    boxed(async move { Ok(execute(&frontend, create(&args[1], &args[2])).await?.flag()) })
 }
 
 /// `MSETNX key value …`. Keys that share a partition only by chance are refused too, so that the result is the same on any cluster.
@@ -62,8 +66,16 @@ pub(super) fn msetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
         if pairs.keys().any(|key| routing_key(key) != tag) {
             return Err(Response::error("CROSSSLOT Keys in request don't hash to the same slot"));
         }
+        if let Some((key, value)) = pairs.iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {
+            if pairs.len() > 1 {
+                return Err(Response::error(format!(
+                    "ERR a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or MSET"
+                )));
+            }
+            return Ok(execute(&frontend, create(key, value)).await?.flag());
+        }
         let transaction = Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value)));
-        let outcome = frontend.transact(transaction).await.map_err(|failure| failure_response(&failure))?;
+        let outcome = frontend.transact(transaction).await?;
         Ok(Response::Integer(outcome.succeeded().into()))
     })
 }
@@ -82,7 +94,7 @@ pub(super) fn getdel(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 pub(super) fn getex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     boxed(async move {
         match GetexOptions::parse(&args[2..])?.expiry {
-            None => Ok(get_text(&frontend, &args[1]).await?.map_or(Response::Null, Response::Bulk)),
+            None => text_reply(get(&frontend, &args[1]).await?),
             Some(Ok(expiry)) => exchange(&frontend, on_string(&args[1]).then(Mutation::Expire(clamp(expiry)))).await,
             Some(Err(invalid)) => get_text(&frontend, &args[1]).await?.map_or(Ok(Response::Null), |_| Err(invalid)),
         }
@@ -93,7 +105,10 @@ pub(super) fn getex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 pub(super) fn append(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     boxed(async move {
         let operation = on_string(&args[1]).then(Mutation::Append(args[2].clone()));
-        transact(&frontend, operation).await?.check_type()?.number()
+        match transact(&frontend, operation).await {
+            Err(failure) if failure.kind == FailureKind::TooLarge => Box::pin(objects::append(&frontend, &args[1], &args[2])).await,
+            outcome => outcome?.check_type()?.number(),
+        }
     })
 }
 
@@ -101,7 +116,7 @@ pub(super) fn append(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 pub(super) fn delifeq(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     boxed(async move {
         let operation = on_string(&args[1]).when(Condition::Equals(args[2].clone())).then(DELETE);
-        Ok(transact(&frontend, operation).await?.check_type()?.flag())
+        Ok(execute(&frontend, operation).await?.check_type()?.flag())
     })
 }
 
@@ -109,7 +124,7 @@ pub(super) fn delifeq(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 pub(super) fn delex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     boxed(async move {
         match &args[1..] {
-            [key] => Ok(transact(&frontend, KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.flag()),
+            [key] => Ok(execute(&frontend, KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.flag()),
             [key, option, value] => compare_and_delete(&frontend, key, option, value).await,
             _ => Err(Response::error("ERR wrong number of arguments for 'delex' command")),
         }
@@ -126,7 +141,7 @@ async fn compare_and_delete(frontend: &Frontend, key: &Bytes, option: &[u8], val
         _ => lookup,
     };
     let is_unknown = operation.mutation.is_none();
-    let outcome = transact(frontend, operation).await?;
+    let outcome = execute(frontend, operation).await?;
     match outcome.failed {
         Some(Condition::NotASet) => Err(Response::error("ERR Key should be of string type if conditions are specified")),
         None if is_unknown => Err(Response::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")),

@@ -7,6 +7,7 @@ use super::request::AsyncHandler;
 use super::response::{Protocol, Response};
 use super::session::{CommandResult, Session};
 use super::table::COMMANDS;
+use crate::limits::VALUE_BYTES_MAX;
 use std::rc::Rc;
 
 /// A Redis command, supported or not.
@@ -81,6 +82,11 @@ pub(super) fn dispatch(frontend: &Rc<Frontend>, session: &mut Session, args: Arg
     let count = i64::try_from(args.len()).unwrap_or(i64::MAX);
     if (command.arity >= 0 && count != command.arity) || count < -command.arity {
         return respond(Err(Response::error(format!("ERR wrong number of arguments for '{}' command", command.name))), session);
+    }
+    // Other arguments, such as patterns, are processed without yielding.
+    if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && command.group() != "string" {
+        let error = format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", command.name);
+        return respond(Err(Response::error(error)), session);
     }
     match &command.handler {
         Handler::Local(run) | Handler::NoAuth(run) => {

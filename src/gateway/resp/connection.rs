@@ -12,8 +12,10 @@ use super::input::Input;
 use super::queue::Queue;
 use super::response::{Protocol, Response};
 use super::session::Session;
+use super::streamed::StreamedReply;
 use crate::limits;
-use crate::server::linger;
+use crate::message::Failure;
+use crate::server::{limit_unsent, linger};
 use std::future::poll_fn;
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
@@ -36,6 +38,8 @@ struct Connection {
     session: Session,
     input: Input,
     queue: Queue,
+    /// The reply that follows `out` and precedes those in `queue`.
+    streamed: StreamedReply,
     out: ChunkedBuffer,
     /// Set while commands are rejected: the number of [`REJECTED`] replies that follow those in `queue`.
     rejected: Option<u64>,
@@ -52,6 +56,8 @@ struct Connection {
 enum Event {
     /// The oldest command has completed.
     Completed,
+    /// A streamed reply has advanced or failed.
+    Streamed(std::result::Result<(), Failure>),
     Readable,
     Writable,
     /// Shutdown has begun.
@@ -71,6 +77,7 @@ pub(super) async fn serve(frontend: Rc<Frontend>, stream: TcpStream, address: So
         stream,
         input: Input::default(),
         queue: Queue::default(),
+        streamed: StreamedReply::default(),
         out: ChunkedBuffer::default(),
         rejected: None,
         buffered_bytes: 0,
@@ -93,7 +100,7 @@ impl Connection {
             self.encode_responses();
             self.write()?;
             self.update_budget();
-            let is_drained = self.queue.is_empty() && self.out.is_empty();
+            let is_drained = self.queue.is_empty() && !self.streamed.is_active() && self.out.is_empty();
             if is_drained && self.rejected == Some(0) && needs_input {
                 self.rejected = None;
             }
@@ -116,10 +123,13 @@ impl Connection {
             let reads = wants_input && if has_capacity { self.may_read() } else { self.may_read_ahead() };
             let lacks_memory = wants_input && !reads;
             let deadline = self.deadline(lacks_memory);
+            let is_streaming = self.streamed.is_active();
             let event = tokio::select! {
                 biased;
-                () = poll_fn(|context| poll_response(&mut self.queue, can_buffer, context)),
+                () = poll_fn(|context| poll_response(&mut self.queue, can_buffer && !is_streaming, context)),
                     if !self.queue.is_empty() => Event::Completed,
+                result = poll_fn(|context| self.streamed.poll(&frontend, &mut self.out, context)),
+                    if can_buffer && is_streaming => Event::Streamed(result),
                 ready = self.stream.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.stream.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
                 () = &mut stopping, if !self.closing => Event::Stopping,
@@ -127,6 +137,8 @@ impl Connection {
             };
             match event {
                 Event::Completed | Event::Writable => {}
+                Event::Streamed(Ok(())) => self.blocked_since = None,
+                Event::Streamed(Err(failure)) => self.abandon_reply(&failure),
                 Event::Readable => {
                     let received =
                         if has_capacity { self.input.read(&self.stream)? } else { self.input.read_ahead(&self.stream)? };
@@ -152,6 +164,12 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Closes once the output is sent: RESP has no other way to report an error inside a bulk string.
+    fn abandon_reply(&mut self, failure: &Failure) {
+        tracing::debug!(address = %self.session.info.address, %failure, "truncated a Redis reply");
+        (self.streamed, self.queue, self.rejected, self.closing) = (StreamedReply::default(), Queue::default(), None, true);
     }
 
     /// Closes with a linger, so that a client that is still sending can read the last response.
@@ -228,7 +246,7 @@ impl Connection {
 
     /// True if one more command may begin, or be rejected.
     fn has_capacity(&self) -> bool {
-        let projected = self.queue.projected_bytes() + self.out.len();
+        let projected = self.queue.projected_bytes() + self.streamed.bytes() + self.out.len();
         let fits = self.queue.weight() < limits::RESP_IN_FLIGHT_MAX
             && (self.queue.is_empty() || projected < limits::RESP_IN_FLIGHT_BYTES_MAX)
             && self.can_buffer_response();
@@ -257,7 +275,8 @@ impl Connection {
     /// A blocked pipeline must be buffered as commands or as replies, and either may be far smaller. Letting the replies grow with
     /// the backlog takes at most twice the smaller size.
     fn can_buffer_response(&self) -> bool {
-        self.out.len() < limits::CLIENT_PAUSE_BYTES || (self.out.len() < self.input.backlog_len() && self.may_read_ahead())
+        let pause_bytes = if self.streamed.is_active() { limits::STREAM_PIECE_BYTES } else { limits::CLIENT_PAUSE_BYTES };
+        self.out.len() < pause_bytes || (self.out.len() < self.input.backlog_len() && self.may_read_ahead())
     }
 
     /// The next reply in command order, if it is ready.
@@ -273,13 +292,19 @@ impl Connection {
 
     /// Encodes ready responses into the output buffer, in command order.
     fn encode_responses(&mut self) {
-        while self.can_buffer_response()
+        while !self.streamed.is_active()
+            && self.can_buffer_response()
             && let Some((response, protocol)) = self.next_response()
         {
             if matches!(response, Response::Error(_)) {
                 add(&self.frontend.stats.errors, 1);
             }
-            self.out.append(|chunk| response.write(protocol, chunk));
+            if response.has_object() {
+                limit_unsent(&self.stream);
+                self.streamed = StreamedReply::start(response, protocol, &mut self.out);
+            } else {
+                self.out.append(|chunk| response.write(protocol, chunk));
+            }
             // The client may be blocked in a write until its earlier commands have run.
             self.blocked_since = None;
         }
@@ -305,7 +330,7 @@ impl Connection {
 
     /// Updates this connection's charge against the shared buffer budget.
     fn update_budget(&mut self) {
-        let now = self.input.len() + self.queue.bytes() + self.out.len();
+        let now = self.input.len() + self.queue.bytes() + self.streamed.bytes() + self.out.len();
         self.frontend.update_buffered(self.buffered_bytes, now);
         self.buffered_bytes = now;
     }

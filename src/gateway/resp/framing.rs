@@ -29,7 +29,7 @@ impl Bounds {
     /// Limits for a client that has authenticated or needs no token.
     pub const CLIENT: Bounds = Bounds {
         args: limits::RESP_ARGS_MAX,
-        arg_bytes: limits::VALUE_BYTES_MAX,
+        arg_bytes: limits::RESP_COMMAND_BYTES_MAX,
         command_bytes: limits::RESP_COMMAND_BYTES_MAX,
         discards: true,
     };
@@ -52,13 +52,13 @@ pub enum FramingError {
         most: usize,
     },
     /// A bulk string length is malformed or over the limit.
-    #[error("invalid bulk length: at most {most} bytes are allowed; split a large value over several keys")]
+    #[error("invalid bulk length: at most {most} bytes are allowed; store a larger value over HTTP or with `henge put -f FILE`")]
     WordBytes {
         /// Maximum argument size in bytes.
         most: usize,
     },
     /// The whole command is too large.
-    #[error("the command has more than {most} bytes: split it into several")]
+    #[error("the command has more than {most} bytes: split it, or store a large value over HTTP or with `henge put -f FILE`")]
     CommandBytes {
         /// Maximum command size in bytes.
         most: usize,
@@ -408,8 +408,8 @@ mod tests {
         for header in ["*2147483647\r\n", "*131073\r\n", "*x\r\n", "*9999999999999999999999999999999\r\n", "*\r\n"] {
             assert_eq!(parse(header.as_bytes()), Err(FramingError::Words { most }), "{header}");
         }
-        let most = limits::VALUE_BYTES_MAX;
-        for header in ["$1048577\r\n", "$-1\r\n", "$x\r\n", "$9223372036854775807\r\n", "$111111111111111111111111111111111111"] {
+        let most = limits::RESP_COMMAND_BYTES_MAX;
+        for header in ["$16777217\r\n", "$-1\r\n", "$x\r\n", "$9223372036854775807\r\n", "$111111111111111111111111111111111111"] {
             assert_eq!(parse(format!("*1\r\n{header}").as_bytes()), Err(FramingError::WordBytes { most }), "{header}");
         }
         assert_eq!(parse(b"*1\r\n*1\r\n"), Err(FramingError::NoWord { found: b'*' }));

@@ -7,7 +7,7 @@ use super::response::Response;
 use super::session::CommandResult;
 use crate::limits;
 use crate::message::{
-    Condition, Failure, FailureKind, Found, Get, KeyOperation, Quorum, Receipt, Reply, Request, Transaction, Value,
+    Condition, Failure, FailureKind, Found, Get, KeyOperation, Quorum, Receipt, Reply, Request, Transaction, TransactionOutcome,
 };
 use bytes::Bytes;
 use std::future::poll_fn;
@@ -62,10 +62,18 @@ pub(super) struct Outcome {
     pub(super) failed: Option<Condition>,
     /// The previous value, if there was one and it was requested.
     pub(super) previous: Option<Found>,
-    number: Option<i64>,
+    pub(super) number: Option<i64>,
 }
 
 impl Outcome {
+    /// Interprets the outcome of one operation with these conditions.
+    pub(super) fn of(frontend: &Frontend, conditions: &[Condition], mut outcome: TransactionOutcome) -> Result<Outcome, Failure> {
+        let result = outcome.results.pop().ok_or_else(unexpected_reply)?;
+        let failed = outcome.failed_condition.map(|index| conditions.get(index as usize).cloned().ok_or_else(unexpected_reply));
+        frontend.record_hidden(result.previous.as_ref().map_or(0, |found| found.hidden));
+        Ok(Outcome { failed: failed.transpose()?, previous: result.previous, number: result.number })
+    }
+
     /// Turns a false [`Condition::NotASet`] into Redis's type error.
     pub(super) fn check_type(self) -> Result<Outcome, Response> {
         if self.failed == Some(Condition::NotASet) { Err(wrong_type()) } else { Ok(self) }
@@ -78,69 +86,52 @@ impl Outcome {
 
     /// The reply with the new length or sum.
     pub(super) fn number(&self) -> CommandResult {
-        self.number.map(Response::Integer).ok_or_else(unexpected_reply)
+        Ok(Response::Integer(self.number.ok_or_else(unexpected_reply)?))
     }
 }
 
 /// Runs one operation as a transaction. Siblings are resolved as in [`get`].
-pub(super) async fn transact(frontend: &Frontend, operation: KeyOperation) -> Result<Outcome, Response> {
+pub(super) async fn transact(frontend: &Frontend, operation: KeyOperation) -> Result<Outcome, Failure> {
     let conditions = operation.conditions.clone();
     let transaction = Transaction::new([KeyOperation { last_writer_wins: true, ..operation }]);
-    let mut outcome = frontend.transact(transaction).await.map_err(|failure| failure_response(&failure))?;
-    let result = outcome.results.pop().ok_or_else(unexpected_reply)?;
-    let failed = outcome.failed_condition.map(|index| conditions.get(index as usize).cloned().ok_or_else(unexpected_reply));
-    frontend.record_hidden(result.previous.as_ref().map_or(0, |found| found.hidden));
-    Ok(Outcome { failed: failed.transpose()?, previous: result.previous, number: result.number })
-}
-
-/// Converts a value to a Redis string: bytes verbatim regardless of content type, a document as JSON, a counter in decimal.
-pub(super) fn text(found: Found) -> Result<Bytes, Response> {
-    match found.value {
-        Some(Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes)) => Ok(bytes),
-        Some(Value::Typed(typed)) => Ok(typed.bytes()),
-        Some(Value::Set(_)) => Err(wrong_type()),
-        None => Err(Response::error("ERR the key has siblings that cannot be resolved automatically: read it with `henge get`")),
-    }
+    Outcome::of(frontend, &conditions, frontend.transact(transaction).await?)
 }
 
 pub(super) fn wrong_type() -> Response {
     Response::error("WRONGTYPE Operation against a key holding the wrong kind of value")
 }
 
-/// Reads a key as a string; `None` if it is missing.
-pub(super) async fn get_text(frontend: &Frontend, key: &Bytes) -> Result<Option<Bytes>, Response> {
-    get(frontend, key).await?.map(text).transpose()
-}
-
 /// Converts a failure or unexpected response to a RESP error.
 pub(super) fn error(reply: Reply) -> Response {
     match reply {
-        Reply::Failed(failure) => failure_response(&failure),
+        Reply::Failed(failure) => failure.into(),
         // For a forwarded request, the remote peer may return any response type.
-        _ => unexpected_reply(),
+        _ => unexpected_reply().into(),
     }
 }
 
-fn unexpected_reply() -> Response {
-    Response::error("UNKNOWN unexpected response type from the coordinator; check that all peers run the same version")
+fn unexpected_reply() -> Failure {
+    Failure::new(FailureKind::Unknown, "unexpected response type from the coordinator; check that all peers run the same version")
 }
 
 /// Maps a failure to a Redis-style error. Clients recognize some of these codes and display the message for all.
-pub(super) fn failure_response(failure: &Failure) -> Response {
-    let code = match failure.kind {
-        FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext | FailureKind::TooManySiblings => "ERR",
-        FailureKind::Unavailable => "UNAVAILABLE",
-        FailureKind::Unknown => "UNKNOWN",
-        FailureKind::Overloaded => "TRYAGAIN",
-        FailureKind::NotFormed => "LOADING",
-        FailureKind::Storage => "MISCONF",
-        FailureKind::OutOfMemory => "OOM",
-    };
-    let retry_hint = match failure.retry_after_ms {
-        0 => String::new(),
-        after => format!(" (retry in {after} ms)"),
-    };
-    Response::error(format!("{code} {}{retry_hint}", failure.message))
+impl From<Failure> for Response {
+    fn from(failure: Failure) -> Response {
+        let code = match failure.kind {
+            FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext | FailureKind::TooManySiblings => "ERR",
+            FailureKind::Unavailable => "UNAVAILABLE",
+            FailureKind::Unknown => "UNKNOWN",
+            FailureKind::Overloaded => "TRYAGAIN",
+            FailureKind::NotFormed => "LOADING",
+            FailureKind::Storage => "MISCONF",
+            FailureKind::OutOfMemory => "OOM",
+        };
+        let retry_hint = match failure.retry_after_ms {
+            0 => String::new(),
+            after => format!(" (retry in {after} ms)"),
+        };
+        Response::error(format!("{code} {}{retry_hint}", failure.message))
+    }
 }
 
 /// Runs up to `RESP_CONCURRENT_KEYS` futures concurrently and passes each index and result to `on_result` in completion order.
@@ -240,8 +231,8 @@ mod tests {
             (OutOfMemory, "OOM"),
         ] {
             let failure = Failure { kind, message: "too few".into(), retry_after_ms: 50 };
-            assert_eq!(failure_response(&failure), Response::error(format!("{code} too few (retry in 50 ms)")));
-            assert_eq!(failure_response(&Failure { retry_after_ms: 0, ..failure }), Response::error(format!("{code} too few")));
+            assert_eq!(Response::from(failure.clone()), Response::error(format!("{code} too few (retry in 50 ms)")));
+            assert_eq!(Response::from(Failure { retry_after_ms: 0, ..failure }), Response::error(format!("{code} too few")));
         }
     }
 }

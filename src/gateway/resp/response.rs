@@ -1,7 +1,9 @@
 //! Responses and their encoding in RESP 2 and RESP 3.
 
+use crate::message::Manifest;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::borrow::Cow;
+use std::ops::Range;
 
 /// A connection's protocol version: 2 until the client sends `HELLO 3`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -24,6 +26,8 @@ pub(super) enum Response {
     Integer(i64),
     /// A bulk string.
     Bulk(Bytes),
+    /// A range of a large object, sent as a bulk string. It is a whole reply or an element of the outermost array.
+    Object(Box<Manifest>, Range<u64>),
     /// A verbatim string for multi-line text; a bulk string in RESP 2.
     Text(String),
     /// A missing value.
@@ -53,7 +57,15 @@ impl Response {
         Response::Error(text.into())
     }
 
-    /// Approximate encoded size in bytes.
+    /// True if it must be sent as a `StreamedReply`.
+    pub(super) fn has_object(&self) -> bool {
+        match self {
+            Response::Array(items) => items.iter().any(Response::has_object),
+            other => matches!(other, Response::Object(..)),
+        }
+    }
+
+    /// Approximate encoded size in bytes, without the data of objects.
     pub(super) fn bytes(&self) -> usize {
         /// Framing overhead per element.
         const FRAME: usize = 16;
@@ -62,6 +74,7 @@ impl Response {
                 Response::Simple(_) | Response::Integer(_) | Response::Null => 0,
                 Response::Error(text) => text.len(),
                 Response::Bulk(bytes) => bytes.len(),
+                Response::Object(manifest, _) => size_of::<Manifest>() + manifest.content_type.len(),
                 Response::Text(text) => text.len(),
                 Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),
                 Response::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
@@ -75,6 +88,7 @@ impl Response {
             Response::Error(text) => put_error(out, text),
             Response::Integer(number) => put_number(out, b':', *number),
             Response::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
+            Response::Object(..) => unreachable!("objects are streamed"),
             Response::Text(text) if protocol == Protocol::Three => put_bulk(out, b'=', b"txt:", text.as_bytes()),
             Response::Text(text) => put_bulk(out, b'$', b"", text.as_bytes()),
             Response::Null if protocol == Protocol::Three => out.put_slice(b"_\r\n"),
@@ -121,7 +135,7 @@ fn put_bulk(out: &mut BytesMut, type_byte: u8, prefix: &[u8], bytes: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
-fn put_length(out: &mut BytesMut, type_byte: u8, length: usize) {
+pub(super) fn put_length(out: &mut BytesMut, type_byte: u8, length: usize) {
     put_number(out, type_byte, i64::try_from(length).expect("an in-memory length fits in i64"));
 }
 

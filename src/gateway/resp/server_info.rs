@@ -119,7 +119,7 @@ pub(super) fn config(session: &mut Session, args: &Args) -> CommandResult {
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),
         ("port", session.frontend().address.rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default()),
-        ("proto-max-bulk-len", limits::VALUE_BYTES_MAX.to_string()),
+        ("proto-max-bulk-len", limits::RESP_COMMAND_BYTES_MAX.to_string()),
         ("save", String::new()),
         ("slave-read-only", "no".into()),
         ("timeout", "0".into()),

@@ -6,19 +6,21 @@ use super::framing::Args;
 use super::frontend::Frontend;
 use super::keys::check_key;
 use super::queue::CommandFuture;
-use super::request::{boxed, for_each_concurrent, get_text, write};
+use super::request::{self, boxed, for_each_concurrent, write};
 use super::response::Response;
 use super::session::CommandResult;
 use super::string_options::SetOptions;
+use super::text::{Text, get_text, text_reply};
 use crate::limits;
 use crate::message::{Body, Expiry, Put, Quorum, Request};
 use bytes::Bytes;
 use std::collections::HashMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 /// `GET key`.
 pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(get_text(&frontend, &args[1]).await?.map_or(Response::Null, Response::Bulk)) })
+    boxed(async move { text_reply(request::get(&frontend, &args[1]).await?) })
 }
 
 /// `MGET key …`. Non-string values are returned as null, as in Redis.
@@ -27,14 +29,14 @@ pub(super) fn mget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
         let keys = &args[1..];
         let mut values = vec![Response::Null; keys.len()];
         let (mut bytes, mut failure) = (0, None);
-        for_each_concurrent(keys.iter().map(|key| super::request::get(&frontend, key)), |number, found| {
-            match found {
-                Ok(found) => {
-                    if let Some(Ok(text)) = found.map(super::request::text) {
-                        bytes += text.len();
-                        values[number] = Response::Bulk(text);
-                    }
-                }
+        for_each_concurrent(keys.iter().map(|key| request::get(&frontend, key)), |number, found| {
+            let reply = found.and_then(|found| {
+                let Some(Ok(text)) = found.map(Text::of) else { return Ok(Response::Null) };
+                bytes += text.len() as usize;
+                text.reply()
+            });
+            match reply {
+                Ok(reply) => values[number] = reply,
                 Err(error) => failure = Some(error),
             }
             failure.is_none() && bytes <= limits::RESP_RESPONSE_BYTES_MAX
@@ -136,6 +138,10 @@ impl Failures {
 
 /// Writes a value, superseding the key's current contents.
 async fn put(frontend: &Frontend, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
+    if value.len() > limits::VALUE_BYTES_MAX {
+        let options = SetOptions { condition: None, returns_previous: false, expiry };
+        return Box::pin(atomic::set(frontend, key, value, options)).await.map(drop);
+    }
     let request = |ttl_ms| {
         Request::Put(Put {
             key: key.clone(),
@@ -153,14 +159,14 @@ async fn put(frontend: &Frontend, key: &Bytes, value: &Bytes, expiry: Expiry) ->
         Expiry::After(ms) => return write(frontend, request(ms)).await.map(drop),
         Expiry::Never => 0,
         Expiry::At(at) => at,
-        Expiry::Keep => super::request::get(frontend, key).await?.map_or(0, |found| found.expiry_ms),
+        Expiry::Keep => request::get(frontend, key).await?.map_or(0, |found| found.expiry_ms),
     };
     expiry::write_with_expiry(frontend, expiry_ms, request).await
 }
 
 /// `STRLEN key`.
 pub(super) fn strlen(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(Response::count(get_text(&frontend, &args[1]).await?.map_or(0, |text| text.len()))) })
+    boxed(async move { Ok(Response::Integer(get_text(&frontend, &args[1]).await?.map_or(0, |text| text.len() as i64))) })
 }
 
 /// `GETRANGE key start end`, and `SUBSTR`, its old name.
@@ -168,23 +174,24 @@ pub(super) fn getrange(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     boxed(async move {
         let (start, end) = (parse_integer(&args[2])?, parse_integer(&args[3])?);
         let text = get_text(&frontend, &args[1]).await?.unwrap_or_default();
-        Ok(Response::Bulk(range(&text, start, end)))
+        let wanted = range(text.len(), start, end);
+        text.reply_with(wanted)
     })
 }
 
 /// The inclusive range from `start` to `end`. Negative offsets count from the end; -1 is the last byte.
-fn range(text: &Bytes, start: i64, end: i64) -> Bytes {
+fn range(length: u64, start: i64, end: i64) -> Range<u64> {
     if start < 0 && start > end {
-        return Bytes::new();
+        return 0..0;
     }
-    let length = i64::try_from(text.len()).unwrap_or(i64::MAX);
+    let length = i64::try_from(length).unwrap_or(i64::MAX);
     let absolute = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
     let (start, end) = (absolute(start), absolute(end).min(length - 1));
     if start > end {
-        return Bytes::new();
+        return 0..0;
     }
     // Both offsets are now in bounds.
-    text.slice(start as usize..=end as usize)
+    start as u64..end as u64 + 1
 }
 
 /// An integer in the only spelling that Redis accepts: no plus, no leading zeros, no `-0`.
@@ -211,9 +218,11 @@ mod tests {
             (-100, 0, "T"),
             (i64::MIN, i64::MAX, "This is a string"),
         ] {
-            assert_eq!(range(&text, start, end), expected, "{start} {end}");
+            let reply = Text::Inline(text.clone()).reply_with(range(text.len() as u64, start, end));
+            assert_eq!(reply, Ok(Response::bulk(expected)), "{start} {end}");
         }
-        assert_eq!(range(&Bytes::new(), 0, -1), "");
+        assert_eq!(range(0, 0, -1), 0..0);
+        assert_eq!(range(1 << 40, 1 << 32, -1), 1 << 32..1 << 40);
     }
 
     #[test]

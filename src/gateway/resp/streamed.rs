@@ -1,0 +1,99 @@
+//! Sends a reply that contains large objects. Their data is read only as the client receives it, so the queued replies of a deep
+//! pipeline hold nothing but manifests.
+
+use super::buffer::ChunkedBuffer;
+use super::frontend::{Frontend, add};
+use super::response::{Protocol, Response, put_length};
+use crate::message::Failure;
+use crate::server::ObjectStream;
+use std::task::{Context, Poll, ready};
+
+/// The unencoded rest of one reply. The default is none.
+#[derive(Default)]
+pub(super) struct StreamedReply {
+    current: Option<Bulk>,
+    /// The elements after `current`.
+    elements: std::vec::IntoIter<Response>,
+    /// Their size in memory.
+    bytes: usize,
+    protocol: Protocol,
+}
+
+/// An object that is being encoded as a bulk string.
+struct Bulk {
+    data: ObjectStream,
+    /// The length, until it is sent with the first piece. Before that, a failure can still become an error reply.
+    header: Option<usize>,
+}
+
+impl StreamedReply {
+    pub(super) fn start(response: Response, protocol: Protocol, out: &mut ChunkedBuffer) -> StreamedReply {
+        let elements = match response {
+            Response::Array(elements) => {
+                out.append(|chunk| put_length(chunk, b'*', elements.len()));
+                elements
+            }
+            single => vec![single],
+        };
+        StreamedReply { current: None, bytes: elements.iter().map(Response::bytes).sum(), elements: elements.into_iter(), protocol }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.current.is_some() || !self.elements.as_slice().is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Encodes one more piece or element. After a failure the reply cannot be completed.
+    pub(super) fn poll(
+        &mut self,
+        frontend: &Frontend,
+        out: &mut ChunkedBuffer,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), Failure>> {
+        match &mut self.current {
+            None => self.start_element(frontend, out),
+            Some(bulk) => match (ready!(bulk.data.poll_next(context)).transpose(), bulk.header.take()) {
+                (Ok(piece), header) => {
+                    if let Some(length) = header {
+                        out.append(|chunk| put_length(chunk, b'$', length));
+                    }
+                    out.append(|chunk| chunk.extend_from_slice(piece.as_deref().unwrap_or(b"\r\n")));
+                    if piece.is_none() {
+                        self.current = None;
+                    }
+                }
+                (Err(failure), Some(_)) => {
+                    add(&frontend.stats.errors, 1);
+                    out.append(|chunk| unreadable(failure).write(self.protocol, chunk));
+                    self.current = None;
+                }
+                (Err(failure), None) => return Poll::Ready(Err(failure)),
+            },
+        }
+        if !self.is_active() {
+            // Frees the array.
+            *self = StreamedReply::default();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn start_element(&mut self, frontend: &Frontend, out: &mut ChunkedBuffer) {
+        let Some(element) = self.elements.next() else { return };
+        self.bytes -= element.bytes();
+        match element {
+            Response::Object(manifest, range) => {
+                let header = Some((range.end - range.start) as usize);
+                self.current = Some(Bulk { data: frontend.client.objects().download(*manifest, range), header });
+            }
+            other => out.append(|chunk| other.write(self.protocol, chunk)),
+        }
+    }
+}
+
+/// Codes other than `UNKNOWN` promise that nothing was done, but the command may be a GETDEL.
+fn unreadable(failure: Failure) -> Response {
+    Response::error(format!("UNKNOWN the command ran, but the value in its reply cannot be read: {}", failure.message))
+}

@@ -1,0 +1,78 @@
+//! A stored value as a Redis string.
+
+use super::frontend::Frontend;
+use super::request::{get, wrong_type};
+use super::response::Response;
+use super::session::CommandResult;
+use crate::limits::RESP_COMMAND_BYTES_MAX;
+use crate::message::{Found, Manifest, Value};
+use bytes::Bytes;
+use std::ops::Range;
+
+/// The longest string that a command returns or creates.
+pub(super) const TEXT_BYTES_MAX: u64 = RESP_COMMAND_BYTES_MAX as u64;
+
+/// Bytes verbatim regardless of content type, a document as JSON, or a counter in decimal.
+pub(super) enum Text {
+    Inline(Bytes),
+    /// A large object, whose data has not been read.
+    Object(Box<Manifest>),
+}
+
+impl Default for Text {
+    fn default() -> Text {
+        Text::Inline(Bytes::new())
+    }
+}
+
+impl Text {
+    pub(super) fn of(found: Found) -> Result<Text, Response> {
+        if let Some(manifest) = found.value.as_ref().and_then(Manifest::of) {
+            return Ok(Text::Object(Box::new(manifest)));
+        }
+        match found.value {
+            Some(Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes)) => Ok(Text::Inline(bytes)),
+            Some(Value::Typed(typed)) => Ok(Text::Inline(typed.bytes())),
+            Some(Value::Set(_)) => Err(wrong_type()),
+            None => {
+                Err(Response::error("ERR the key has siblings that cannot be resolved automatically: read it with `henge get`"))
+            }
+        }
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        match self {
+            Text::Inline(bytes) => bytes.len() as u64,
+            Text::Object(manifest) => manifest.length,
+        }
+    }
+
+    /// The reply with the whole string.
+    pub(super) fn reply(self) -> CommandResult {
+        let whole = 0..self.len();
+        self.reply_with(whole)
+    }
+
+    /// The reply with a range, which must be in bounds.
+    pub(super) fn reply_with(self, range: Range<u64>) -> CommandResult {
+        match self {
+            Text::Inline(bytes) => Ok(Response::Bulk(bytes.slice(range.start as usize..range.end as usize))),
+            Text::Object(_) if range.end - range.start > TEXT_BYTES_MAX => Err(Response::error(format!(
+                "ERR {} bytes exceed the limit of {TEXT_BYTES_MAX} for a string reply; nothing was changed: read the value over \
+                 HTTP, with `henge get -o FILE`, or in parts with GETRANGE",
+                range.end - range.start
+            ))),
+            Text::Object(manifest) => Ok(Response::Object(manifest, range)),
+        }
+    }
+}
+
+/// Reads a key as a string; `None` if it is missing.
+pub(super) async fn get_text(frontend: &Frontend, key: &Bytes) -> Result<Option<Text>, Response> {
+    get(frontend, key).await?.map(Text::of).transpose()
+}
+
+/// The reply of GET for the result of a read.
+pub(super) fn text_reply(found: Option<Found>) -> CommandResult {
+    found.map_or(Ok(Response::Null), |found| Text::of(found)?.reply())
+}

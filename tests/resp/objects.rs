@@ -1,0 +1,84 @@
+//! Strings that are stored as large objects.
+
+use super::{assert_replies, info_number, resp_cluster};
+use crate::harness::process::run;
+use crate::harness::{assert_contains, free_ports, tools, until};
+use crate::resp_client::Redis;
+use std::path::Path;
+use std::process::Command;
+
+#[tokio::test]
+async fn string_commands_work_on_large_values() {
+    let http = format!("127.0.0.1:{}", free_ports(1));
+    let (cluster, addresses) = resp_cluster("resp-objects", 1, &["--http", &http]).await;
+    let (mut redis, mut other) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[0]).await);
+    check_commands(&mut redis).await;
+    check_append(&mut redis, &mut other).await;
+    if tools::available("curl", &["--version"]) {
+        check_value_above_the_limit(&mut redis, &http, cluster.folder.path()).await;
+    }
+    check_unread_pipeline(&mut redis, &mut other).await;
+    cluster.check_events();
+}
+
+/// `#` stands for 1.1 MB of text.
+async fn check_commands(redis: &mut Redis) {
+    let filler = "0123456789".repeat(110_000);
+    for (command, expected) in [
+        ("SET k #a XX", "nil"),
+        ("SET k #a NX EXAT 4000000000", "+OK"),
+        ("SETNX k #b", ":0"),
+        ("SET k #b KEEPTTL GET", "#a"),
+        ("EXPIRETIME k", ":4000000000"),
+        ("GETEX k PERSIST", "#b"),
+        ("TTL k", ":-1"),
+        ("GETRANGE k 524286 524290", "67890"),
+        ("GETRANGE k 5 3", ""),
+        ("INCR k", "-ERR value is not an integer or out of range"),
+        ("SET k v IFEQ #a", "nil"),
+        ("SET k v IFNE #b", "nil"),
+        ("SET k #c IFEQ #b GET", "#b"),
+        ("GETSET k v", "#c"),
+        ("MSET m #d n w", "+OK"),
+        ("MGET k m missing m n", "[v #d nil #d w]"),
+        ("DELIFEQ m #d", ":1"),
+        ("MSETNX m #e", ":1"),
+        ("SETEX m 1000 #f", "+OK"),
+        ("GETDEL m", "#f"),
+        ("GET m", "nil"),
+    ] {
+        let args: Vec<String> = command.split(' ').map(|arg| arg.replace('#', &filler)).collect();
+        let reply = redis.call_args(&args.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        assert!(reply == expected.replace('#', &filler), "{command}: {reply:.200}");
+    }
+    assert_contains(&redis.call_args(&["MSETNX", "{t}a", &filler, "{t}b", "v"]).await, &["-ERR", "with other keys"]);
+}
+
+async fn check_append(redis: &mut Redis, other: &mut Redis) {
+    assert_eq!(redis.call_args(&["SET", "log", &"x".repeat(1 << 20), "EXAT", "4000000000"]).await, "+OK");
+    let mut lengths: [String; 2] = tokio::join!(redis.call("APPEND log y"), other.call("APPEND log y")).into();
+    lengths.sort();
+    assert_eq!(lengths, [":1048577", ":1048578"]);
+    assert_replies(redis, &[("GETRANGE log -3 -1", "xyy"), ("EXPIRETIME log", ":4000000000")]).await;
+}
+
+async fn check_value_above_the_limit(redis: &mut Redis, http: &str, folder: &Path) {
+    std::fs::write(folder.join("huge"), "x".repeat(16 << 20) + "y").unwrap();
+    let upload = run(Command::new("curl").args(["-sSfT", "huge", &format!("http://{http}/kv/huge")]).current_dir(folder)).await;
+    assert_eq!(upload.code, Some(0), "{}", upload.stderr);
+    for command in ["GET huge", "MGET k huge", "GETDEL huge", "GETSET huge v", "GETEX huge EX 9", "APPEND huge z"] {
+        assert_contains(&redis.call(command).await, &["-ERR", "HTTP"]);
+    }
+    assert_replies(redis, &[("STRLEN huge", ":16777217"), ("GETRANGE huge -2 -1", "xy"), ("TTL huge", ":-1"), ("DEL huge", ":1")])
+        .await;
+}
+
+async fn check_unread_pipeline(redis: &mut Redis, observer: &mut Redis) {
+    redis.send(("GET log\r\n".repeat(20) + "SET log replaced\r\n").as_bytes()).await;
+    until("the pipeline to run", async || (observer.call("STRLEN log").await == ":8").then_some(())).await;
+    assert!(info_number(observer, "used_memory_buffers").await < 1 << 20);
+    for _ in 0..20 {
+        assert_eq!(redis.next().await.map(|reply| reply.len()), Some(1_048_578));
+    }
+    assert_eq!(redis.next().await.as_deref(), Some("+OK"));
+}
