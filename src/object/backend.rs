@@ -20,7 +20,7 @@ pub trait Backend: Clone {
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
 
     /// See `Peer::partitions_to_collect`.
-    fn partitions_to_collect(&self) -> impl Future<Output = Vec<PartitionId>>;
+    fn partitions_to_collect(&self) -> impl Future<Output = Vec<(PartitionId, bool)>>;
 
     /// See `Peer::list_internal`.
     fn list_internal(&self, partition: PartitionId, after: Bytes) -> impl Future<Output = Option<Vec<(Bytes, u64)>>>;

@@ -1,4 +1,4 @@
-//! Garbage collection. The first live owner of each partition walks its internal keys.
+//! Garbage collection. The first live owner of each partition walks its internal keys in every pass, the others rarely.
 //!
 //! Overwrites, deletes and expiry know nothing of objects. Reads of one replica only select candidates; a transaction then decides.
 //! Any step may fail or run twice, also on two peers at once, and the next pass makes up for it.
@@ -55,8 +55,15 @@ impl<B: Backend> Collector<B> {
             let pause_ms = std::mem::take(&mut collector.reads) * PAUSE_MS_PER_READ;
             collector.backend.sleep(pause_ms.max(collector.backend.settings().lease_ms / PASSES_PER_LEASE)).await;
             collector.usage = ObjectUsage { reclaimed_bytes: collector.usage.reclaimed_bytes, ..ObjectUsage::default() };
-            for partition in collector.backend.partitions_to_collect().await {
-                collector.sweep(partition).await;
+            for (partition, is_first_owner) in collector.backend.partitions_to_collect().await {
+                if is_first_owner {
+                    collector.sweep(partition).await;
+                } else if (collector.passes + u64::from(partition.0)).is_multiple_of(PASSES_PER_LEASE) {
+                    // A first owner with a full disk misses chunks and overwrites, and so the garbage that they leave here.
+                    let counted = collector.usage;
+                    collector.sweep(partition).await;
+                    collector.usage = ObjectUsage { reclaimed_bytes: collector.usage.reclaimed_bytes, ..counted };
+                }
             }
             collector.passes += 1;
             report(collector.usage);

@@ -7,14 +7,15 @@ use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
 
 impl Peer {
-    /// The partitions with internal keys of which this peer is the first live owner.
-    pub fn partitions_to_collect(&self) -> Vec<PartitionId> {
+    /// The owned partitions that have internal keys, and whether this peer is the first live owner of each.
+    pub fn partitions_to_collect(&self) -> Vec<(PartitionId, bool)> {
         let cluster = &self.env.cluster;
         let is_first =
             |partition| cluster.owners_of(partition).iter().find(|owner| cluster.is_live(**owner)) == Some(&cluster.me());
         cluster
             .partitions()
-            .filter(|partition| is_first(*partition) && self.replica.store().internal_keys(*partition) > 0)
+            .filter(|partition| cluster.is_owner(*partition) && self.replica.store().internal_keys(*partition) > 0)
+            .map(|partition| (partition, is_first(partition)))
             .collect()
     }
 

@@ -87,7 +87,7 @@ impl Backend for PeerBackend {
         async move { reply.await.unwrap_or_else(|_| Err(unanswered(true))) }
     }
 
-    async fn partitions_to_collect(&self) -> Vec<PartitionId> {
+    async fn partitions_to_collect(&self) -> Vec<(PartitionId, bool)> {
         self.with_driver(|driver| driver.peer.partitions_to_collect()).await.unwrap_or_default()
     }
 

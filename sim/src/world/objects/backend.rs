@@ -45,7 +45,7 @@ impl Backend for Task {
         self.transact_as(Origin::OBJECTS_CLIENT, transaction)
     }
 
-    fn partitions_to_collect(&self) -> impl Future<Output = Vec<PartitionId>> {
+    fn partitions_to_collect(&self) -> impl Future<Output = Vec<(PartitionId, bool)>> {
         let n = self.node;
         self.query(move |world| world.nodes[n].peer.as_ref().map(Peer::partitions_to_collect).unwrap_or_default())
     }
