@@ -282,6 +282,8 @@ pub enum Rule {
     ExpiredKept = 174,
     /// A delete without a context takes effect before it has collected the versions to delete.
     DeleteBeforeProbe = 175,
+    /// A ring change ends while a former owner is still proposing.
+    FormerProposerIgnored = 159,
     // objects
     /// A manifest is published before all of its chunks are acknowledged.
     PublishedEarly = 190,
@@ -439,6 +441,7 @@ impl Rule {
         ("read_not_written_back", "coordinator", Rule::ReadNotWrittenBack),
         ("expired_kept", "coordinator", Rule::ExpiredKept),
         ("delete_before_probe", "coordinator", Rule::DeleteBeforeProbe),
+        ("former_proposer_ignored", "peer", Rule::FormerProposerIgnored),
         ("published_early", "object", Rule::PublishedEarly),
         ("published_after_lease", "object", Rule::PublishedAfterLease),
         ("aborts_published", "object", Rule::AbortsPublished),

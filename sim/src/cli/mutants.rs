@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 71] = [
+    const QUICK: [&str; 72] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -116,6 +116,7 @@ mod enabled {
         "expired_kept",
         "expiry_unpacked",
         "filled_patch",
+        "former_proposer_ignored",
         "forward_twice",
         "gone_unreplayed",
         "identity_unsynced",

@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 54] = [
+pub const DIRECTED: [Directed; 55] = [
     Directed { rule: Rule::IncompleteCounts, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
     Directed { rule: Rule::HoleClock, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
     Directed { rule: Rule::HoleFill, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
@@ -151,6 +151,11 @@ pub const DIRECTED: [Directed; 54] = [
     Directed { rule: Rule::ReadNotWrittenBack, name: "a transaction reads a W=1 write", run: transactions::minority_write_is_read },
     Directed { rule: Rule::ExpiredKept, name: "two proposers disagree about an expiry", run: transactions::lease_under_skew },
     Directed { rule: Rule::DeleteBeforeProbe, name: "a slow delete races with the next lock", run: transactions::slow_unlock },
+    Directed {
+        rule: Rule::FormerProposerIgnored,
+        name: "a slow proposer loses its partition",
+        run: transactions::proposer_loses_partition,
+    },
     Directed {
         rule: Rule::RoundInOneLayout,
         name: "a commit misses the future owners",

@@ -23,7 +23,7 @@ fn reshape(world: &World, target: &[usize]) -> Command {
 }
 
 /// Commits a command at peer 0.
-fn commit(world: &mut World, command: Command) {
+pub(super) fn commit(world: &mut World, command: Command) {
     let epoch = world.config().epoch;
     world.propose(0, command);
     world.wait_until("the command takes effect", |world| world.config().epoch > epoch);

@@ -1,10 +1,10 @@
 //! Directed runs for transactions on two keys, X and Y. Their owners are a, b and c, in the order of preference.
 //!
 //! A peer proposes if it has no link to an earlier owner, so cutting the link between a and b makes them rivals for c's vote.
-//! Anti-entropy is blocked unless a run needs it. The scripts expect no particular outcomes: the oracles judge the history.
+//! Anti-entropy is blocked unless a run needs it. The oracles judge the history.
 
 use super::directed::{SECOND, cut_power_before_sync, exchange_partition, quiet_plan, start, wait};
-use super::ring_changes::{begin_change, block, expect, finish, stall_in};
+use super::ring_changes::{begin_change, block, commit, expect, finish, stall_in};
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
@@ -13,7 +13,7 @@ use crate::plan::transactions::TransactionPlan;
 use crate::world::{Action, World};
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
-use henge::membership::Phase;
+use henge::membership::{Command, Phase};
 use henge::message::{
     Body, Condition, DotReport, Expiry, KeyOperation, Message, Mutation, Put, Quorum, Remove, Request, Transaction,
 };
@@ -320,5 +320,23 @@ pub(super) fn commit_misses_new_owners(seed: u64, print_trace: bool) -> Vec<Viol
     });
     stall_in(&mut world, Phase::Drain);
     run(&mut world, 3, [read(X)]);
+    audit(world)
+}
+
+/// Peer a stays a member, but the partition moves to much heavier joiners while a's batch is undecided.
+pub(super) fn proposer_loses_partition(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(Plan { ring: Some(RingPlan::scripted(3)), ..plan(seed, 6) }, print_trace);
+    let [a, ..] = owners(&world);
+    run(&mut world, a, [read(X)]);
+    hold(&mut world, move |_, to, message| to == a && matches!(message, ConsensusMessage::Accepted { .. }));
+    send(&mut world, a, [create("1")]);
+    let mut target: Vec<_> = world.nodes.iter().map(|node| node.founder()).collect();
+    target[3..].iter_mut().for_each(|joiner| joiner.weight = 10);
+    commit(&mut world, Command::Reshape(target));
+    wait(&mut world, 4 * SECOND);
+    world.stop_intercepting();
+    world.await_transactions();
+    let is_decided = world.stats.transactions.unknown == 0;
+    expect(&mut world, "t", is_decided, "a planned change left a transaction unknown");
     audit(world)
 }

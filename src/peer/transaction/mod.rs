@@ -28,7 +28,9 @@ use super::repair::AntiEntropy;
 use super::replica::Replica;
 use super::request::Requests;
 use super::request::admit::deadline;
+use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadResponse};
+use crate::membership::Phase;
 use crate::message::{Applied, Failure, Lsn, OperationId, Recipients, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
@@ -210,9 +212,12 @@ impl Transactions {
         self.sweep.arm(cx);
     }
 
-    /// True if this peer has copied the registers that the phase requires and, if it is about to exit, owes no reply.
+    /// True if this peer has copied the registers that the phase requires, and has no call that its end would cut off.
     pub fn is_phase_finished(&self, cluster: &Cluster, store: &Store) -> bool {
-        self.recovery.is_phase_finished(cluster, store) && !(cluster.is_departing() && self.in_flight() > 0)
+        // A former owner can learn the fate of its last batch only while it holds the partition.
+        let mut is_proposing = cluster.phase() == Some(Phase::Drain) && self.schedule.with_calls().any(|id| !cluster.is_owner(id));
+        mutant!(FormerProposerIgnored, is_proposing = false);
+        self.recovery.is_phase_finished(cluster, store) && !is_proposing && !(cluster.is_departing() && self.in_flight() > 0)
     }
 
     /// Called when the local copy of a held partition is dropped.

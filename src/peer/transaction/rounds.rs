@@ -78,6 +78,10 @@ impl Rounds {
         self.calls.push(call);
     }
 
+    pub fn has_calls(&self) -> bool {
+        !self.calls.is_empty()
+    }
+
     pub fn request_barrier(&mut self) {
         self.barrier = Barrier::Requested;
     }
@@ -155,7 +159,7 @@ impl Rounds {
 
     fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
         let has_work =
-            !self.calls.is_empty() || self.undecided.is_some() || matches!(self.barrier, Barrier::Requested | Barrier::Reading);
+            self.has_calls() || self.undecided.is_some() || matches!(self.barrier, Barrier::Requested | Barrier::Reading);
         match self.proposer.stage() {
             Stage::Idle | Stage::Preparing | Stage::Ready if !has_work => {
                 self.read = None;

@@ -46,6 +46,11 @@ impl Schedule {
         self.slots.values_mut().for_each(|slot| input(&mut slot.rounds));
     }
 
+    /// The partitions with unanswered transactions.
+    pub fn with_calls(&self) -> impl Iterator<Item = PartitionId> {
+        self.slots.iter().filter(|(_, slot)| slot.rounds.has_calls()).map(|(partition, _)| *partition)
+    }
+
     /// Returns false if the ack belongs to no running commit.
     #[inline]
     pub fn on_applied(&mut self, from: MemberId, id: OperationId, applied: &Applied) -> bool {
