@@ -86,6 +86,15 @@ impl Rounds {
         self.barrier = Barrier::Requested;
     }
 
+    /// Commits the accepted batch again, and settles it. A ready proposer would only read, but a full disk may have made it miss
+    /// its own `Settle`.
+    pub fn recommit(&mut self) {
+        if self.proposer.stage() == Stage::Ready {
+            self.reset();
+        }
+        self.request_barrier();
+    }
+
     /// True, once, after the latest barrier has passed.
     pub fn take_barrier(&mut self) -> bool {
         let has_passed = self.barrier == Barrier::Passed;

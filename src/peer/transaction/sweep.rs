@@ -35,7 +35,7 @@ impl Sweep {
         if cx.cluster.is_confirmed() && store.accepts_deletes() {
             for (partition, _) in unsettled.intersection(&self.unsettled) {
                 match cx.cluster.is_holder(*partition) {
-                    true => schedule.get_or_create(*partition, store).request_barrier(),
+                    true => schedule.get_or_create(*partition, store).recommit(),
                     false => store.update_register(*partition, Register::retire),
                 }
             }
