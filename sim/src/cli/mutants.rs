@@ -89,13 +89,14 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 72] = [
+    const QUICK: [&str; 73] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
         "ack_early",
         "add_context",
         "batch_unrecovered",
+        "blind_delete",
         "chunk_unsynced",
         "clock_unreplayed",
         "commit_on_one",

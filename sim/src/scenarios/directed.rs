@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 55] = [
+pub const DIRECTED: [Directed; 56] = [
     Directed { rule: Rule::IncompleteCounts, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
     Directed { rule: Rule::HoleClock, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
     Directed { rule: Rule::HoleFill, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
@@ -37,6 +37,7 @@ pub const DIRECTED: [Directed; 55] = [
     Directed { rule: Rule::HintOverwritten, name: "only a hint holds two siblings", run: replica_repair::siblings_only_in_hint },
     Directed { rule: Rule::HintDropped, name: "a hint delivery is lost", run: replica_repair::siblings_only_in_hint },
     Directed { rule: Rule::WalkOneWay, name: "an owner misses a delete", run: replica_repair::missed_delete },
+    Directed { rule: Rule::BlindDelete, name: "a stale owner deletes a key", run: replica_repair::delete_at_stale_owner },
     Directed { rule: Rule::BlindPatch, name: "an owner patches a leaf that it missed", run: replica_repair::patch_at_stale_owner },
     Directed {
         rule: Rule::StaleArrayEdit,

@@ -134,3 +134,16 @@ pub(super) fn patch_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violatio
     request(&mut world, reader, c, |workload| workload.set_path(key, "a", Quorum::Default));
     finish(world)
 }
+
+/// Peer c has missed an overwrite, and coordinates a delete without a context. Its probe must collect the newer version.
+pub(super) fn delete_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_small(seed, print_trace, 3);
+    let (a, c, key) = (0, 2, KeyId(0));
+    let (writer, remover) = (world.add_scripted_client(), world.add_scripted_client());
+    request(&mut world, writer, a, |workload| workload.put_plain(key, Quorum::All));
+    block(&mut world, move |_, to, message| (to == c && is_apply_of(message, key)) || exchange_partition(message).is_some());
+    request(&mut world, writer, a, |workload| workload.put_plain(key, Quorum::Default));
+    wait(&mut world, SECOND / 10);
+    request(&mut world, remover, c, |_| remove(key, "", Quorum::Default));
+    finish(world)
+}
