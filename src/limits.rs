@@ -117,6 +117,8 @@ pub const OBJECT_LEASE_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
 pub const OBJECT_LEASE_MS_MIN: u64 = 1_000;
 /// The longest. Garbage collection then runs once an hour.
 pub const OBJECT_LEASE_MS_MAX: u64 = 86_400_000;
+/// How long a chunk waits for live owners beyond its majority. With the window, this lets an upload slow to about 1.5 MB/s.
+pub const OBJECT_LINGER_MS: u64 = 2_000;
 /// How long a stream retries one step, which exceeds the time to detect a dead peer.
 pub const OBJECT_RETRY_MS: u64 = 15_000;
 /// A stream ends when it has waited this long for its client, or for memory.
@@ -134,6 +136,8 @@ pub const HEDGE_MS_UNKNOWN: u64 = 25;
 pub const RESEND_PERCENT: u32 = 10;
 /// Burst size of the resend budget. Resends after a broken link bypass the budget.
 pub const RESEND_BURST: u32 = 1_000;
+/// A larger write is resent only when a link comes up. A burst of copies would overflow the queue in which the original waits.
+pub const RESEND_BYTES_MAX: usize = 256 << 10;
 /// Budget for hedged requests, as a percentage of reads. Cuts tail latency without doubling the load on a uniformly slow cluster.
 pub const HEDGE_PERCENT: u32 = 5;
 /// Burst size of the hedge budget. Bridges the milliseconds until a stalled peer is marked slow.

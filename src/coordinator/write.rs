@@ -16,6 +16,7 @@ use super::fallback::{Fallbacks, PreferenceList};
 use super::tally::Tally;
 use super::{Effects, Outcome};
 use crate::broken::mutant;
+use crate::limits::RESEND_BYTES_MAX;
 use crate::message::{Ack, Acks, Applied, Apply, DotReport, Message, OperationId, Recipients, StoodIn, SyncMode};
 use crate::prefetch::prefetch;
 use crate::ring::MemberId;
@@ -91,6 +92,8 @@ struct SlowPath {
     withheld: Option<Bytes>,
     /// Replicas whose response is awaited even after W acks.
     stragglers: Recipients,
+    /// The end of that wait, in monotonic milliseconds.
+    linger_until_ms: u64,
     rejections: Vec<String>,
     /// Owners that rejected the write and have not accepted it since.
     rejected_by: Vec<MemberId>,
@@ -136,19 +139,25 @@ impl Write {
         }
     }
 
-    /// Delays the result until these replicas have responded too, or until [`Write::stop_lingering`]. A stream of chunks that ran
-    /// at the pace of the majority would pile up in the slowest replica's link.
+    /// Delays the result until these replicas have responded too, or until `until_ms`. A stream of chunks that ran at the pace of
+    /// the majority would pile up in the slowest replica's link.
     #[cold]
-    pub(crate) fn linger_for(&mut self, replicas: Recipients) {
-        self.slow_path.get_or_insert_default().stragglers = replicas;
+    pub(crate) fn linger_for(&mut self, replicas: Recipients, until_ms: u64) {
+        let slow_path = self.slow_path.get_or_insert_default();
+        (slow_path.stragglers, slow_path.linger_until_ms) = (replicas, until_ms);
     }
 
-    /// Ends the round if it has W acks and only waits for stragglers.
-    pub(crate) fn stop_lingering(&mut self) -> Outcome<Written> {
-        if self.is_met() {
-            self.slow_path.iter_mut().for_each(|slow_path| slow_path.stragglers.clear());
+    /// Stops waiting for the stragglers that are down or overdue.
+    pub(crate) fn prune_stragglers(&mut self, now_ms: u64, is_live: impl Fn(MemberId) -> bool) -> Outcome<Written> {
+        if let Some(SlowPath { stragglers, linger_until_ms, .. }) = self.slow_path.as_deref_mut() {
+            stragglers.retain(|member| now_ms < *linger_until_ms && is_live(*member));
         }
         self.outcome()
+    }
+
+    /// True if the entry is so large that a late ack more likely means a busy link than a lost message.
+    pub(crate) fn is_bulky(&self) -> bool {
+        self.plan.entry.len() > RESEND_BYTES_MAX
     }
 
     fn is_probing(&self) -> bool {

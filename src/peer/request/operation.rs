@@ -155,7 +155,7 @@ impl Requests {
 
     /// Ends an operation at its deadline. Otherwise resends its unanswered requests, if the retransmission budget allows.
     fn check(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
-        self.stop_lingering(cx, replica, id);
+        self.prune_stragglers(cx, replica, id);
         let Some(operation) = self.operations.get(&id) else { return };
         let is_quorum_impossible = matches!(&operation.machine, Machine::Write { write, .. } if write.is_quorum_impossible());
         if cx.now.monotonic_ms >= operation.deadline_ms || is_quorum_impossible {
@@ -165,6 +165,7 @@ impl Requests {
             Machine::PendingWrite(pending) if pending.waits_for_first_attempt() => self.reply_to_retried_delete(cx, replica, id),
             // These have no replica requests to resend.
             Machine::PendingWrite(_) | Machine::Forward(_) => {}
+            Machine::Write { write, .. } if write.is_bulky() => {}
             _ if self.resend_budget.take() => self.resend(cx, id),
             _ => {}
         }

@@ -10,7 +10,7 @@ use crate::broken::mutant;
 use crate::coordinator::{
     Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write, WriteConcern, capped_quorum_size,
 };
-use crate::limits::RETRY_AFTER_MS;
+use crate::limits::{OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, Mutation, OperationId, Reply, Transaction,
     is_internal_key,
@@ -164,7 +164,10 @@ impl Requests {
                 if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) {
                     write.probe_first();
                 } else if is_internal_key(&pending.key) {
-                    write.linger_for(route.writers().filter(|writer| cx.cluster.is_live(*writer)).collect());
+                    write.linger_for(
+                        route.writers().filter(|writer| cx.cluster.is_live(*writer)).collect(),
+                        cx.now.monotonic_ms + OBJECT_LINGER_MS,
+                    );
                 }
                 let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
                 let operation = caller.operation(Machine::Write { write, delete_id });

@@ -48,10 +48,10 @@ impl Requests {
         }
     }
 
-    /// Completes a write that has its quorum and only waits for stragglers.
-    pub(super) fn stop_lingering(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+    /// Completes a write that has its quorum and only waits for stragglers that are down or overdue.
+    pub(super) fn prune_stragglers(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            let outcome = write.stop_lingering();
+            let outcome = write.prune_stragglers(cx.now.monotonic_ms, |member| cx.cluster.is_live(member));
             self.finish_round(cx, replica, id, outcome);
         }
     }
