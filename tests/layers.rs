@@ -37,8 +37,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("object", &["ring", "message"]),
     ("wire", &["vclock", "ring", "membership", "message", "consensus", "object"]),
-    ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "wire"]),
-    ("server", &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "wire", "object"]),
+    ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "object", "wire"]),
+    ("server", &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "object", "wire"]),
     ("gateway", &["vclock", "ring", "membership", "message", "object", "server"]),
     (
         "cli",
@@ -55,6 +55,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "hinted_handoff",
             "anti_entropy",
             "peer",
+            "object",
             "wire",
             "client",
             "server",
