@@ -2,8 +2,7 @@
 //!
 //! A request goes to the first owner that is reachable and not slow. A read that takes longer than usual is hedged to another owner
 //! (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do not share their dedup
-//! tables, so two would apply it twice. The next owner is tried only after an `Unavailable` response, which means that nothing was
-//! written.
+//! tables, so two would apply it twice. The next owner is tried only after a failure that means that nothing was written.
 
 use super::Requests;
 use super::admit::{Rejection, deadline, deadline_of, too_few_replicas, unconfirmed};
@@ -14,7 +13,7 @@ use super::write_request::WriteRequest;
 use crate::broken::mutant;
 use crate::coordinator::Responsiveness;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Attempt, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry};
+use crate::message::{Attempt, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry, is_internal_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -34,6 +33,10 @@ pub(in crate::peer) struct Forwarding {
 impl Forwarding {
     pub(super) fn is_write(&self) -> bool {
         !matches!(self.request.as_deref(), Some(Request::Get(_)))
+    }
+
+    fn writes_chunk(&self) -> bool {
+        self.request.as_deref().and_then(WriteRequest::from_request).is_some_and(|write| is_internal_key(write.key))
     }
 
     /// The owner that it was forwarded to last.
@@ -288,7 +291,10 @@ impl Requests {
             cx.latency.record_forward(from, cx.now.monotonic_ms.saturating_sub(since), true);
         }
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
-        let is_unavailable = matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == FailureKind::Unavailable);
+        let has_failed = |kind| matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == kind);
+        // A client would avoid a full owner itself, but a stream is tied to this peer.
+        let is_unavailable =
+            has_failed(FailureKind::Unavailable) || (has_failed(FailureKind::Storage) && forwarding.writes_chunk());
         let has_time = self.operations.get(&id).is_some_and(|operation| cx.now.monotonic_ms < operation.deadline_ms);
         if is_last && is_unavailable && has_time && self.forward_to_next(cx, id) {
             return;
