@@ -307,6 +307,8 @@ pub enum Rule {
     ChunkUnsynced = 199,
     /// A lease that was granted by a clock far ahead is never shortened.
     LeaseUncapped = 200,
+    /// Only the first live owner of a partition collects its garbage.
+    OnlyFirstCollects = 201,
 }
 
 impl Rule {
@@ -453,6 +455,7 @@ impl Rule {
         ("expire_revives", "peer", Rule::ExpireRevives),
         ("chunk_unsynced", "peer", Rule::ChunkUnsynced),
         ("lease_uncapped", "object", Rule::LeaseUncapped),
+        ("only_first_collects", "object", Rule::OnlyFirstCollects),
     ];
 }
 

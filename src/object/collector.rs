@@ -60,6 +60,7 @@ impl<B: Backend> Collector<B> {
                     collector.sweep(partition).await;
                 } else if (collector.passes + u64::from(partition.0)).is_multiple_of(PASSES_PER_LEASE) {
                     // A first owner with a full disk misses chunks and overwrites, and so the garbage that they leave here.
+                    mutant!(OnlyFirstCollects, continue);
                     let counted = collector.usage;
                     collector.sweep(partition).await;
                     collector.usage = ObjectUsage { reclaimed_bytes: collector.usage.reclaimed_bytes, ..counted };

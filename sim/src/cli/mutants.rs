@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 73] = [
+    const QUICK: [&str; 74] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -126,6 +126,7 @@ mod enabled {
         "merge_keeps",
         "never_retired",
         "no_start",
+        "only_first_collects",
         "own_vote_optional",
         "patch_beside",
         "pays_once",

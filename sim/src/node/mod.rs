@@ -329,6 +329,12 @@ impl Node {
         Ok(Started::Up)
     }
 
+    /// Leaves the disk with this many free bytes.
+    pub(crate) fn limit_free_space(&mut self, bytes: u64) {
+        self.capacity = Some(self.disk.used() + bytes);
+        self.reset_disk_faults();
+    }
+
     /// Clears all disk faults except the capacity limit.
     pub(crate) fn reset_disk_faults(&self) {
         self.disk.set_faults(Faults { capacity: self.capacity, ..Faults::default() });

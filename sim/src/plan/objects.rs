@@ -5,7 +5,7 @@ use super::transactions::{TRANSACTION_SEEDS, TransactionPlan};
 use crate::rng::SimRng;
 use henge::object::Settings;
 
-/// Every seed from this one up has large objects. Below it, one in eleven does.
+/// Every seed from this one up has large objects. Below it, one in 31 does.
 pub const OBJECT_SEEDS: u64 = 2 * TRANSACTION_SEEDS;
 const STREAM: u64 = 43;
 
@@ -23,7 +23,7 @@ pub struct ObjectPlan {
 }
 
 pub(super) fn has_objects(seed: u64) -> bool {
-    seed >= OBJECT_SEEDS || seed % 11 == 9
+    seed >= OBJECT_SEEDS || seed % 31 == 9
 }
 
 impl Plan {

@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 56] = [
+pub const DIRECTED: [Directed; 57] = [
     Directed { rule: Rule::IncompleteCounts, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
     Directed { rule: Rule::HoleClock, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
     Directed { rule: Rule::HoleFill, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
@@ -172,6 +172,7 @@ pub const DIRECTED: [Directed; 56] = [
     Directed { rule: Rule::SiblingObjectIgnored, name: "two objects are siblings", run: objects::sibling_objects },
     Directed { rule: Rule::ExpireRevives, name: "a new TTL races with a delete", run: objects::expire_races_with_delete },
     Directed { rule: Rule::ChunkUnsynced, name: "power fails during an upload", run: objects::power_fails_before_publication },
+    Directed { rule: Rule::OnlyFirstCollects, name: "only the first owner is full", run: objects::first_owner_is_full },
     Directed { rule: Rule::LeaseUncapped, name: "a lease starts a year ahead", run: objects::retired_in_the_future },
 ];
 

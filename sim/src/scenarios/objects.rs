@@ -9,6 +9,7 @@ use crate::node::Down;
 use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::plan::objects::ObjectPlan;
+use crate::plan::tuning::Tuning;
 use crate::world::objects::{DownloadSpec, Promise, UploadEnd, UploadSpec, object_key};
 use crate::world::{Action, World};
 use bytes::Bytes;
@@ -25,7 +26,9 @@ const CHUNKS: u64 = 10;
 fn plan(seed: u64, peers: usize) -> Plan {
     let mut settings = Settings::default();
     (settings.chunk_bytes, settings.stripe_chunks, settings.lease_ms) = (CHUNK_BYTES as u32, 4, LEASE / 1_000);
-    Plan { objects: Some(ObjectPlan { clients: 0, keys: 1, think_time: 0, settings }), ..transactions::plan(seed, peers) }
+    // A disk keeps several segments in reserve, so they must be small beside the data that fills it.
+    let tuning = Tuning { segment_bytes_max: 64 << 10, ..Tuning::fault_free() };
+    Plan { tuning, objects: Some(ObjectPlan { clients: 0, keys: 1, think_time: 0, settings }), ..transactions::plan(seed, peers) }
 }
 
 fn key() -> Bytes {
@@ -38,6 +41,10 @@ fn start_owners(plan: Plan, print_trace: bool) -> (World, [usize; 3]) {
     world.start_collectors();
     let owners = world.owners_of(world.partition_of(&key())).try_into().expect("there are three owners");
     (world, owners)
+}
+
+fn non_owner(owners: [usize; 3]) -> usize {
+    (0..4).find(|n| !owners.contains(n)).expect("one of four peers is no owner")
 }
 
 fn object() -> UploadSpec {
@@ -107,7 +114,7 @@ pub(super) fn publication_is_unanswered(seed: u64, print_trace: bool) -> Vec<Vio
 /// the upload has replaced its object.
 pub(super) fn streams_outlive_a_peer(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, owners) = start_owners(plan(seed, 4), print_trace);
-    let (peer, victim) = ((0..4).find(|n| !owners.contains(n)).expect("one peer is no owner"), owners[seed as usize % 3]);
+    let (peer, victim) = (non_owner(owners), owners[seed as usize % 3]);
     store(&mut world, peer, object());
     let slow = DownloadSpec { prefetch: 0, pause: LEASE / 3, ..DownloadSpec::WHOLE };
     let download = world.spawn(peer, async |task| task.download_all(&key(), Quorum::Default, slow).await);
@@ -174,10 +181,7 @@ pub(super) fn disks_fill_up(seed: u64, print_trace: bool) -> Vec<Violation> {
     const FREE_BYTES: u64 = 1 << 20;
     let mut world = start(plan(seed, 3), print_trace);
     store(&mut world, 0, object());
-    for node in &mut world.nodes {
-        node.capacity = Some(node.disk.used() + FREE_BYTES);
-        node.reset_disk_faults();
-    }
+    world.nodes.iter_mut().for_each(|node| node.limit_free_space(FREE_BYTES));
     let upload = begin_upload(&mut world, 0, UploadSpec::new(key(), 2 * FREE_BYTES));
     let is_full = matches!(world.join(upload), Some(Err(_))) && !world.has_space();
     expect(&mut world, "scenario", is_full, "the upload did not fill the disks");
@@ -186,6 +190,18 @@ pub(super) fn disks_fill_up(seed: u64, print_trace: bool) -> Vec<Violation> {
     world.start_collectors();
     world.poll_until(4 * LEASE, "o", "the full disks have space again", |world| world.internal_keys() == 0 && world.has_space());
     store(&mut world, 2, object());
+    finish(world)
+}
+
+/// Only a's disk is full. Uploads go on without it, and b and c collect the garbage that it never sees.
+pub(super) fn first_owner_is_full(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [a, b, c]) = start_owners(plan(seed, 4), print_trace);
+    world.nodes[a].limit_free_space(4 * CHUNK_BYTES);
+    (0..4).for_each(|_| store(&mut world, non_owner(owners), object()));
+    let is_full = !world.has_space();
+    expect(&mut world, "scenario", is_full, "the uploads did not fill the disk");
+    delete(&mut world, b);
+    world.poll_until(5 * LEASE, "o", "b and c have no garbage", |world| world.internal_keys_at(b) + world.internal_keys_at(c) == 0);
     finish(world)
 }
 

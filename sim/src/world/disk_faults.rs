@@ -173,9 +173,7 @@ impl World {
         }
         self.stats.count_fault("full disk");
         self.record(name, |world| format!("the disk of {} is full for {} ms", world.nodes[n].name, length / 1_000));
-        let node = &mut self.nodes[n];
-        node.capacity = Some(node.disk.used() + free_bytes);
-        node.reset_disk_faults();
+        self.nodes[n].limit_free_space(free_bytes);
         self.trace
             .event(self.time, format_args!("full {n} {free_bytes}"), || format!("the disk of {} is full", self.nodes[n].name));
         self.after(length, Event::FreeDisk { node: n });

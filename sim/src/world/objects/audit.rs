@@ -7,6 +7,7 @@ use crate::world::World;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
 use henge::message::{Failure, FetchMode, KeyOperation, Mutation, Quorum, Reply, Request, Transaction, is_internal_key};
+use henge::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// The time for each step (microseconds). An expired record without chunks is purged only after the grace period.
@@ -58,10 +59,14 @@ impl World {
 
     /// The chunks and records of all running peers, counting every replica.
     pub(crate) fn internal_keys(&self) -> u64 {
-        let stores = self.members().filter_map(|node| Some(node.peer.as_ref()?.store()));
-        stores
-            .flat_map(|store| self.partitions().into_iter().filter(|it| store.has_partition(*it)).map(|it| store.internal_keys(it)))
-            .sum()
+        (0..self.nodes.len()).map(|n| self.internal_keys_at(n)).sum()
+    }
+
+    pub(crate) fn internal_keys_at(&self, n: usize) -> u64 {
+        let Some(store) = self.nodes[n].peer.as_ref().filter(|_| self.nodes[n].is_member).map(|peer| peer.store()) else {
+            return 0;
+        };
+        self.partitions().into_iter().filter(|it| store.has_partition(*it)).map(|it| store.internal_keys(it)).sum()
     }
 
     fn user_keys_at(&mut self, n: usize) -> u64 {
@@ -80,7 +85,8 @@ impl Task {
             chunks.extend(manifests.iter().map(|manifest| (manifest.id, manifest.length.div_ceil(manifest.chunk_bytes.into()))));
         }
         let needed = chunks.values().sum::<u64>() + chunks.len() as u64;
-        Ok(self.query(move |world| world.roots_are_equal() && world.internal_keys() == needed * world.replicas() as u64).await)
+        let owners = |world: &World| world.owners_of(PartitionId(0)).len() as u64;
+        Ok(self.query(move |world| world.roots_are_equal() && world.internal_keys() == needed * owners(world)).await)
     }
 
     async fn counts_only_user_keys(&self) -> Result<bool, Failure> {
