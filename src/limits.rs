@@ -106,9 +106,10 @@ pub const ROUND_BYTES_MAX: usize = FRAME_BYTES_MAX - (2 << 20);
 /// Size of a large object, which is any value above `VALUE_BYTES_MAX`. The largest has two million chunks to index.
 pub const OBJECT_BYTES_MAX: u64 = 1 << 40;
 /// Chunk size of new objects. Chunks share links and the WAL with small requests, which larger ones would delay for longer.
-pub const OBJECT_CHUNK_BYTES: u32 = 512 << 10;
+/// With its key and header, a chunk's record fits the allocator's size class of 512 KiB.
+pub const OBJECT_CHUNK_BYTES: u32 = 511 << 10;
 /// Consecutive chunks in one partition. An object of up to 64 MiB thus needs only the owners of its key.
-pub const OBJECT_STRIPE_CHUNKS: u32 = 128;
+pub const OBJECT_STRIPE_CHUNKS: u32 = 129;
 /// Chunks in flight per stream, enough to overlap the network with syncs.
 pub const OBJECT_WINDOW_CHUNKS: usize = 6;
 /// The default lease of a stream on its chunks, and so the delay before garbage is deleted. Twice the clock skew that is tolerated.

@@ -15,6 +15,8 @@ type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 /// Several chunks and a partial one.
 const LARGE: usize = (2 << 20) + 17;
+/// The largest ordinary video. Its type and the length of that count towards the limit.
+const TYPED_BYTES_MAX: usize = VALUE_BYTES_MAX - 1 - "video/mp4".len();
 
 async fn start(name: &str, arguments: &[&str]) -> (Cluster, Db) {
     let folder = Folder::new(name);
@@ -73,7 +75,7 @@ async fn sh_json(cluster: &Cluster, script: &str) -> Vec<Value> {
 #[tokio::test]
 async fn values_of_any_size_are_streamed() -> TestResult {
     let (mut cluster, db) = start("objects", &[]).await;
-    for length in [0, 100, VALUE_BYTES_MAX, VALUE_BYTES_MAX + 1, LARGE] {
+    for length in [0, 100, TYPED_BYTES_MAX, TYPED_BYTES_MAX + 1, VALUE_BYTES_MAX, VALUE_BYTES_MAX + 1, LARGE] {
         round_trip(&db, &data(length)).await?;
     }
     no_call_returns_a_manifest(&db).await?;
@@ -95,7 +97,7 @@ async fn round_trip(db: &Db, value: &[u8]) -> TestResult {
     assert_yields(db.get_stream("trip").range(length / 5..length / 2).await?.unwrap(), &value[value.len() / 5..value.len() / 2])
         .await;
     assert_yields(db.get_stream("trip").range(length + 1..).linearizable().await?.unwrap(), &[]).await;
-    assert_eq!(db.get("trip").await.is_ok(), value.len() <= VALUE_BYTES_MAX);
+    assert_eq!(db.get("trip").await.is_ok(), value.len() <= TYPED_BYTES_MAX);
 
     assert!(db.put_stream("trip", value).if_absent().await.unwrap_err().is_condition_failed());
     let replace = || db.put_stream("trip", value).length(length).if_match(uploaded.etag.unwrap());
@@ -174,11 +176,14 @@ async fn the_command_line_moves_files(cluster: &Cluster, db: &Db) -> TestResult 
         "henge put piped - --if-match $(henge get piped --etag) < film.mp4; henge query piped -o - | cmp - film.mp4",
         "mkfifo fifo; henge get piped -o fifo & cmp fifo film.mp4; wait $!; test -p fifo",
         "henge get piped | head -c 1",
+        "head -c 1048576 film.mp4 > edge.mp4; henge put -f edge.mp4; henge get edge.mp4 | cmp - edge.mp4",
+        "henge put typed -f edge.mp4 --type video/mp4; henge get typed | cmp - edge.mp4",
         ": > empty; henge put -f empty; henge get empty -o copy; cmp copy empty",
         "echo '{ \"a\": 1 }' > a.json; henge put -f a.json; henge get a.json | cmp - a.json",
     ] {
         assert_eq!(sh(cluster, script, 0).await.stderr, "", "{script}");
     }
+    assert_eq!(open(db, "edge.mp4").await.content_type(), None);
     for script in ["henge scan piped --values", "henge scan piped --values --json", "henge get piped --json", "henge why piped"] {
         let described = sh(cluster, script, 0).await.stdout;
         assert!(described.contains(&LARGE.to_string()) && !described.contains("vnd.henge"), "{script}: {described}");

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 /// An input that has been read far enough to tell whether it fits an ordinary value.
 pub(super) struct InputFile {
     pub(super) name: String,
-    /// The first bytes; all of them unless the input is large.
+    /// The first bytes; all of them unless there are more than `VALUE_BYTES_MAX`.
     pub(super) head: Bytes,
     /// Known for a large regular file. The sizes that `/proc` and `/sys` report for their small ones are wrong.
     pub(super) length: Option<u64>,
@@ -43,10 +43,6 @@ impl InputFile {
         let input = InputFile { name: name.into(), head: head.into(), length, file, opened };
         input.check_unchanged()?;
         Ok(input)
-    }
-
-    pub(super) fn is_large(&self) -> bool {
-        self.head.len() > VALUE_BYTES_MAX
     }
 
     /// Streams the whole input. It is read by a detached thread, because a blocked task of the runtime would delay the exit.

@@ -31,7 +31,7 @@ pub struct Args {
     /// JSON, or a string; - reads standard input
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     value: Option<String>,
-    /// Store the contents of this file verbatim, with the content type that its extension suggests
+    /// Store the contents of this file verbatim; above 1 MiB, with the content type that its extension suggests
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Store the input verbatim, without parsing it as JSON or guessing a content type
@@ -124,20 +124,16 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
         (None, text) if is_verbatim(args) => return Ok((upload, Contents::Small(body_of(args, text.to_owned().into())?))),
         (None, text) => return Ok((upload, Contents::Small(Body::Json(argument_json(text, &Path::ROOT)?)))),
     };
-    if input.is_large() {
+    if input.head.len() > body_of(args, Bytes::new())?.data_bytes_max() {
         warn_if_document(args, &input)?;
         upload.length = input.length;
         return Ok((upload, Contents::Large(Box::new(input))));
     }
-    let body = match args.file {
-        _ if is_verbatim(args) => body_of(args, input.head)?,
-        Some(_) => upload.small_body(input.head)?,
-        None => piped_body(input.head)?,
-    };
+    let body = if args.file.is_some() || is_verbatim(args) { body_of(args, input.head)? } else { piped_body(input.head)? };
     Ok((upload, Contents::Small(body)))
 }
 
-/// The declared content type, or else the one that the file's extension suggests.
+/// An object's content type: the declared one, or else the one that the file's extension suggests.
 fn content_type(args: &Args) -> Option<&str> {
     let guess = || mime_guess::from_path(args.file.as_ref().filter(|_| !args.raw)?).first_raw();
     args.content_type.as_deref().map(str::trim).or_else(guess)

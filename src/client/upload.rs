@@ -4,15 +4,19 @@ use super::conditional::{Verdict, invalid};
 use super::handle::{Client, Outcome, RESPONSE_GRACE};
 use super::routing::{Routed, Target};
 use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, unexpected_frame, within};
-use crate::limits::OBJECT_CHUNK_BYTES;
-use crate::message::{Body, Condition, Expiry, Failure, FailureKind, Typed};
+use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_IDLE_MS};
+use crate::message::{Body, Condition, Expiry, Failure, FailureKind};
 use crate::wire::{StreamReply, StreamRequest, UploadRequest};
 use bytes::Bytes;
 use std::hash::Hasher;
 use std::io;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use twox_hash::XxHash3_64;
+
+/// How often an empty frame tells the peer that the client is waiting for a slow source.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(STREAM_IDLE_MS / 3);
 
 /// Where and how to store a value.
 #[derive(Default)]
@@ -42,11 +46,7 @@ pub(crate) enum UploadError {
 impl Upload {
     /// The body for a value that needs no stream. Like an object, it is opaque whatever its content type.
     pub(crate) fn small_body(&self, value: Bytes) -> Result<Body, Failure> {
-        let body = Body::of_type(&self.content_type, value).and_then(|body| match body {
-            Body::Json(text) => Typed::new(&self.content_type, &text).map(Body::Typed),
-            opaque => Ok(opaque),
-        });
-        body.map_err(|error| invalid(&error.to_string()))
+        Body::verbatim(&self.content_type, value).map_err(|error| invalid(&error.to_string()))
     }
 
     /// Compares the number of bytes read so far with the declared length.
@@ -70,7 +70,7 @@ impl Upload {
 }
 
 impl Client {
-    /// Streams a value of more than `VALUE_BYTES_MAX` bytes. Closing the connection before its end aborts the upload.
+    /// Streams a value that is too large for an ordinary one. Closing the connection before its end aborts the upload.
     pub(crate) async fn upload(
         &self,
         upload: &Upload,
@@ -81,8 +81,16 @@ impl Client {
         let (mut length, mut hasher, mut is_complete) = (0, Box::<XxHash3_64>::default(), false);
         let mut buffer = vec![0; OBJECT_CHUNK_BYTES as usize];
         let send = async {
+            let mut keep_alive_at = Instant::now() + KEEP_ALIVE_INTERVAL;
             loop {
-                let count = source.read(&mut buffer).await.map_err(UploadError::Source)?;
+                let Ok(read) = timeout_at(keep_alive_at, source.read(&mut buffer)).await else {
+                    keep_alive_at = Instant::now() + KEEP_ALIVE_INTERVAL;
+                    match sender.data(&[]).await {
+                        Ok(()) => continue,
+                        lost => return Ok(lost),
+                    }
+                };
+                let count = read.map_err(UploadError::Source)?;
                 length += count as u64;
                 upload.check_length(length, count == 0)?;
                 if count == 0 {

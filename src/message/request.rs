@@ -117,6 +117,27 @@ impl Body {
             typed => Ok(Body::Typed(Typed::new(typed, &bytes)?)),
         }
     }
+
+    /// Like [`Body::of_type`], but JSON stays opaque, as it does in an object.
+    pub(crate) fn verbatim(content_type: &str, bytes: Bytes) -> Result<Body, TypedError> {
+        match Body::of_type(content_type, bytes)? {
+            Body::Json(text) => Typed::new(content_type, &text).map(Body::Typed),
+            opaque => Ok(opaque),
+        }
+    }
+
+    /// The most data in an ordinary value of this kind. A stored content type counts towards the limit.
+    pub(crate) fn data_bytes_max(&self) -> usize {
+        match self {
+            Body::Typed(typed) => crate::limits::VALUE_BYTES_MAX - (typed.as_packed().len() - typed.bytes().len()),
+            _ => crate::limits::VALUE_BYTES_MAX,
+        }
+    }
+
+    /// The same for [`Body::verbatim`].
+    pub(crate) fn verbatim_bytes_max(content_type: &str) -> usize {
+        Body::verbatim(content_type, Bytes::new()).map_or(crate::limits::VALUE_BYTES_MAX, |body| body.data_bytes_max())
+    }
 }
 
 /// Writes a whole value.

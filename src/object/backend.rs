@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 /// Access to the local peer as `Origin::OBJECTS_CLIENT`, which may use internal keys.
 ///
-/// Requests and transactions start when they are made, and run even if their future is dropped. Every future completes, with a
-/// failure if the peer stops.
+/// Requests and transactions start when they are made, and run even if their future is dropped. Only a read or write of a chunk
+/// may be queued, and is skipped if it is dropped meanwhile. Every future completes, with a failure if the peer stops.
 pub trait Backend: Clone {
     /// A request in flight.
     type Call: Future<Output = Reply>;

@@ -19,4 +19,5 @@ pub use backend::{Backend, Settings};
 pub use collector::{Collector, ObjectUsage};
 pub use download::Download;
 pub use record::Record;
+pub(crate) use record::{RENEWALS_PER_LEASE, lease_renewal};
 pub use upload::{Publication, Published, Upload};

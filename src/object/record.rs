@@ -13,7 +13,7 @@ use crate::message::{Body, Condition, Expiry, Found, KeyOperation, Mutation, Obj
 use bytes::Bytes;
 
 /// A lease is renewed this many times during its term, which leaves room for failed renewals and clock skew.
-const RENEWALS_PER_LEASE: u64 = 6;
+pub(crate) const RENEWALS_PER_LEASE: u64 = 6;
 
 /// The state of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,10 +77,13 @@ impl Lease {
         let lease_ms = backend.settings().lease_ms;
         (backend.now_ms() >= self.renewed_ms + lease_ms / RENEWALS_PER_LEASE).then(|| {
             self.renewed_ms = backend.now_ms();
-            let end = Expiry::After(lease_ms);
-            Transaction::new([KeyOperation::new(self.id.record_key())
-                .when(Condition::ExpiresBefore(end))
-                .then(Mutation::Expire(end))])
+            lease_renewal(self.id, lease_ms)
         })
     }
+}
+
+/// The transaction that extends an object's lease to `lease_ms` from now.
+pub(crate) fn lease_renewal(id: ObjectId, lease_ms: u64) -> Transaction {
+    let end = Expiry::After(lease_ms);
+    Transaction::new([KeyOperation::new(id.record_key()).when(Condition::ExpiresBefore(end)).then(Mutation::Expire(end))])
 }

@@ -41,7 +41,7 @@ pub use compat::{Door, Seat};
 pub use config::{Config, Replacement, ServeError, ServeOptions};
 pub use linger::linger;
 pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
-pub use objects::{ObjectStream, Objects, Source, Stored, UploadError, limit_unsent};
+pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Stored, UploadError, limit_unsent};
 pub use preflight::check;
 pub use reader::{READ_BYTES_MIN, next_read_bytes};
 pub use run::{serve, serve_with};

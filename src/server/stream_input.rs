@@ -27,14 +27,14 @@ impl<'a> StreamInput<'a> {
         self.socket
     }
 
-    /// The next piece of data, or `None` if another kind of frame is next.
+    /// The next piece of data, or `None` if another kind of frame is next. Only an empty frame gives an empty piece.
     pub(super) async fn data(&mut self) -> io::Result<Option<Bytes>> {
-        while self.remaining == 0 {
+        if self.remaining == 0 {
             self.fill(HEADER_BYTES).await?;
             let Some(length) = take_stream_data_header(&mut self.inbox) else { return Ok(None) };
             self.remaining = length;
         }
-        self.fill(1).await?;
+        self.fill(self.remaining.min(1)).await?;
         let piece = self.inbox.split_to(self.remaining.min(self.inbox.len()));
         self.remaining -= piece.len();
         Ok(Some(piece.freeze()))
@@ -60,5 +60,19 @@ impl<'a> StreamInput<'a> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_keep_alive_is_passed_on_without_waiting_for_data() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (socket, mut inbox) = (TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), BytesMut::new());
+        drop(listener);
+        crate::wire::encode_stream_data(1, &[], &mut inbox).unwrap();
+        assert_eq!(StreamInput::new(&socket, inbox).data().await.unwrap(), Some(Bytes::new()));
     }
 }

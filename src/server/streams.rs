@@ -37,7 +37,7 @@ pub(super) async fn serve_stream(client: &LocalClient, reader: &mut FrameReader,
 async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>) -> Result<StreamReply, Failure> {
     let UploadRequest { operation, content_type, expiry, context, length, .. } = request.clone();
     match client.objects().upload(Publication { operation, content_type, expiry, context }, length, source).await? {
-        Stored::Small(value) => store_small(client, request, value).await,
+        Stored::Small(value, _reservation) => store_small(client, request, value).await,
         Stored::Object(published) => Ok(StreamReply::Transacted(published.outcome)),
         Stored::ConditionFailed(outcome) => Ok(StreamReply::Transacted(outcome)),
     }
@@ -95,7 +95,7 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
         tokio::select! {
             biased;
             sent = sender.send(frame) => sent?,
-            () = stream.failed() => return Err(ErrorKind::TimedOut.into()),
+            () = stream.watch().failed() => return Err(ErrorKind::TimedOut.into()),
         }
     }
 }

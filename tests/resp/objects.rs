@@ -32,7 +32,7 @@ async fn check_commands(redis: &mut Redis) {
         ("EXPIRETIME k", ":4000000000"),
         ("GETEX k PERSIST", "#b"),
         ("TTL k", ":-1"),
-        ("GETRANGE k 524286 524290", "67890"),
+        ("GETRANGE k 523262 523266", "23456"),
         ("GETRANGE k 5 3", ""),
         ("INCR k", "-ERR value is not an integer or out of range"),
         ("SET k v IFEQ #a", "nil"),

@@ -4,8 +4,7 @@ use super::write::{Edit, WriteOptions, send, send_if, ttl_ms};
 use super::{BoxFuture, CausalContext, Committed, Db, Error};
 use crate::client::conditional::invalid;
 use crate::client::upload::{Upload, UploadError};
-use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{Condition, ETag};
+use crate::message::{Body, Condition, ETag};
 use bytes::Bytes;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -82,10 +81,10 @@ impl<'a> IntoFuture for PutStreamBuilder<'a> {
             if upload.condition.is_some() && !upload.context.is_empty() {
                 return Err(invalid("a conditional write takes no context").into());
             }
-            let mut head = Vec::new();
-            if upload.length.is_none_or(|length| length <= VALUE_BYTES_MAX as u64) {
-                (&mut source).take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut head).await.map_err(Error::Source)?;
-                let is_complete = head.len() <= VALUE_BYTES_MAX;
+            let (mut head, small_bytes_max) = (Vec::new(), Body::verbatim_bytes_max(&upload.content_type));
+            if upload.length.is_none_or(|length| length <= small_bytes_max as u64) {
+                (&mut source).take(small_bytes_max as u64 + 1).read_to_end(&mut head).await.map_err(Error::Source)?;
+                let is_complete = head.len() <= small_bytes_max;
                 upload.check_length(head.len() as u64, is_complete)?;
                 if is_complete {
                     return put_small(db, upload, head.into()).await;

@@ -10,9 +10,9 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
-/// A complete body and its memory reservation, which is released on drop.
+/// A body, or its start, and its memory reservation, which is released on drop.
 pub(super) struct BufferedBody {
     pub(super) bytes: Bytes,
     _permits: Vec<OwnedSemaphorePermit>,
@@ -32,31 +32,31 @@ pub(super) fn declared_length(headers: &HeaderMap) -> Result<Option<u64>, Proble
 pub(super) async fn read_body(
     state: &AppState,
     headers: &HeaderMap,
-    body: Body,
+    mut body: Body,
     bytes_max: usize,
 ) -> Result<BufferedBody, Problem> {
     if let Some(length) = declared_length(headers)?.filter(|length| *length > bytes_max as u64) {
         return Err(too_large(&format!("has {length} bytes"), bytes_max));
     }
-    let collecting = timeout(Duration::from_millis(HTTP_BODY_DEADLINE_MS), collect(state, body, bytes_max));
-    collecting.await.unwrap_or_else(|_| {
-        let detail = format!("the body was not complete after {} s", HTTP_BODY_DEADLINE_MS / 1_000);
-        Err(Problem::new(Kind::SlowBody, detail).closing())
-    })
+    match read_start(state, &mut body, bytes_max).await? {
+        (buffered, None) => Ok(buffered),
+        (_, Some(limit)) => Err(limit),
+    }
 }
 
-async fn collect(state: &AppState, mut body: Body, bytes_max: usize) -> Result<BufferedBody, Problem> {
+/// Reads a body to its end, or until it exceeds a limit on size, time or memory, which is then returned too.
+pub(super) async fn read_start(
+    state: &AppState,
+    body: &mut Body,
+    bytes_max: usize,
+) -> Result<(BufferedBody, Option<Problem>), Problem> {
     let (mut first, mut buffer, mut permits) = (Bytes::new(), BytesMut::new(), Vec::new());
-    while let Some(frame) = body.frame().await {
+    let deadline = Instant::now() + Duration::from_millis(HTTP_BODY_DEADLINE_MS);
+    let limit = 'read: loop {
+        let Ok(frame) = timeout_at(deadline, body.frame()).await else { break Some(too_slow()) };
+        let Some(frame) = frame else { break None };
         let frame = frame.map_err(|error| Problem::new(Kind::BadBody, format!("the body is truncated: {error}")).closing())?;
         let Ok(chunk) = frame.into_data() else { continue };
-        let bytes = first.len() + buffer.len() + chunk.len();
-        if bytes > bytes_max {
-            return Err(too_large("exceeds it", bytes_max));
-        }
-        while bytes > (permits.len() + 1) * HTTP_BODY_BYTES_STEP {
-            permits.push(state.reserve_body_chunk().map_err(Problem::closing)?);
-        }
         // Most bodies arrive in one chunk and need no copy.
         if first.is_empty() && buffer.is_empty() {
             first = chunk;
@@ -64,8 +64,22 @@ async fn collect(state: &AppState, mut body: Body, bytes_max: usize) -> Result<B
             buffer.extend_from_slice(&std::mem::take(&mut first));
             buffer.extend_from_slice(&chunk);
         }
-    }
-    Ok(BufferedBody { bytes: if buffer.is_empty() { first } else { buffer.freeze() }, _permits: permits })
+        let bytes = first.len() + buffer.len();
+        if bytes > bytes_max {
+            break Some(too_large("exceeds it", bytes_max));
+        }
+        while bytes > (permits.len() + 1) * HTTP_BODY_BYTES_STEP {
+            match state.reserve_body_chunk() {
+                Ok(permit) => permits.push(permit),
+                Err(problem) => break 'read Some(problem.closing()),
+            }
+        }
+    };
+    Ok((BufferedBody { bytes: if buffer.is_empty() { first } else { buffer.freeze() }, _permits: permits }, limit))
+}
+
+fn too_slow() -> Problem {
+    Problem::new(Kind::SlowBody, format!("the body was not complete after {} s", HTTP_BODY_DEADLINE_MS / 1_000)).closing()
 }
 
 fn too_large(detail: &str, bytes_max: usize) -> Problem {

@@ -2,24 +2,25 @@
 
 use super::write_timeout::WriteTimeout;
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS, STREAM_IDLE_MS};
-use crate::server::linger;
+use crate::server::{DownloadWatch, linger};
 use axum::extract::Request;
 use axum::response::Response;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// Marks a response that streams an object. Its reader may pause for longer, since only the write buffer waits for it.
-#[derive(Clone, Copy)]
-pub(super) struct Streamed;
+#[derive(Clone)]
+pub(super) struct Streamed(pub(super) DownloadWatch);
 
 /// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
@@ -46,17 +47,20 @@ pub(super) async fn serve_connection<S, F>(
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Response>,
 {
-    let is_streamed = &Cell::new(false);
+    let download_failed = &RefCell::new(None::<Pin<Box<dyn Future<Output = ()>>>>);
+    let is_streamed = || download_failed.borrow().is_some();
     let service = service_fn(|request| {
-        is_streamed.set(false);
+        drop(download_failed.take());
         let response = handler(request);
         Box::pin(async move {
-            let response = response.await;
-            is_streamed.set(response.extensions().get::<Streamed>().is_some());
+            let mut response = response.await;
+            if let Some(Streamed(download)) = response.extensions_mut().remove() {
+                *download_failed.borrow_mut() = Some(Box::pin(download.failed()));
+            }
             Ok::<_, Infallible>(response)
         })
     });
-    let write_timeout = || if is_streamed.get() { Duration::from_millis(STREAM_IDLE_MS) } else { timeouts.drain };
+    let write_timeout = || if is_streamed() { Duration::from_millis(STREAM_IDLE_MS) } else { timeouts.drain };
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(timeouts.head)
@@ -65,15 +69,20 @@ pub(super) async fn serve_connection<S, F>(
         // A client may close its sending side and still wait for the response.
         .half_close(true)
         .serve_connection(TokioIo::new(WriteTimeout::new(socket, &write_timeout)), service);
+    let poll_failed = |context: &mut Context<'_>| {
+        download_failed.borrow_mut().as_mut().map_or(Poll::Pending, |failed| failed.as_mut().poll(context))
+    };
     let mut stopping = pin!(stopping);
     let mut is_stopping = false;
     let result = loop {
         tokio::select! {
+            biased;
             result = poll_fn(|context| connection.poll_without_shutdown(context)) => break result,
+            () = poll_fn(poll_failed) => break Ok(()),
             () = &mut stopping, if !is_stopping => is_stopping = true,
         }
         // Shutdown ends downloads, but hyper would not notice while the client is not reading.
-        if is_streamed.get() {
+        if is_streamed() {
             break Ok(());
         }
         Pin::new(&mut connection).graceful_shutdown();
@@ -92,6 +101,7 @@ pub(super) async fn serve_connection<S, F>(
 mod tests {
     use super::*;
     use axum::body::Body;
+    use std::cell::Cell;
     use std::future::pending;
     use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 

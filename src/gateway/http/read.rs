@@ -164,10 +164,11 @@ impl Read<'_> {
         response.headers_mut().insert(CONTENT_LENGTH, (range.end - range.start).into());
         set_checksum_header(response.headers_mut(), manifest.checksum);
         if *self.method == Method::GET {
-            let body = start_body(self.state.objects().download(manifest, range)).await;
+            let download = self.state.objects().download(manifest, range);
+            response.extensions_mut().insert(Streamed(download.watch()));
+            let body = start_body(download).await;
             self.download_failed = body.is_err();
             *response.body_mut() = body.map_err(|failure| Problem::from(failure).next("try again, or try another peer"))?;
-            response.extensions_mut().insert(Streamed);
         }
         Ok(response)
     }

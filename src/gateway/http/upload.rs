@@ -1,6 +1,6 @@
 //! `PUT /kv/KEY`: buffers a small value, and streams a larger one into an object.
 
-use super::body::{declared_length, read_body};
+use super::body::{BufferedBody, declared_length, read_body, read_start};
 use super::checksum::{request_checksum, set_checksum_header};
 use super::conditional::precondition_failed;
 use super::diagnostics::fetch_ring;
@@ -10,8 +10,7 @@ use super::representation::{content_type, value_from_body};
 use super::routes::HandlerResult;
 use super::state::{AppState, unexpected_reply};
 use super::write::{Change, WriteOptions, respond_to_transaction, write};
-use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{self, Expiry, FailureKind, KeyOperation, Quorum};
+use crate::message::{Expiry, FailureKind, KeyOperation, Quorum};
 use crate::object::{Publication, Published};
 use crate::server::{Source, Stored, UploadError};
 use axum::body::Body;
@@ -30,14 +29,11 @@ pub(super) async fn store(
     body: Body,
 ) -> HandlerResult {
     let put = Put { state, target, options, headers, length: declared_length(headers)?, checksum: request_checksum(headers)? };
-    let small_bytes_max = match value_from_body(headers, Bytes::new())? {
-        message::Body::Typed(empty) => VALUE_BYTES_MAX - empty.as_packed().len(),
-        _ => VALUE_BYTES_MAX,
-    };
+    let small_bytes_max = value_from_body(headers, Bytes::new())?.data_bytes_max();
     let may_be_large = put.length.is_none_or(|length| length > small_bytes_max as u64);
     if may_be_large && majority_satisfies(state, options.w).await? {
         // Boxed, so that the future of a small write stays small.
-        return Box::pin(put.stream(body)).await;
+        return Box::pin(put.stream(body, small_bytes_max)).await;
     }
     match read_body(state, headers, body, small_bytes_max).await {
         Ok(buffered) => put.write_small(buffered.bytes.clone()).await,
@@ -83,16 +79,24 @@ impl Put<'_> {
         Ok(response)
     }
 
-    async fn stream(&self, body: Body) -> HandlerResult {
+    async fn stream(&self, mut body: Body, small_bytes_max: usize) -> HandlerResult {
         let Put { state, target, options, headers, length, checksum } = *self;
+        // A chunked body is an ordinary request while it stays within the limits of one.
+        let start = match length {
+            Some(_) => None,
+            None => match read_start(state, &mut body, small_bytes_max).await? {
+                (whole, None) => return self.write_small(whole.bytes.clone()).await,
+                (start, Some(_)) => Some(start),
+            },
+        };
         let publication = Publication {
             operation: KeyOperation { conditions: options.conditions.clone(), ..KeyOperation::new(target.key.clone()) },
             content_type: content_type(headers)?.to_string(),
             expiry: Expiry::from_ttl(options.ttl_ms),
             context: options.context.clone(),
         };
-        match state.objects().upload(publication, length, BodySource { body, checksum }).await.map_err(upload_problem)? {
-            Stored::Small(bytes) => self.write_small(bytes).await,
+        match state.objects().upload(publication, length, BodySource { start, body, checksum }).await.map_err(upload_problem)? {
+            Stored::Small(bytes, _reservation) => self.write_small(bytes).await,
             Stored::ConditionFailed(outcome) => {
                 Err(precondition_failed(outcome.results.last().and_then(|result| result.previous_etag)).closing())
             }
@@ -120,12 +124,20 @@ fn upload_problem(error: UploadError) -> Problem {
 }
 
 struct BodySource {
+    /// Data that has been read from `body` already.
+    start: Option<BufferedBody>,
     body: Body,
     checksum: Option<u64>,
 }
 
 impl Source for BodySource {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        if let Some(start) = &mut self.start
+            && let Some(piece) = start.bytes.next().await?
+        {
+            return Ok(Some(piece));
+        }
+        self.start = None;
         let frame = self.body.frame().await.transpose().map_err(io::Error::other)?;
         // The only other kind of frame holds trailers, which end the body.
         Ok(frame.and_then(|frame| frame.into_data().ok()))

@@ -16,6 +16,7 @@ use super::streamed::StreamedReply;
 use crate::limits;
 use crate::message::Failure;
 use crate::server::{limit_unsent, linger};
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
@@ -50,6 +51,8 @@ struct Connection {
     /// Timer starts: `partial_since` for a partial command, `blocked_since` for blocked responses.
     partial_since: Option<Instant>,
     blocked_since: Option<Instant>,
+    /// When the leases of the objects in waiting replies are due.
+    renew_at: Option<Instant>,
 }
 
 /// An event that wakes the connection loop.
@@ -84,6 +87,7 @@ pub(super) async fn serve(frontend: Rc<Frontend>, stream: TcpStream, address: So
         closing: false,
         partial_since: None,
         blocked_since: None,
+        renew_at: None,
     };
     if let Err(error) = connection.run().await {
         tracing::debug!(%address, %error, "RESP connection ended");
@@ -100,6 +104,7 @@ impl Connection {
             self.encode_responses();
             self.write()?;
             self.update_budget();
+            self.renew_leases();
             let is_drained = self.queue.is_empty() && !self.streamed.is_active() && self.out.is_empty();
             if is_drained && self.rejected == Some(0) && needs_input {
                 self.rejected = None;
@@ -164,6 +169,20 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Keeps the objects of waiting replies. After GETDEL, nothing else refers to them.
+    fn renew_leases(&mut self) {
+        if !self.queue.has_objects() && !self.streamed.is_active() {
+            self.renew_at = None;
+            return;
+        }
+        let (objects, now) = (self.frontend.client.objects(), Instant::now());
+        if self.renew_at.take_if(|due| *due <= now).is_some() {
+            let ids: BTreeSet<_> = self.queue.responses().chain(self.streamed.waiting()).flat_map(Response::objects).collect();
+            ids.into_iter().for_each(|id| objects.renew(id));
+        }
+        self.renew_at.get_or_insert(now + objects.renewal_interval());
     }
 
     /// Closes once the output is sent: RESP has no other way to report an error inside a bulk string.
@@ -344,10 +363,10 @@ impl Connection {
         ]
     }
 
-    /// The time of the next timeout or memory budget poll.
+    /// The time of the next timeout, lease renewal or memory budget poll.
     fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
         let deadlines = self.timers().into_iter().filter_map(|(since, ms, _)| Some(since? + Duration::from_millis(ms)));
-        deadlines.chain(lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL)).min()
+        deadlines.chain(self.renew_at).chain(lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL)).min()
     }
 
     /// The close reason, if a timeout has expired.

@@ -10,10 +10,10 @@ use super::session::CommandResult;
 use super::text::{TEXT_BYTES_MAX, Text};
 use crate::limits::{RESP_SWAP_ATTEMPTS_MAX, VALUE_BYTES_MAX};
 use crate::message::{
-    Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyOperation, KeyResult, Manifest, Mutation, Typed, Value,
+    Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyOperation, KeyResult, Manifest, Mutation, Value,
 };
 use crate::object::{Publication, Published};
-use crate::server::{ObjectStream, Source, Stored};
+use crate::server::{Source, Stored};
 use crate::vclock::CONTENT_TYPE_BYTES_MAX;
 use bytes::Bytes;
 use std::io;
@@ -89,14 +89,13 @@ pub(super) async fn append(frontend: &Frontend, key: &Bytes, suffix: &Bytes) -> 
                  HTTP or with `henge put -f FILE`"
             )));
         }
-        let source = match prefix {
-            Text::Inline(bytes) => Joined { object: None, parts: [bytes, suffix.clone()] },
-            Text::Object(manifest) => Joined {
-                object: Some(frontend.client.objects().download(*manifest, 0..length)),
-                parts: [Bytes::new(), suffix.clone()],
-            },
+        let outcome = match prefix {
+            Text::Inline(bytes) => upload(frontend, publication, length, Joined(bytes, suffix.clone())).await?,
+            Text::Object(manifest) => {
+                upload(frontend, publication, length, Joined(frontend.client.objects().source(*manifest), suffix.clone())).await?
+            }
         };
-        if upload(frontend, publication, length, source).await?.failed.is_none() {
+        if outcome.failed.is_none() {
             return Ok(Response::count(length as usize));
         }
     }
@@ -134,8 +133,8 @@ async fn upload(frontend: &Frontend, mut publication: Publication, length: u64, 
     let Publication { operation, content_type, expiry, .. } = publication.clone();
     match frontend.client.objects().upload(publication, Some(length), source).await? {
         // Another client has shortened the value since APPEND found it too large.
-        Stored::Small(bytes) => {
-            let body = Typed::new(&content_type, &bytes).map_or(Body::Bytes(bytes), Body::Typed);
+        Stored::Small(bytes, _reservation) => {
+            let body = Body::verbatim(&content_type, bytes.clone()).unwrap_or(Body::Bytes(bytes));
             transact(frontend, operation.then(Mutation::Put(body, expiry))).await
         }
         Stored::Object(Published { outcome, .. }) if operation.wants_value && outcome.results == [KeyResult::default()] => {
@@ -147,20 +146,18 @@ async fn upload(frontend: &Frontend, mut publication: Publication, length: u64, 
     }
 }
 
-/// The data of an object, if any, followed by data in memory.
-struct Joined {
-    object: Option<ObjectStream>,
-    parts: [Bytes; 2],
-}
+/// A source that can be read past its end, followed by data in memory.
+struct Joined<S>(S, Bytes);
 
-impl Source for Joined {
+impl<S: Source> Source for Joined<S> {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        if let Some(object) = &mut self.object
-            && let Some(piece) = object.next().await
-        {
-            return piece.map(Some).map_err(|failure| io::Error::other(failure.message));
+        match self.0.next().await? {
+            None => self.1.next().await,
+            piece => Ok(piece),
         }
-        let [first, second] = &mut self.parts;
-        Source::next(if first.is_empty() { second } else { first }).await
+    }
+
+    fn piece_bytes_max(&self) -> usize {
+        self.0.piece_bytes_max()
     }
 }

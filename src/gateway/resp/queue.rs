@@ -86,6 +86,8 @@ pub(super) struct Queue {
     slots: VecDeque<Slot>,
     weight: usize,
     waiting: usize,
+    /// The number of responses that contain objects.
+    with_objects: usize,
     /// Total size of queued commands and responses.
     bytes: usize,
     /// A decaying maximum of recent response sizes, in bytes.
@@ -106,6 +108,15 @@ impl Queue {
         self.bytes
     }
 
+    pub(super) fn has_objects(&self) -> bool {
+        self.with_objects > 0
+    }
+
+    /// The responses of completed commands.
+    pub(super) fn responses(&self) -> impl Iterator<Item = &Response> {
+        self.slots.iter().filter_map(|slot| if let State::Done(response) = &slot.state { Some(response) } else { None })
+    }
+
     /// Projected memory use in bytes, based on recent response sizes.
     pub(super) fn projected_bytes(&self) -> usize {
         self.bytes + self.slots.len() * self.response_bytes_estimate
@@ -115,6 +126,7 @@ impl Queue {
     pub(super) fn push_response(&mut self, response: Response, protocol: Protocol) {
         let bytes = response.bytes();
         self.bytes += bytes;
+        self.with_objects += usize::from(response.has_object());
         self.weight += KeyAccess::Nothing.weight();
         self.slots.push_back(Slot { access: KeyAccess::Nothing, state: State::Done(response), protocol, bytes });
     }
@@ -137,10 +149,9 @@ impl Queue {
         let slot = self.slots.pop_front()?;
         self.bytes -= slot.bytes;
         self.weight -= slot.access.weight();
-        match slot.state {
-            State::Done(response) => Some((response, slot.protocol)),
-            _ => None,
-        }
+        let State::Done(response) = slot.state else { return None };
+        self.with_objects -= usize::from(response.has_object());
+        Some((response, slot.protocol))
     }
 
     /// Polls the running commands. Ready when the oldest has completed.
@@ -162,6 +173,7 @@ impl Queue {
                 let bytes = response.bytes();
                 self.response_bytes_estimate = bytes.max(self.response_bytes_estimate - self.response_bytes_estimate / 8);
                 self.bytes = self.bytes - slot.bytes + bytes;
+                self.with_objects += usize::from(response.has_object());
                 slot.bytes = bytes;
                 slot.state = State::Done(response);
                 completed = true;

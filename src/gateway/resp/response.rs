@@ -1,6 +1,6 @@
 //! Responses and their encoding in RESP 2 and RESP 3.
 
-use crate::message::Manifest;
+use crate::message::{Manifest, ObjectId};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::borrow::Cow;
 use std::ops::Range;
@@ -59,10 +59,12 @@ impl Response {
 
     /// True if it must be sent as a `StreamedReply`.
     pub(super) fn has_object(&self) -> bool {
-        match self {
-            Response::Array(items) => items.iter().any(Response::has_object),
-            other => matches!(other, Response::Object(..)),
-        }
+        self.objects().next().is_some()
+    }
+
+    pub(super) fn objects(&self) -> impl Iterator<Item = ObjectId> {
+        let elements = if let Response::Array(items) = self { &items[..] } else { std::slice::from_ref(self) };
+        elements.iter().filter_map(|element| if let Response::Object(manifest, _) = element { Some(manifest.id) } else { None })
     }
 
     /// Approximate encoded size in bytes, without the data of objects.

@@ -46,6 +46,11 @@ impl StreamedReply {
         self.bytes
     }
 
+    /// The elements that have not been started.
+    pub(super) fn waiting(&self) -> &[Response] {
+        self.elements.as_slice()
+    }
+
     /// Encodes one more piece or element. After a failure the reply cannot be completed.
     pub(super) fn poll(
         &mut self,

@@ -213,7 +213,7 @@ impl Driver {
         }
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.partial_frames.bytes() + links;
-        let (_, streams) = self.frontends.objects().load();
+        let streams = self.frontends.objects().fit_budget(self.peer.store().resources().memory_free as usize);
         self.peer.set_memory_overhead(limits::MEMORY_BYTES_BASELINE + connections + streams);
         let now_ms = self.clock.now().monotonic_ms;
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS

@@ -1,6 +1,6 @@
 //! Each stream's handle on the shared [`Ledger`], which adds the clock and the waiting.
 
-use super::ledger::{Direction, IDLE_TIMEOUT, Ledger, Stream};
+use super::ledger::{IDLE_TIMEOUT, Ledger, State, Stream};
 use crate::message::{Failure, FailureKind};
 use slotmap::DefaultKey;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,32 +11,55 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// How long a stream waits for memory before stalled ones are evicted for it.
 const EVICTION_DELAY: Duration = Duration::from_millis(100);
 
+/// Streams get at most 1/n of the process's memory.
+const CEILING_SHARE: usize = 4;
+/// They always get 1/n, out of the store's reserve for untracked memory, so that a full peer still serves downloads.
+const FLOOR_SHARE: usize = 32;
+
 /// The memory of all streams.
 #[derive(Clone, Debug)]
-pub(super) struct Budget(Arc<Mutex<Ledger>>);
+pub(super) struct Budget {
+    ledger: Arc<Mutex<Ledger>>,
+    memory_bytes: usize,
+}
 
-/// One stream's part of the budget, released when it is dropped.
-pub(super) struct Account {
+/// One stream's part of the memory budget, released when it is dropped.
+#[derive(Debug)]
+pub struct Reservation {
     budget: Budget,
     id: DefaultKey,
     wake: Arc<Notify>,
 }
 
-/// Why a wait for the client was abandoned.
-pub(super) enum Stall {
-    TimedOut,
-    /// The stream must release its buffer.
-    Evicted,
-}
-
 impl Budget {
-    pub fn new(bytes_max: usize) -> Budget {
-        Budget(Arc::new(Mutex::new(Ledger::new(bytes_max))))
+    /// `memory_bytes` is the limit of the whole process.
+    pub fn new(memory_bytes: usize) -> Budget {
+        let budget = Budget { ledger: Arc::default(), memory_bytes };
+        budget.fit(memory_bytes);
+        budget
     }
 
-    pub fn open(&self, direction: Direction) -> Account {
-        let wake = Arc::new(Notify::new());
-        Account { budget: self.clone(), id: self.ledger().open(direction, wake.clone()), wake }
+    /// Limits streams to their floor plus half of the memory that is free for new keys. Returns their usage above the floor.
+    pub fn fit(&self, free_bytes: usize) -> usize {
+        let (mut ledger, floor) = (self.ledger(), self.memory_bytes / FLOOR_SHARE);
+        ledger.set_limit((floor + free_bytes / 2).min(self.memory_bytes / CEILING_SHARE));
+        ledger.load().1.saturating_sub(floor)
+    }
+
+    /// Waits for a stream's admission.
+    pub async fn reserve(&self, bytes: usize) -> Result<Reservation, Failure> {
+        let (wake, started) = (Arc::new(Notify::new()), Instant::now());
+        let reservation = Reservation { budget: self.clone(), id: self.ledger().open(bytes, wake.clone()), wake };
+        while reservation.state() == State::Queued {
+            if started.elapsed() >= IDLE_TIMEOUT {
+                let message = "too many transfers for this peer's --memory; nothing was changed; retry later or use another peer";
+                return Err(Failure::new(FailureKind::Overloaded, message));
+            }
+            if timeout(EVICTION_DELAY, reservation.wake.notified()).await.is_err() {
+                self.ledger().evict(Instant::now());
+            }
+        }
+        Ok(reservation)
     }
 
     pub fn load(&self) -> (usize, usize) {
@@ -44,60 +67,49 @@ impl Budget {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Account {
-    /// Waits until the buffer may have this size.
-    pub async fn reserve(&self, bytes: usize) -> Result<(), Failure> {
-        self.budget.ledger().request(self.id, bytes);
-        let started = Instant::now();
-        while self.with_stream(|stream| stream.bytes()) < bytes {
-            if started.elapsed() >= IDLE_TIMEOUT {
-                let message = "too many transfers for this peer's --memory; nothing was changed; retry later or use another peer";
-                return Err(Failure::new(FailureKind::Overloaded, message));
-            }
-            if timeout(EVICTION_DELAY, self.wake.notified()).await.is_err() {
-                self.budget.ledger().evict(Instant::now());
-            }
-        }
-        Ok(())
-    }
-
+impl Reservation {
     /// Runs a future that depends only on the client. The time counts against the stream, even if the call is cancelled.
-    pub async fn wait_for_client<T>(&self, client: impl Future<Output = T>) -> Result<T, Stall> {
+    /// `None` if the stream has timed out or was evicted.
+    pub(super) async fn wait_for_client<T>(&self, client: impl Future<Output = T>) -> Option<T> {
         let deadline = self.with_stream(|stream| stream.begin_wait(Instant::now()));
         let _wait = WaitGuard(self);
         tokio::select! {
             biased;
-            () = self.evicted() => Err(Stall::Evicted),
-            result = timeout_at(deadline, client) => result.map_err(|_| Stall::TimedOut),
+            () = self.evicted() => None,
+            result = timeout_at(deadline, client) => result.ok(),
         }
     }
 
-    pub fn release_to(&self, bytes: usize) {
-        self.budget.ledger().release_to(self.id, bytes);
+    pub(super) fn release(&self, bytes: usize) {
+        self.budget.ledger().release(self.id, bytes);
     }
 
-    pub fn open_window(&self) -> usize {
+    pub(super) fn open_window(&self) -> usize {
         self.budget.ledger().open_window(self.id)
     }
 
-    pub fn close_window(&self) {
+    pub(super) fn close_window(&self) {
         self.budget.ledger().close_window(self.id);
     }
 
-    pub fn record_progress(&self, bytes: usize) {
+    pub(super) fn record_progress(&self, bytes: usize) {
         self.with_stream(|stream| stream.record_progress(bytes));
     }
 
-    pub fn is_slow(&self) -> bool {
-        self.with_stream(|stream| stream.is_slow())
+    pub(super) fn keep_alive(&self) {
+        self.with_stream(Stream::keep_alive);
+    }
+
+    fn state(&self) -> State {
+        self.with_stream(|stream| stream.state())
     }
 
     async fn evicted(&self) {
-        while !self.with_stream(|stream| stream.is_evicted()) {
+        while self.state() != State::Evicted {
             self.wake.notified().await;
         }
     }
@@ -107,13 +119,13 @@ impl Account {
     }
 }
 
-impl Drop for Account {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.budget.ledger().close(self.id);
     }
 }
 
-struct WaitGuard<'a>(&'a Account);
+struct WaitGuard<'a>(&'a Reservation);
 
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {

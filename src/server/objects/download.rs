@@ -1,11 +1,10 @@
 //! Feeds an object to a client, within the memory budget.
 //!
 //! Each download is a task, because a frontend does not poll a response that its client is not reading. The frontend gets small
-//! copies on demand and so never keeps a chunk alive. A slow client's chunk can thus be dropped, and read again later.
+//! copies on demand and so never keeps a chunk alive.
 
 use super::backend::PeerBackend;
-use super::budget::{Account, Stall};
-use super::ledger::Direction;
+use super::budget::{Budget, Reservation};
 use super::{Objects, UPKEEP_INTERVAL};
 use crate::limits::STREAM_PIECE_BYTES;
 use crate::message::{Failure, FailureKind, Manifest};
@@ -19,6 +18,9 @@ use std::task::{Context, Poll, ready};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
+
+/// The most that a frontend buffers for a client that is not reading.
+const FRONTEND_BYTES: usize = 3 * STREAM_PIECE_BYTES;
 
 /// The data of a download, in pieces of at most `limits::STREAM_PIECE_BYTES`. Dropping it ends the download.
 #[derive(Debug)]
@@ -50,14 +52,22 @@ impl ObjectStream {
         Poll::Ready(Some(piece.ok_or_else(|| self.failure.borrow().clone().unwrap_or_else(stalled))))
     }
 
+    /// A handle for the code that writes to the client.
+    pub fn watch(&self) -> DownloadWatch {
+        DownloadWatch(self.failure.clone())
+    }
+}
+
+/// Observes a download without reading it.
+#[derive(Clone, Debug)]
+pub struct DownloadWatch(watch::Receiver<Option<Failure>>);
+
+impl DownloadWatch {
     /// Completes only if the download fails, as when its client stalls or the peer stops. A frontend that is blocked on writing to
-    /// the client should then close the connection.
-    pub fn failed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut failure = self.failure.clone();
-        async move {
-            if failure.wait_for(Option::is_some).await.is_err() {
-                pending::<()>().await;
-            }
+    /// the client should then close the connection, whose buffers are no longer in the budget.
+    pub async fn failed(mut self) {
+        if self.0.wait_for(Option::is_some).await.is_err() {
+            pending::<()>().await;
         }
     }
 }
@@ -75,92 +85,52 @@ pub(super) fn start(objects: &Objects, manifest: Manifest, range: Range<u64>) ->
     let range = range.start..range.end.min(manifest.length).max(range.start);
     let ((sender, pieces), (report, failure), demand) = (mpsc::channel(1), watch::channel(None), Arc::new(Notify::new()));
     let stream = ObjectStream { remaining: range.end - range.start, demand: demand.clone(), has_demanded: false, pieces, failure };
-    let (account, backend, interrupted) =
-        (objects.budget.open(Direction::Download), objects.backend.clone(), objects.interrupted());
+    let objects = objects.clone();
     tokio::spawn(async move {
-        let download = Download::new(backend.clone(), manifest.clone(), range.clone());
-        let mut feeder = Feeder { account: &account, backend, manifest, download, chunk: None, upkeep_at: Instant::now() };
+        let bytes = manifest.chunk_bytes as usize + FRONTEND_BYTES;
+        let feeder = Feeder { download: Download::new(objects.backend.clone(), manifest, range), upkeep_at: Instant::now() };
         report.send_replace(tokio::select! {
             biased;
             () = sender.closed() => None,
-            failure = interrupted => Some(failure),
-            result = feeder.run(range, &demand, &sender) => result.err(),
+            result = objects.unless_interrupted(feeder.run(&objects.budget, bytes, &demand, &sender)) => result.err(),
         });
     });
     stream
 }
 
-struct Feeder<'a> {
-    account: &'a Account,
-    backend: PeerBackend,
-    manifest: Manifest,
+struct Feeder {
     download: Download<PeerBackend>,
-    /// The unsent part of the current chunk, unless it was evicted.
-    chunk: Option<Bytes>,
     upkeep_at: Instant,
 }
 
-impl Feeder<'_> {
-    async fn run(&mut self, range: Range<u64>, demand: &Notify, pieces: &mpsc::Sender<Bytes>) -> Result<(), Failure> {
-        // The unsent bytes of the current chunk.
-        let mut unsent = range.start..range.start;
-        while unsent.start < range.end {
-            self.wait_for(demand).await?;
-            let mut chunk = match self.chunk.take() {
-                Some(chunk) => chunk,
-                None => self.fetch(unsent.clone()).await?,
-            };
-            let piece = Bytes::copy_from_slice(&chunk.split_to(chunk.len().min(STREAM_PIECE_BYTES)));
-            unsent.start += piece.len() as u64;
-            unsent.end = unsent.start + chunk.len() as u64;
-            self.account.record_progress(piece.len());
-            self.chunk = Some(chunk).filter(|chunk| !chunk.is_empty());
-            if self.chunk.is_none() {
-                self.account.release_to(0);
+impl Feeder {
+    async fn run(mut self, budget: &Budget, bytes: usize, demand: &Notify, pieces: &mpsc::Sender<Bytes>) -> Result<(), Failure> {
+        let reservation = self.with_upkeep(None, budget.reserve(bytes)).await?;
+        while let Some(chunk) = self.download.next(reservation.open_window()).await? {
+            self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;
+            for piece in chunk.chunks(STREAM_PIECE_BYTES) {
+                self.with_upkeep(Some(&reservation), reservation.wait_for_client(demand.notified())).await.ok_or_else(stalled)?;
+                reservation.record_progress(piece.len());
+                pieces.send(Bytes::copy_from_slice(piece)).await.map_err(|_| stalled())?;
             }
-            pieces.send(piece).await.map_err(|_| stalled())?;
         }
         Ok(())
     }
 
-    async fn wait_for(&mut self, demand: &Notify) -> Result<(), Failure> {
-        let (account, mut demanded) = (self.account, pin!(demand.notified()));
+    /// Runs `wait`. Whenever upkeep is due meanwhile, it closes the window and renews the lease.
+    async fn with_upkeep<T>(&mut self, reservation: Option<&Reservation>, wait: impl Future<Output = T>) -> T {
+        let mut wait = pin!(wait);
         loop {
-            match self.until_upkeep(account.wait_for_client(&mut demanded)).await {
-                Some(Ok(())) => return Ok(()),
-                Some(Err(Stall::TimedOut)) => return Err(stalled()),
-                Some(Err(Stall::Evicted)) => {
-                    self.chunk = None;
-                    account.release_to(0);
-                }
-                None => {}
+            if let Ok(result) = timeout_at(self.upkeep_at, &mut wait).await {
+                return result;
             }
-        }
-    }
-
-    /// Reads the evicted bytes again or, if there are none, the next chunk.
-    async fn fetch(&mut self, evicted: Range<u64>) -> Result<Bytes, Failure> {
-        let account = self.account;
-        let mut reserved = pin!(account.reserve(self.manifest.chunk_bytes as usize));
-        while self.until_upkeep(&mut reserved).await.transpose()?.is_none() {}
-        let chunk = match evicted.is_empty() {
-            true => self.download.next(account.open_window()).await?,
-            false => Download::new(self.backend.clone(), self.manifest.clone(), evicted).next(0).await?,
-        };
-        self.download.renew();
-        self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;
-        Ok(chunk.expect("the range has not ended"))
-    }
-
-    /// Runs `wait` until upkeep is due. Upkeep closes the window and renews the lease.
-    async fn until_upkeep<T>(&mut self, wait: impl Future<Output = T>) -> Option<T> {
-        if Instant::now() >= self.upkeep_at {
             self.download.discard_prefetched();
-            self.account.close_window();
+            if let Some(reservation) = reservation {
+                reservation.close_window();
+            }
             self.download.renew();
             self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;
         }
-        timeout_at(self.upkeep_at, wait).await.ok()
     }
 }
 

@@ -1,49 +1,36 @@
 //! The policy that divides memory among streams. It has no clock and never waits.
 //!
-//! * A stream's *buffer* holds the chunk that it is exchanging with its client. Requests are granted oldest buffer first, so that
-//!   chunks get finished. Slow streams together may grow to three quarters of the limit, which leaves room for fast ones.
-//! * Uploads wait for memory while they hold some, so one at a time may exceed the limit to finish its chunk.
-//! * While streams wait, slow downloads lose their chunk, and then the most stalled uploads are aborted.
+//! * Streams are admitted in order of arrival, with all the memory that they need. None waits for memory while it holds some.
+//! * While streams wait, those whose clients lag the most are evicted, which ends them.
 //! * A stream's *window* holds further chunks in flight. Windows are optional, and are equal shares of a separate pool.
 
-use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_WINDOW_CHUNKS, STREAM_IDLE_MS, STREAM_PIECE_BYTES};
+use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_WINDOW_CHUNKS, STREAM_IDLE_MS};
 use slotmap::{DefaultKey, SlotMap};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_millis(STREAM_IDLE_MS);
-/// A stream is slow if its client takes this long over one chunk.
-const SLOW_CHUNK: Duration = Duration::from_millis(500);
-/// An upload counts as stalled once it is `LAG_MAX` behind this rate.
-const BYTES_PER_SECOND_MIN: f64 = 8_192.0;
-const LAG_MAX: Duration = Duration::from_secs(2);
+/// A stream times out once it is `IDLE_TIMEOUT` behind this rate.
+const LIVE_BYTES_PER_SECOND: f64 = 1_024.0;
+/// A stream may be evicted once it is `LAG_MAX` behind this rate.
+const STEADY_BYTES_PER_SECOND: f64 = 32_768.0;
+const LAG_MAX: Duration = Duration::from_secs(5);
 /// Chunks in all windows. More would only wait in the backend.
 const WINDOW_POOL_CHUNKS_MAX: usize = 4 * OBJECT_WINDOW_CHUNKS;
 /// Every waiting stream asks for evictions; this bounds how often all streams are examined.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
 
-/// In order of eviction.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(super) enum Direction {
-    #[default]
-    Download,
-    Upload,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     streams: SlotMap<DefaultKey, Stream>,
-    /// The size of all buffers.
+    /// The memory of all admitted streams, without their windows.
     bytes: usize,
     bytes_max: usize,
-    /// By ticket, the streams that wait and their additional bytes.
-    queue: BTreeMap<u64, (DefaultKey, usize)>,
-    last_ticket: u64,
-    overdrawn: Option<DefaultKey>,
+    queue: VecDeque<DefaultKey>,
     next_eviction: Option<Instant>,
     /// The open windows' sizes, in chunks.
     windows: BTreeMap<DefaultKey, usize>,
@@ -51,24 +38,27 @@ pub(super) struct Ledger {
     window_chunks_max: usize,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum State {
+    #[default]
+    Queued,
+    Admitted,
+    /// It must end, and holds its memory until then.
+    Evicted,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Stream {
-    direction: Direction,
-    /// Notified of a grant or eviction.
+    state: State,
+    /// Notified when the state changes.
     wake: Arc<Notify>,
     bytes: usize,
-    /// Orders buffers by age.
-    ticket: u64,
-    is_evicted: bool,
     /// The start of the current wait for the client, which the durations below exclude.
     waiting_since: Option<Instant>,
-    /// Time spent waiting for the client since its last progress.
+    /// Time spent waiting for the client, less the time that its data would take at the live rate. A burst earns no credit.
     idle: Duration,
-    /// The same since the buffer was started.
-    chunk_time: Duration,
-    /// The same, less the time that its progress would take at the minimum rate.
+    /// The same at the steady rate.
     lag: Duration,
-    was_slow: bool,
 }
 
 impl Stream {
@@ -82,28 +72,26 @@ impl Stream {
         let waited = self.current_wait(now);
         self.waiting_since = None;
         self.idle += waited;
-        self.chunk_time += waited;
         self.lag = (self.lag + waited).min(IDLE_TIMEOUT);
     }
 
     pub fn record_progress(&mut self, bytes: usize) {
-        if bytes > 0 {
-            self.idle = Duration::ZERO;
-            self.lag = self.lag.saturating_sub(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MIN));
-        }
+        self.idle = self.idle.saturating_sub(Duration::from_secs_f64(bytes as f64 / LIVE_BYTES_PER_SECOND));
+        self.lag = self.lag.saturating_sub(Duration::from_secs_f64(bytes as f64 / STEADY_BYTES_PER_SECOND));
     }
 
-    /// Judged by this chunk and the previous one.
-    pub fn is_slow(&self) -> bool {
-        self.was_slow || self.chunk_time >= SLOW_CHUNK
+    /// Postpones the timeout, but not eviction.
+    pub fn keep_alive(&mut self) {
+        self.idle = Duration::ZERO;
     }
 
-    pub fn is_evicted(&self) -> bool {
-        self.is_evicted
+    pub fn state(&self) -> State {
+        self.state
     }
 
-    pub fn bytes(&self) -> usize {
-        self.bytes
+    fn enter(&mut self, state: State) {
+        self.state = state;
+        self.wake.notify_one();
     }
 
     fn current_wait(&self, now: Instant) -> Duration {
@@ -112,18 +100,17 @@ impl Stream {
 
     /// How far it is past the point at which it may be evicted.
     fn overdue(&self, now: Instant) -> Option<Duration> {
-        self.waiting_since.filter(|_| self.bytes > 0 && !self.is_evicted)?;
-        match self.direction {
-            Direction::Download => (self.chunk_time + self.current_wait(now)).checked_sub(SLOW_CHUNK),
-            Direction::Upload => (self.lag + self.current_wait(now)).checked_sub(LAG_MAX),
-        }
+        self.waiting_since.filter(|_| self.state == State::Admitted)?;
+        (self.lag + self.current_wait(now)).checked_sub(LAG_MAX)
     }
 }
 
 impl Ledger {
-    pub fn new(bytes_max: usize) -> Ledger {
-        let window_chunks_max = (bytes_max / 4 / OBJECT_CHUNK_BYTES as usize).min(WINDOW_POOL_CHUNKS_MAX);
-        Ledger { bytes_max: bytes_max - window_chunks_max * OBJECT_CHUNK_BYTES as usize, window_chunks_max, ..Ledger::default() }
+    /// Sets the memory for streams and windows. Admitted streams keep theirs.
+    pub fn set_limit(&mut self, bytes: usize) {
+        self.window_chunks_max = (bytes / 4 / OBJECT_CHUNK_BYTES as usize).min(WINDOW_POOL_CHUNKS_MAX);
+        self.bytes_max = bytes - self.window_chunks_max * OBJECT_CHUNK_BYTES as usize;
+        self.admit();
     }
 
     /// The number of streams, and the size of their buffers and windows.
@@ -131,61 +118,50 @@ impl Ledger {
         (self.streams.len(), self.bytes + self.window_chunks * OBJECT_CHUNK_BYTES as usize)
     }
 
-    pub fn open(&mut self, direction: Direction, wake: Arc<Notify>) -> DefaultKey {
-        self.last_ticket += 1;
-        self.streams.insert(Stream { direction, wake, ticket: self.last_ticket, ..Stream::default() })
+    /// Queues a stream that needs this much memory.
+    pub fn open(&mut self, bytes: usize, wake: Arc<Notify>) -> DefaultKey {
+        let id = self.streams.insert(Stream { bytes, wake, ..Stream::default() });
+        self.queue.push_back(id);
+        self.admit();
+        id
     }
 
     pub fn close(&mut self, id: DefaultKey) {
         self.close_window(id);
-        self.release_to(id, 0);
-        self.streams.remove(id);
+        match self.streams.remove(id) {
+            Some(Stream { state: State::Admitted | State::Evicted, bytes, .. }) => self.bytes -= bytes,
+            _ => self.queue.retain(|queued| *queued != id),
+        }
+        self.admit();
     }
 
     pub fn stream(&mut self, id: DefaultKey) -> &mut Stream {
         &mut self.streams[id]
     }
 
-    /// Asks for a buffer to grow to this size, now or later.
-    pub fn request(&mut self, id: DefaultKey, bytes: usize) {
-        let stream = &self.streams[id];
-        if bytes > stream.bytes {
-            self.queue.insert(stream.ticket, (id, bytes - stream.bytes));
-            self.grant_requests();
-        }
+    /// Takes back a part of an admitted stream's memory for good.
+    pub fn release(&mut self, id: DefaultKey, bytes: usize) {
+        self.streams[id].bytes -= bytes;
+        self.bytes -= bytes;
+        self.admit();
     }
 
-    /// Ends a buffer and any request for it. The next one starts with at most `bytes`.
-    pub fn release_to(&mut self, id: DefaultKey, bytes: usize) {
-        let stream = &mut self.streams[id];
-        let released = stream.bytes.saturating_sub(bytes);
-        self.bytes -= released;
-        stream.bytes -= released;
-        stream.is_evicted = false;
-        stream.was_slow = std::mem::take(&mut stream.chunk_time) >= SLOW_CHUNK;
-        self.last_ticket += 1;
-        self.queue.remove(&std::mem::replace(&mut stream.ticket, self.last_ticket));
-        self.overdrawn.take_if(|overdrawn| *overdrawn == id);
-        self.grant_requests();
-    }
-
-    /// Tells stalled streams to release as much memory as others are waiting for.
+    /// Evicts the worst laggards, until the queued streams would fit.
     pub fn evict(&mut self, now: Instant) {
         if self.next_eviction.is_some_and(|next| now < next) {
             return;
         }
         self.next_eviction = Some(now + EVICTION_INTERVAL);
-        let wanted: usize = self.queue.values().map(|(_, bytes)| bytes).sum();
-        let mut freed = self.bytes_of(Stream::is_evicted);
-        let mut stalled: Vec<&mut Stream> = self.streams.values_mut().filter(|stream| stream.overdue(now).is_some()).collect();
-        stalled.sort_by_key(|stream| (stream.direction, Reverse(stream.overdue(now))));
-        for stream in stalled {
-            if freed >= wanted {
+        let mut wanted: usize =
+            self.streams.values().filter(|stream| stream.state != State::Evicted).map(|stream| stream.bytes).sum();
+        let mut laggards: Vec<&mut Stream> = self.streams.values_mut().filter(|stream| stream.overdue(now).is_some()).collect();
+        laggards.sort_by_key(|stream| Reverse(stream.overdue(now)));
+        for stream in laggards {
+            if wanted <= self.bytes_max {
                 break;
             }
-            freed += stream.bytes;
-            stream.is_evicted = true;
-            stream.wake.notify_one();
+            wanted -= stream.bytes;
+            stream.enter(State::Evicted);
         }
     }
 
@@ -193,7 +169,7 @@ impl Ledger {
     pub fn open_window(&mut self, id: DefaultKey) -> usize {
         let before = self.close_window(id);
         let share = (self.window_chunks_max / (self.windows.len() + 1)).min(OBJECT_WINDOW_CHUNKS);
-        let chunks = share.min(self.window_chunks_max - self.window_chunks).max(before.saturating_sub(1));
+        let chunks = share.min(self.window_chunks_max.saturating_sub(self.window_chunks)).max(before.saturating_sub(1));
         self.windows.insert(id, chunks);
         self.window_chunks += chunks;
         chunks
@@ -206,41 +182,13 @@ impl Ledger {
         chunks
     }
 
-    fn grant_requests(&mut self) {
-        let (mut next, mut slow_bytes) = (0, None);
-        while let Some((&ticket, &(id, bytes))) = self.queue.range(next..).next() {
-            next = ticket + 1;
-            if self.streams[id].is_slow() {
-                let slow_bytes = slow_bytes.get_or_insert_with(|| self.bytes_of(Stream::is_slow));
-                if *slow_bytes + bytes > self.bytes_max / 4 * 3 {
-                    continue;
-                }
-                *slow_bytes += bytes;
-            }
-            if self.bytes + bytes > self.bytes_max {
-                break;
-            }
-            self.grant(id);
+    /// One stream can run under any limit.
+    fn admit(&mut self) {
+        while let Some(id) = self.queue.pop_front_if(|id| self.bytes == 0 || self.bytes + self.streams[*id].bytes <= self.bytes_max)
+        {
+            self.bytes += self.streams[id].bytes;
+            self.streams[id].enter(State::Admitted);
         }
-        // An upload keeps one piece between chunks. If it has that much already, it repays its overdraft in full.
-        let mut waiting = self.queue.values().map(|(id, _)| *id);
-        self.overdrawn = self.overdrawn.or_else(|| waiting.find(|id| self.streams[*id].bytes >= STREAM_PIECE_BYTES));
-        if let Some(id) = self.overdrawn {
-            self.grant(id);
-        }
-    }
-
-    fn grant(&mut self, id: DefaultKey) {
-        let stream = &mut self.streams[id];
-        if let Some((_, bytes)) = self.queue.remove(&stream.ticket) {
-            self.bytes += bytes;
-            stream.bytes += bytes;
-            stream.wake.notify_one();
-        }
-    }
-
-    fn bytes_of(&self, select: fn(&Stream) -> bool) -> usize {
-        self.streams.values().filter(|stream| select(stream)).map(Stream::bytes).sum()
     }
 }
 

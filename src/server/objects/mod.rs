@@ -8,18 +8,20 @@ mod ledger;
 mod source;
 mod upload;
 
-pub use download::{ObjectStream, limit_unsent};
+pub use budget::Reservation;
+pub use download::{DownloadWatch, ObjectStream, limit_unsent};
 pub use source::Source;
 pub use upload::{Stored, UploadError};
 
 pub(super) use backend::{ObjectCalls, serve_objects};
 
 use super::lifecycle::LifecycleWatch;
-use crate::message::{Failure, FailureKind, Manifest};
-use crate::object::{ObjectUsage, Publication, Settings};
+use crate::message::{Failure, FailureKind, Manifest, ObjectId};
+use crate::object::{Backend, Download, ObjectUsage, Publication, RENEWALS_PER_LEASE, Settings, lease_renewal};
 use backend::PeerBackend;
 use budget::Budget;
 use bytes::Bytes;
+use source::ObjectSource;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -38,10 +40,10 @@ impl Objects {
     /// `memory_bytes` is the limit of the whole process.
     pub(super) fn new(settings: Settings, memory_bytes: usize, lifecycle: LifecycleWatch) -> (Objects, ObjectCalls) {
         let (backend, calls) = PeerBackend::new(settings);
-        (Objects { backend, budget: Budget::new(memory_bytes / 4), lifecycle }, calls)
+        (Objects { backend, budget: Budget::new(memory_bytes), lifecycle }, calls)
     }
 
-    /// Reads a value to its end, and stores it if it exceeds `limits::VALUE_BYTES_MAX`. With such a declared length, the source is
+    /// Reads a value to its end, and stores it if it is too large for an ordinary one. With such a declared length, the source is
     /// not read until the size, the conditions and the key's owners have been checked. Dropping the future aborts the upload.
     ///
     /// # Errors
@@ -58,6 +60,21 @@ impl Objects {
     /// Streams a range of an object, cut off at its end. The manifest must come from a read of its key, never from a client.
     pub fn download(&self, manifest: Manifest, range: Range<u64>) -> ObjectStream {
         download::start(self, manifest, range)
+    }
+
+    /// An object as the source of an upload. Unlike a download, it is covered by that upload's reservation.
+    pub(crate) fn source(&self, manifest: Manifest) -> impl Source + use<> {
+        let chunk_bytes = manifest.chunk_bytes as usize;
+        ObjectSource { download: Download::new(self.backend.clone(), manifest, 0..u64::MAX), chunk_bytes }
+    }
+
+    /// Keeps an object whose download has yet to start, if called at every [`Objects::renewal_interval`].
+    pub(crate) fn renew(&self, id: ObjectId) {
+        drop(self.backend.transact(lease_renewal(id, self.backend.settings().lease_ms)));
+    }
+
+    pub(crate) fn renewal_interval(&self) -> Duration {
+        Duration::from_millis(self.backend.settings().lease_ms / RENEWALS_PER_LEASE)
     }
 
     /// The HTTP address of a live owner of a key, which may be that of a chunk, as a `HOST:PORT` that is safe in a URL. `None` if
@@ -77,17 +94,21 @@ impl Objects {
         self.budget.load()
     }
 
-    /// Completes when all streams must end.
-    fn interrupted(&self) -> impl Future<Output = Failure> + use<> {
-        let (lifecycle, disconnected) = (self.lifecycle.clone(), self.lifecycle.disconnected());
-        async move {
-            let state = tokio::select! {
-                biased;
-                () = lifecycle.stopping() => "is stopping",
-                () = disconnected => "was paused",
-            };
-            Failure::new(FailureKind::Unavailable, format!("this peer {state}; nothing was changed; try another peer"))
-        }
+    /// See [`Budget::fit`].
+    pub(super) fn fit_budget(&self, free_bytes: usize) -> usize {
+        self.budget.fit(free_bytes)
+    }
+
+    /// Runs `work`, or fails when all streams must end.
+    async fn unless_interrupted<T, E: From<Failure>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        let lifecycle = self.lifecycle.clone();
+        let state = tokio::select! {
+            biased;
+            () = lifecycle.stopping() => "is stopping",
+            () = self.lifecycle.disconnected() => "was paused",
+            result = work => return result,
+        };
+        Err(Failure::new(FailureKind::Unavailable, format!("this peer {state}; nothing was changed; try another peer")).into())
     }
 }
 

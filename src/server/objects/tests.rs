@@ -16,7 +16,7 @@ fn publication() -> Publication {
     Publication { operation: KeyOperation::new("k"), content_type: String::new(), expiry: Expiry::Never, context: Bytes::new() }
 }
 
-/// A service with memory for one chunk. Its backend serves the chunks of `object`, and fails all other calls.
+/// A service with memory for one stream. Its backend serves the chunks of `object`, and fails all other calls.
 fn service(lifecycle: &Lifecycle, object: Bytes) -> (Objects, Manifest) {
     let (objects, ObjectCalls { mut reads, .. }) = Objects::new(Settings::default(), 6 * CHUNK_BYTES, lifecycle.watch());
     let (id, length, checksum) = (ObjectId::new(b"k", 0), object.len() as u64, XxHash3_64::oneshot(&object));
@@ -46,7 +46,8 @@ async fn a_small_value_is_handed_back_if_it_has_its_declared_length() {
     let (objects, _) = service(&lifecycle, Bytes::new());
     for value in [0, 1, CHUNK_BYTES + 1, VALUE_BYTES_MAX].map(data) {
         let stored = objects.upload(publication(), None, value.clone()).await;
-        assert!(matches!(stored, Ok(Stored::Small(small)) if small == value));
+        assert!(matches!(&stored, Ok(Stored::Small(small, _)) if *small == value));
+        assert!(objects.load().1 > value.len());
     }
     for declared in [9, 11] {
         assert!(matches!(objects.upload(publication(), Some(declared), data(10)).await, Err(UploadError::Source(_))));
@@ -67,14 +68,36 @@ async fn a_declared_large_value_is_refused_before_its_data() {
 }
 
 #[tokio::test]
-async fn a_stalled_download_yields_its_memory_and_resumes() {
+async fn an_upload_is_not_read_until_a_download_has_left_its_memory() {
     let (lifecycle, object) = (Lifecycle::default(), data(2 * CHUNK_BYTES + 9));
     let (objects, manifest) = service(&lifecycle, object.clone());
-    let mut stalled = objects.download(manifest.clone(), 0..u64::MAX);
-    let first = stalled.next().await.unwrap().unwrap();
-    assert!(read_all(objects.download(manifest, 5..600_000)).await == object[5..600_000]);
-    assert!([first.to_vec(), read_all(stalled).await].concat() == object);
-    assert_eq!(objects.load().1, 0);
+    let (mut download, mut source) = (objects.download(manifest, 5..u64::MAX), data(10));
+    let first = download.next().await.unwrap().unwrap();
+    assert!(objects.load().1 > CHUNK_BYTES + first.len());
+    assert!(tokio::time::timeout(Duration::ZERO, objects.upload(publication(), None, &mut source)).await.is_err());
+    assert_eq!(source.len(), 10);
+    let (stored, rest) = tokio::join!(objects.upload(publication(), None, source), read_all(download));
+    assert!(stored.is_ok() && [first.to_vec(), rest].concat() == object[5..]);
+}
+
+#[tokio::test]
+async fn an_upload_from_an_object_needs_one_admission() {
+    let (lifecycle, object) = (Lifecycle::default(), data(CHUNK_BYTES + 9));
+    let (objects, manifest) = service(&lifecycle, object.clone());
+    let stored = objects.upload(publication(), None, objects.source(manifest)).await;
+    assert!(matches!(stored, Ok(Stored::Small(copy, _)) if copy == object));
+}
+
+#[tokio::test]
+async fn streams_leave_half_of_the_free_memory_to_keys() {
+    for free_bytes in [0, 20 << 20] {
+        let (budget, mut admitted) = (Budget::new(256 << 20), Vec::new());
+        budget.fit(free_bytes);
+        while let Ok(reservation) = tokio::time::timeout(Duration::ZERO, budget.reserve(CHUNK_BYTES)).await {
+            admitted.push(reservation.unwrap());
+        }
+        assert!(admitted.len() > 8 && budget.fit(free_bytes) <= free_bytes / 2);
+    }
 }
 
 #[tokio::test]
@@ -84,7 +107,7 @@ async fn shutdown_fails_a_download_that_is_not_being_read() {
     let mut stream = objects.download(manifest, 0..u64::MAX);
     stream.next().await.unwrap().unwrap();
     lifecycle.stop();
-    stream.failed().await;
+    stream.watch().failed().await;
     assert!(stream.next().await.unwrap().unwrap_err().message.contains("stopping"));
     assert!(stream.next().await.is_none());
 }

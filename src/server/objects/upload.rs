@@ -1,11 +1,10 @@
 //! Gathers a client's data into chunks, within the memory budget.
 
 use super::backend::PeerBackend;
-use super::budget::{Account, Stall};
-use super::ledger::Direction;
+use super::budget::Reservation;
 use super::{Objects, Source, UPKEEP_INTERVAL};
-use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_PIECE_BYTES, VALUE_BYTES_MAX};
-use crate::message::{Failure, FailureKind, TransactionOutcome};
+use crate::limits::{OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
+use crate::message::{Body, Failure, FailureKind, TransactionOutcome};
 use crate::object::{Publication, Published, Upload};
 use bytes::Bytes;
 use std::pin::pin;
@@ -13,14 +12,13 @@ use tokio::time::{Instant, timeout_at};
 use twox_hash::XxHash3_64;
 
 const CHUNK_BYTES: usize = OBJECT_CHUNK_BYTES as usize;
-const _: () = assert!(VALUE_BYTES_MAX.is_multiple_of(CHUNK_BYTES), "the first buffer leaves no partial chunk");
 
 /// The result of an upload.
 #[derive(Debug)]
 pub enum Stored {
-    /// The whole value, of at most `limits::VALUE_BYTES_MAX`. Only its length and checksum have been checked, and nothing has been
-    /// written: the frontend must store it as an ordinary value.
-    Small(Bytes),
+    /// The whole value, which fits an ordinary one. Only its length and checksum have been checked, and nothing has been
+    /// written: the frontend must store it as such, and keep the reservation until then.
+    Small(Bytes, Reservation),
     /// A large object was published. Its conditions held.
     Object(Published),
     /// A condition was false, and nothing was written. The source may have unread data.
@@ -33,7 +31,7 @@ pub enum UploadError {
     /// The source failed, or its length was not the declared one.
     #[error("cannot read the value: {0}; nothing was written")]
     Source(#[from] std::io::Error),
-    /// The client sent nothing for too long, or too little while others needed its memory.
+    /// The client sent almost nothing for too long, or lagged while others needed its memory.
     #[error("the upload stalled and was discarded; nothing was written")]
     Stalled,
     /// The value was refused or could not be stored.
@@ -64,22 +62,19 @@ pub(super) async fn run(
     source: impl Source,
 ) -> Result<Stored, UploadError> {
     declared_length.map(Publication::check_length).transpose()?;
-    let account = objects.budget.open(Direction::Upload);
-    let writer = Writer { account: &account, upload: None, upkeep_at: Instant::now() + UPKEEP_INTERVAL };
+    let may_be_small = declared_length.is_none_or(|length| length <= Body::verbatim_bytes_max(&publication.content_type) as u64);
+    let buffer_bytes = if may_be_small { VALUE_BYTES_MAX } else { CHUNK_BYTES };
+    let reservation = objects.unless_interrupted(objects.budget.reserve(buffer_bytes + source.piece_bytes_max())).await?;
+    let writer = Writer { reservation: &reservation, upload: None, upkeep_at: Instant::now() + UPKEEP_INTERVAL };
     let mut receiver = Receiver { source, declared_length, length: 0, piece: Bytes::new(), buffer: Vec::new(), writer };
-    let refusal = tokio::select! {
-        biased;
-        failure = objects.interrupted() => return Err(failure.into()),
-        refusal = receiver.receive(&objects.backend, publication) => refusal?,
-    };
-    if let Some(outcome) = refusal {
+    if let Some(outcome) = objects.unless_interrupted(receiver.receive(&objects.backend, publication, may_be_small)).await? {
         return Ok(Stored::ConditionFailed(outcome));
     }
     // Publication is not interrupted, since that would leave its outcome unknown.
-    let (rest, checksum) = (Bytes::from(receiver.buffer), receiver.source.checksum());
+    let (rest, checksum) = (Bytes::from(receiver.buffer.into_boxed_slice()), receiver.source.checksum());
     let Some(mut upload) = receiver.writer.upload else {
         Publication::check_checksum(checksum, XxHash3_64::oneshot(&rest))?;
-        return Ok(Stored::Small(rest));
+        return Ok(Stored::Small(rest, reservation));
     };
     upload.write(rest).await?;
     let published = upload.finish(checksum).await?;
@@ -104,9 +99,10 @@ impl<S: Source> Receiver<'_, S> {
         &mut self,
         backend: &PeerBackend,
         publication: Publication,
+        may_be_small: bool,
     ) -> Result<Option<TransactionOutcome>, UploadError> {
-        let may_be_small = self.declared_length.is_none_or(|length| length <= VALUE_BYTES_MAX as u64);
-        if may_be_small && !self.fill(0, VALUE_BYTES_MAX).await? {
+        let mut has_more = !may_be_small || self.fill(VALUE_BYTES_MAX).await?;
+        if !has_more && self.buffer.len() <= Body::verbatim_bytes_max(&publication.content_type) {
             return Ok(None);
         }
         backend.check_admission().await?;
@@ -114,24 +110,28 @@ impl<S: Source> Receiver<'_, S> {
             Ok(upload) => self.writer.upload = Some(upload),
             Err(outcome) => return Ok(Some(outcome)),
         }
-        loop {
-            // A slow client's buffer grows with its data. That of a fast one is allocated once.
-            let capacity = if self.buffer.is_empty() || self.writer.account.is_slow() { 0 } else { CHUNK_BYTES };
-            self.writer.write(std::mem::take(&mut self.buffer)).await?;
-            if !self.fill(capacity, CHUNK_BYTES).await? {
-                return Ok(None);
-            }
+        if may_be_small {
+            self.flush().await?;
+            self.writer.reservation.release(VALUE_BYTES_MAX - CHUNK_BYTES);
         }
+        while has_more {
+            self.flush().await?;
+            has_more = self.fill(CHUNK_BYTES).await?;
+        }
+        Ok(None)
     }
 
-    /// Fills the buffer up to `bytes_max`, starting with this capacity. Returns whether more data follows.
-    async fn fill(&mut self, capacity: usize, bytes_max: usize) -> Result<bool, UploadError> {
-        self.grow(capacity).await?;
+    /// Sends the whole chunks in the buffer.
+    async fn flush(&mut self) -> Result<(), Failure> {
+        let rest = self.buffer.split_off(self.buffer.len() / CHUNK_BYTES * CHUNK_BYTES);
+        self.writer.write(std::mem::replace(&mut self.buffer, rest)).await
+    }
+
+    /// Fills the buffer up to `bytes_max`. Returns whether more data follows.
+    async fn fill(&mut self, bytes_max: usize) -> Result<bool, UploadError> {
+        self.buffer.reserve_exact(bytes_max - self.buffer.len());
         loop {
             let length = (self.buffer.len() + self.piece.len()).min(bytes_max);
-            if length > self.buffer.capacity() {
-                self.grow(length.next_power_of_two().min(bytes_max)).await?;
-            }
             self.buffer.extend_from_slice(&self.piece.split_to(length - self.buffer.len()));
             if !self.piece.is_empty() {
                 return Ok(true);
@@ -139,29 +139,22 @@ impl<S: Source> Receiver<'_, S> {
             // Even an empty slice may keep its allocation alive.
             self.piece = Bytes::new();
             match self.read().await? {
+                Some(piece) if piece.is_empty() => self.writer.reservation.keep_alive(),
                 Some(piece) => self.piece = piece,
                 None => return Ok(false),
             }
         }
     }
 
-    async fn grow(&mut self, capacity: usize) -> Result<(), Failure> {
-        let account = self.writer.account;
-        let mut reserved = pin!(account.reserve(capacity + STREAM_PIECE_BYTES));
-        while self.writer.until_upkeep(&mut reserved).await?.transpose()?.is_none() {}
-        self.buffer.reserve_exact(capacity - self.buffer.len());
-        Ok(())
-    }
-
     async fn read(&mut self) -> Result<Option<Bytes>, UploadError> {
-        let (account, mut next) = (self.writer.account, pin!(self.source.next()));
+        let (reservation, mut next) = (self.writer.reservation, pin!(self.source.next()));
         let piece = loop {
-            if let Some(piece) = self.writer.until_upkeep(account.wait_for_client(&mut next)).await? {
-                break piece.map_err(|_: Stall| UploadError::Stalled)??;
+            if let Some(piece) = self.writer.until_upkeep(reservation.wait_for_client(&mut next)).await? {
+                break piece.ok_or(UploadError::Stalled)??;
             }
         };
         let bytes = piece.as_ref().map_or(0, Bytes::len);
-        account.record_progress(bytes);
+        reservation.record_progress(bytes);
         self.length += bytes as u64;
         match self.declared_length {
             Some(declared) if self.length > declared || (piece.is_none() && self.length < declared) => {
@@ -174,19 +167,18 @@ impl<S: Source> Receiver<'_, S> {
 
 /// The cluster's side of an upload.
 struct Writer<'a> {
-    account: &'a Account,
+    reservation: &'a Reservation,
     /// Absent until the value is known to be large.
     upload: Option<Upload<PeerBackend>>,
     upkeep_at: Instant,
 }
 
 impl Writer<'_> {
-    /// Sends whole chunks, and releases their memory once they are stored or the window covers them.
+    /// Sends whole chunks, and waits until they are stored or the window covers them.
     async fn write(&mut self, chunks: Vec<u8>) -> Result<(), Failure> {
         let Some(upload) = self.upload.as_mut().filter(|_| !chunks.is_empty()) else { return Ok(()) };
         upload.write(chunks.into()).await?;
-        upload.shrink_window_to(self.account.open_window()).await?;
-        self.account.release_to(STREAM_PIECE_BYTES);
+        upload.shrink_window_to(self.reservation.open_window()).await?;
         // Lets the peer start on the chunk, and serve other requests, before a fast client fills the window.
         tokio::task::yield_now().await;
         self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;
@@ -198,7 +190,7 @@ impl Writer<'_> {
         if Instant::now() >= self.upkeep_at {
             if let Some(upload) = &mut self.upload {
                 upload.drain().await?;
-                self.account.close_window();
+                self.reservation.close_window();
                 upload.write(Bytes::new()).await?;
             }
             self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;

@@ -1,19 +1,13 @@
 //! Bounds, fairness and eviction.
 
+use super::State::{Admitted, Evicted, Queued};
 use super::*;
-use rand::{RngExt, SeedableRng};
 
 const MIB: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn ledger(bytes_max: usize) -> Ledger {
     Ledger { bytes_max, ..Ledger::default() }
-}
-
-fn open(ledger: &mut Ledger, direction: Direction, bytes: usize) -> DefaultKey {
-    let id = ledger.open(direction, Arc::default());
-    ledger.request(id, bytes);
-    id
 }
 
 fn wait(stream: &mut Stream, duration: Duration) {
@@ -23,82 +17,58 @@ fn wait(stream: &mut Stream, duration: Duration) {
 }
 
 #[test]
-fn growing_uploads_stay_within_the_limit_and_all_finish() {
-    for seed in 0..10 {
-        let (mut rng, mut ledger) = (rand::rngs::ChaCha8Rng::seed_from_u64(seed), Ledger::new(4 * MIB));
-        // Each with the size that it needs next, and its remaining chunks.
-        let mut uploads: Vec<_> = (0..80).map(|_| (open(&mut ledger, Direction::Upload, 0), 0, 3)).collect();
-        while !uploads.is_empty() {
-            let runnable: Vec<usize> =
-                (0..uploads.len()).filter(|i| ledger.streams[uploads[*i].0].bytes >= uploads[*i].1).collect();
-            assert!(!runnable.is_empty(), "seed {seed} deadlocks");
-            let index = runnable[rng.random_range(0..runnable.len())];
-            let (id, bytes, chunks) = &mut uploads[index];
-            wait(ledger.stream(*id), Duration::from_millis(rng.random_range(0..200)));
-            if *bytes < MIB {
-                *bytes = (2 * *bytes).max(STREAM_PIECE_BYTES);
-                ledger.request(*id, *bytes);
-            } else if *chunks > 0 {
-                (*bytes, *chunks) = (STREAM_PIECE_BYTES, *chunks - 1);
-                ledger.open_window(*id);
-                ledger.release_to(*id, *bytes);
-            } else {
-                ledger.close(uploads.swap_remove(index).0);
-            }
-            assert!(ledger.load().1 <= 5 * MIB, "seed {seed} exceeds the limit by more than one buffer");
-        }
-        assert_eq!(ledger.load(), (0, 0));
-    }
+fn streams_are_admitted_in_order_and_within_the_limit() {
+    let mut ledger = ledger(4 * MIB);
+    let [first, abandoned, large, small] = [3, 2, 2, 1].map(|size| ledger.open(size * MIB, Arc::default()));
+    ledger.close(abandoned);
+    assert_eq!([first, large, small].map(|id| ledger.stream(id).state), [Admitted, Queued, Queued]);
+    ledger.release(first, MIB);
+    assert_eq!([large, small].map(|id| ledger.stream(id).state), [Admitted, Queued]);
+    ledger.set_limit(0);
+    ledger.close(first);
+    assert_eq!(ledger.load(), (2, 2 * MIB));
+    ledger.close(large);
+    assert_eq!(ledger.load(), (1, MIB));
 }
 
 #[test]
-fn pressure_evicts_downloads_then_the_most_stalled_uploads_but_no_steady_one() {
-    let (mut ledger, mut now) = (ledger(4 * MIB), Instant::now());
-    let [steady, paused, trickling] = [(); 3].map(|()| open(&mut ledger, Direction::Upload, MIB));
-    let download = open(&mut ledger, Direction::Download, MIB);
-    for (id, bytes) in [(steady, 10_000), (trickling, 1)].repeat(20) {
-        wait(ledger.stream(id), SECOND);
-        ledger.stream(id).record_progress(bytes);
-    }
-    wait(ledger.stream(paused), 5 * SECOND);
-    wait(ledger.stream(download), SECOND);
-    let order = [download, trickling, paused, steady];
-    for id in order {
-        ledger.stream(id).begin_wait(now);
-    }
-    for waiting in 0..6 {
+fn newcomers_evict_the_worst_laggards_but_no_steady_stream() {
+    let (mut ledger, mut now) = (ledger(3 * MIB), Instant::now());
+    let ids = [50 << 10, 8 << 10, 0].map(|bytes_per_second| {
+        let id = ledger.open(MIB, Arc::default());
+        let stream = ledger.stream(id);
+        stream.record_progress(513 << 10);
+        for _ in 0..10 {
+            wait(stream, SECOND);
+            stream.record_progress(bytes_per_second);
+            stream.keep_alive();
+        }
+        stream.begin_wait(now);
+        id
+    });
+    for waiting in 0..5 {
         now += EVICTION_INTERVAL;
         ledger.evict(now);
-        assert_eq!(order.map(|id| ledger.stream(id).is_evicted()), [waiting > 0, waiting > 1, waiting > 2, false]);
-        open(&mut ledger, Direction::Upload, MIB);
+        assert_eq!(ids.map(|id| ledger.stream(id).state == Evicted), [false, waiting > 1, waiting > 0]);
+        ledger.open(MIB, Arc::default());
     }
 }
 
 #[test]
-fn slow_streams_leave_room_for_a_fast_one() {
-    let mut ledger = ledger(4 * MIB);
-    for _ in 0..10 {
-        let slow = open(&mut ledger, Direction::Download, 0);
-        wait(ledger.stream(slow), SECOND);
-        ledger.request(slow, MIB);
-    }
-    let fast = open(&mut ledger, Direction::Download, MIB);
-    assert_eq!((ledger.stream(fast).bytes(), ledger.bytes), (MIB, 4 * MIB));
-}
-
-#[test]
-fn only_data_postpones_the_idle_timeout() {
+fn a_trickle_times_out_unless_it_is_kept_alive() {
     let (mut stream, now) = (Stream::default(), Instant::now());
     wait(&mut stream, IDLE_TIMEOUT - SECOND);
-    stream.record_progress(0);
-    assert_eq!(stream.begin_wait(now), now + SECOND);
     stream.record_progress(1);
+    assert!(stream.begin_wait(now) < now + 2 * SECOND);
+    stream.record_progress(10 << 10);
+    assert!(stream.begin_wait(now) > now + 10 * SECOND);
+    stream.keep_alive();
     assert_eq!(stream.begin_wait(now), now + IDLE_TIMEOUT);
 }
 
 #[test]
 fn windows_converge_on_equal_shares() {
     let mut ledger = Ledger { window_chunks_max: 6, ..Ledger::default() };
-    let ids = [(); 2].map(|()| open(&mut ledger, Direction::Download, 0));
+    let ids = [(); 2].map(|()| ledger.open(0, Arc::default()));
     assert_eq!([(); 5].map(|()| ids.map(|id| ledger.open_window(id))), [[6, 0], [5, 1], [4, 2], [3, 3], [3, 3]]);
 }
