@@ -7,6 +7,8 @@ use henge::message::{Body, Typed};
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use twox_hash::XxHash3_64;
 
 const LENGTH: usize = 1_300_000;
@@ -24,6 +26,7 @@ fn checksum(data: &[u8]) -> String {
 async fn large_values_share_the_routes_of_small_ones() {
     let (cluster, endpoints) = http_cluster("http-objects").await;
     let [one, other] = [&endpoints[0], &endpoints[1]];
+    check_small_chunked_body_is_no_stream(one).await;
     check_headers_and_ranges(one, other).await;
     check_refusals(one).await;
     check_siblings(one, other).await;
@@ -36,6 +39,15 @@ async fn large_values_share_the_routes_of_small_ones() {
     until("the object to expire", async || (other.get("/kv/brief").await.status == 404).then_some(())).await;
     assert!(one.get("/status").await.json()["objects"]["pending_bytes"].is_u64());
     cluster.check_events();
+}
+
+async fn check_small_chunked_body_is_no_stream(one: &Endpoint) {
+    let (mut socket, mut status) = (TcpStream::connect(&one.0).await.unwrap(), [0; 12]);
+    let head = "PUT /kv/small HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\nExpect: 100-continue\r\n\r\n";
+    socket.write_all(head.as_bytes()).await.unwrap();
+    socket.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 100");
+    assert_contains(&String::from_utf8_lossy(&one.get("/metrics").await.body), &["henge_streams 0"]);
 }
 
 async fn check_headers_and_ranges(one: &Endpoint, other: &Endpoint) {

@@ -2,7 +2,7 @@
 
 use super::{assert_replies, info_number, resp_cluster};
 use crate::harness::process::run;
-use crate::harness::{assert_contains, free_ports, tools, until};
+use crate::harness::{Cluster, assert_contains, free_ports, tools, until};
 use crate::resp_client::Redis;
 use std::path::Path;
 use std::process::Command;
@@ -10,8 +10,9 @@ use std::process::Command;
 #[tokio::test]
 async fn string_commands_work_on_large_values() {
     let http = format!("127.0.0.1:{}", free_ports(1));
-    let (cluster, addresses) = resp_cluster("resp-objects", 1, &["--http", &http]).await;
+    let (cluster, addresses) = resp_cluster("resp-objects", 1, &["--http", &http, "--object-lease", "2s"]).await;
     let (mut redis, mut other) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[0]).await);
+    check_queued_reply_outlives_its_lease(&mut redis, &mut other, &cluster).await;
     check_commands(&mut redis).await;
     check_append(&mut redis, &mut other).await;
     if tools::available("curl", &["--version"]) {
@@ -81,4 +82,22 @@ async fn check_unread_pipeline(redis: &mut Redis, observer: &mut Redis) {
         assert_eq!(redis.next().await.map(|reply| reply.len()), Some(1_048_578));
     }
     assert_eq!(redis.next().await.as_deref(), Some("+OK"));
+}
+
+/// Runs first, so that the witness is the only garbage.
+async fn check_queued_reply_outlives_its_lease(redis: &mut Redis, other: &mut Redis, cluster: &Cluster) {
+    let (value, client) = ("x".repeat(1_100_000), cluster.client().await);
+    for key in ["ahead", "queued", "witness"] {
+        assert_eq!(other.call_args(&["SET", key, &value]).await, "+OK");
+    }
+    redis.send(("GET ahead\r\n".repeat(10) + "GETDEL queued\r\n").as_bytes()).await;
+    until("the pipeline to run", async || (other.call("EXISTS queued").await == ":0").then_some(())).await;
+    assert_eq!(other.call("DEL witness").await, ":1");
+    until("the witness to be collected", async || {
+        (client.object_usage_at(&cluster.peers[0].address).await.ok()?.reclaimed_bytes > 0).then_some(())
+    })
+    .await;
+    for _ in 0..11 {
+        assert_eq!(redis.next().await.map(|reply| reply.len()), Some(value.len()));
+    }
 }
