@@ -38,7 +38,7 @@ impl QuorumRead {
         let request = ConsensusMessage::Read(self.request.clone());
         match self.merged {
             None => outbox.send(cluster, [cluster.me()], request),
-            Some(_) => outbox.send(cluster, self.awaited(cluster), request),
+            Some(_) => outbox.send(cluster, self.outstanding(cluster), request),
         }
     }
 
@@ -99,7 +99,7 @@ impl QuorumRead {
 
     /// The reason if no further response can complete the read.
     pub fn failure(&self, cluster: &Cluster) -> Option<&str> {
-        let is_exhausted = self.refusals.contains_key(&cluster.me()) || self.awaited(cluster).next().is_none();
+        let is_exhausted = self.refusals.contains_key(&cluster.me()) || self.outstanding(cluster).next().is_none();
         is_exhausted.then(|| self.refusals.values().next().map_or(TOO_FEW_VOTERS, String::as_str))
     }
 
@@ -107,7 +107,7 @@ impl QuorumRead {
         self.request.keys.into_iter().map(|(key, _)| key).zip(self.merged.into_iter().flatten().map(|(merged, _)| merged)).collect()
     }
 
-    fn awaited(&self, cluster: &Cluster) -> impl Iterator<Item = MemberId> {
+    fn outstanding(&self, cluster: &Cluster) -> impl Iterator<Item = MemberId> {
         let owners = cluster.owners_of(PartitionId(self.request.partition)).iter().copied();
         owners.filter(move |owner| {
             can_take_part(cluster, *owner) && !self.votes.contains(*owner) && !self.refusals.contains_key(owner)
