@@ -88,7 +88,7 @@ struct SlowPath {
     joint: Option<[(Recipients, usize); 2]>,
     fallbacks: Fallbacks,
     reported: DotSet,
-    /// The entry for the second round, while the first is a probe.
+    /// The entry for the second round, if the first is a probe.
     withheld: Option<Bytes>,
     /// Replicas whose response is awaited even after W acks.
     stragglers: Recipients,
@@ -160,7 +160,8 @@ impl Write {
         self.plan.entry.len() > RESEND_BYTES_MAX
     }
 
-    fn is_probing(&self) -> bool {
+    /// True if the first round is or was a probe.
+    pub(crate) fn has_probe(&self) -> bool {
         self.slow_path.as_ref().is_some_and(|slow_path| slow_path.withheld.is_some())
     }
 
@@ -243,7 +244,10 @@ impl Write {
         only_new: bool,
         mut send: impl FnMut(MemberId, Apply),
     ) {
-        if self.concern.strict || (preference_list.down.is_empty() && self.slow_path.is_none()) || self.is_probing() {
+        if self.concern.strict
+            || (preference_list.down.is_empty() && self.slow_path.is_none())
+            || (self.has_probe() && !self.is_second_round)
+        {
             return;
         }
         let mut slow_path = self.slow_path.take().unwrap_or_default();
@@ -361,7 +365,7 @@ impl Write {
 
     fn start_second_round(&mut self) {
         let slow_path = self.slow_path.get_or_insert_default();
-        let (reported, entry) = (slow_path.reported.clone(), slow_path.withheld.take().unwrap_or_else(|| self.plan.entry.clone()));
+        let (reported, entry) = (slow_path.reported.clone(), slow_path.withheld.clone().unwrap_or_else(|| self.plan.entry.clone()));
         // Include the write's versions. Otherwise a replica that missed the first round would lose the old value without getting
         // the new one.
         let (mut versions, mut context) = unpack(&entry).expect("a locally packed entry is valid").into_parts();

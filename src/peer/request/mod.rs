@@ -28,13 +28,14 @@ use crate::limits::{REQUESTS_IN_FLIGHT_MAX, RESEND_BURST, RESEND_PERCENT};
 use crate::message::{OperationId, Transaction};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::storage::DedupEntry;
+use bytes::Bytes;
 use digest_read::DigestReads;
 use drain::Drain;
 use operation::{Caller, Machine};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use retry::recorded_write;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use table::OperationTable;
 
 /// The requests that this peer coordinates or has forwarded.
@@ -52,6 +53,8 @@ pub(super) struct Requests {
     batch_salt: u128,
     rng: ChaCha8Rng,
     drain: Drain,
+    /// Deletes in their probe round, with the dedup entries to log when they take effect.
+    probes: BTreeMap<(Bytes, OperationId), Option<DedupEntry>>,
     /// Requests that continue as transactions at the end of the batch.
     diverted: Vec<(Caller, Transaction)>,
     /// Operations that were in flight when the current epoch began, and may use the owners of an earlier one.
@@ -75,6 +78,7 @@ impl Requests {
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
+            probes: BTreeMap::new(),
             diverted: Vec::new(),
             earlier_epochs: BTreeSet::new(),
         }

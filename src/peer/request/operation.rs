@@ -276,6 +276,9 @@ impl Requests {
         retry_after_ms: u32,
     ) {
         let Some(operation) = self.operations.remove(&id) else { return };
+        if let Machine::Write { write, .. } = &operation.machine {
+            self.probes.remove(&(write.key().clone(), id));
+        }
         let failure = Reply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
             // A failed internal read also fails its parent scan or write.

@@ -152,7 +152,7 @@ impl Requests {
         };
         match prepared {
             Ok(Prepared { plan, first_dot }) => {
-                let dedup_entry =
+                let mut dedup_entry =
                     pending.id.zip(first_dot).map(|(id, first)| self.record_attempt(cx.now, id, &plan, first, caller.deadline_ms));
                 let is_blind_delete = pending.signed.is_none() && plan.dots.is_empty();
                 let delete_id = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
@@ -170,6 +170,9 @@ impl Requests {
                     );
                 }
                 let id = caller.resumed.unwrap_or_else(|| cx.next_operation_id());
+                if write.has_probe() {
+                    self.probes.insert((pending.key, id), dedup_entry.take());
+                }
                 let operation = caller.operation(Machine::Write { write, delete_id });
                 self.replicate(
                     cx,
@@ -271,7 +274,9 @@ impl Requests {
     /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
     fn compaction_bound(&mut self, cluster: &Cluster, replica: &Replica, key: &Bytes, entry: &Entry) -> Option<Dot> {
         let partition = cluster.partition_of(key);
-        if !cluster.is_holder(partition) {
+        // A compacted amount would get a new dot, and escape the delete.
+        let is_being_deleted = self.probes.range((key.clone(), OperationId(0))..).next().is_some_and(|(probe, _)| probe.0 == *key);
+        if !cluster.is_holder(partition) || is_being_deleted {
             return None;
         }
         let store = replica.store();

@@ -64,8 +64,9 @@ impl Requests {
                 let Some(operation) = self.operations.remove(&id) else { return };
                 let Machine::Write { write, .. } = &operation.machine else { return };
                 let partition = cx.cluster.partition_of(write.key());
+                let dedup_entry = self.probes.remove(&(write.key().clone(), id)).flatten();
                 let next = self.renumber(cx, id);
-                self.replicate(cx, replica, (next, false), operation, (partition, LookupHint::default()), None);
+                self.replicate(cx, replica, (next, false), operation, (partition, LookupHint::default()), dedup_entry.as_ref());
             }
             Outcome::Done(written) => self.finish_write(cx, replica, id, written),
         }

@@ -351,3 +351,12 @@ fn increment_with_a_ttl_sets_the_counter_ttl() {
     cluster.wait(crate::limits::EXPIRY_GRACE_MS + 3_000);
     assert!((0..3).all(|node| cluster.peer(node).store().keys() == 0));
 }
+
+#[test]
+fn an_increment_during_a_delete_does_not_carry_the_old_total_over() {
+    let mut cluster = TestCluster::new(3);
+    let increment = |amount| Request::Update(Update::increment(bytes("k"), "", amount));
+    written(cluster.request(0, increment(1_000)));
+    submit_batch(&mut cluster, 0, [remove("k", "", &NONE), increment(1)]);
+    assert_eq!(cluster.found(1, "k").value, Some(Value::Counter(bytes("1"))));
+}
