@@ -6,12 +6,15 @@ use crate::limits::TTL_MS_MAX;
 use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Manifest, Mutation, ObjectId, PatchBody};
 use crate::vclock::{Entry, Path, Rendered, Value, render};
 use bytes::Bytes;
+use std::cell::OnceCell;
 
 /// The value at a path at one instant, with conflicts resolved by last-writer-wins.
 pub(super) struct Current {
     rendered: Option<Rendered>,
     /// The large objects among all versions of the key, including those that `rendered` hides.
     objects: Vec<ObjectId>,
+    /// The tags without and with last-writer-wins. A document's take long to compute.
+    etags: [OnceCell<ETag>; 2],
     wall_ms: u64,
 }
 
@@ -32,11 +35,18 @@ impl Current {
             entry.versions().iter().filter_map(Manifest::of_version).map(|manifest| manifest.id).collect();
         mutant!(SiblingObjectIgnored, objects.truncate(1));
         // An element that only an older sibling array has still exists, and has a tag.
-        Current { rendered: render(entry, path, wall_ms, true).or_else(|| render(entry, path, wall_ms, false)), objects, wall_ms }
+        Current {
+            rendered: render(entry, path, wall_ms, true).or_else(|| render(entry, path, wall_ms, false)),
+            objects,
+            etags: Default::default(),
+            wall_ms,
+        }
     }
 
     pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {
-        self.rendered.as_ref().map(|rendered| ETag::of(&rendered.dots, last_writer_wins))
+        self.rendered
+            .as_ref()
+            .map(|rendered| *self.etags[usize::from(last_writer_wins)].get_or_init(|| ETag::of(&rendered.dots, last_writer_wins)))
     }
 
     pub fn satisfies(&self, condition: &Condition) -> bool {

@@ -113,11 +113,12 @@ impl<'a> Evaluator<'a> {
         let mut results = Vec::new();
         for operation in &transaction.operations {
             let entry = entries.get_mut(&operation.key).expect("inserted above");
-            let (result, failed_condition) = self.run_operation(operation, entry, &mut changes)?;
+            let evaluated = self.run_operation(operation, entry, &mut changes);
+            self.changes.bytes = changes.bytes;
+            let (result, failed_condition) = evaluated?;
             results.push(result);
             if failed_condition.is_some() {
                 let undo = |result: KeyResult| KeyResult { etag: result.previous_etag, receipt: None, number: None, ..result };
-                self.changes.bytes = changes.bytes;
                 return Ok(TransactionOutcome {
                     results: results.into_iter().map(undo).collect(),
                     failed_condition,
@@ -165,6 +166,8 @@ impl<'a> Evaluator<'a> {
     ) -> Result<(KeyResult, Option<u32>), Failure> {
         let (wall_ms, lww) = (self.env.wall_ms, operation.last_writer_wins);
         let path = Path::parse(&operation.path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
+        // Each operation renders the whole key, so its versions count against the round like a result.
+        changes.reserve(entry.versions().len() * DOT_BYTES)?;
         let current = Current::at(entry, &path, wall_ms);
         let etag = current.etag(lww);
         let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
