@@ -99,7 +99,7 @@ pub enum Expiry {
     After(u64),
     /// At this time, in Unix milliseconds.
     At(u64),
-    /// When the current value does.
+    /// When the current value does or, for a document, the last of its fields.
     Keep,
 }
 

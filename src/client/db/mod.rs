@@ -145,7 +145,7 @@ impl Db {
     /// Reads a key, calls `change`, and writes its result if the key is unchanged. Otherwise it backs off and starts again.
     ///
     /// `change` gets `None` for a missing key. If it returns `None`, so does this call, and nothing is written. The value keeps its
-    /// content type and its earliest expiry. Only a failed condition is retried, so a change takes effect at most once.
+    /// content type and its latest expiry. Only a failed condition is retried, so a change takes effect at most once.
     pub fn compare_and_swap<'a, V: AsRef<[u8]>>(
         &self,
         key: impl AsRef<[u8]>,

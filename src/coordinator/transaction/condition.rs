@@ -70,8 +70,8 @@ impl Current {
         }
     }
 
-    /// Requires: this is the whole key's value.
-    pub fn resolve(&self, mutation: &Mutation) -> Result<Resolved, Failure> {
+    /// Requires: this is the whole value of `entry`.
+    pub fn resolve(&self, entry: &Entry, mutation: &Mutation) -> Result<Resolved, Failure> {
         let mut number = None;
         let (intent, expiry) = match mutation {
             Mutation::Put(body, expiry) | Mutation::PutWithContext(body, expiry, _) => (Intent::put(body), *expiry),
@@ -103,7 +103,15 @@ impl Current {
                 (Intent::put(&body), Expiry::Keep)
             }
         };
-        let (expiry_ms, has_ttl) = (self.expiry_ms(expiry), !matches!(expiry, Expiry::Never | Expiry::Keep));
+        let expiry_ms = match (expiry, self.value()) {
+            // One short-lived field must not make a whole document expire.
+            (Expiry::Keep, Some(Value::Json(_))) => {
+                let expiries = entry.versions().iter().map(|version| entry.expiry_of(version));
+                expiries.max_by_key(|expiry_ms| (*expiry_ms == 0, *expiry_ms)).unwrap_or(0)
+            }
+            _ => self.expiry_ms(expiry),
+        };
+        let has_ttl = !matches!(expiry, Expiry::Never | Expiry::Keep);
         if has_ttl && expiry_ms > self.wall_ms.saturating_add(TTL_MS_MAX) {
             return Err(PrepareError::TtlTooLong.into());
         }

@@ -196,7 +196,7 @@ impl<'a> Evaluator<'a> {
         changes: &mut Changes,
         result: &mut KeyResult,
     ) -> Result<(), Failure> {
-        let Resolved { intent, expiry_ms, has_ttl, number } = current.resolve(mutation)?;
+        let Resolved { intent, expiry_ms, has_ttl, number } = current.resolve(entry, mutation)?;
         let Environment { wall_ms, first_dot, coordinator, signing_keys, .. } = self.env;
         let context = if let Mutation::PutWithContext(_, _, context) = mutation { Some(context) } else { None };
         let signed = context.map(|context| SignedContext::verify(context, &signing_keys, key)).transpose();

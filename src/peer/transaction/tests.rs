@@ -129,3 +129,12 @@ fn older_peers_count_as_down() {
     let failure = TestCluster::new(3).transact(0, Transaction::new([on("k")])).unwrap_err();
     assert!(failure.kind == FailureKind::Unavailable && failure.message.contains("needs an upgrade"), "{failure}");
 }
+
+#[test]
+fn keeping_the_expiry_of_a_document_does_not_shorten_its_life() {
+    let cluster = &mut cluster(3);
+    cluster.put(0, "k", r#"{"name":"a"}"#, &NONE);
+    run(cluster, 0, on("k").then(Mutation::Set("code".into(), bytes("1"), Expiry::After(60_000))));
+    run(cluster, 0, on("k").then(Mutation::Put(Body::Json(bytes(r#"{"name":"b"}"#)), Expiry::Keep)));
+    assert_eq!(cluster.found(1, "k").expiry_ms, 0);
+}
