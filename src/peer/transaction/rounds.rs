@@ -22,6 +22,8 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 /// The longest pause after a failed attempt. The first is at most 4 ms, and the bound doubles.
 const BACKOFF_MS_MAX: u64 = 1_024;
+/// A round deletes what has expired, so after startup it waits until gossip has compared the clocks, checking at this interval.
+const CLOCK_POLL_MS: u64 = 20;
 /// The retransmission interval doubles up to this.
 const RESEND_MS_MAX: u64 = 4 * CHECK_MS;
 /// A batch up to this size is settled only after `CHECK_MS`, since in a busy partition the next one replaces it anyway.
@@ -183,6 +185,9 @@ impl Rounds {
             }
             Stage::Preparing | Stage::Accepting => self.request_votes(cx, replica, outbox),
             Stage::Committing => self.drive_commit(cx, replica, outbox),
+            Stage::Ready if !self.calls.is_empty() && !cx.cluster.is_clock_trusted(cx.now) => {
+                Break(Some(cx.now.monotonic_ms + CLOCK_POLL_MS))
+            }
             Stage::Ready => self.drive_read(cx, replica, outbox),
         }
     }

@@ -8,6 +8,7 @@ fn cluster(peers: usize) -> TestCluster {
     let mut cluster = TestCluster::new(peers);
     cluster.protocol = crate::membership::PROTOCOL;
     (0..peers).for_each(|node| cluster.connect(node));
+    cluster.wait(2_000);
     cluster
 }
 
