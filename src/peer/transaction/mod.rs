@@ -31,7 +31,7 @@ use super::request::admit::deadline;
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadResponse};
 use crate::membership::Phase;
-use crate::message::{Applied, Failure, Lsn, OperationId, Recipients, Transaction};
+use crate::message::{Applied, Failure, Lsn, OperationId, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
@@ -40,7 +40,7 @@ use admit::{check_access, check_proposer, validate};
 use outbox::{Call, Caller, Outbox};
 use recovery::Recovery;
 use rounds::Rounds;
-use router::{Routed, Router};
+use router::Router;
 use schedule::Schedule;
 use sweep::Sweep;
 
@@ -68,8 +68,11 @@ impl Transactions {
         }
     }
 
-    /// Takes over the plain requests that have to be ordered.
-    pub fn adopt_diverted(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
+    /// Routes the transactions that this peer has declined, and the plain requests that have to be ordered.
+    pub fn reroute(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
+        for (call, failure) in self.outbox.take_declined() {
+            self.route(cx, replica, requests, call, Some(failure));
+        }
         for (caller, transaction) in requests.take_diverted() {
             let call = self.outbox.open_call(Caller::Request(caller.to), transaction, caller.deadline_ms);
             self.start(cx, replica, requests, call);
@@ -78,7 +81,7 @@ impl Transactions {
 
     fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: Call) {
         match validate(cx.cluster, (replica, requests), &self.outbox, &call.transaction) {
-            Ok(partition) => self.route(cx, replica, requests, Routed { call, partition, tried: Recipients::new() }, None),
+            Ok(_) => self.route(cx, replica, requests, call, None),
             Err(failure) => self.outbox.reply(call, Err(failure)),
         }
     }
@@ -105,13 +108,13 @@ impl Transactions {
                 }
             }
             ConsensusMessage::Forwarded { id, reply } => {
-                if let Some(routed) = self.router.take(id) {
-                    self.outbox.reply(routed.call, reply);
+                if let Some(call) = self.router.take(id) {
+                    self.outbox.reply(call, reply);
                 }
             }
             ConsensusMessage::Declined { id, failure } => {
-                if let Some(routed) = self.router.take(id) {
-                    self.route(cx, replica, requests, routed, Some(failure));
+                if let Some(call) = self.router.take(id) {
+                    self.route(cx, replica, requests, call, Some(failure));
                 }
             }
             message => self.on_replica_message(cx, replica, from, message),
@@ -165,10 +168,9 @@ impl Transactions {
         }
     }
 
-    fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, routed: Routed, refusal: Option<Failure>) {
-        if let Some(Routed { call, partition, .. }) = self.router.route(cx, (replica, requests), &mut self.outbox, routed, refusal)
-        {
-            self.schedule.get_or_create(partition, replica.store()).push(call);
+    fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: Call, refusal: Option<Failure>) {
+        if let Some(call) = self.router.route(cx, (replica, requests), &mut self.outbox, call, refusal) {
+            self.schedule.get_or_create(call.partition(cx.cluster), replica.store()).push(call);
         }
     }
 
@@ -192,14 +194,12 @@ impl Transactions {
     /// Fails over the reads that were forwarded to a member. A write may already have been proposed there.
     pub fn on_member_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, member: MemberId) {
         self.schedule.for_each(Rounds::resend);
-        for routed in self.router.take_sent_to(member) {
-            match routed.call.transaction.is_read_only() {
-                true => self.route(cx, replica, requests, routed, None),
-                false => self.outbox.give_up(
-                    routed.call,
-                    true,
-                    &format!("{} received the request and went down", cx.cluster.name_of(member)),
-                ),
+        for call in self.router.take_sent_to(member) {
+            match call.transaction.is_read_only() {
+                true => self.route(cx, replica, requests, call, None),
+                false => {
+                    self.outbox.give_up(call, true, &format!("{} received the request and went down", cx.cluster.name_of(member)))
+                }
             }
         }
     }

@@ -51,6 +51,15 @@ pub(super) struct Call {
     pub transaction: Transaction,
     /// Monotonic milliseconds.
     pub deadline_ms: u64,
+    /// The owners that this peer has asked to propose it, ending with the current one.
+    pub tried: Recipients,
+}
+
+impl Call {
+    /// Requires: the transaction is valid.
+    pub fn partition(&self, cluster: &Cluster) -> PartitionId {
+        cluster.partition_of(&self.transaction.operations[0].key)
+    }
 }
 
 #[derive(Default, Debug)]
@@ -60,6 +69,8 @@ pub(super) struct Outbox {
     /// Responses that wait for the WAL, in LSN order.
     held: VecDeque<(Lsn, MemberId, ConsensusMessage)>,
     plain_replies: Vec<(ReplyTo, TransactionReply)>,
+    /// Calls of this peer's clients that it could not propose itself.
+    declined: Vec<(Call, Failure)>,
     calls: usize,
     call_bytes: usize,
     pub stats: TransactionStats,
@@ -100,7 +111,10 @@ impl Outbox {
 
     #[inline]
     pub fn has_due(&self, durable: Lsn) -> bool {
-        !self.loopback.is_empty() || !self.plain_replies.is_empty() || self.held.front().is_some_and(|held| held.0 <= durable)
+        !self.loopback.is_empty()
+            || !self.declined.is_empty()
+            || !self.plain_replies.is_empty()
+            || self.held.front().is_some_and(|held| held.0 <= durable)
     }
 
     #[inline]
@@ -111,7 +125,7 @@ impl Outbox {
     pub fn open_call(&mut self, caller: Caller, transaction: Transaction, deadline_ms: u64) -> Call {
         self.calls += 1;
         self.call_bytes += transaction.bytes();
-        Call { caller, transaction, deadline_ms }
+        Call { caller, transaction, deadline_ms, tried: Recipients::new() }
     }
 
     pub fn calls(&self) -> usize {
@@ -148,11 +162,15 @@ impl Outbox {
         }
     }
 
-    /// Ends a call that has had no effect. A forwarding peer will try another owner.
+    /// Returns a call that has had no effect to the peer that received it, which will try another owner.
     pub fn decline(&mut self, call: Call, failure: Failure) {
-        let Caller::Peer(to, id) = call.caller else { return self.reply(call, Err(failure)) };
+        let Caller::Peer(to, id) = call.caller else { return self.declined.push((call, failure)) };
         self.close_call(call);
         self.outputs.push(TransactionOutput::Send { to: smallvec![to], message: ConsensusMessage::Declined { id, failure } });
+    }
+
+    pub fn take_declined(&mut self) -> Vec<(Call, Failure)> {
+        std::mem::take(&mut self.declined)
     }
 
     /// Ends a call that cannot be completed.

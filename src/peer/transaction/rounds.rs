@@ -216,6 +216,9 @@ impl Rounds {
         }
         let batch = (self.proposer.stage() == Stage::Accepting).then(|| self.proposer.batch().clone());
         if !vote(cluster, replica, outbox, me, (self.partition, ballot), batch.clone()) {
+            if replica.store().is_full() || replica.store().is_out_of_memory() {
+                self.calls.give_up(outbox, &format!("{} is out of space", cluster.config().name));
+            }
             self.reset();
             self.back_off(cx);
             return Continue(());
@@ -287,7 +290,9 @@ impl Rounds {
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
             self.calls.fail_read(outbox, reason);
             self.read = None;
-            self.back_off(cx);
+            if self.barrier != Barrier::None {
+                self.back_off(cx);
+            }
         } else {
             self.wait_to_send(cx)?;
             self.read.iter().for_each(|read| read.send(cx.cluster, outbox));

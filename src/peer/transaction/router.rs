@@ -7,22 +7,13 @@ use crate::message::{Failure, OperationId, Recipients, Transaction};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
-use crate::ring::{MemberId, PartitionId};
+use crate::ring::MemberId;
 use crate::vclock::Generation;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A client's transaction on its way through the owners.
-#[derive(Debug)]
-pub(super) struct Routed {
-    pub call: Call,
-    pub partition: PartitionId,
-    /// The owners tried, ending with the current one.
-    pub tried: Recipients,
-}
-
 #[derive(Default, Debug)]
 pub(super) struct Router {
-    forwarded: BTreeMap<OperationId, Routed>,
+    forwarded: BTreeMap<OperationId, Call>,
     deadlines: BTreeSet<(u64, OperationId)>,
     /// The last transaction that each member has forwarded here.
     received: BTreeMap<MemberId, (Generation, OperationId)>,
@@ -35,51 +26,52 @@ impl Router {
         cx: &mut Cx<'_>,
         (replica, requests): (&Replica, &Requests),
         outbox: &mut Outbox,
-        mut routed: Routed,
+        mut call: Call,
         mut refusal: Option<Failure>,
-    ) -> Option<Routed> {
-        let cluster = cx.cluster;
-        let left_ms = routed.call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
-        let mut owners = Recipients::from_slice(cluster.owners_of(routed.partition));
-        owners.retain(|owner| left_ms > 0 && can_take_part(cluster, *owner) && !routed.tried.contains(owner));
+    ) -> Option<Call> {
+        let (cluster, partition) = (cx.cluster, call.partition(cx.cluster));
+        let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
+        let mut owners = Recipients::from_slice(cluster.owners_of(partition));
+        owners.retain(|owner| left_ms > 0 && can_take_part(cluster, *owner) && !call.tried.contains(owner));
         owners.sort_by_key(|owner| requests.is_draining(cluster, *owner));
         for owner in owners {
-            routed.tried.push(owner);
+            call.tried.push(owner);
             if owner != cluster.me() {
                 // The proposer times out first, because it can tell whether the transaction may still take effect.
-                let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..routed.call.transaction.clone() };
+                let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
                 let id = cx.next_operation_id();
                 outbox.send(cluster, [owner], ConsensusMessage::Forward { id, transaction });
-                self.deadlines.insert((routed.call.deadline_ms, id));
-                self.forwarded.insert(id, routed);
+                self.deadlines.insert((call.deadline_ms, id));
+                self.forwarded.insert(id, call);
                 return None;
             }
-            match check_proposer(cx, replica, routed.partition, &routed.call.transaction) {
-                Ok(()) => return Some(routed),
+            match check_proposer(cx, replica, partition, &call.transaction) {
+                Ok(()) => return Some(call),
                 Err(failure) => refusal = Some(failure),
             }
         }
-        outbox.reply(routed.call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, routed.partition))));
+        outbox.reply(call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));
         None
     }
 
     /// Removes a forwarded transaction.
-    pub fn take(&mut self, id: OperationId) -> Option<Routed> {
-        self.forwarded.remove(&id).inspect(|routed| _ = self.deadlines.remove(&(routed.call.deadline_ms, id)))
+    pub fn take(&mut self, id: OperationId) -> Option<Call> {
+        self.forwarded.remove(&id).inspect(|call| _ = self.deadlines.remove(&(call.deadline_ms, id)))
     }
 
     /// Removes the transactions that were forwarded to a member.
-    pub fn take_sent_to(&mut self, member: MemberId) -> Vec<Routed> {
+    pub fn take_sent_to(&mut self, member: MemberId) -> Vec<Call> {
         let ids: Vec<OperationId> =
-            self.forwarded.iter().filter(|(_, routed)| routed.tried.last() == Some(&member)).map(|(id, _)| *id).collect();
+            self.forwarded.iter().filter(|(_, call)| call.tried.last() == Some(&member)).map(|(id, _)| *id).collect();
         ids.into_iter().filter_map(|id| self.take(id)).collect()
     }
 
     /// Ends the forwarded transactions whose time is up.
     pub fn expire(&mut self, cx: &Cx<'_>, outbox: &mut Outbox) {
         while let Some((_, id)) = self.deadlines.first().copied().filter(|first| first.0 <= cx.now.monotonic_ms) {
-            let Routed { call, tried, .. } = self.take(id).expect("each deadline has a transaction");
-            let reason = format!("{}, an owner of the key, did not respond in time", cx.cluster.name_of(tried[tried.len() - 1]));
+            let call = self.take(id).expect("each deadline has a transaction");
+            let reason =
+                format!("{}, an owner of the key, did not respond in time", cx.cluster.name_of(call.tried[call.tried.len() - 1]));
             let may_take_effect = !call.transaction.is_read_only();
             outbox.give_up(call, may_take_effect, &reason);
         }
