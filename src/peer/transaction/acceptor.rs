@@ -150,6 +150,10 @@ impl ServedRead {
     fn finish(self, replica: &mut Replica, outbox: &mut Outbox, result: Result<(), String>) {
         let ReadRequest { partition, id, ballot, .. } = self.request;
         let store = replica.store_mut();
+        if store.register(PartitionId(partition)).votes().accepted_ballot() == Some(ballot) {
+            // The proposer has moved on, and would take the promise of its own next ballot for a preemption.
+            return;
+        }
         let mut higher = store.register(PartitionId(partition)).promised().filter(|promised| *promised > ballot);
         mutant!(ReadIgnoresBallot, higher = None);
         let is_voter = self.was_voter && is_voter(store, PartitionId(partition));
