@@ -44,6 +44,10 @@ impl World {
 
     pub(in crate::world) fn flush_ring(&mut self, n: usize) {
         self.observe_ring(n);
+        if self.plan.founders() == 1 && self.nodes[n].epoch == Some(0) {
+            // A sole founder has no peer to report to.
+            self.nodes[n].voter = Some(self.nodes[n].actor);
+        }
         for output in self.nodes[n].peer.as_mut().map(|peer| peer.take_ring_outputs()).unwrap_or_default() {
             match output {
                 RingOutput::Send { to, message } => {
