@@ -172,7 +172,12 @@ impl Rounds {
         let has_work =
             self.has_calls() || self.undecided.is_some() || matches!(self.barrier, Barrier::Requested | Barrier::Reading);
         match self.proposer.stage() {
-            Stage::Idle | Stage::Preparing | Stage::Ready if !has_work => {
+            // The responses so far would be outdated by the next call.
+            Stage::Preparing if !has_work => {
+                self.reset();
+                Break(None)
+            }
+            Stage::Idle | Stage::Ready if !has_work => {
                 self.read = None;
                 Break(None)
             }
