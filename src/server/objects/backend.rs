@@ -3,7 +3,7 @@
 //! The channels are unbounded so that calls start without waiting. The memory budget bounds what streams put in them.
 
 use super::Objects;
-use crate::limits::OBJECT_WINDOW_CHUNKS;
+use super::congestion::CongestionWindow;
 use crate::message::{Failure, InternalKey, Reply, Request, Transaction, TransactionReply};
 use crate::object::{Backend, Collector, Settings};
 use crate::ring::PartitionId;
@@ -16,10 +16,6 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::Instant;
-
-/// Chunk writes, and separately chunk reads, that all streams together have at the peer. This bounds the copies in link queues and
-/// WAL batches, and so the delay of the small requests behind them.
-const CHUNKS_IN_FLIGHT_MAX: usize = 2 * OBJECT_WINDOW_CHUNKS;
 
 type Job = Box<dyn FnOnce(&mut Driver) + Send>;
 type ChunkCall = (Request, oneshot::Sender<Reply>);
@@ -130,20 +126,25 @@ async fn collect_garbage(driver: SharedDriver) {
     }
 }
 
+/// Passes the chunk writes, or the chunk reads, of all streams to the peer.
 async fn forward_chunks(driver: SharedDriver, mut calls: UnboundedReceiver<ChunkCall>) {
-    let mut in_flight = JoinSet::new();
+    let (mut in_flight, mut window) = (JoinSet::<(Duration, usize)>::new(), CongestionWindow::new());
     while let Some((request, responder)) = calls.recv().await {
-        if in_flight.len() >= CHUNKS_IN_FLIGHT_MAX {
-            in_flight.join_next().await;
+        while let Some(done) =
+            if in_flight.len() >= window.size() { in_flight.join_next().await } else { in_flight.try_join_next() }
+        {
+            done.into_iter().for_each(|(latency, ahead)| window.record(latency, ahead));
         }
         // Skips discarded prefetches and the chunks of aborted uploads.
         if !responder.is_closed() {
             let (relay, reply) = oneshot::channel();
             driver.borrow_mut().on_object_request(request, relay);
+            let (sent, ahead) = (Instant::now(), in_flight.len());
             in_flight.spawn_local(async move {
                 if let Ok(reply) = reply.await {
                     drop(responder.send(reply));
                 }
+                (sent.elapsed(), ahead)
             });
         }
     }

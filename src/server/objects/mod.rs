@@ -3,6 +3,7 @@
 
 mod backend;
 mod budget;
+mod congestion;
 mod download;
 mod ledger;
 mod source;

@@ -1,0 +1,58 @@
+//! Delay-based congestion control for chunks. Small requests wait behind the chunks in link queues and WAL batches, so a peer keeps
+//! only as many in flight as the disks and the network need to stay busy.
+
+use crate::limits::OBJECT_WINDOW_CHUNKS;
+use std::time::Duration;
+
+/// The bound for all streams together, which limits the memory of copies.
+const IN_FLIGHT_MAX: usize = 2 * OBJECT_WINDOW_CHUNKS;
+/// A latency up to this never counts as queueing.
+const LATENCY_TOLERATED: Duration = Duration::from_millis(8);
+
+#[derive(Debug)]
+pub(super) struct CongestionWindow {
+    size: usize,
+    /// The latency without queueing.
+    base: Duration,
+}
+
+impl CongestionWindow {
+    pub fn new() -> CongestionWindow {
+        CongestionWindow { size: 1, base: Duration::ZERO }
+    }
+
+    /// The number of chunks that may be in flight.
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    /// Records the latency of a chunk that was sent while `ahead` others were in flight.
+    pub fn record(&mut self, latency: Duration, ahead: usize) {
+        self.base = if ahead == 0 { latency } else { self.base.min(latency) };
+        if latency > (self.base * 3 / 2).max(LATENCY_TOLERATED) {
+            self.size = (self.size - 1).max(1);
+        } else if ahead + 1 >= self.size {
+            // A window that is not used must not grow, or the next burst would fill it.
+            self.size = (self.size + 1).min(IN_FLIGHT_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The size after a long stream whose latency depends on the number of chunks in flight.
+    fn settle(window: &mut CongestionWindow, latency_ms: fn(u64) -> u64) -> usize {
+        (0..100).for_each(|_| window.record(Duration::from_millis(latency_ms(window.size() as u64)), window.size() - 1));
+        window.size()
+    }
+
+    #[test]
+    fn the_window_fills_a_long_path_but_builds_no_queue_at_a_slow_disk() {
+        let window = &mut CongestionWindow::new();
+        assert_eq!(settle(window, |_| 2), IN_FLIGHT_MAX);
+        assert!(settle(window, |chunks| 10 * chunks) <= 2);
+        assert_eq!(settle(window, |_| 80), IN_FLIGHT_MAX);
+    }
+}
