@@ -1,7 +1,8 @@
 //! The policy that divides memory among streams. It has no clock and never waits.
 //!
 //! * Streams are admitted in order of arrival, with all the memory that they need. None waits for memory while it holds some.
-//! * While streams wait, those whose clients lag the most are evicted, which ends them.
+//! * While streams wait, those whose clients lag the most are evicted, which ends them. Their memory goes to the newest
+//!   streams, which thus do not wait for a whole backlog of stalled ones to take their turns.
 //! * A stream's *window* holds further chunks in flight. Windows are optional, and are equal shares of a separate pool.
 
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_WINDOW_CHUNKS, STREAM_IDLE_MS};
@@ -129,7 +130,11 @@ impl Ledger {
     pub fn close(&mut self, id: DefaultKey) {
         self.close_window(id);
         match self.streams.remove(id) {
-            Some(Stream { state: State::Admitted | State::Evicted, bytes, .. }) => self.bytes -= bytes,
+            Some(Stream { state: State::Admitted, bytes, .. }) => self.bytes -= bytes,
+            Some(Stream { state: State::Evicted, bytes, .. }) => {
+                self.bytes -= bytes;
+                self.queue.rotate_right(self.queue.len().min(1));
+            }
             _ => self.queue.retain(|queued| *queued != id),
         }
         self.admit();

@@ -72,3 +72,13 @@ fn windows_converge_on_equal_shares() {
     let ids = [(); 2].map(|()| ledger.open(0, Arc::default()));
     assert_eq!([(); 5].map(|()| ids.map(|id| ledger.open_window(id))), [[6, 0], [5, 1], [4, 2], [3, 3], [3, 3]]);
 }
+
+#[test]
+fn a_newcomer_overtakes_a_backlog_of_stalled_streams() {
+    let (mut ledger, now) = (ledger(MIB), Instant::now());
+    let ids = [(); 100].map(|()| ledger.open(MIB, Arc::default()));
+    ledger.stream(ids[0]).begin_wait(now);
+    ledger.evict(now + LAG_MAX);
+    ledger.close(ids[0]);
+    assert_eq!(ledger.stream(ids[99]).state, Admitted);
+}
