@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The default search budget for one group of keys.
-const STEPS_MAX: u64 = 200_000;
+const STEPS_MAX: u64 = 5_000_000;
 
 /// Invocations and replies, in real-time order.
 #[derive(Clone, Debug, Default)]
