@@ -118,7 +118,7 @@ pub const OBJECT_LEASE_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
 pub const OBJECT_LEASE_MS_MIN: u64 = 1_000;
 /// The longest. Garbage collection then runs once an hour.
 pub const OBJECT_LEASE_MS_MAX: u64 = 86_400_000;
-/// How long a chunk waits for live owners beyond its majority. With the window, this lets an upload slow to about 1.5 MB/s.
+/// How long a chunk waits for live owners beyond its majority. This paces an upload to its slowest replica.
 pub const OBJECT_LINGER_MS: u64 = 2_000;
 /// How long a stream retries one step, which exceeds the time to detect a dead peer.
 pub const OBJECT_RETRY_MS: u64 = 15_000;

@@ -16,7 +16,7 @@ use crate::membership::paxos::{Acceptor, Ballot};
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 
-/// What a proposer is waiting for.
+/// The stage of a proposer, and the responses that end it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Stage {
     /// It holds no promises.

@@ -1,4 +1,4 @@
-//! What the object layer needs from its driver.
+//! The interface between the object layer and its driver.
 
 use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS};
 use crate::message::{Get, Quorum, Reply, Request, Transaction, TransactionReply};

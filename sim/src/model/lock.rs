@@ -1,7 +1,7 @@
 //! One key used as a lock, under transactions, expiry and plain writes. The coordinator's rules are restated here.
 //!
 //! `rounds` shows that rounds are ordered, so here each is one step: it reads any majority and commits on any other. Plain writes
-//! reach replicas one at a time. Clocks are arbitrary: each round decides anew whether the first holder's lease has expired.
+//! reach replicas one at a time. Clocks are arbitrary: each round decides again whether the first holder's lease has expired.
 
 use super::{Case, Counts, Failure, Id, PEERS_MAX, Scenario, Set, search};
 use stateright::{Model, Property};
@@ -29,7 +29,7 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-/// What changes the key besides transactions.
+/// Non-transactional changes to the key.
 #[derive(Clone, Copy, PartialEq)]
 enum Rival {
     None,

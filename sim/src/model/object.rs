@@ -1,6 +1,6 @@
 //! The publication of one large object against garbage collection. The rules of `henge::object` are restated here.
 //!
-//! As in `lock`, rounds are ordered, read any majority, and decide anew what has expired. Here a chosen batch may also reach the
+//! As in `lock`, rounds are ordered, read any majority, and decide again what has expired. Here a chosen batch may also reach the
 //! replicas one key at a time. The collector's reads only select candidates, so it may try either of its steps at any moment.
 
 use super::lock::{Entry, Versions};
@@ -47,7 +47,7 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-/// What may happen besides publication, abort, collection, anti-entropy and the end of leases.
+/// Optional events besides publication, abort, collection, anti-entropy and the end of leases.
 #[derive(Clone, Copy, PartialEq)]
 enum Hazard {
     /// An attempt to publish gets no response, and may run at any later time.
@@ -90,7 +90,7 @@ impl Scenario for Object {
     }
 }
 
-/// What the uploader knows.
+/// The state of the uploader.
 #[derive(Clone, Copy, PartialEq, Hash, Default)]
 enum Verdict {
     #[default]

@@ -1,4 +1,4 @@
-//! What a frontend does for its users. Each operation reports to oracle o.
+//! Client operations on objects. Each operation reports to oracle o.
 
 use super::Task;
 use crate::oracle::Violation;
