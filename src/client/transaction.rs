@@ -46,7 +46,7 @@ impl Routed for Transaction {
             Err(_) => client.refresh_ring(),
         }
         let reason = match result {
-            Ok(Ok(outcome)) if !answers(&outcome, self) => format!("{address} sent an invalid response"),
+            Ok(Ok(outcome)) if !outcome.answers(self) => format!("{address} sent an invalid response"),
             Ok(reply) => return Outcome::Response(reply),
             Err(error @ (CallError::Lost | CallError::TimedOut)) => describe_call_error(address, &error),
             Err(unsent) => return Outcome::FailOver(describe_call_error(address, &unsent)),
@@ -58,12 +58,6 @@ impl Routed for Transaction {
             format!("{reason} after the write was sent there; it may or may not take effect; check with a linearizable read");
         Outcome::Response(Err(failure(FailureKind::Unknown, message)))
     }
-}
-
-/// Whether there is one result for each operation that ran, so that callers can index them.
-fn answers(outcome: &TransactionOutcome, transaction: &Transaction) -> bool {
-    let (results, operations) = (outcome.results.len(), transaction.operations.len());
-    if outcome.succeeded() { results == operations } else { (1..=operations).contains(&results) }
 }
 
 #[cfg(test)]

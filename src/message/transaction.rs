@@ -234,4 +234,10 @@ impl TransactionOutcome {
     pub fn succeeded(&self) -> bool {
         self.failed_condition.is_none()
     }
+
+    /// Whether there is one result for each operation that ran, so that callers can index them.
+    pub(crate) fn answers(&self, transaction: &Transaction) -> bool {
+        let (results, operations) = (self.results.len(), transaction.operations.len());
+        if self.succeeded() { results == operations } else { (1..=operations).contains(&results) }
+    }
 }

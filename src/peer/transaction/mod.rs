@@ -109,6 +109,10 @@ impl Transactions {
             }
             ConsensusMessage::Forwarded { id, reply } => {
                 if let Some(call) = self.router.take(id) {
+                    if reply.as_ref().is_ok_and(|outcome| !outcome.answers(&call.transaction)) {
+                        let may_take_effect = !call.transaction.is_read_only();
+                        return self.outbox.give_up(call, may_take_effect, "an owner of the key sent a malformed response");
+                    }
                     self.outbox.reply(call, reply);
                 }
             }
