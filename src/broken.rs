@@ -328,6 +328,10 @@ pub enum Rule {
     PartRepairs = 225,
     /// A round writes back the selected part of a key on which the replicas differ.
     PartWrittenBack = 226,
+    /// The read before an expiry change counts fallback nodes towards its majority.
+    ExpireSloppy = 227,
+    /// A write keeps waiting for the joiners that a cancel has evicted.
+    CancelKeepsJoint = 228,
 }
 
 impl Rule {
@@ -484,6 +488,8 @@ impl Rule {
         ("checkpoint_drops_deltas", "storage", Rule::CheckpointDropsDeltas),
         ("part_repairs", "peer", Rule::PartRepairs),
         ("part_written_back", "peer", Rule::PartWrittenBack),
+        ("expire_sloppy", "peer", Rule::ExpireSloppy),
+        ("cancel_keeps_joint", "peer", Rule::CancelKeepsJoint),
     ];
 }
 

@@ -57,6 +57,8 @@ pub struct Read {
     hash: u64,
     /// Makes the read partial.
     selection: Option<Arc<Selection>>,
+    /// True if only complete owners count towards the quorum, even when a value is found.
+    is_strict: bool,
 }
 
 /// The result of a local read on a coordinator that owns the key.
@@ -204,12 +206,17 @@ impl Read {
         }
         replicas.extend(fallbacks.into_iter().map(fallback));
         mutant!(ReadOneLess, needed = needed.max(2) - 1);
-        Read { key, filter, needed, replicas, must_see, hash: 0, selection: None }
+        Read { key, filter, needed, replicas, must_see, hash: 0, selection: None, is_strict: false }
     }
 
     /// Makes the read partial. Its result must then not be applied to a replica. Call this before [`Read::begin`].
     pub(crate) fn select(&mut self, selection: Arc<Selection>) {
         self.selection = Some(selection);
+    }
+
+    /// Counts only complete owners towards the quorum.
+    pub(crate) fn require_owners(&mut self) {
+        self.is_strict = true;
     }
 
     /// False for a sample whose witness may not stand for the omitted versions. Only one that every response has is known to be
@@ -528,6 +535,7 @@ impl Read {
         match self.counts() {
             // A part cannot show that the value is plain.
             (0, _) if self.selection.is_some() => Verdict::Unreachable,
+            (complete, _) if self.is_strict => self.filter.verdict(merged, (complete, 0), self.needed),
             counts => self.filter.verdict(merged, counts, self.needed),
         }
     }

@@ -130,6 +130,16 @@ impl Write {
         self.slow_path.get_or_insert_default().joint = Some([(first, self.concern.w), (Recipients::from_slice(owners), w)]);
     }
 
+    /// Drops the quorum of the second layout, if the first consists of these `owners`.
+    #[cold]
+    pub(crate) fn abandon_joint_quorum(&mut self, owners: &[MemberId]) -> Outcome<Written> {
+        match self.slow_path.as_mut().and_then(|slow_path| slow_path.joint.as_mut()) {
+            Some([first, second]) if first.0[..] == *owners => *second = first.clone(),
+            _ => return Outcome::Pending,
+        }
+        self.outcome()
+    }
+
     /// Turns the first round of a key delete into a probe. Call this before sending.
     pub(crate) fn probe_first(&mut self) {
         mutant!(DeleteBeforeProbe, return);

@@ -127,7 +127,7 @@ impl RingConfig {
         if serving.is_empty() && self.is_rollback() { self.participants().collect() } else { serving }
     }
 
-    pub(super) fn is_rollback(&self) -> bool {
+    pub(crate) fn is_rollback(&self) -> bool {
         self.transition.as_ref().is_some_and(|transition| transition.is_rollback)
     }
 

@@ -183,9 +183,13 @@ impl Peer {
                 self.replica.store_mut().mark_incomplete(partition);
             }
         }
+        let is_rolled_back = config.is_rollback() && config.phase() >= Some(Phase::Release);
         self.env.cluster.set_topology(now, topology, self.replica.store());
         self.repair.hints.forget_former_members(&self.env.cluster);
         self.repair.anti_entropy.on_new_epoch(&mut self.env.cx(now, outbox), &mut self.replica, is_finished);
         self.transactions.on_new_epoch(&self.env.cx(now, outbox));
+        if is_rolled_back {
+            self.requests.on_rollback(&mut self.env.cx(now, outbox), &mut self.replica);
+        }
     }
 }

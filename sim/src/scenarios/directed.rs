@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{objects, replica_repair, ring_changes, transactions};
+use super::{objects, replica_repair, rewrites, ring_changes, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,9 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 57] = [
+pub const DIRECTED: [Directed; 59] = [
+    Directed { rule: Rule::CancelKeepsJoint, name: "a change is cancelled during a write", run: ring_changes::cancel_during_write },
+    Directed { rule: Rule::ExpireSloppy, name: "a stale owner sets a TTL on its own", run: rewrites::expiry_at_stale_owner },
     Directed { rule: Rule::IncompleteCounts, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
     Directed { rule: Rule::HoleClock, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
     Directed { rule: Rule::HoleFill, name: "a clock outlives a corrupt record", run: replica_repair::clock_outlives_record },
@@ -42,7 +44,7 @@ pub const DIRECTED: [Directed; 57] = [
     Directed {
         rule: Rule::StaleArrayEdit,
         name: "each coordinator edits an array after missing the previous write",
-        run: crate::scenarios::array_edits::stale_coordinators,
+        run: rewrites::array_edits_at_stale_owners,
     },
     Directed {
         rule: Rule::LateTakeover,

@@ -1,9 +1,9 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
-mod array_edits;
 pub mod directed;
 mod objects;
 mod replica_repair;
+mod rewrites;
 mod ring_changes;
 mod transactions;
 

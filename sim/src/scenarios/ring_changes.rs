@@ -163,6 +163,23 @@ pub(super) fn coordinator_leaves(seed: u64, print_trace: bool) -> Vec<Violation>
     finish(world)
 }
 
+/// A write has its quorum of old owners, and waits for the joiners when a cancel evicts them.
+pub(super) fn cancel_during_write(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_ring(seed, print_trace, 1);
+    let client = world.add_scripted_client();
+    world.clients[client].deadline_ms = Some(10_000);
+    block(&mut world, |_, _, message| exchange_partition(message).is_some() || is_apply_of(message, KeyId(0)));
+    begin_change(&mut world, &[0, 1, 2]);
+    stall_in(&mut world, Phase::Copy);
+    world.submit(client, 0, |workload| workload.put_plain(KeyId(0), Quorum::Default));
+    wait(&mut world, SECOND);
+    commit(&mut world, Command::Cancel);
+    world.wait_until("the write is answered", World::clients_are_done);
+    let is_acked = world.has_all_acknowledged(client);
+    expect(&mut world, "r", is_acked, "a cancel failed a write that had its quorum of old owners");
+    finish(world)
+}
+
 /// The client's ring is stale throughout, so it takes a former owner for the coordinator of the first attempt.
 pub(super) fn forwarder_becomes_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start_ring(seed, print_trace, 3);

@@ -194,6 +194,7 @@ impl Requests {
             partition,
             key: std::mem::take(&mut get.key),
             r,
+            is_strict: false,
             must_see: must_see.map(|signed| Box::new(signed.live)),
             path,
             last_writer_wins: get.last_writer_wins,

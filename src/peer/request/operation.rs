@@ -129,6 +129,8 @@ pub(in crate::peer) struct ReadParams {
     pub partition: PartitionId,
     pub key: Bytes,
     pub r: usize,
+    /// True if only complete owners count towards `r`.
+    pub is_strict: bool,
     /// Dots that the result must have seen. Boxed because most reads have none.
     pub must_see: Option<Box<DotSet>>,
     pub path: Path,

@@ -313,6 +313,9 @@ impl Requests {
     ) {
         let (partition, key) = (pending.partition, pending.key.clone());
         let must_see = pending.signed.as_ref().map(|signed| signed.live.clone()).filter(|live| !live.is_empty());
+        // An expiry change gives every version that it reads a new dot, which would restore those that a stale replica has kept.
+        let mut is_strict = matches!(pending.intent, Intent::Expire { .. });
+        mutant!(ExpireSloppy, is_strict = false);
         let params = ReadParams {
             to: ReplyTo::Write(self.suspend(cx, caller, PendingWrite { caught_up: Some(Box::new(path.clone())), ..pending })),
             id: cx.next_operation_id(),
@@ -320,6 +323,7 @@ impl Requests {
             partition,
             key,
             r,
+            is_strict,
             must_see: must_see.map(Box::new),
             path,
             sample: None,

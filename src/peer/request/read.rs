@@ -40,6 +40,9 @@ impl Requests {
         let filter = ReadFilter { path: path.clone(), wall_ms: cx.now.wall_ms };
         let mut read = Read::new((key, filter), targets, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());
         selection.into_iter().for_each(|selection| read.select(selection));
+        if params.is_strict {
+            read.require_owners();
+        }
         let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.effects());
         let options = ReplyOptions { path, last_writer_wins, snapshot_bytes_max: params.snapshot_bytes_max, partial };
         let machine = Machine::Read { read, options };
@@ -213,6 +216,7 @@ impl Requests {
                         partition,
                         key,
                         r,
+                        is_strict: false,
                         must_see: None,
                         path: Path::ROOT,
                         sample: None,

@@ -56,6 +56,19 @@ impl Requests {
         }
     }
 
+    /// Called when a ring change is rolled back. Reads will never use its target layout, whose joiners are evicted, so writes stop
+    /// waiting for it.
+    pub fn on_rollback(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        mutant!(CancelKeepsJoint, return);
+        let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
+        for id in ids {
+            if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+                let outcome = write.abandon_joint_quorum(cx.cluster.owners_of(cx.cluster.partition_of(write.key())));
+                self.finish_round(cx, replica, id, outcome);
+            }
+        }
+    }
+
     #[inline(always)]
     fn finish_round(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, outcome: Outcome<Written>) {
         match outcome {

@@ -184,6 +184,19 @@ fn a_removed_member_is_rebuilt_and_serves_nothing_when_it_returns() {
 }
 
 #[test]
+fn a_cancel_completes_a_write_that_waits_for_the_joiners() {
+    let mut ring = Ring::new(1, 2);
+    ring.commit(0, ring.reshape(&[0, 1, 2]));
+    ring.until(|ring| ring.config(0).phase() == Some(Phase::DualWrite));
+    ring.cluster.filter = Box::new(|to, message| to == 0 || message.applies().is_empty());
+    let write = ring.cluster.begin(0, put("k0", "9", &NONE));
+    ring.cluster.run();
+    assert!(!ring.cluster.replies.contains_key(&write));
+    ring.commit(0, Command::Cancel);
+    assert_eq!(written(ring.cluster.replies.remove(&write).unwrap()).acks.len(), 1);
+}
+
+#[test]
 fn a_sole_member_can_cancel_after_its_joiners_die() {
     let mut ring = Ring::new(1, 2);
     ring.commit(0, ring.reshape(&[0, 1, 2]));

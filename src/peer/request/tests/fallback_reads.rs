@@ -63,6 +63,17 @@ fn with_two_owners_down_a_hit_succeeds_and_a_miss_is_unavailable() {
 }
 
 #[test]
+fn expiry_change_does_not_rewrite_a_replica_that_only_a_fallback_confirms() {
+    let (mut cluster, order) = five_peers();
+    let written = cluster.put(order[0], "k", r#"{"a":1}"#, &NONE);
+    cluster.kill(order[1]);
+    cluster.kill(order[2]);
+    let expire = crate::message::Expire::of(bytes("k"), cluster.now.wall_ms + 60_000);
+    assert_eq!(failed(cluster.request(order[0], Request::Expire(expire))).kind, FailureKind::Unavailable);
+    assert_eq!(cluster.found(order[0], "k").dots, written.dots);
+}
+
+#[test]
 fn plain_value_held_only_by_fallbacks_is_found_through_any_peer() {
     let (mut cluster, order) = five_peers();
     (0..3).for_each(|nth| cluster.kill(order[nth]));

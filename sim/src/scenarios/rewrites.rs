@@ -1,0 +1,71 @@
+//! Directed runs for writes that rewrite what they have read: edits inside arrays, and expiry changes.
+
+use super::directed::{SECOND, start_cluster, wait};
+use crate::node::Down;
+use crate::oracle::Violation;
+use crate::world::{Action, World};
+use bytes::Bytes;
+use henge::message::{Expire, FetchMode, Message, PatchBody, Request, Update, Value};
+use henge::peer::Origin;
+use henge::vclock::{Path, render};
+
+/// Outside the workload's key space, so only these runs check its value.
+const KEY: Bytes = Bytes::from_static(b"array");
+
+/// Each peer in turn sets one element, after missing the previous write. All edits must end up in one array on every replica.
+pub(crate) fn array_edits_at_stale_owners(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster((seed, print_trace), 3, 4);
+    for (step, (path, json)) in [("a", "[0,0,0]"), ("a.0", "1"), ("a.1", "2"), ("a.2", "3")].into_iter().enumerate() {
+        let next = (step + 1) % 3;
+        world.intercept(move |_, to, message| {
+            let is_lost = matches!(message, Message::Comparing(..)) || (to == next && !message.applies().is_empty());
+            if is_lost { Action::Drop } else { Action::Send }
+        });
+        let update = Update::of(KEY, PatchBody::Set { path: path.into(), json: json.into() });
+        world.send_request(1, step % 3, Origin { client: 900, request: step as u64 }, &Request::Update(update));
+        wait(&mut world, 2 * SECOND);
+    }
+    world.stop_intercepting();
+    wait(&mut world, 150 * SECOND);
+    for peer in 0..3 {
+        let value = stored_value(&mut world, peer);
+        if value != Some(Value::Json(r#"{"a":[1,2,3]}"#.into())) {
+            world.violations.push(Violation::new("arrays", format!("after three sequential edits, peer {peer} holds {value:?}")));
+        }
+    }
+    world.violations
+}
+
+/// An owner misses the removal of a field, and is asked for a TTL while it reaches only the fallback node.
+pub(crate) fn expiry_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster((seed, print_trace), 4, 4);
+    let owners = world.owners_of(world.partition_of(&KEY));
+    let stale = owners[0];
+    let merge = |json: &'static str| Request::Update(Update::of(KEY, PatchBody::Merge { json: json.into() }));
+    world.send_request(1, stale, Origin { client: 900, request: 0 }, &merge(r#"{"kept":1,"removed":2}"#));
+    wait(&mut world, 2 * SECOND);
+    world.intercept(move |_, to, message| {
+        let is_lost = matches!(message, Message::Comparing(..)) || (to == stale && !message.applies().is_empty());
+        if is_lost { Action::Drop } else { Action::Send }
+    });
+    world.send_request(1, owners[1], Origin { client: 900, request: 1 }, &merge(r#"{"removed":null}"#));
+    wait(&mut world, 2 * SECOND);
+    owners[1..].iter().for_each(|owner| world.go_down_for(*owner, Down::Kill, 20 * SECOND));
+    wait(&mut world, 5 * SECOND);
+    let expire = Expire::of(KEY, world.latest_wall() + 86_400_000);
+    world.send_request(1, stale, Origin { client: 900, request: 2 }, &Request::Expire(expire));
+    wait(&mut world, 5 * SECOND);
+    world.stop_intercepting();
+    wait(&mut world, 150 * SECOND);
+    for peer in owners {
+        let value = stored_value(&mut world, peer);
+        if value != Some(Value::Json(r#"{"kept":1}"#.into())) {
+            world.violations.push(Violation::new("k", format!("after a removal and a new TTL, peer {peer} holds {value:?}")));
+        }
+    }
+    world.violations
+}
+
+fn stored_value(world: &mut World, peer: usize) -> Option<Value> {
+    render(&world.fetch_entry(peer, &KEY, FetchMode::Full)?, &Path::ROOT, 0, false)?.value
+}
