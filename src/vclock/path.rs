@@ -8,16 +8,47 @@ use crate::limits::{DOCUMENT_DEPTH_MAX, PATH_BYTES_MAX};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 /// A leaf's path, in an order-preserving encoding: parents sort before their children, and a byte prefix is an ancestor. Each
 /// segment is escaped (0 becomes 1 1, 1 becomes 1 2) and terminated by 0.
 ///
 /// The empty path is the key's whole value. A path has at most `limits::DOCUMENT_DEPTH_MAX` UTF-8 segments and
 /// `limits::PATH_BYTES_MAX` encoded bytes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(Clone, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Path(Bytes);
+
+// The comparisons keep the root, by far the most common path, away from `memcmp`. Its pointer is dangling, and on CPUs with AVX-512
+// the masked load from an unmapped page takes hundreds of cycles.
+impl PartialEq for Path {
+    #[inline]
+    fn eq(&self, other: &Path) -> bool {
+        self.0.len() == other.0.len() && (self.is_root() || self.0 == other.0)
+    }
+}
+
+impl Ord for Path {
+    #[inline]
+    fn cmp(&self, other: &Path) -> Ordering {
+        if self.is_root() || other.is_root() { self.0.len().cmp(&other.0.len()) } else { self.0.cmp(&other.0) }
+    }
+}
+
+impl PartialOrd for Path {
+    #[inline]
+    fn partial_cmp(&self, other: &Path) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Hash for Path {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
+    }
+}
 
 /// Why a path is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -117,13 +148,14 @@ impl Path {
     }
 
     /// True for the path of the whole value.
+    #[inline]
     pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
 
     /// True if `other` is this path or a descendant.
     pub fn contains(&self, other: &Path) -> bool {
-        other.0.starts_with(&self.0)
+        self.is_root() || other.0.starts_with(&self.0)
     }
 
     /// The number of segments; 0 for the root.
