@@ -24,6 +24,7 @@ pub mod limits;
 #[cfg_attr(doc, doc(hidden))]
 pub mod broken;
 
+mod key_map;
 mod prefetch;
 
 #[cfg_attr(doc, doc(hidden))]

@@ -9,6 +9,7 @@
 //!   second. So absorbing an unacknowledged fold also supersedes every dot that it superseded.
 
 use crate::broken::mutant;
+use crate::key_map::KeyMap;
 use crate::limits::COUNTER_COMPACTIONS_MAX;
 use crate::vclock::{Dot, DotSet};
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 /// A coordinator's pending counter compactions (folds) in the current generation.
 #[derive(Debug, Default)]
 pub struct CounterCompaction {
-    keys: BTreeMap<Bytes, KeyCompactions>,
+    keys: KeyMap<KeyCompactions>,
     /// Number of unacknowledged folds in `keys`.
     count: usize,
     /// Increments left until the next sweep.
@@ -36,9 +37,14 @@ struct KeyCompactions {
 }
 
 impl CounterCompaction {
+    /// Like `default`, with a secret seed for its hash table.
+    pub(crate) fn with_seed(seed: u64) -> CounterCompaction {
+        CounterCompaction { keys: KeyMap::new(&u128::from(seed).to_le_bytes()), ..CounterCompaction::default() }
+    }
+
     /// True if this key's amounts may be compacted. `has_seen` tests whether the local replica has seen a dot.
     pub fn may_compact(&mut self, key: &[u8], has_seen: impl Fn(Dot) -> bool) -> bool {
-        if let Some(compactions) = self.keys.get_mut(key) {
+        if let Some((_, compactions)) = self.keys.get_mut(key) {
             compactions.unapplied.retain(|dot| !has_seen(*dot));
             if !compactions.unapplied.is_empty() {
                 mutant!(FoldsUnseen, return true);
@@ -84,8 +90,7 @@ impl CounterCompaction {
 
     /// Registers a fold that supersedes `superseded_dots`.
     pub fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: DotSet) {
-        // A copy, because the key may be a slice of a large receive buffer.
-        let compactions = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
+        let (_, compactions) = self.keys.get_or_insert_with(key, KeyCompactions::default);
         compactions.unapplied.push(fold);
         compactions.unacked.insert(fold, superseded_dots);
         self.count += 1;
@@ -93,7 +98,7 @@ impl CounterCompaction {
 
     /// Records that a write was acknowledged. If it is a fold, neither it nor the folds it absorbed remain open.
     pub fn acknowledge(&mut self, key: &[u8], dots: &[Dot]) {
-        let Some(compactions) = self.keys.get_mut(key) else { return };
+        let Some((_, compactions)) = self.keys.get_mut(key) else { return };
         let before = compactions.unacked.len();
         for dot in dots {
             if let Some(superseded_dots) = compactions.unacked.remove(dot) {
@@ -110,7 +115,7 @@ impl CounterCompaction {
     /// temporarily.
     fn evict_applied(&mut self) {
         self.keys.retain(|_, compactions| !compactions.unapplied.is_empty());
-        self.count = self.keys.values().map(|compactions| compactions.unacked.len()).sum();
+        self.count = self.keys.iter().map(|(_, compactions)| compactions.unacked.len()).sum();
     }
 }
 

@@ -56,12 +56,12 @@ impl Replica {
         for _ in self.expiry.reading.len()..EXPIRED_PER_BATCH {
             let store = self.store();
             // Each reclaimed key costs a log record, which would pile up in memory while the disk has no room for it.
-            let Some(next) = store.expiry_after(&cursor).filter(|next| next.0 <= cutoff_ms && store.accepts_deletes()) else {
+            let Some(next) = store.expiry_check_after(&cursor).filter(|next| next.0 <= cutoff_ms && store.accepts_deletes()) else {
                 return;
             };
             cursor = next.clone();
             let key_id = (cursor.1, cursor.2.clone());
-            if self.expiry.reading.contains(&key_id) {
+            if self.expiry.reading.contains(&key_id) || self.store.postpone_expiry_check(key_id.0, &key_id.1, cutoff_ms) {
                 continue;
             }
             self.expire(cx, key_id.0, key_id.1.clone(), cutoff_ms);
@@ -79,7 +79,7 @@ impl Replica {
             // A finished disk read is an input, so it continues the sweep.
             return (reading.len() < EXPIRED_PER_BATCH).then_some(now.monotonic_ms + 1);
         }
-        let due_ms = self.store().next_expiry()?.saturating_add(EXPIRY_GRACE_MS);
+        let due_ms = self.store().next_expiry_check()?.saturating_add(EXPIRY_GRACE_MS);
         let wait_ms = due_ms.saturating_sub(last_sweep.wall_ms).clamp(SWEEP_INTERVAL_MS_MIN, SWEEP_INTERVAL_MS_MAX);
         Some(last_sweep.monotonic_ms.saturating_add(wait_ms))
     }

@@ -75,7 +75,7 @@ impl Requests {
             checks: VecDeque::new(),
             resend_budget: Budget::new(RESEND_PERCENT, RESEND_BURST),
             dedup,
-            counter_compaction: CounterCompaction::default(),
+            counter_compaction: CounterCompaction::with_seed(seed),
             digest_reads: DigestReads::default(),
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),

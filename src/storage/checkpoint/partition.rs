@@ -48,7 +48,7 @@ pub(in crate::storage) fn encode_partition(header: &Header, index: &Index, parti
         put_slice(out, key);
         put_slice(out, &encode_dots(context));
     });
-    writer.rows(block::EXPIRIES, state.expiries().iter(), |out, (key, expiry)| {
+    writer.rows(block::EXPIRIES, index.expiries().in_partition(partition), |out, (key, expiry)| {
         put_slice(out, key);
         put_varint(out, expiry.first_ms);
         put_varint(out, expiry.hidden_ms);
@@ -91,6 +91,7 @@ pub(in crate::storage) struct PartitionDecoder {
     usage: Usage,
     trie: TrieDecoder,
     state: Partition,
+    expiries: Vec<(Box<[u8]>, Expiry)>,
     hints: Vec<(HintKey, Hint)>,
 }
 
@@ -103,6 +104,7 @@ impl PartitionDecoder {
             usage: Usage::default(),
             trie: TrieDecoder::new(),
             state: Partition::default(),
+            expiries: Vec::new(),
             hints: Vec::new(),
         }
     }
@@ -154,7 +156,7 @@ impl PartitionDecoder {
 
     fn decode_expiry(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let (key, expiry) = (reader.slice()?, Expiry { first_ms: reader.varint()?, hidden_ms: reader.varint()? });
-        self.state.replace_expiry(&Bytes::copy_from_slice(key), Some(expiry));
+        self.expiries.push((key.into(), expiry));
         Some(())
     }
 
@@ -217,11 +219,14 @@ impl PartitionDecoder {
     /// Installs the partition in the index, where it must exist and be empty. Requires a successful `check`.
     pub(in crate::storage) fn finish(mut self, index: &mut Index) -> Result<(), BadFile> {
         let trie = self.take_trie(index);
-        if let Some(key) = self.state.expiries().keys().find(|key| trie.get(key).is_none()) {
-            return Err(corrupt(format!("expiry for nonexistent key {key:?}")));
+        if let Some((key, _)) = self.expiries.iter().find(|(key, _)| trie.get(key).is_none()) {
+            return Err(corrupt(format!("expiry for nonexistent key {:?}", Bytes::copy_from_slice(key))));
         }
         self.state.replace_trie(trie);
         index.put_partition(self.partition, self.state, self.usage);
+        for (key, expiry) in self.expiries {
+            index.expiries_mut().set(self.partition, &key, Some(expiry));
+        }
         for (hint_key, hint) in self.hints {
             index.hints_mut().set(&hint_key, hint, std::iter::empty());
         }

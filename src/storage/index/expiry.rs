@@ -1,6 +1,12 @@
 //! Per-key expiry times, kept in memory outside the trie slots.
 
+use crate::key_map::KeyMap;
+use crate::message::is_internal_key;
+use crate::ring::PartitionId;
 use crate::vclock::{Entry, Kind, Version};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::ops::Bound;
 
 /// The expiry times of a key, in Unix milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,11 +42,168 @@ pub fn has_expired(entry: &Entry, version: &Version, wall_ms: u64) -> bool {
     expiry_ms != 0 && expiry_ms <= wall_ms
 }
 
+/// When to check a key for expired versions, in Unix milliseconds.
+pub type ExpiryCheck = (u64, PartitionId, Bytes);
+
+/// Every key with an expiring version, by key and by time.
+///
+/// A key's check is never later than its first expiry, but may be earlier. Extending a TTL, which sessions do on every request,
+/// leaves the check where it is, and the sweep postpones it when it gets there.
+#[derive(Debug, Default)]
+pub struct Expiries {
+    partitions: Vec<PartitionExpiries>,
+    checks: BTreeSet<ExpiryCheck>,
+    /// Total length of the keys.
+    key_bytes: usize,
+}
+
+#[derive(Debug)]
+struct PartitionExpiries {
+    /// Each key's times, and the time of its check.
+    keys: KeyMap<(Expiry, u64)>,
+    /// How many of the keys are internal.
+    internal: usize,
+}
+
+impl Expiries {
+    /// `seed` must be secret.
+    pub fn new(partitions: u16, seed: &[u8; 16]) -> Expiries {
+        let partitions = (0..partitions).map(|_| PartitionExpiries { keys: KeyMap::new(seed), internal: 0 }).collect();
+        Expiries { partitions, ..Expiries::default() }
+    }
+
+    #[inline]
+    pub fn get(&self, partition: PartitionId, key: &[u8]) -> Option<Expiry> {
+        self.partitions[usize::from(partition.0)].keys.get(key).map(|(expiry, _)| *expiry)
+    }
+
+    /// A partition's keys, in no useful order.
+    pub fn in_partition(&self, partition: PartitionId) -> impl Iterator<Item = (&Bytes, Expiry)> {
+        self.partitions[usize::from(partition.0)].keys.iter().map(|(key, (expiry, _))| (key, *expiry))
+    }
+
+    /// The number of keys that clients can see.
+    pub fn user_keys(&self) -> u64 {
+        self.partitions.iter().map(|state| (state.keys.len() - state.internal) as u64).sum()
+    }
+
+    /// Replaces a key's expiry times; `None` if no version of it expires.
+    #[inline]
+    pub fn set(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
+        match expiry {
+            Some(expiry) => self.insert(partition, key, expiry),
+            None if self.partitions[usize::from(partition.0)].keys.is_empty() => {}
+            None => self.remove(partition, key),
+        }
+    }
+
+    fn insert(&mut self, partition: PartitionId, key: &[u8], expiry: Expiry) {
+        let state = &mut self.partitions[usize::from(partition.0)];
+        let mut is_new = false;
+        let (key, (stored, check_ms)) = state.keys.get_or_insert_with(key, || {
+            is_new = true;
+            (expiry, expiry.first_ms)
+        });
+        *stored = expiry;
+        if is_new {
+            self.key_bytes += key.len();
+            state.internal += usize::from(is_internal_key(key));
+            self.checks.insert((expiry.first_ms, partition, key.clone()));
+        } else if expiry.first_ms < *check_ms {
+            self.checks.remove(&(std::mem::replace(check_ms, expiry.first_ms), partition, key.clone()));
+            self.checks.insert((expiry.first_ms, partition, key.clone()));
+        }
+    }
+
+    fn remove(&mut self, partition: PartitionId, key: &[u8]) {
+        let state = &mut self.partitions[usize::from(partition.0)];
+        if let Some((key, (_, check_ms))) = state.keys.remove(key) {
+            self.key_bytes -= key.len();
+            state.internal -= usize::from(is_internal_key(&key));
+            self.checks.remove(&(check_ms, partition, key));
+        }
+    }
+
+    /// Removes all keys of a partition.
+    pub fn clear(&mut self, partition: PartitionId) {
+        let keys: Vec<Bytes> = self.in_partition(partition).map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.remove(partition, key));
+    }
+
+    /// Moves a key's check to its first expiry, if that is after `by_ms`. Returns whether it is.
+    pub fn postpone(&mut self, partition: PartitionId, key: &[u8], by_ms: u64) -> bool {
+        match self.partitions[usize::from(partition.0)].keys.get_mut(key) {
+            Some((key, (expiry, check_ms))) if expiry.first_ms > by_ms => {
+                self.checks.remove(&(std::mem::replace(check_ms, expiry.first_ms), partition, key.clone()));
+                self.checks.insert((expiry.first_ms, partition, key.clone()));
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// All checks in order, each with its key's first expiry.
+    pub fn checks(&self) -> impl Iterator<Item = (&ExpiryCheck, u64)> {
+        self.checks.iter().map(|check| (check, self.get(check.1, &check.2).expect("each check has a key").first_ms))
+    }
+
+    /// The time of the earliest check.
+    pub fn next_check_ms(&self) -> Option<u64> {
+        self.checks.first().map(|check| check.0)
+    }
+
+    /// The check that follows `cursor`.
+    pub fn check_after(&self, cursor: &ExpiryCheck) -> Option<&ExpiryCheck> {
+        self.checks.range((Bound::Excluded(cursor), Bound::Unbounded)).next()
+    }
+
+    /// Approximate memory use.
+    pub fn bytes(&self) -> usize {
+        // A bucket of the partition's table, a check, and the key allocation that they share.
+        const OVERHEAD_BYTES: usize = 208;
+        self.checks.len() * OVERHEAD_BYTES + self.key_bytes
+    }
+
+    /// A partition's share of [`Expiries::bytes`].
+    pub fn bytes_of(&self, partition: PartitionId) -> usize {
+        self.bytes() / self.checks.len().max(1) * self.partitions[usize::from(partition.0)].keys.len()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::vclock::{Actor, Dot, DotSet, Kind, Path, Timestamp};
-    use bytes::Bytes;
+    use rand::rngs::ChaCha8Rng;
+    use rand::{RngExt, SeedableRng};
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn every_key_has_one_check_that_is_not_after_its_expiry() {
+        let (mut rng, mut expiries, mut model) = (ChaCha8Rng::seed_from_u64(1), Expiries::new(2, &[7; 16]), BTreeMap::new());
+        for _ in 0..5_000 {
+            let (partition, key, ms) = (PartitionId(rng.random_range(0..2)), [rng.random_range(0..8)], rng.random_range(0..10));
+            match rng.random_range(0..100) {
+                0 => {
+                    expiries.clear(partition);
+                    model.retain(|(other, _), _| *other != partition);
+                }
+                1..30 => {
+                    let is_later = model.get(&(partition, key)).is_some_and(|first_ms| *first_ms > ms);
+                    assert_eq!(expiries.postpone(partition, &key, ms), is_later);
+                    assert!(!is_later || expiries.checks.contains(&(model[&(partition, key)], partition, key.to_vec().into())));
+                }
+                _ => {
+                    expiries.set(partition, &key, Expiry::from_plain(ms));
+                    model.insert((partition, key), ms);
+                    model.retain(|_, first_ms| *first_ms != 0);
+                }
+            }
+            assert!(expiries.checks().all(|(check, first_ms)| check.0 <= first_ms));
+            assert_eq!(model, expiries.checks().map(|(check, first_ms)| ((check.1, [check.2[0]]), first_ms)).collect());
+            assert_eq!([expiries.checks.len(), expiries.key_bytes, expiries.user_keys() as usize], [model.len(); 3]);
+        }
+    }
 
     fn expiry(times: &[u64]) -> Option<Expiry> {
         let version = |(n, expiry_ms): (usize, &u64)| Version {

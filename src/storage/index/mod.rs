@@ -18,13 +18,11 @@ use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interle
 use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, PlainHeader, leaf_hash, plain_leaf_hash, unpack};
 use aliases::AuthorAliases;
 use bytes::Bytes;
-use expiry::Expiry;
+use expiry::{Expiries, Expiry};
 use hints::{Hint, Hints};
 use partition::Partition;
 use registers::Registers;
 use smallvec::SmallVec;
-use std::collections::BTreeSet;
-use std::ops::Bound;
 use usage::Usage;
 
 /// A store's in-memory index. Derived entirely from the log and rebuilt at startup.
@@ -36,10 +34,7 @@ pub(super) struct Index {
     registers: Registers,
     /// Hints for owners that are down.
     hints: Hints,
-    /// The expiry index: keys ordered by their earliest expiry time, in Unix milliseconds.
-    by_expiry: BTreeSet<(u64, PartitionId, Bytes)>,
-    /// Total length of the keys in `by_expiry`.
-    expiry_key_bytes: usize,
+    expiries: Expiries,
     authors: AuthorAliases,
     /// Bytes per segment that the tries reference.
     usage: Usage,
@@ -78,6 +73,15 @@ impl Index {
     }
 
     #[inline]
+    pub fn expiries(&self) -> &Expiries {
+        &self.expiries
+    }
+
+    pub fn expiries_mut(&mut self) -> &mut Expiries {
+        &mut self.expiries
+    }
+
+    #[inline]
     pub fn registers(&self) -> &Registers {
         &self.registers
     }
@@ -102,6 +106,7 @@ impl Index {
         let Change::Formed { secret, partitions, .. } = &change;
         self.hash_key = *secret;
         self.partitions = (0..*partitions).map(|_| Partition::default()).collect();
+        self.expiries = Expiries::new(*partitions, secret);
         self.membership.push(change);
     }
 
@@ -141,10 +146,7 @@ impl Index {
     /// Drops a partition's state, including its hints but not its register.
     pub fn clear(&mut self, partition: PartitionId) {
         let state = &mut self.partitions[usize::from(partition.0)];
-        for (key, expiry) in state.expiries() {
-            self.by_expiry.remove(&(expiry.first_ms, partition, key.clone()));
-            self.expiry_key_bytes -= key.len();
-        }
+        self.expiries.clear(partition);
         state.loaded_locations().for_each(|location| self.usage.remove(location));
         self.usage.subtract(state.unloaded_usage());
         state.clear();
@@ -186,8 +188,6 @@ impl Index {
     pub fn put_partition(&mut self, partition: PartitionId, mut state: Partition, usage: Usage) {
         state.add_record_bytes(usage.bytes());
         self.usage.absorb(usage);
-        self.expiry_key_bytes += state.expiries().keys().map(Bytes::len).sum::<usize>();
-        self.by_expiry.extend(state.expiries().iter().map(|(key, expiry)| (expiry.first_ms, partition, key.clone())));
         let before = &mut self.partitions[usize::from(partition.0)];
         state.supersede(before);
         *before = state;
@@ -238,7 +238,7 @@ impl Index {
             self.partition_mut(partition).trie_mut().insert(key, slot)
         };
         self.partition_mut(partition).set_context(key, entry.context().clone());
-        self.set_expiry(partition, key, Expiry::from_entry(entry));
+        self.expiries.set(partition, key, Expiry::from_entry(entry));
         self.release(partition, old)
     }
 
@@ -247,7 +247,7 @@ impl Index {
         let trie = self.partition_mut(partition).trie_mut();
         if let Some(slot) = trie.get(key) {
             trie.insert(key, Slot { hash, flags: slot.flags & !PLAIN, ..slot });
-            self.set_expiry(partition, key, expiry);
+            self.expiries.set(partition, key, expiry);
         }
     }
 
@@ -290,51 +290,8 @@ impl Index {
         self.retain(partition, location);
         let old = self.release(partition, old);
         mutant!(ExpiryUnindexed, return Ok(old));
-        self.set_expiry(partition, key, Expiry::from_plain(plain.expiry_ms));
+        self.expiries.set(partition, key, Expiry::from_plain(plain.expiry_ms));
         Ok(old)
-    }
-
-    #[inline]
-    fn set_expiry(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
-        if expiry.is_some() || !self.partition(partition).expiries().is_empty() {
-            self.replace_expiry(partition, key, expiry);
-        }
-    }
-
-    fn replace_expiry(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
-        // Copy the key to avoid pinning a large buffer.
-        let key = Bytes::copy_from_slice(key);
-        let old = self.partition_mut(partition).replace_expiry(&key, expiry);
-        if let Some(old) = old {
-            self.by_expiry.remove(&(old.first_ms, partition, key.clone()));
-            self.expiry_key_bytes -= key.len();
-        }
-        if let Some(expiry) = expiry {
-            self.expiry_key_bytes += key.len();
-            self.by_expiry.insert((expiry.first_ms, partition, key));
-        }
-    }
-
-    /// Expiring keys, ordered by their earliest expiry time in Unix milliseconds.
-    pub fn by_expiry(&self) -> impl Iterator<Item = &(u64, PartitionId, Bytes)> {
-        self.by_expiry.iter()
-    }
-
-    /// The entry of [`Index::by_expiry`] that follows `cursor`.
-    pub fn expiry_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
-        self.by_expiry.range((Bound::Excluded(cursor), Bound::Unbounded)).next()
-    }
-
-    /// Approximate memory used by expiring keys in addition to their slots.
-    pub fn expiry_bytes(&self) -> usize {
-        // An entry in the partition's map, one in `by_expiry`, and the key allocation they share.
-        const OVERHEAD_BYTES: usize = 184;
-        self.by_expiry.len() * OVERHEAD_BYTES + self.expiry_key_bytes
-    }
-
-    /// A partition's share of [`Index::expiry_bytes`].
-    pub fn expiry_bytes_of(&self, partition: PartitionId) -> usize {
-        self.expiry_bytes() / self.by_expiry.len().max(1) * self.partition(partition).expiries().len()
     }
 
     /// True if the author of this dot has an alias, or can be given one.

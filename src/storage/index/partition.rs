@@ -1,10 +1,9 @@
 //! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
 
-use super::expiry::Expiry;
 use super::location_of;
 use super::usage::Usage;
 use crate::broken::mutant;
-use crate::message::{INTERNAL_PREFIX, Lsn, is_internal_key};
+use crate::message::{INTERNAL_PREFIX, Lsn};
 use crate::storage::log::location::Location;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Summary, Trie};
@@ -33,8 +32,6 @@ pub(in crate::storage) struct Partition {
     contexts: BTreeMap<Bytes, DotSet>,
     /// Approximate memory of `contexts`: its size at the last strip plus all insertions since.
     context_bytes: usize,
-    /// Every key with an expiring version. Empty in most stores.
-    expiries: BTreeMap<Bytes, Expiry>,
     /// Whether this replica is complete.
     completeness: ReplicaCompleteness,
     /// Dots issued in this generation. Never reset within it (mutant `drop_counter`).
@@ -163,12 +160,6 @@ impl Partition {
         self.summary().count - self.internal_keys()
     }
 
-    /// The number of those with an expiring version. Few internal keys have one: the records of open and retired objects.
-    pub fn expiring_user_keys(&self) -> u64 {
-        let internal = self.expiries.range(Bytes::from_static(INTERNAL_PREFIX)..).take_while(|(key, _)| is_internal_key(key));
-        (self.expiries.len() - internal.count()) as u64
-    }
-
     /// The locations of the live keys' records; none while unloaded.
     pub fn loaded_locations(&self) -> impl Iterator<Item = Location> {
         let mut scan = self.trie.scan(&[], None);
@@ -253,20 +244,6 @@ impl Partition {
         let mut trie = Trie::new();
         trie.supersede(&self.trie);
         *self = Partition { trie, issued, issued_before: issued, ..Partition::default() };
-    }
-
-    #[inline]
-    pub fn expiries(&self) -> &BTreeMap<Bytes, Expiry> {
-        &self.expiries
-    }
-
-    /// Replaces a key's expiry times and returns the old ones. Does not update the expiry order in `Index`.
-    #[inline]
-    pub fn replace_expiry(&mut self, key: &Bytes, expiry: Option<Expiry>) -> Option<Expiry> {
-        match expiry {
-            Some(expiry) => self.expiries.insert(key.clone(), expiry),
-            None => self.expiries.remove(key),
-        }
     }
 
     #[inline]

@@ -26,7 +26,7 @@ impl Store {
         let sizes = self.index.partitions().iter().map(Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
         let index =
-            partitions + self.index.expiry_bytes() + self.index.hints().memory_bytes() + self.index.registers().memory_bytes();
+            partitions + self.index.expiries().bytes() + self.index.hints().memory_bytes() + self.index.registers().memory_bytes();
         let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
         let pinned = index + waiting + self.checkpoints.dedup_log().bytes() + external_bytes;
         self.budget.account(pinned, largest, self.log.appended_bytes());
@@ -88,6 +88,6 @@ impl Store {
 
     /// True if any version of the key has an expiry time.
     pub fn expires(&self, partition: PartitionId, key: &[u8]) -> bool {
-        self.index.partition(partition).expiries().contains_key(key)
+        self.index.expiries().get(partition, key).is_some()
     }
 }

@@ -401,24 +401,41 @@ impl Store {
 
     /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
     pub fn expired(&self, by_ms: u64, limit: usize) -> Vec<(PartitionId, Bytes)> {
-        let due = self.index.by_expiry().take_while(|due| due.0 <= by_ms).take(limit);
-        due.map(|(_, partition, key)| (*partition, key.clone())).collect()
+        let checks = self.index.expiries().checks().take_while(|(check, _)| check.0 <= by_ms);
+        checks.filter(|(_, first_ms)| *first_ms <= by_ms).take(limit).map(|(check, _)| (check.1, check.2.clone())).collect()
     }
 
-    /// The entry after `cursor` in the expiry index, which is ordered by expiry time, partition and key.
-    pub(crate) fn expiry_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
-        self.index.expiry_after(cursor)
+    /// The next key to check for expired versions after `cursor`, in the order of time, partition and key.
+    pub(crate) fn expiry_check_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
+        self.index.expiries().check_after(cursor)
+    }
+
+    /// If no version of the key has expired by `by_ms`, moves its check to when one will, and returns true.
+    pub(crate) fn postpone_expiry_check(&mut self, partition: PartitionId, key: &[u8], by_ms: u64) -> bool {
+        self.index.expiries_mut().postpone(partition, key, by_ms)
+    }
+
+    /// A time before which no version expires, in Unix milliseconds. Unlike [`Store::next_expiry`], it takes no search.
+    pub(crate) fn next_expiry_check(&self) -> Option<u64> {
+        self.index.expiries().next_check_ms()
     }
 
     /// When the next version expires, in Unix milliseconds.
     pub fn next_expiry(&self) -> Option<u64> {
-        self.index.by_expiry().next().map(|due| due.0)
+        let mut next = None;
+        for (check, first_ms) in self.index.expiries().checks() {
+            if next.is_some_and(|next| next <= check.0) {
+                break;
+            }
+            next = Some(first_ms.min(next.unwrap_or(u64::MAX)));
+        }
+        next
     }
 
     /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
     /// key's context is unchanged.
     pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
-        if self.index.partition(partition).expiries().get(key).is_none_or(|expiry| expiry.first_ms > by_ms) {
+        if self.index.expiries().get(partition, key).is_none_or(|expiry| expiry.first_ms > by_ms) {
             return Ok(());
         }
         // A plain version's dot is in its slot, so it needs no disk read.
@@ -507,7 +524,7 @@ impl Store {
 
     /// Keys with at least one version that has an expiry time, not counting internal ones.
     pub fn expiring_keys(&self) -> u64 {
-        self.index.partitions().iter().map(Partition::expiring_user_keys).sum()
+        self.index.expiries().user_keys()
     }
 
     /// Keys with an explicit context.

@@ -187,7 +187,8 @@ impl Store {
     ) -> (Vec<ListedKey>, bool) {
         let after = (!after.is_empty()).then_some(after);
         let partitions = partitions.iter().map(|partition| PartitionId(*partition)).filter(|partition| self.index.has(*partition));
-        let states: Vec<_> = partitions.map(|partition| self.index.partition(partition)).collect();
+        let partitions: Vec<PartitionId> = partitions.collect();
+        let states: Vec<_> = partitions.iter().map(|partition| self.index.partition(*partition)).collect();
         let mut scans: Vec<_> = states.iter().map(|state| state.trie().scan(prefix, after)).collect();
         // A min-heap of each partition's next key.
         let mut next = |at: usize| {
@@ -209,8 +210,7 @@ impl Store {
                 Some(following) => std::mem::replace(&mut *head, following),
                 None => PeekMut::pop(head),
             };
-            let expiries = states[at].expiries();
-            let hidden_ms = if expiries.is_empty() { 0 } else { expiries.get(key.as_slice()).map_or(0, |expiry| expiry.hidden_ms) };
+            let hidden_ms = self.index.expiries().get(partitions[at], &key).map_or(0, |expiry| expiry.hidden_ms);
             listed.push(ListedKey { key, hash, hidden_ms });
         }
         (listed, !heads.is_empty())

@@ -378,7 +378,8 @@ pub fn state(store: &Store) -> String {
                 (!context.is_empty()).then_some((key, context))
             })
             .collect();
-        writeln!(text, "{index}: {:?} {:?} {contexts:?} {:?}", partition.clock(), partition.completeness(), partition.expiries())
+        let expiries: std::collections::BTreeMap<_, _> = store.index().expiries().in_partition(PartitionId(index as u16)).collect();
+        writeln!(text, "{index}: {:?} {:?} {contexts:?} {expiries:?}", partition.clock(), partition.completeness())
             .expect("writing to a String cannot fail");
         for (key, slot) in partition.trie().scan(&[], None) {
             let located = store.index().locate_with_dot(PartitionId(index as u16), &key);
@@ -386,7 +387,8 @@ pub fn state(store: &Store) -> String {
         }
     }
     let hints: Vec<_> = store.index().hints().iter().collect();
-    let due: Vec<_> = store.index().by_expiry().collect();
+    let mut due: Vec<_> = store.index().expiries().checks().map(|(check, first_ms)| (first_ms, check.1, &check.2)).collect();
+    due.sort_unstable();
     let members: Vec<_> = store.members().collect();
     let fences: Vec<_> = store.fences().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
     let backlogs: Vec<_> = store.hint_backlogs().collect();

@@ -52,6 +52,20 @@ fn an_expiry_in_the_past_ends_a_counter() {
 }
 
 #[test]
+fn a_key_whose_ttl_changes_is_dropped_by_its_last_one() {
+    let mut cluster = TestCluster::new(3);
+    for (key, ttl_ms) in [("longer", 1_000), ("longer", 100_000), ("shorter", 500_000), ("shorter", 2_000)] {
+        written(cluster.request(0, put_with_ttl(key, "1", ttl_ms)));
+    }
+    let expiry_ms = cluster.found(0, "shorter").expiry_ms;
+    assert_eq!(cluster.peer(0).store().next_expiry(), Some(expiry_ms));
+    cluster.wait(EXPIRY_GRACE_MS + 5_000);
+    assert_eq!((keys(&cluster), listed(&mut cluster)), (vec![1; 3], vec![bytes("longer")]));
+    cluster.wait(100_000);
+    assert_eq!(keys(&cluster), [0; 3]);
+}
+
+#[test]
 fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
     let mut cluster = TestCluster::new(3);
     written(cluster.request(0, put_with_ttl("short", "1", 5_000)));

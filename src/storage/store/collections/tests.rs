@@ -86,7 +86,7 @@ fn a_store_with_deltas_equals_one_without() {
                     _ => harness.work(a as usize % 6),
                 }
                 while harness.store.rehash_idle_collection(u64::MAX).is_some() {}
-                let expiries = harness.store.index().partition(PARTITION).expiries().clone();
+                let expiries = keys.each_ref().map(|key| harness.store.index().expiries().get(PARTITION, key.as_ref()));
                 (keys.each_ref().map(|key| read(harness, key)), harness.store.digest(), expiries)
             });
             proptest::prop_assert_eq!(&states[0], &states[1]);
