@@ -1,7 +1,7 @@
 //! Prefetching: loads the data for a batch of inputs together, so that their CPU cache misses overlap.
 
 use super::{Input, Peer};
-use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Request};
+use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Request, Update};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
 use std::slice;
@@ -53,6 +53,7 @@ impl Peer {
         let (key, is_read) = match input {
             Input::Message { message: Message::Fetch(Fetch { key, mode, .. }), .. } => (key, *mode == FetchMode::Full),
             Input::Request { request: Request::Put(Put { key, .. }), .. } => (key, false),
+            Input::Request { request: Request::Update(Update { key, .. }), .. } => (key, true),
             Input::Request { request: Request::Get(Get { key, r, .. }), .. } => {
                 let partition = placement.partition(key);
                 // Reads that wait for a partition digest are looked up later, when their responses are built.

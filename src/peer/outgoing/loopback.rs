@@ -25,8 +25,10 @@ impl Loopback {
     }
 
     pub fn hold(&mut self, message: Message, after: Lsn) {
-        let index = self.held.partition_point(|held| held.0 <= after);
-        self.held.insert(index, (after, message));
+        match self.held.back() {
+            Some(last) if last.0 > after => self.held.insert(self.held.partition_point(|held| held.0 <= after), (after, message)),
+            _ => self.held.push_back((after, message)),
+        }
     }
 
     pub fn release(&mut self, durable: Lsn) {
