@@ -141,6 +141,11 @@ impl Cluster {
         self.protocols.insert(member, protocol);
     }
 
+    /// The protocol version of each other member's latest link, or `None` if it has had none since this peer started.
+    pub fn last_protocols(&self) -> impl Iterator<Item = Option<u16>> {
+        self.members.iter().filter(|known| known.member != self.me).map(|known| self.protocols.get(&known.member).copied())
+    }
+
     /// The protocol version of this peer, or of a member's link.
     pub fn protocol_of(&self, member: MemberId) -> Option<u16> {
         match member == self.me {
@@ -189,7 +194,6 @@ impl Cluster {
 
     /// Returns false if the member had no link.
     pub fn remove_link(&mut self, member: MemberId) -> bool {
-        self.protocols.remove(&member);
         self.links.remove(&member).is_some()
     }
 }

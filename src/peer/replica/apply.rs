@@ -3,8 +3,10 @@
 use super::{Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::select_scope;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
-use crate::message::{Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, Scope, is_internal_key, is_record_key};
+use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX, PROTOCOL_UNKNOWN_MS};
+use crate::message::{
+    Applied, Apply, DotFilter, DotReport, Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, Scope, is_internal_key, is_record_key,
+};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
@@ -120,11 +122,11 @@ impl Replica {
         apply: &Apply,
         dedup_entry: Option<&DedupEntry>,
     ) -> Result<WriteAck, StoreError> {
-        let (store, is_holder) = (&mut self.store, cx.cluster.is_holder(partition));
+        let (store, started_ms, is_holder) = (&mut self.store, self.started_ms, cx.cluster.is_holder(partition));
         let outcome = match is_holder {
             true => match store.apply_plain(partition, (&apply.key, lookup), &apply.entry, dedup_entry) {
                 Some(outcome) => outcome,
-                None => apply_general(store, partition, apply, dedup_entry, cx.now.monotonic_ms)?,
+                None => apply_general(cx, (store, started_ms), partition, apply, dedup_entry)?,
             },
             false => store.store_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
         };
@@ -169,18 +171,23 @@ impl Replica {
 
 /// Applies an entry that is more than one plain value replacing another.
 fn apply_general(
-    store: &mut Store,
+    cx: &Cx<'_>,
+    (store, started_ms): (&mut Store, u64),
     partition: PartitionId,
     Apply { key, entry, naming, .. }: &Apply,
     dedup_entry: Option<&DedupEntry>,
-    monotonic_ms: u64,
 ) -> Result<ApplyOutcome, StoreError> {
+    let monotonic_ms = cx.now.monotonic_ms;
     let reported = match naming {
         DotReport::Nothing if store.is_collection(partition, key) => Some(Selection::default()),
         DotReport::Of(filter) if store.is_collection(partition, key) => Some(select_scope(&filter.scope)),
         _ => None,
     };
-    let outcome = match reported {
+    // Older releases cannot replay a delta, so none is logged while an upgrade may still be rolled back.
+    let is_upgraded = |protocol: Option<u16>| {
+        protocol.map_or(monotonic_ms >= started_ms + PROTOCOL_UNKNOWN_MS, |protocol| protocol >= PROTOCOL_PARTIAL_READS)
+    };
+    let outcome = match reported.filter(|_| cx.cluster.last_protocols().all(is_upgraded)) {
         Some(reported) => store.apply_patch(partition, (key, &reported), entry, dedup_entry, monotonic_ms),
         None => store.apply_entry(partition, key, entry, dedup_entry),
     };
