@@ -332,6 +332,8 @@ pub enum Rule {
     ExpireSloppy = 227,
     /// A write keeps waiting for the joiners that a cancel has evicted.
     CancelKeepsJoint = 228,
+    /// A transaction on a sample reads no witness of the other members.
+    SampleUnwitnessed = 229,
 }
 
 impl Rule {
@@ -488,6 +490,7 @@ impl Rule {
         ("checkpoint_drops_deltas", "storage", Rule::CheckpointDropsDeltas),
         ("part_repairs", "peer", Rule::PartRepairs),
         ("part_written_back", "peer", Rule::PartWrittenBack),
+        ("sample_unwitnessed", "coordinator", Rule::SampleUnwitnessed),
         ("expire_sloppy", "peer", Rule::ExpireSloppy),
         ("cancel_keeps_joint", "peer", Rule::CancelKeepsJoint),
     ];

@@ -1,7 +1,8 @@
 //! The parts of a collection that writes and transactions depend on.
 
 use super::Intent;
-use crate::message::{Expiry, KeyOperation, Mutation, PatchBody, Scope};
+use crate::broken::mutant;
+use crate::message::{Condition, Expiry, KeyOperation, Mutation, PatchBody, Scope};
 use crate::vclock::{DocumentEdit, Path, Selection};
 
 impl Intent {
@@ -43,14 +44,30 @@ pub(crate) fn select_operation(operation: &KeyOperation, selection: &mut Selecti
     if operation.uses_snapshots() {
         return None;
     }
-    selection.add_subtree(&Path::parse(&operation.path).ok().filter(|path| !path.is_root())?);
+    match Selection::parse_sample(&operation.path) {
+        None => selection.add_subtree(&Path::parse(&operation.path).ok().filter(|path| !path.is_root())?),
+        Some(_) if operation.conditions.iter().any(|test| matches!(test, Condition::Equals(_) | Condition::Differs(_))) => {
+            return None;
+        }
+        Some(sample) => {
+            sample.ok()?.subtrees().for_each(|path| selection.add_subtree(path));
+            let mut needs_witness = true;
+            mutant!(SampleUnwitnessed, needs_witness = false);
+            if needs_witness {
+                selection.add_sample();
+            }
+        }
+    }
     let (intent, expiry) = match &operation.mutation {
-        None => return Some(()),
+        None => return (!selection.is_whole()).then_some(()),
         Some(Mutation::Delete(path)) => (Intent::remove(path), Expiry::Never),
         Some(Mutation::Set(path, json, expiry)) => {
             (Intent::update(&PatchBody::Set { path: path.clone(), json: json.clone() }, false), *expiry)
         }
         Some(Mutation::Merge(json, expiry)) => (Intent::update(&PatchBody::Merge { json: json.clone() }, false), *expiry),
+        Some(Mutation::Elements(path, add, remove, expiry)) => {
+            (Intent::update(&PatchBody::Elements { path: path.clone(), add: add.clone(), remove: remove.clone() }, false), *expiry)
+        }
         Some(Mutation::AddToField(path, _)) => (Intent::remove(path), Expiry::Keep),
         Some(_) => return None,
     };

@@ -27,6 +27,9 @@ pub struct KeyOperation {
     /// The key.
     pub key: Bytes,
     /// The dotted path that is tested and returned; empty for the whole key. A mutation has its own path.
+    ///
+    /// A [sample path](crate::vclock::Selection::sample_path) tests and returns the whole key, but its tag covers only the sampled
+    /// paths, and the returned value may omit the others.
     pub path: String,
     /// All must hold.
     pub conditions: Vec<Condition>,

@@ -46,6 +46,20 @@ impl Selection {
         }))
     }
 
+    /// Parses the path of a request, which may be that of a sample. A sample is a read of the root.
+    #[inline]
+    pub(crate) fn parse_path(text: &str) -> Result<(Path, Option<Selection>), PathError> {
+        match Selection::parse_sample(text) {
+            None => Ok((Path::parse(text)?, None)),
+            Some(sample) => Ok((Path::ROOT, Some(sample?))),
+        }
+    }
+
+    /// The paths that were added with their subtrees.
+    pub(crate) fn subtrees(&self) -> impl Iterator<Item = &Path> {
+        self.subtrees.iter()
+    }
+
     /// Adds the versions at, below and above a path.
     pub fn add_subtree(&mut self, path: &Path) {
         self.subtrees.insert(path.clone());

@@ -50,8 +50,8 @@ pub enum Extent {
 pub enum Step {
     /// Sets or, with `None`, removes members.
     Write(Request, Vec<(String, Option<Member>)>),
-    /// Reads the field, then sets or removes it.
-    Swap(Transaction, String, Option<Member>),
+    /// Reads this extent, then sets or removes a member.
+    Swap(Transaction, Extent, String, Option<Member>),
     /// Sets the expiry of all members (Unix milliseconds; 0: never).
     Expire(Request, u64),
     /// Lets all members expire at this time, which is past or near.
@@ -87,7 +87,7 @@ impl Collection {
         }
         let document = u32::from(!self.is_set);
         let counts = document * u32::from(!self.has_ended);
-        match rng.weighted(&[20, 12, 6 * counts, 8 * document, 4, u32::from(may_end), 16, 14 * document, 8]) {
+        match rng.weighted(&[20, 12, 6 * counts, 8, 4, u32::from(may_end), 16, 14 * document, 8]) {
             0 => self.set(rng, 1),
             1 => self.remove(name(rng)),
             2 => {
@@ -125,7 +125,7 @@ impl Collection {
         };
         match step {
             Step::Write(_, changes) => changes.iter().for_each(|(name, member)| _ = change(name, member)),
-            Step::Swap(_, name, member) => _ = change(name, member),
+            Step::Swap(_, _, name, member) => _ = change(name, member),
             Step::Expire(_, expiry_ms) => self.members.values_mut().for_each(|member| member.expiry_ms = *expiry_ms),
             Step::End(..) => (self.members, self.has_ended) = (BTreeMap::new(), true),
             Step::Read(..) => {}
@@ -187,13 +187,25 @@ impl Collection {
 
     fn swap(&self, rng: &mut SimRng) -> Step {
         let (name, member) = (name(rng), Some(Member { value: number(rng), expiry_ms: 0 }).filter(|_| rng.chance(0.7)));
+        let member = member.map(|member| if self.is_set { Member { value: 0, expiry_ms: self.first_expiry_ms() } } else { member });
+        let named = vec![Bytes::from(name.clone())];
         let mutation = match member {
+            Some(_) if self.is_set => Mutation::Elements(String::new(), named, Vec::new(), Expiry::Keep),
+            None if self.is_set => Mutation::Elements(String::new(), Vec::new(), named, Expiry::Never),
             Some(Member { value, .. }) => Mutation::Set(name.clone(), value.to_string().into(), Expiry::Never),
             None => Mutation::Delete(name.clone()),
         };
-        let mut transaction = Transaction::new([KeyOperation::new(self.key.clone()).at(&name).returning_value().then(mutation)]);
+        let (path, extent) = match self.is_set || rng.chance(0.4) {
+            true => (Selection::sample_path(&Path::ROOT.push(&name)), Extent::Sample(vec![name.clone()])),
+            false => (name.clone(), Extent::Path(name.clone())),
+        };
+        let mut transaction = Transaction::new([KeyOperation::new(self.key.clone()).at(path).returning_value().then(mutation)]);
         transaction.deadline_ms = self.deadline_ms;
-        Step::Swap(transaction, name, member)
+        Step::Swap(transaction, extent, name, member)
+    }
+
+    fn first_expiry_ms(&self) -> u64 {
+        self.members.values().map(|member| member.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min().unwrap_or(0)
     }
 
     fn update(&self, patch: PatchBody, expiry_ms: u64) -> Request {

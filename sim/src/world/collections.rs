@@ -85,8 +85,8 @@ impl World {
 
     fn end_collection_step(&mut self, c: usize, step: &Step, response: Response) -> Result<(), String> {
         let reply = match (step, response) {
-            (Step::Swap(_, name, _), Response::Transaction(Ok(outcome))) => {
-                self.check_members(c, &Extent::Path(name.clone()), outcome.results[0].previous.as_ref())?;
+            (Step::Swap(_, extent, ..), Response::Transaction(Ok(outcome))) => {
+                self.check_members(c, extent, outcome.results[0].previous.as_ref())?;
                 self.collections[c].collection.apply(step);
                 return Ok(());
             }

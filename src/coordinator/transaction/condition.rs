@@ -6,7 +6,7 @@ use crate::limits::TTL_MS_MAX;
 use crate::message::{
     Body, Condition, ETag, Expiry, Failure, FailureKind, KeySnapshot, Manifest, Mutation, ObjectId, PatchBody, ValueType,
 };
-use crate::vclock::{Entry, Path, Rendered, Value, render};
+use crate::vclock::{Dot, Entry, Path, Rendered, Selection, Value, render};
 use bytes::Bytes;
 use std::cell::OnceCell;
 
@@ -45,6 +45,14 @@ impl Current {
             digest: OnceCell::new(),
             wall_ms,
         }
+    }
+
+    /// Like [`Current::at`] for the root, but the tag covers only the sampled paths. It thus does not depend on how much of the key
+    /// was read, or on changes to its other members.
+    pub fn sampled(entry: &Entry, sample: &Selection, wall_ms: u64) -> Current {
+        let dots: Vec<Dot> =
+            entry.versions().iter().filter(|version| sample.covers(&version.path)).map(|version| version.dot).collect();
+        Current { etags: [false, true].map(|lww| ETag::of(&dots, lww).into()), ..Current::at(entry, &Path::ROOT, wall_ms) }
     }
 
     pub fn etag(&self, last_writer_wins: bool) -> Option<ETag> {

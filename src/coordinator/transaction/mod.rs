@@ -13,7 +13,9 @@ use crate::message::{
     Acks, Attempt, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, RestoreMode, Restored, Transaction,
     TransactionOutcome, TransactionReply,
 };
-use crate::vclock::{Dot, DotSet, Entry, HybridClock, Kind, Path, SignedContext, SigningKeys, Size, Version, pack, unpack};
+use crate::vclock::{
+    Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, Size, Version, pack, unpack,
+};
 use bytes::Bytes;
 use condition::{Current, Resolved};
 pub(crate) use dry_run::DryRun;
@@ -175,16 +177,22 @@ impl<'a> Evaluator<'a> {
         changes: &mut Changes,
     ) -> Result<(KeyResult, Option<u32>), Failure> {
         let (wall_ms, lww) = (self.env.wall_ms, operation.last_writer_wins);
-        let path = Path::parse(&operation.path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
+        let (path, sample) =
+            Selection::parse_path(&operation.path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
+        let current_of = |entry: &Entry| match &sample {
+            Some(sample) => Current::sampled(entry, sample, wall_ms),
+            None => Current::at(entry, &path, wall_ms),
+        };
+        // The context of a whole value would let a write supersede the members that a sample omits.
+        let signing_keys = sample.is_none().then_some(self.env.signing_keys);
         // Each operation renders the whole key, so its versions count against the round like a result.
         changes.reserve(entry.versions().len() * DOT_BYTES)?;
-        let current = Current::at(entry, &path, wall_ms);
+        let current = current_of(entry);
         let etag = current.etag(lww);
         let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
         let replicas = [self.env.answered, self.env.answered, 0];
         if operation.wants_value
-            && let Reply::Found(found) =
-                render_reply((entry, replicas), &operation.key, &path, wall_ms, lww, Some(self.env.signing_keys))
+            && let Reply::Found(found) = render_reply((entry, replicas), &operation.key, &path, wall_ms, lww, signing_keys)
         {
             let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
             changes.reserve(entry.versions().iter().map(bytes).sum::<usize>() + found.context.len())?;
@@ -196,7 +204,7 @@ impl<'a> Evaluator<'a> {
         } else if let (None, Some(mutation)) = (failed, &operation.mutation) {
             let whole = if path.is_root() { current } else { Current::at(entry, &Path::ROOT, wall_ms) };
             self.mutate((&operation.key, entry), (&whole, mutation), changes, &mut result)?;
-            result.etag = Current::at(entry, &path, wall_ms).etag(lww);
+            result.etag = current_of(entry).etag(lww);
         }
         Ok((result, failed.map(|index| index as u32)))
     }

@@ -180,12 +180,14 @@ impl Requests {
         let r = quorum(cx.cluster, get.r, partition, "R")?;
         check_read_quorum(cx.cluster, partition, r)?;
         let snapshot_bytes_max = get.snapshot_bytes_max();
-        let (path, sample) = match Selection::parse_sample(&get.path) {
-            None if snapshot_bytes_max.is_some() => Ok((Path::ROOT, None)),
-            None => Path::parse(&get.path).map(|path| (path, None)),
-            Some(sample) => sample.map(|sample| (Path::ROOT, Some(Arc::new(sample)))),
-        }
-        .map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
+        let (path, sample) = match get.path.is_empty() || snapshot_bytes_max.is_some() {
+            true => (Path::ROOT, None),
+            false => {
+                let parsed = Selection::parse_path(&get.path);
+                let (path, sample) = parsed.map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
+                (path, sample.map(Arc::new))
+            }
+        };
         let must_see = optional_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
         let params = ReadParams {
             id: cx.next_operation_id(),

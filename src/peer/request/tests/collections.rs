@@ -1,8 +1,8 @@
 //! One member of a collection costs one member, and means what it would in a small value.
 
 use super::*;
-use crate::limits::{COLLECTION_REHASH_MS, DOCUMENT_BYTES_MAX};
-use crate::message::{Expiry, FailureKind, KeyOperation, Mutation, Transaction};
+use crate::limits::{COLLECTION_REHASH_MS, DOCUMENT_BYTES_MAX, PROTOCOL_UNKNOWN_MS};
+use crate::message::{Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
 use crate::vclock::{Path, Selection};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -56,7 +56,7 @@ type Operation = fn(&mut TestCluster, usize, u64);
 
 #[test]
 fn the_cost_of_one_member_does_not_depend_on_the_size_of_its_collection() {
-    let operations: [(&str, Operation); 9] = [
+    let operations: [(&str, Operation); 10] = [
         ("add", |cluster, node, n| drop(written(cluster.request(node, add([1_000_000 + n]))))),
         ("sample", |cluster, node, n| drop(found(cluster.request(node, sample("set", &format!("m{n}")))))),
         ("read", |cluster, node, n| drop(found(cluster.request(node, get("doc", &n.to_string()))))),
@@ -68,6 +68,14 @@ fn the_cost_of_one_member_does_not_depend_on_the_size_of_its_collection() {
         ("transact", |cluster, _, n| {
             let transaction = swap(&n.to_string(), Mutation::Set(n.to_string(), bytes("3"), Expiry::Keep));
             assert_eq!(cluster.transact(0, transaction).unwrap().results[0].previous.as_ref().unwrap().value, json("2"));
+        }),
+        ("transact on a sample", |cluster, _, n| {
+            let read = KeyOperation::new("set").at(Selection::sample_path([&Path::parse(&format!("m{n}")).unwrap()]));
+            let tag = cluster.transact(0, Transaction::new([read.clone()])).unwrap().results[0].previous_etag.unwrap();
+            let add = Mutation::Elements(String::new(), vec![format!("m{n}").into()], Vec::new(), Expiry::Keep);
+            assert!(
+                cluster.transact(0, Transaction::new([read.when(Condition::Matches(vec![tag])).then(add)])).unwrap().succeeded()
+            );
         }),
         ("read and set", |cluster, node, n| {
             let context = found(cluster.request(node, get("doc", &n.to_string()))).context;
@@ -158,6 +166,60 @@ fn requests_on_a_collection_mean_what_they_mean_on_a_small_value_also_among_olde
         assert!(results.iter().all(|result| *result == results[0]), "step {step}: {call:?}\n{results:#?}");
     }
     assert!(clusters[1].peer(0).store().work().deltas > 200);
+}
+
+#[test]
+fn no_delta_is_logged_until_the_last_member_is_upgraded() {
+    let mut cluster = cluster(3, 0);
+    written(cluster.request(0, add(0..100)));
+    let mut members = 100..;
+    let mut logs_delta = |cluster: &mut TestCluster| {
+        let before = cluster.peer(0).store().work().deltas;
+        written(cluster.request(0, add(members.next())));
+        cluster.peer(0).store().work().deltas > before
+    };
+    let upgrade = |cluster: &mut TestCluster, node: usize| {
+        cluster.kill(node);
+        cluster.start(node);
+        cluster.peer_mut(node).replica.store_mut().set_collection_bytes_min(0);
+        cluster.protocol = crate::membership::PROTOCOL;
+        cluster.connect(node);
+    };
+    upgrade(&mut cluster, 1);
+    assert!(!logs_delta(&mut cluster));
+    cluster.kill(2);
+    cluster.wait(PROTOCOL_UNKNOWN_MS);
+    assert!(!logs_delta(&mut cluster), "the member that is down was old when it was last linked");
+    upgrade(&mut cluster, 0);
+    assert!(!logs_delta(&mut cluster), "it has not linked yet");
+    cluster.wait(PROTOCOL_UNKNOWN_MS);
+    assert!(logs_delta(&mut cluster), "a member that stays down does not slow collections for ever");
+    cluster.start(2);
+    cluster.connect(2);
+    assert!(logs_delta(&mut cluster));
+}
+
+#[test]
+fn the_tag_of_a_sample_covers_only_its_members_however_much_is_read() {
+    let mut cluster = filled(100);
+    let sampled = KeyOperation::new("set").at(Selection::sample_path([&Path::parse("m7").unwrap()])).returning_value();
+    let tag = |cluster: &mut TestCluster| {
+        let part = cluster.transact(0, Transaction::new([sampled.clone()])).unwrap().results.remove(0);
+        let whole = cluster.transact(0, Transaction::new([sampled.clone(), KeyOperation::new("set")])).unwrap().results.remove(0);
+        let tag = part.previous_etag;
+        assert_eq!(tag, whole.previous_etag);
+        let [part, whole] = [part.previous.unwrap(), whole.previous.unwrap()];
+        assert!(part.dots.len() == 2 && whole.dots.len() >= 100 && part.context.is_empty() && whole.context.is_empty());
+        tag
+    };
+    let before = tag(&mut cluster);
+    written(cluster.request(1, add([0, 8, 500])));
+    assert_eq!(tag(&mut cluster), before);
+    written(cluster.request(1, add([7])));
+    assert_ne!(tag(&mut cluster), before);
+    let Some(Value::Json(json)) = cluster.found(0, "doc").value else { panic!("expected a document") };
+    let compare = KeyOperation::new("doc").at(Selection::sample_path([])).when(Condition::Equals(json));
+    assert!(cluster.transact(0, Transaction::new([compare])).unwrap().succeeded(), "a comparison sees the whole value");
 }
 
 #[test]
