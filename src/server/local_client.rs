@@ -4,19 +4,18 @@
 //! same guarantees. It never accesses the peer directly.
 
 use super::access::{Access, Principal};
-use super::driver::{Driver, SharedDriver};
-use super::lifecycle::{Lifecycle, LifecycleWatch};
+use super::lifecycle::LifecycleWatch;
+use super::mailbox::{Call, Completion, LaneId, Mailbox, Ticket};
 use super::objects::Objects;
 use super::survey::Survey;
 use crate::auth::Action;
-use crate::limits;
 use crate::membership::RingReport;
 use crate::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
-use std::collections::HashMap;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
@@ -24,12 +23,50 @@ use tokio::sync::{mpsc, oneshot};
 #[derive(Clone, Debug)]
 pub struct LocalClient {
     name: &'static str,
-    calls: mpsc::Sender<Call>,
+    mailbox: Arc<Mailbox>,
+    lane: LaneId,
+    queries: mpsc::Sender<Query>,
     lifecycle: LifecycleWatch,
     objects: Objects,
     access: Arc<Access>,
     open: Arc<AtomicUsize>,
     bytes_max: usize,
+}
+
+/// The response to a request that has been submitted.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct PendingReply<'a>(Pending<'a>);
+
+#[derive(Debug)]
+enum Pending<'a> {
+    Ready(Option<Box<Reply>>),
+    Submitted { ticket: Ticket<'a>, principal: &'a Principal, is_write: bool },
+}
+
+impl From<Reply> for PendingReply<'_> {
+    fn from(reply: Reply) -> Self {
+        PendingReply(Pending::Ready(Some(Box::new(reply))))
+    }
+}
+
+impl Future for PendingReply<'_> {
+    type Output = Reply;
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
+        Poll::Ready(match &mut self.0 {
+            Pending::Ready(reply) => *reply.take().expect("a future is not polled after it completes"),
+            Pending::Submitted { ticket, principal, is_write } => match ready!(ticket.poll(context)) {
+                Completion::Reply(mut reply) => {
+                    principal.redact(&mut reply);
+                    reply
+                }
+                Completion::Rejected => Reply::Failed(not_submitted()),
+                Completion::Lost | Completion::Transaction(_) => Reply::Failed(unanswered(*is_write)),
+            },
+        })
+    }
 }
 
 /// Guard that counts one open frontend connection until dropped.
@@ -42,14 +79,9 @@ impl Drop for ConnectionGuard {
     }
 }
 
-/// A call from a frontend, with its response channel.
+/// A frontend's query for the state of the server, with its response channel.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "almost all are requests")]
-pub(super) enum Call {
-    /// A client request.
-    Request(&'static str, Request, oneshot::Sender<Reply>),
-    /// A transaction.
-    Transaction(&'static str, Transaction, oneshot::Sender<TransactionReply>),
+pub(super) enum Query {
     /// This peer's metrics.
     Metrics(oneshot::Sender<String>),
     /// This peer's memory use and key counts.
@@ -88,30 +120,61 @@ pub struct Gateway {
 pub type Serve = Box<dyn FnOnce(TcpListener, LocalClient, usize) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 impl LocalClient {
+    /// A client with the rights of the principal of `objects`.
+    pub(super) fn new(
+        (mailbox, queries): (Arc<Mailbox>, mpsc::Sender<Query>),
+        lifecycle: LifecycleWatch,
+        objects: Objects,
+        access: Arc<Access>,
+        bytes_max: usize,
+    ) -> LocalClient {
+        let (lane, open) = (LaneId::default(), Arc::default());
+        LocalClient { name: "", mailbox, lane, queries, lifecycle, objects, access, open, bytes_max }
+    }
+
+    /// A client for the frontend of this name, with its own count of connections.
+    pub(super) fn named(&self, name: &'static str) -> LocalClient {
+        LocalClient { name, open: Arc::default(), ..self.clone() }
+    }
+
+    /// A client that, with its clones, has at most `count` calls in the peer. Others wait, and are cancelled if they are dropped.
+    pub(crate) fn limited_to(self, count: usize) -> LocalClient {
+        LocalClient { lane: self.mailbox.add_lane(count), ..self }
+    }
+
+    pub(super) fn connections(&self) -> usize {
+        self.open.load(Ordering::Relaxed)
+    }
+
     /// Sends a request to the local peer and waits for the response, which arrives within the request's timeout. Errors are
     /// returned as `Reply::Failed`. Dropping the future does not cancel a submitted request.
     pub async fn call(&self, request: Request) -> Reply {
-        if let Err(failure) = self.principal().authorize(Action::of_request(&request)) {
-            return Reply::Failed(failure);
+        self.submit(request).await
+    }
+
+    /// Like [`LocalClient::call`], but submits the request at once, so that the future need not hold it.
+    #[inline]
+    pub(crate) fn submit(&self, request: Request) -> PendingReply<'_> {
+        let principal = self.principal();
+        if let Err(failure) = principal.authorize(Action::of_request(&request)) {
+            return Reply::Failed(failure).into();
         }
-        let (responder, reply) = oneshot::channel();
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
-        if self.calls.send(Call::Request(self.name, request, responder)).await.is_err() {
-            return Reply::Failed(not_submitted());
-        }
-        let mut reply = reply.await.unwrap_or_else(|_| Reply::Failed(unanswered(is_write)));
-        self.principal().redact(&mut reply);
-        reply
+        let ticket = self.mailbox.submit(self.lane, self.name, Call::Request(request));
+        PendingReply(Pending::Submitted { ticket, principal, is_write })
     }
 
     /// Like [`LocalClient::call`], for a transaction.
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
-        let (responder, reply) = oneshot::channel();
         let is_write = !transaction.is_read_only();
-        self.calls.send(Call::Transaction(self.name, transaction, responder)).await.map_err(|_| not_submitted())?;
-        reply.await.map_err(|_| unanswered(is_write))?
+        let mut ticket = self.mailbox.submit(self.lane, self.name, Call::Transaction(transaction));
+        match poll_fn(|context| ticket.poll(context)).await {
+            Completion::Transaction(reply) => reply,
+            Completion::Rejected => Err(not_submitted()),
+            Completion::Lost | Completion::Reply(_) => Err(unanswered(is_write)),
+        }
     }
 
     /// A client with the rights of `principal`.
@@ -142,28 +205,28 @@ impl LocalClient {
     /// This peer's metrics, as OpenMetrics text. `None` once it has stopped.
     pub async fn metrics(&self) -> Option<String> {
         let (responder, metrics) = oneshot::channel();
-        self.calls.send(Call::Metrics(responder)).await.ok()?;
+        self.queries.send(Query::Metrics(responder)).await.ok()?;
         metrics.await.ok()
     }
 
     /// This peer's memory use and key counts. `None` once it has stopped.
     pub async fn usage(&self) -> Option<Usage> {
         let (responder, usage) = oneshot::channel();
-        self.calls.send(Call::Usage(responder)).await.ok()?;
+        self.queries.send(Query::Usage(responder)).await.ok()?;
         usage.await.ok()
     }
 
     /// This peer's view of the membership. `None` once it has stopped.
     pub async fn ring_report(&self) -> Option<RingReport> {
         let (responder, report) = oneshot::channel();
-        self.calls.send(Call::RingReport(responder)).await.ok()?;
+        self.queries.send(Query::RingReport(responder)).await.ok()?;
         report.await.ok()
     }
 
     /// A recent survey of all members. `None` once this peer has stopped.
     pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
         let (responder, survey) = oneshot::channel();
-        self.calls.send(Call::Survey(responder)).await.ok()?;
+        self.queries.send(Query::Survey(responder)).await.ok()?;
         survey.await.ok()
     }
 
@@ -203,151 +266,4 @@ pub(super) fn unanswered(is_write: bool) -> Failure {
 
 fn stopping(kind: FailureKind, outcome: &str) -> Failure {
     Failure { kind, message: format!("this peer is stopping; {outcome}; try another peer"), retry_after_ms: 0 }
-}
-
-/// Receives the calls of all frontends.
-pub(super) type Calls = mpsc::Receiver<Call>;
-
-/// Creates the call channel and the driver's frontend state. `bytes_max` is the connection memory limit per frontend, in bytes.
-pub(super) fn frontend_channel(
-    bytes_max: usize,
-    lifecycle: Lifecycle,
-    objects: Objects,
-    access: Arc<Access>,
-) -> (Calls, Frontends) {
-    let (sender, calls) = mpsc::channel(limits::FRAMES_PER_BATCH_MAX);
-    (
-        calls,
-        Frontends {
-            replies: HashMap::new(),
-            transactions: HashMap::new(),
-            last_id: 0,
-            lifecycle,
-            objects,
-            access,
-            sender,
-            open: Vec::new(),
-            bytes_max,
-        },
-    )
-}
-
-/// The driver's state for all frontends, including their pending responses.
-pub(super) struct Frontends {
-    replies: HashMap<u64, oneshot::Sender<Reply>>,
-    transactions: HashMap<u64, oneshot::Sender<TransactionReply>>,
-    last_id: u64,
-    lifecycle: Lifecycle,
-    objects: Objects,
-    access: Arc<Access>,
-    sender: mpsc::Sender<Call>,
-    /// Open connections per frontend.
-    open: Vec<(&'static str, Arc<AtomicUsize>)>,
-    bytes_max: usize,
-}
-
-impl Frontends {
-    /// Registers a frontend and returns its client.
-    pub(super) fn register(&mut self, name: &'static str) -> LocalClient {
-        let client = self.client(name);
-        self.open.push((name, client.open.clone()));
-        client
-    }
-
-    /// A client whose connections are not counted.
-    pub(super) fn client(&self, name: &'static str) -> LocalClient {
-        let (calls, lifecycle, objects) = (self.sender.clone(), self.lifecycle.watch(), self.objects.clone());
-        LocalClient {
-            name,
-            calls,
-            lifecycle,
-            objects,
-            access: self.access.clone(),
-            open: Arc::default(),
-            bytes_max: self.bytes_max,
-        }
-    }
-
-    pub(super) fn objects(&self) -> &Objects {
-        &self.objects
-    }
-
-    pub(super) fn access(&self) -> &Arc<Access> {
-        &self.access
-    }
-
-    /// Open connections per frontend.
-    pub(super) fn connections(&self) -> impl Iterator<Item = (&'static str, usize)> {
-        self.open.iter().map(|(name, open)| (*name, open.load(Ordering::Relaxed)))
-    }
-
-    /// Registers a pending response and returns its request ID.
-    pub(super) fn add(&mut self, responder: oneshot::Sender<Reply>) -> u64 {
-        self.last_id += 1;
-        self.replies.insert(self.last_id, responder);
-        self.last_id
-    }
-
-    /// Delivers a response if its caller is still waiting.
-    pub(super) fn reply(&mut self, request: u64, reply: Reply) {
-        if let Some(responder) = self.replies.remove(&request) {
-            let _ = responder.send(reply);
-        }
-    }
-
-    pub(super) fn add_transaction(&mut self, responder: oneshot::Sender<TransactionReply>) -> u64 {
-        self.last_id += 1;
-        self.transactions.insert(self.last_id, responder);
-        self.last_id
-    }
-
-    pub(super) fn reply_to_transaction(&mut self, request: u64, reply: TransactionReply) {
-        if let Some(responder) = self.transactions.remove(&request) {
-            let _ = responder.send(reply);
-        }
-    }
-
-    /// Whether no response is pending.
-    pub(super) fn is_empty(&self) -> bool {
-        self.replies.is_empty() && self.transactions.is_empty()
-    }
-
-    /// Signals the frontends to stop accepting clients.
-    pub(super) fn begin_drain(&self) {
-        self.lifecycle.stop();
-    }
-
-    /// Signals the frontends to close all connections.
-    pub(super) fn disconnect_all(&mut self) {
-        self.replies.clear();
-        self.transactions.clear();
-        self.lifecycle.disconnect();
-    }
-}
-
-/// Forwards frontend calls to the driver in bounded batches.
-pub(super) async fn serve_frontends(driver: SharedDriver, mut calls: Calls) {
-    let mut batch = Vec::new();
-    while calls.recv_many(&mut batch, limits::FRAMES_PER_BATCH_MAX).await > 0 {
-        let mut driver = driver.borrow_mut();
-        batch.drain(..).for_each(|call| dispatch(&mut driver, call));
-    }
-}
-
-fn dispatch(driver: &mut Driver, call: Call) {
-    match call {
-        Call::Request(frontend, request, responder) => {
-            let id = driver.frontends.add(responder);
-            driver.on_frontend_request(id, frontend, request);
-        }
-        Call::Transaction(frontend, transaction, responder) => {
-            let id = driver.frontends.add_transaction(responder);
-            driver.on_frontend_transaction(id, frontend, transaction);
-        }
-        // The caller may have stopped waiting.
-        Call::Metrics(responder) => drop(responder.send(driver.metrics())),
-        Call::Usage(responder) => drop(responder.send(driver.usage())),
-        Call::RingReport(responder) => drop(responder.send(driver.peer.ring_report())),
-        Call::Survey(responder) => driver.surveys.push(responder),
-    }
 }

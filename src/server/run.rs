@@ -8,11 +8,12 @@ use super::disk::DiskThreads;
 use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
 use super::fd_limit::connection_limits;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
+use super::frontends::{Frontends, serve_frontends};
 use super::handshake::Credentials;
 use super::lifecycle::Lifecycle;
 use super::links::maintain_links;
 use super::listener::{ReservedPort, accept_loop, reserve, reserve_frontend};
-use super::local_client::{Gateway, frontend_channel, serve_frontends};
+use super::local_client::Gateway;
 use super::metrics::RequestMetrics;
 use super::objects::{Objects, serve_objects};
 use super::seeds::spawn_seed_dialers;
@@ -85,7 +86,7 @@ async fn serve_local(
     let lifecycle = Lifecycle::default();
     let (objects, object_calls) =
         Objects::new(options.object_settings(), config.memory_bytes, lifecycle.watch(), access.unrestricted().clone());
-    let (calls, frontends) = frontend_channel(buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
+    let (calls, frontends) = Frontends::new(buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
     let request_metrics = RequestMetrics::new(config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address(&reserved_frontends, &options, &address);

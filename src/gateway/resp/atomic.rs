@@ -6,7 +6,7 @@ use super::framing::Args;
 use super::frontend::Frontend;
 use super::objects::{self, execute};
 use super::queue::CommandFuture;
-use super::request::{boxed, get, transact};
+use super::request::{get, transact};
 use super::response::Response;
 use super::session::CommandResult;
 use super::string_options::{GetexOptions, SetOptions};
@@ -56,12 +56,12 @@ pub(super) async fn set(frontend: &Frontend, key: &Bytes, value: &Bytes, options
 
 /// `SETNX key value`.
 pub(super) fn setnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(execute(&frontend, create(&args[1], &args[2])).await?.flag()) })
+    Box::pin(async move { Ok(execute(&frontend, create(&args[1], &args[2])).await?.flag()) })
 }
 
 /// `MSETNX key value …`. Keys that share a partition only by chance are refused too, so that the result is the same on any cluster.
 pub(super) fn msetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let pairs = distinct_pairs(&args[1..], "msetnx")?;
         let tag = routing_key(&args[1]);
         if pairs.keys().any(|key| routing_key(key) != tag) {
@@ -83,17 +83,17 @@ pub(super) fn msetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `GETSET key value`.
 pub(super) fn getset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { exchange(&frontend, on_string(&args[1]).then(put(&args[2], Expiry::Never))).await })
+    Box::pin(async move { exchange(&frontend, on_string(&args[1]).then(put(&args[2], Expiry::Never))).await })
 }
 
 /// `GETDEL key`.
 pub(super) fn getdel(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { exchange(&frontend, on_string(&args[1]).then(DELETE)).await })
+    Box::pin(async move { exchange(&frontend, on_string(&args[1]).then(DELETE)).await })
 }
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`. Without options it is a plain read.
 pub(super) fn getex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         match GetexOptions::parse(&args[2..])?.expiry {
             None => text_reply(get(&frontend, &args[1]).await?),
             Some(Ok(expiry)) => exchange(&frontend, on_string(&args[1]).then(Mutation::Expire(clamp(expiry)))).await,
@@ -104,7 +104,7 @@ pub(super) fn getex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `APPEND key value`.
 pub(super) fn append(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let operation = on_string(&args[1]).then(Mutation::Append(args[2].clone()));
         match transact(&frontend, operation).await {
             Err(failure) if failure.kind == FailureKind::TooLarge => Box::pin(objects::append(&frontend, &args[1], &args[2])).await,
@@ -115,7 +115,7 @@ pub(super) fn append(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// Valkey's `DELIFEQ key value`.
 pub(super) fn delifeq(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let operation = on_string(&args[1]).when(Condition::Equals(args[2].clone())).then(DELETE);
         Ok(execute(&frontend, operation).await?.check_type()?.flag())
     })
@@ -123,7 +123,7 @@ pub(super) fn delifeq(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `DELEX key [IFEQ value | IFNE value]`.
 pub(super) fn delex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         match &args[1..] {
             [key] => Ok(execute(&frontend, KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.flag()),
             [key, option, value] => compare_and_delete(&frontend, key, option, value).await,

@@ -12,6 +12,7 @@ use super::{multi, unsupported};
 use crate::auth::Action;
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::Failure;
+use std::sync::LazyLock;
 
 /// A Redis command, supported or not.
 pub(super) struct Command {
@@ -122,7 +123,7 @@ pub(super) fn start(session: &mut Session, command: &Command, args: Args) -> Ste
         Handler::Quit => Step::Close(Response::OK, session.protocol),
         Handler::Transaction(run) => run(session, &args).unwrap_or_else(|error| Step::Response(error, session.protocol)),
         Handler::Peer(run) | Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) => {
-            let access = command.access(frontend, &args);
+            let access = command.access(&args);
             Step::Async(run(frontend.clone(), args), access)
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(*reason), session.protocol),
@@ -151,13 +152,17 @@ fn unknown(args: &Args) -> Response {
 
 /// Looks up a command by name, ignoring case.
 pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
-    /// Longer than any name.
-    const BYTES_MAX: usize = 32;
-    let mut lowercase = [0; BYTES_MAX];
-    let lowercase = lowercase.get_mut(..name.len())?;
-    lowercase.copy_from_slice(name);
-    lowercase.make_ascii_lowercase();
-    COMMANDS.binary_search_by(|command| command.name.as_bytes().cmp(lowercase)).ok().map(|index| &COMMANDS[index])
+    static PREFIXES: LazyLock<Vec<u64>> =
+        LazyLock::new(|| COMMANDS.iter().map(|command| prefix(command.name.as_bytes())).collect());
+    let wanted = prefix(name);
+    let first = PREFIXES.partition_point(|prefix| *prefix < wanted);
+    let candidates = PREFIXES[first..].iter().take_while(|prefix| **prefix == wanted).count();
+    COMMANDS[first..first + candidates].iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
+}
+
+/// The first eight bytes of a name in lower case, as an integer with the same order.
+fn prefix(name: &[u8]) -> u64 {
+    name.iter().zip((0..8).rev()).fold(0, |prefix, (byte, place)| prefix | u64::from(byte.to_ascii_lowercase()) << (8 * place))
 }
 
 pub(super) fn supported() -> impl Iterator<Item = &'static Command> {
@@ -234,11 +239,11 @@ impl Command {
         }
     }
 
-    pub(super) fn access(&self, frontend: &Frontend, args: &Args) -> KeyAccess {
+    pub(super) fn access(&self, args: &Args) -> KeyAccess {
         match self.handler {
             Handler::Scan(_) | Handler::Flush(_) => KeyAccess::All,
-            Handler::Read(_) => KeyAccess::keys(self.keys(args), false, &frontend.shared.hasher),
-            Handler::Write(_) => KeyAccess::keys(self.keys(args), true, &frontend.shared.hasher),
+            Handler::Read(_) => KeyAccess::keys(self.keys(args), false),
+            Handler::Write(_) => KeyAccess::keys(self.keys(args), true),
             _ => KeyAccess::Nothing,
         }
     }
@@ -262,7 +267,7 @@ mod tests {
         assert!(COMMANDS.is_sorted_by(|a, b| a.name < b.name));
         assert_eq!(find(b"GeT").map(|command| command.name), Some("get"));
         assert!(COMMANDS.iter().all(|command| find(command.name.as_bytes()).is_some()));
-        for name in [&b""[..], b"ge", b"gett", &[b'x'; 1_000], b"g\xffet"] {
+        for name in [&b""[..], b"get\0", b"sismemberx", b"ge", b"gett", &[b'x'; 1_000], b"g\xffet"] {
             assert!(find(name).is_none());
         }
     }

@@ -212,6 +212,9 @@ impl Connection {
             let bounds = if self.session.is_authenticated() { Bounds::CLIENT } else { Bounds::UNAUTHENTICATED };
             match self.input.next_frame(bounds) {
                 Ok(Some(frame)) => {
+                    if dispatched == 0 {
+                        self.session.record_activity();
+                    }
                     dispatched += 1;
                     self.partial_since = None;
                     self.shared.release_overdraft(self.session.info.id);

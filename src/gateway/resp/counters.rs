@@ -9,62 +9,75 @@ use super::framing::Args;
 use super::frontend::Frontend;
 use super::hashes::is_hash;
 use super::queue::CommandFuture;
-use super::request::{boxed, get, transact, write, wrong_type};
+use super::request::{get, transact, write, wrong_type};
 use super::response::Response;
 use super::session::CommandResult;
 use super::strings::parse_integer;
-use crate::message::{Condition, Found, KeyOperation, Mutation, Request, Update, Value};
+use crate::message::{Condition, KeyOperation, Mutation, Request, Update, Value};
 use crate::vclock::counter_add;
 use bytes::Bytes;
 use std::rc::Rc;
 
 /// `INCR key`.
 pub(super) fn incr(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { add(&frontend, &args[1], 1).await })
+    Box::pin(async move { add(&frontend, &args[1], 1).await })
 }
 
 /// `DECR key`.
 pub(super) fn decr(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { add(&frontend, &args[1], -1).await })
+    Box::pin(async move { add(&frontend, &args[1], -1).await })
 }
 
 /// `INCRBY key amount`.
 pub(super) fn incrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { add(&frontend, &args[1], parse_integer(&args[2])?).await })
+    Box::pin(async move { add(&frontend, &args[1], parse_integer(&args[2])?).await })
 }
 
 /// `DECRBY key amount`.
 pub(super) fn decrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let amount = parse_integer(&args[2])?.checked_neg().ok_or_else(|| Response::error("ERR decrement would overflow"))?;
         add(&frontend, &args[1], amount).await
     })
 }
 
 async fn add(frontend: &Frontend, key: &Bytes, amount: i64) -> CommandResult {
-    let mut current = get(frontend, key).await?;
-    if matches!(&current, Some(Found { value: Some(value), .. }) if is_hash(value)) {
-        return Err(wrong_type());
-    }
-    if matches!(current, Some(Found { value: Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_)), .. })) {
-        // If the string is gone by now, other clients may be incrementing a counter. A new string would conflict with it.
-        let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
-        let operation = KeyOperation { conditions, ..KeyOperation::new(key.clone()) };
-        let outcome = transact(frontend, operation.then(Mutation::Add(amount)).returning_value()).await?;
-        if outcome.failed.is_none() {
-            return outcome.number();
+    let before = match get(frontend, key).await?.map(|found| found.value) {
+        Some(Some(value)) if is_hash(&value) => return Err(wrong_type()),
+        // Boxed, so that the future for a counter stays small.
+        Some(Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_))) => {
+            return Box::pin(add_to_string(frontend, key, amount)).await;
         }
-        current = outcome.previous;
-    }
-    let before = match current.map(|found| found.value) {
-        None => 0,
-        Some(Some(Value::Counter(sum))) => std::str::from_utf8(&sum).ok().and_then(|sum| sum.parse().ok()).ok_or_else(overflow)?,
-        Some(_) => return Err(wrong_type()),
+        current => sum(current)?,
     };
+    add_to_counter(frontend, key, before, amount).await
+}
+
+async fn add_to_string(frontend: &Frontend, key: &Bytes, amount: i64) -> CommandResult {
+    // If the string is gone by now, other clients may be incrementing a counter. A new string would conflict with it.
+    let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
+    let operation = KeyOperation { conditions, ..KeyOperation::new(key.clone()) };
+    let outcome = transact(frontend, operation.then(Mutation::Add(amount)).returning_value()).await?;
+    match outcome.failed {
+        None => outcome.number(),
+        Some(_) => add_to_counter(frontend, key, sum(outcome.previous.map(|found| found.value))?, amount).await,
+    }
+}
+
+async fn add_to_counter(frontend: &Frontend, key: &Bytes, before: i128, amount: i64) -> CommandResult {
     let after = counter_add(before, amount).ok_or_else(overflow)?;
     write(frontend, Request::Update(Update::increment(key.clone(), "", amount))).await?;
     // A counter on its way back into range does not fit a RESP integer yet.
     Ok(i64::try_from(after).map_or_else(|_| Response::Bulk(after.to_string().into()), Response::Integer))
+}
+
+/// The sum of a counter, or 0 if the key is missing.
+fn sum(current: Option<Option<Value>>) -> Result<i128, Response> {
+    match current {
+        None => Ok(0),
+        Some(Some(Value::Counter(sum))) => std::str::from_utf8(&sum).ok().and_then(|sum| sum.parse().ok()).ok_or_else(overflow),
+        Some(_) => Err(wrong_type()),
+    }
 }
 
 fn overflow() -> Response {

@@ -4,7 +4,7 @@ use super::framing::Args;
 use super::frontend::{Frontend, wall_ms};
 use super::keys::remove;
 use super::queue::CommandFuture;
-use super::request::{boxed, error, get, transact};
+use super::request::{error, sample, transact};
 use super::response::Response;
 use super::strings::parse_integer;
 use crate::limits::TTL_MS_MAX;
@@ -80,7 +80,7 @@ pub(super) fn pexpireat(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 }
 
 fn set(frontend: Rc<Frontend>, args: Args, factor: i64, from_now: bool, command: &'static str) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let options = ExpireOptions::parse(&args[3..])?;
         let base_ms = if from_now { i64::try_from(wall_ms()).unwrap_or(i64::MAX) } else { 0 };
         let at = parse_integer(&args[2])?
@@ -159,8 +159,8 @@ async fn expire_at(frontend: &Frontend, key: &Bytes, expiry_ms: u64) -> Result<b
 
 /// `PERSIST key`: returns 1 if an expiry was cleared.
 pub(super) fn persist(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
-        let expires = get(&frontend, &args[1]).await?.is_some_and(|found| found.expiry_ms != 0);
+    Box::pin(async move {
+        let expires = sample(&frontend, &args[1], &[]).await?.is_some_and(|found| found.expiry_ms != 0);
         Ok(Response::Integer((expires && expire_at(&frontend, &args[1], 0).await?).into()))
     })
 }
@@ -192,8 +192,8 @@ fn to_seconds(ms: u64) -> u64 {
 
 /// Reports a key's expiry converted by `convert`, or -2 if the key is missing and -1 if it has no expiry.
 fn report_expiry(frontend: Rc<Frontend>, args: Args, convert: fn(u64) -> u64) -> CommandFuture {
-    boxed(async move {
-        Ok(Response::Integer(match get(&frontend, &args[1]).await?.map(|found| found.expiry_ms) {
+    Box::pin(async move {
+        Ok(Response::Integer(match sample(&frontend, &args[1], &[]).await?.map(|found| found.expiry_ms) {
             None => -2,
             Some(0) => -1,
             Some(expiry_ms) => i64::try_from(convert(expiry_ms)).unwrap_or(i64::MAX),

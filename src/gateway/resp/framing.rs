@@ -278,6 +278,15 @@ fn find_line(bytes: &[u8], bytes_max: usize) -> Line {
 
 /// Parses the number after the type byte and returns it with the next line's offset. `None` until the line is complete.
 fn length(bytes: &[u8], error: &FramingError) -> Result<Option<(i64, usize)>, FramingError> {
+    // The usual form: a few digits and CRLF.
+    let mut number = 0;
+    for (at, byte) in bytes.iter().enumerate().take(10).skip(1) {
+        match byte {
+            b'0'..=b'9' => number = number * 10 + i64::from(byte - b'0'),
+            b'\r' if at > 1 && bytes.get(at + 1) == Some(&b'\n') => return Ok(Some((number, at + 2))),
+            _ => break,
+        }
+    }
     match find_line(bytes, LENGTH_LINE_BYTES_MAX) {
         Line::Unfinished => Ok(None),
         Line::TooLong => Err(error.clone()),

@@ -6,14 +6,12 @@ use super::multi::Stage;
 use super::session::ClientInfo;
 use crate::gateway::authenticator::Authenticator;
 use crate::limits;
-use crate::message::{Reply, Request, Transaction, TransactionReply};
-use crate::server::LocalClient;
+use crate::message::{Request, Transaction, TransactionReply};
+use crate::server::{LocalClient, PendingReply};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::hash::RandomState;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
-use tokio::sync::Semaphore;
 
 /// The frontend as one authenticated connection sees it. A command keeps the rights that it started with across a later `AUTH`.
 pub(super) struct Frontend {
@@ -35,15 +33,12 @@ pub(super) struct Shared {
     pub(super) allowed: Vec<Feature>,
     /// The listener's `HOST:PORT`.
     pub(super) address: String,
-    /// Randomly seeded, so that clients cannot construct colliding keys.
-    pub(super) hasher: RandomState,
     /// Bytes buffered by all connections: partial and in-flight commands, and unsent responses.
     buffered_bytes: Cell<usize>,
     /// The one connection that may exceed the buffer budget to complete its current command.
     overdraft: Cell<Option<i64>>,
     last_http_warning: Cell<Option<Instant>>,
     last_client_id: Cell<i64>,
-    permits: Semaphore,
 }
 
 /// Counters since the frontend started.
@@ -67,23 +62,20 @@ impl Frontend {
         Rc::new(Frontend { client, shared, stage: None })
     }
 
-    /// Sends a request to the coordinator, waiting while `RESP_REQUESTS_MAX` are in flight.
-    pub(super) async fn call(&self, request: Request) -> Reply {
-        if let Some(reply) = self.stage.as_ref().and_then(|stage| stage.call(&request)) {
-            return reply;
+    /// Submits a request to the coordinator at once.
+    #[inline]
+    pub(super) fn call(&self, request: Request) -> PendingReply<'_> {
+        match self.stage.as_ref().and_then(|stage| stage.call(&request)) {
+            Some(reply) => reply.into(),
+            None => self.client.submit(request),
         }
-        // The semaphore is never closed, and proceeding without a permit would be harmless.
-        let _permit = self.shared.permits.acquire().await;
-        self.client.call(request).await
     }
 
-    /// Runs a transaction, under the same limit as [`Frontend::call`].
     pub(super) async fn transact(&self, transaction: Transaction) -> TransactionReply {
-        if let Some(stage) = &self.stage {
-            return stage.transact(transaction);
+        match &self.stage {
+            Some(stage) => stage.transact(transaction),
+            None => self.client.transact(transaction).await,
         }
-        let _permit = self.shared.permits.acquire().await;
-        self.client.transact(transaction).await
     }
 
     /// Records the siblings hidden by one read.
@@ -105,12 +97,10 @@ impl Shared {
             connections_max,
             allowed,
             address,
-            hasher: RandomState::new(),
             buffered_bytes: Cell::new(0),
             overdraft: Cell::new(None),
             last_http_warning: Cell::new(None),
             last_client_id: Cell::new(0),
-            permits: Semaphore::new(limits::RESP_REQUESTS_MAX),
         })
     }
 

@@ -8,7 +8,7 @@ use super::framing::Args;
 use super::frontend::Frontend;
 use super::member_scan;
 use super::queue::CommandFuture;
-use super::request::{boxed, get, sample, transact, unexpected_reply, write, wrong_type};
+use super::request::{get, sample, transact, unexpected_reply, write, wrong_type};
 use super::response::Response;
 use super::scan::parse_cursor;
 use super::strings::{bounded, parse_integer};
@@ -79,12 +79,12 @@ fn to_json(value: &[u8]) -> serde_json::Value {
 
 /// `HSET key field value …`: returns the number of new fields.
 pub(super) fn hset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { set_fields(&frontend, &args, "hset").await.map(Response::count) })
+    Box::pin(async move { set_fields(&frontend, &args, "hset").await.map(Response::count) })
 }
 
 /// `HMSET key field value …`.
 pub(super) fn hmset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { set_fields(&frontend, &args, "hmset").await.map(|_| Response::OK) })
+    Box::pin(async move { set_fields(&frontend, &args, "hmset").await.map(|_| Response::OK) })
 }
 
 async fn set_fields(frontend: &Frontend, args: &Args, command: &str) -> Result<usize, Response> {
@@ -105,7 +105,7 @@ async fn set_fields(frontend: &Frontend, args: &Args, command: &str) -> Result<u
 
 /// `HSETNX key field value`.
 pub(super) fn hsetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let path = field_path(&args[2])?;
         // A condition on the type would read the whole key.
         Hash::part(&frontend, &args[1], &[]).await?;
@@ -116,7 +116,7 @@ pub(super) fn hsetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `HINCRBY key field amount`.
 pub(super) fn hincrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (key, amount, path) = (&args[1], parse_integer(&args[3])?, field_path(&args[2])?);
         let hash = Hash::part(&frontend, key, &args[2..3]).await?;
         let operation = KeyOperation::new(key.clone()).at(path.clone()).when(Condition::NotACounter);
@@ -133,7 +133,7 @@ pub(super) fn hincrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `HDEL key field …`: returns the number of fields removed.
 pub(super) fn hdel(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let hash = Hash::part(&frontend, &args[1], &args[2..]).await?;
         let names: BTreeSet<Bytes> = args[2..].iter().filter(|name| hash.fields.contains_key(*name)).cloned().collect();
         let count = names.len();
@@ -148,7 +148,7 @@ pub(super) fn hdel(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// Replies with a function of the value of one field.
 fn read_field(frontend: Rc<Frontend>, args: Args, reply: fn(Option<Bytes>) -> Response) -> CommandFuture {
-    boxed(async move { Ok(reply(Hash::part(&frontend, &args[1], &args[2..]).await?.fields.remove(&args[2]))) })
+    Box::pin(async move { Ok(reply(Hash::part(&frontend, &args[1], &args[2..]).await?.fields.remove(&args[2]))) })
 }
 
 /// `HGET key field`.
@@ -168,7 +168,7 @@ pub(super) fn hstrlen(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `HMGET key field …`.
 pub(super) fn hmget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let hash = Hash::part(&frontend, &args[1], &args[2..]).await?;
         // A field may be named any number of times.
         bounded(Response::Array(args[2..].iter().map(|name| hash.reply(name)).collect()))
@@ -177,7 +177,7 @@ pub(super) fn hmget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// Replies with a function of all fields.
 fn read_all(frontend: Rc<Frontend>, args: Args, reply: fn(BTreeMap<Bytes, Bytes>) -> Response) -> CommandFuture {
-    boxed(async move { Ok(reply(Hash::whole(&frontend, &args[1]).await?.fields)) })
+    Box::pin(async move { Ok(reply(Hash::whole(&frontend, &args[1]).await?.fields)) })
 }
 
 /// `HGETALL key`.
@@ -204,7 +204,7 @@ pub(super) fn hlen(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
 pub(super) fn hscan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let cursor = parse_cursor(&args[2])?;
         let fields = Hash::whole(&frontend, &args[1]).await?.fields;
         member_scan::page(fields.into_iter().map(|(name, value)| (name, Some(value))).collect(), cursor, &args[3..])

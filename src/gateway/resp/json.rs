@@ -5,7 +5,7 @@ use super::framing::Args;
 use super::frontend::Frontend;
 use super::json_path::JsonPath;
 use super::queue::CommandFuture;
-use super::request::{boxed, get_path, sample, transact, wrong_type};
+use super::request::{get_path, sample, transact, wrong_type};
 use super::response::Response;
 use super::session::syntax_error;
 use super::strings::response_too_large;
@@ -43,7 +43,7 @@ async fn read(frontend: &Frontend, key: &Bytes, path: &Path) -> Result<Option<St
 
 /// `JSON.GET key [NOESCAPE] [path …]`. Several paths give an object with a member for each.
 pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let mut paths = BTreeMap::new();
         for arg in &args[2..] {
             match &arg.to_ascii_uppercase()[..] {
@@ -84,7 +84,7 @@ pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `JSON.SET key path json [NX | XX]`. The key keeps its expiry.
 pub(super) fn set(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (key, path, json) = (&args[1], parse_path(&args[2])?.path, args[3].clone());
         let condition = match &args[4..] {
             [] => None,
@@ -121,7 +121,7 @@ fn is_container(json: &[u8]) -> bool {
 
 /// `JSON.DEL key [path]`: returns 1 if there was a value.
 pub(super) fn del(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let path = match &args[2..] {
             [] => String::new(),
             [path] => parse_path(path)?.path.to_text(),

@@ -4,7 +4,7 @@ use super::framing::Args;
 use super::frontend::Frontend;
 use super::hashes::is_hash;
 use super::queue::CommandFuture;
-use super::request::{boxed, for_each_concurrent, get, read_request, write};
+use super::request::{for_each_concurrent, get, read_request, sample, write};
 use super::response::Response;
 use super::strings::Failures;
 use crate::limits::KEY_BYTES_MAX;
@@ -23,7 +23,7 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
 
 /// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
 pub(super) fn del(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         args[1..].iter().try_for_each(|key| check_key(key))?;
         let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
         let (count, mut removed, mut failures) = (keys.len(), 0, Failures::default());
@@ -54,9 +54,9 @@ pub(super) async fn remove(frontend: &Frontend, key: &Bytes) -> Result<bool, Res
 
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
 pub(super) fn exists(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (mut existing, mut failures) = (0, Failures::default());
-        for_each_concurrent(args[1..].iter().map(|key| get(&frontend, key)), |_, found| {
+        for_each_concurrent(args[1..].iter().map(|key| sample(&frontend, key, &[])), |_, found| {
             failures.record(found.map(|found| existing += usize::from(found.is_some())))
         })
         .await;
@@ -66,7 +66,7 @@ pub(super) fn exists(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `TYPE key`.
 pub(super) fn kind(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(Response::Simple(type_name(&frontend, &args[1]).await?)) })
+    Box::pin(async move { Ok(Response::Simple(type_name(&frontend, &args[1]).await?)) })
 }
 
 /// The Redis type name of a key's value.

@@ -44,6 +44,7 @@ mod unsupported;
 use super::Token;
 use super::accept::{Refusals, accept_loop};
 use super::authenticator::Authenticator;
+use crate::limits::RESP_REQUESTS_MAX;
 use crate::server::{Gateway, LocalClient};
 pub use feature::{Feature, ParseFeatureError};
 use frontend::Shared;
@@ -69,6 +70,7 @@ pub fn gateway_allowing(listen: String, insecure: bool, options: Options, allowe
     };
     let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
+        let client = client.limited_to(RESP_REQUESTS_MAX);
         let shared = Shared::new(Authenticator::new(&listener, client.clone(), options.token), address, connections_max, allowed);
         let serve_connection = move |socket, address| connection::serve(shared.clone(), socket, address);
         Box::pin(accept_loop(listener, client, connections_max, REFUSALS, serve_connection)) as _

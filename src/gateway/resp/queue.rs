@@ -4,14 +4,15 @@
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
 
 use super::response::{Protocol, Response};
+use super::session::CommandResult;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use twox_hash::XxHash3_64;
 
 /// A command's future. It does nothing until polled.
-pub(super) type CommandFuture = Pin<Box<dyn Future<Output = Response>>>;
+pub(super) type CommandFuture = Pin<Box<dyn Future<Output = CommandResult>>>;
 
 /// The keys that a command accesses.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,7 +21,7 @@ pub(super) enum KeyAccess {
     Nothing,
     /// Specific keys.
     Keys {
-        /// Key hashes.
+        /// Key hashes. A collision only makes a command wait for another of its connection.
         hashes: SmallVec<[u64; 2]>,
         /// True if the command may write them.
         writes: bool,
@@ -33,11 +34,11 @@ pub(super) enum KeyAccess {
 const KEYS_MAX: usize = 32;
 
 impl KeyAccess {
-    pub(super) fn keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, writes: bool, hasher: &RandomState) -> KeyAccess {
+    pub(super) fn keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, writes: bool) -> KeyAccess {
         if keys.len() > KEYS_MAX {
             return KeyAccess::All;
         }
-        KeyAccess::Keys { hashes: keys.map(|key| hasher.hash_one(key)).collect(), writes }
+        KeyAccess::Keys { hashes: keys.map(XxHash3_64::oneshot).collect(), writes }
     }
 
     fn weight(&self) -> usize {
@@ -46,6 +47,10 @@ impl KeyAccess {
             KeyAccess::Keys { hashes, .. } => hashes.len().max(1),
             KeyAccess::All => KEYS_MAX,
         }
+    }
+
+    fn may_write(&self) -> bool {
+        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All)
     }
 
     /// True if the two commands conflict and must run in order.
@@ -86,6 +91,8 @@ pub(super) struct Queue {
     slots: VecDeque<Slot>,
     weight: usize,
     waiting: usize,
+    /// The number of commands that may write. Without any, a read need not be compared with the others.
+    writers: usize,
     /// The number of responses that contain objects.
     with_objects: usize,
     /// Total size of queued commands and responses.
@@ -133,7 +140,8 @@ impl Queue {
 
     /// Queues a command of size `bytes`. It starts on the first poll at which no earlier command blocks it.
     pub(super) fn push(&mut self, future: CommandFuture, access: KeyAccess, protocol: Protocol, bytes: usize) {
-        let waits = self.slots.iter().any(|slot| slot.blocks(&access));
+        self.writers += usize::from(access.may_write());
+        let waits = self.writers > 0 && self.slots.iter().any(|slot| slot.blocks(&access));
         let state = if waits { State::Waiting(future) } else { State::Running(future) };
         self.waiting += usize::from(waits);
         self.bytes += bytes;
@@ -149,6 +157,7 @@ impl Queue {
         let slot = self.slots.pop_front()?;
         self.bytes -= slot.bytes;
         self.weight -= slot.access.weight();
+        self.writers -= usize::from(slot.access.may_write());
         let State::Done(response) = slot.state else { return None };
         self.with_objects -= usize::from(response.has_object());
         Some((response, slot.protocol))
@@ -168,7 +177,7 @@ impl Queue {
         let mut completed = false;
         for slot in &mut self.slots {
             if let State::Running(future) = &mut slot.state
-                && let Poll::Ready(response) = future.as_mut().poll(context)
+                && let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context)
             {
                 let bytes = response.bytes();
                 self.response_bytes_estimate = bytes.max(self.response_bytes_estimate - self.response_bytes_estimate / 8);
@@ -218,7 +227,6 @@ mod tests {
         queue: Queue,
         started: Rc<RefCell<Vec<i64>>>,
         ends: Vec<Option<oneshot::Sender<()>>>,
-        hasher: RandomState,
     }
 
     impl Harness {
@@ -229,13 +237,13 @@ mod tests {
             let future = async move {
                 started.borrow_mut().push(number);
                 let _ = completed.await;
-                Response::Integer(number)
+                Ok(Response::Integer(number))
             };
             self.queue.push(Box::pin(future), access, Protocol::Two, 10);
         }
 
         fn keys(&mut self, keys: &[&str], writes: bool) {
-            let access = KeyAccess::keys(keys.iter().map(|key| key.as_bytes()), writes, &self.hasher);
+            let access = KeyAccess::keys(keys.iter().map(|key| key.as_bytes()), writes);
             self.push(access);
         }
 
@@ -296,7 +304,7 @@ mod tests {
         assert_eq!(harness.end(0), [1]);
         assert_eq!(harness.end(1), [3]);
         let many: Vec<String> = (0..=KEYS_MAX).map(|number| number.to_string()).collect();
-        assert_eq!(KeyAccess::keys(many.iter().map(|key| key.as_bytes()), false, &harness.hasher), KeyAccess::All);
+        assert_eq!(KeyAccess::keys(many.iter().map(|key| key.as_bytes()), false), KeyAccess::All);
     }
 
     #[test]
@@ -315,7 +323,7 @@ mod tests {
         let mut harness = Harness::default();
         harness.push(KeyAccess::Nothing);
         assert_eq!(harness.queue.projected_bytes(), 10);
-        harness.queue.slots[0].state = State::Running(Box::pin(async { Response::Bulk(vec![0; 1_000].into()) }));
+        harness.queue.slots[0].state = State::Running(Box::pin(async { Ok(Response::Bulk(vec![0; 1_000].into())) }));
         harness.started();
         assert!(harness.queue.bytes() > 1_000 && harness.queue.projected_bytes() > 2_000);
     }

@@ -22,11 +22,6 @@ const SAMPLE_BYTES_MAX: usize = 64 << 10;
 /// The handler of an asynchronous command.
 pub(super) type AsyncHandler = fn(Rc<Frontend>, Args) -> CommandFuture;
 
-/// Boxes a command's future, turning its error into the response.
-pub(super) fn boxed(outcome: impl Future<Output = CommandResult> + 'static) -> CommandFuture {
-    Box::pin(async move { outcome.await.unwrap_or_else(|error| error) })
-}
-
 /// A last-writer-wins read of a whole key.
 pub(super) fn read_request(key: &Bytes) -> Request {
     read_path(key, String::new())
@@ -51,19 +46,27 @@ pub(super) async fn get(frontend: &Frontend, key: &Bytes) -> Result<Option<Found
 
 /// Like [`get`], but a large set or document may lack members other than these. Its type and expiry are those of the whole.
 pub(super) async fn sample(frontend: &Frontend, key: &Bytes, members: &[Bytes]) -> Result<Option<Found>, Response> {
-    if members.iter().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
-        return get(frontend, key).await;
-    }
-    // A name that makes no path is in no value.
-    let paths: Vec<Path> = members.iter().filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect();
-    match frontend.call(read_path(key, Selection::sample_path(&paths))).await {
+    let Some(path) = sample_path(members) else { return get(frontend, key).await };
+    match frontend.call(read_path(key, path)).await {
         // The coordinator predates samples.
         Reply::Failed(failure) if failure.kind == FailureKind::BadRequest => get(frontend, key).await,
         reply => found(frontend, reply),
     }
 }
 
-fn found(frontend: &Frontend, reply: Reply) -> Result<Option<Found>, Response> {
+/// The path that samples these members; `None` if they are too many.
+pub(super) fn sample_path(members: &[Bytes]) -> Option<String> {
+    if members.iter().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
+        return None;
+    }
+    // A name that makes no path is in no value.
+    let paths: Vec<Path> = members.iter().filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect();
+    Some(Selection::sample_path(&paths))
+}
+
+/// Interprets the reply to a read.
+#[inline]
+pub(super) fn found(frontend: &Frontend, reply: Reply) -> Result<Option<Found>, Response> {
     match reply {
         Reply::Found(found) => {
             frontend.record_hidden(found.hidden);
@@ -79,12 +82,16 @@ pub(super) async fn get_path(frontend: &Frontend, key: &Bytes, path: String) -> 
     found(frontend, frontend.call(read_path(key, path)).await)
 }
 
-/// Performs a write and waits for its receipt.
-pub(super) async fn write(frontend: &Frontend, request: Request) -> Result<Receipt, Response> {
-    match frontend.call(request).await {
-        Reply::Written(receipt) => Ok(receipt),
-        other => Err(error(other)),
-    }
+/// Submits a write at once. The future yields its receipt.
+#[inline]
+pub(super) fn write(frontend: &Frontend, request: Request) -> impl Future<Output = Result<Receipt, Response>> {
+    let mut reply = frontend.call(request);
+    poll_fn(move |context| {
+        Pin::new(&mut reply).poll(context).map(|reply| match reply {
+            Reply::Written(receipt) => Ok(receipt),
+            other => Err(error(other)),
+        })
+    })
 }
 
 /// The result of a transaction on one key.

@@ -5,7 +5,7 @@ use super::frontend::Frontend;
 use super::glob;
 use super::keys::{remove, type_name};
 use super::queue::CommandFuture;
-use super::request::{boxed, error, for_each_concurrent};
+use super::request::{error, for_each_concurrent};
 use super::response::Response;
 use super::session::syntax_error;
 use super::strings::{parse_integer, response_too_large};
@@ -61,7 +61,7 @@ pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Response> {
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
 pub(super) fn scan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let cursor = parse_cursor(&args[1])?;
         let scan = Scan::parse(&args[2..])?;
         let after = match cursor {
@@ -109,7 +109,7 @@ async fn filter_by_type(frontend: &Frontend, keys: Vec<Bytes>, kind: &[u8]) -> R
 
 /// `KEYS pattern`.
 pub(super) fn keys(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let scan = Scan { pattern: Some(args[1].clone()), count: SCAN_PAGE_KEYS_MAX, kind: None };
         let (mut keys, mut bytes, mut after) = (Vec::new(), 0, Bytes::new());
         loop {
@@ -132,7 +132,7 @@ pub(super) fn keys(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that estimates from this peer's key count.
 pub(super) fn dbsize(frontend: Rc<Frontend>, _: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (mut count, mut after) = (0, Bytes::new());
         while count <= RESP_COUNTED_KEYS_MAX {
             let page = fetch_page(&frontend, Bytes::new(), after, SCAN_PAGE_KEYS_MAX).await?;
@@ -156,7 +156,7 @@ pub(super) fn dbsize(frontend: Rc<Frontend>, _: Args) -> CommandFuture {
 
 /// `FLUSHDB [ASYNC | SYNC]` and `FLUSHALL`: deletes the keys that a scan finds. It replies when done, also with ASYNC.
 pub(super) fn flush(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         match &args[1..] {
             [] => {}
             [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}

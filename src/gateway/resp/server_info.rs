@@ -5,7 +5,6 @@ use super::framing::Args;
 use super::frontend::{Frontend, wall_ms};
 use super::glob;
 use super::queue::CommandFuture;
-use super::request::boxed;
 use super::response::Response;
 use super::session::{CommandResult, REDIS_VERSION, Session, syntax_error};
 use crate::limits;
@@ -35,7 +34,7 @@ pub(super) fn time(_: &mut Session, _: &Args) -> CommandResult {
 
 /// `INFO [section …]`.
 pub(super) fn info(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (Reply::Status(status), Some(usage)) = (frontend.call(Request::Status).await, frontend.client.usage().await) else {
             return Err(Response::error("UNAVAILABLE this peer is stopping; try another peer"));
         };

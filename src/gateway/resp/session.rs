@@ -114,6 +114,10 @@ impl Session {
     /// Records the latest command for CLIENT LIST.
     pub(super) fn record_command(&self, command: &'static str) {
         self.info.last_command.set(command);
+    }
+
+    /// Called for each batch of commands.
+    pub(super) fn record_activity(&self) {
         self.info.last_at.set(Instant::now());
     }
 

@@ -6,7 +6,7 @@ use super::framing::Args;
 use super::frontend::Frontend;
 use super::member_scan;
 use super::queue::CommandFuture;
-use super::request::{boxed, get, sample, wrong_type};
+use super::request::{get, sample, wrong_type};
 use super::response::Response;
 use super::scan::parse_cursor;
 use crate::message::{Found, Request, Update, Value};
@@ -39,7 +39,7 @@ async fn change(frontend: &Frontend, key: &Bytes, add: Vec<Bytes>, remove: Vec<B
 
 /// `SADD key member …`: returns the number of new members. Existing members are rewritten so that they survive a concurrent remove.
 pub(super) fn sadd(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (existing, expiry_ms) = named_members(&frontend, &args).await?;
         let added: BTreeSet<Bytes> = args[2..].iter().cloned().collect();
         let new = added.difference(&existing).count();
@@ -51,7 +51,7 @@ pub(super) fn sadd(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `SREM key member …`: returns the number of members removed.
 pub(super) fn srem(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (existing, _) = named_members(&frontend, &args).await?;
         let removed: BTreeSet<Bytes> = args[2..].iter().filter(|member| existing.contains(*member)).cloned().collect();
         let count = removed.len();
@@ -64,17 +64,17 @@ pub(super) fn srem(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 
 /// `SMEMBERS key`.
 pub(super) fn smembers(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(Response::Set(members(&frontend, &args[1]).await?.0.into_iter().map(Response::Bulk).collect())) })
+    Box::pin(async move { Ok(Response::Set(members(&frontend, &args[1]).await?.0.into_iter().map(Response::Bulk).collect())) })
 }
 
 /// `SISMEMBER key member`.
 pub(super) fn sismember(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(is_member(&named_members(&frontend, &args).await?.0, &args[2])) })
+    Box::pin(async move { Ok(is_member(&named_members(&frontend, &args).await?.0, &args[2])) })
 }
 
 /// `SMISMEMBER key member …`.
 pub(super) fn smismember(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (existing, _) = named_members(&frontend, &args).await?;
         Ok(Response::Array(args[2..].iter().map(|member| is_member(&existing, member)).collect()))
     })
@@ -86,12 +86,12 @@ fn is_member(members: &BTreeSet<Bytes>, member: &Bytes) -> Response {
 
 /// `SCARD key`.
 pub(super) fn scard(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(Response::count(members(&frontend, &args[1]).await?.0.len())) })
+    Box::pin(async move { Ok(Response::count(members(&frontend, &args[1]).await?.0.len())) })
 }
 
 /// `SSCAN key cursor [MATCH pattern] [COUNT count]`.
 pub(super) fn sscan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let cursor = parse_cursor(&args[2])?;
         let (existing, _) = members(&frontend, &args[1]).await?;
         member_scan::page(existing.into_iter().map(|member| (member, None)).collect(), cursor, &args[3..])

@@ -7,7 +7,7 @@ use super::framing::Args;
 use super::frontend::Frontend;
 use super::keys::check_key;
 use super::queue::CommandFuture;
-use super::request::{self, boxed, for_each_concurrent, write};
+use super::request::{self, for_each_concurrent, write};
 use super::response::Response;
 use super::session::CommandResult;
 use super::string_options::SetOptions;
@@ -15,39 +15,35 @@ use super::text::{Text, get_text, text_reply};
 use crate::limits;
 use crate::message::{Body, Expiry, Put, Quorum, Request};
 use bytes::Bytes;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
 /// `GET key`.
 pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { text_reply(request::get(&frontend, &args[1]).await?) })
+    Box::pin(async move { text_reply(request::get(&frontend, &args[1]).await?) })
 }
 
 /// `MGET key …`. Non-string values are returned as null, as in Redis.
 pub(super) fn mget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
-        let keys = &args[1..];
-        let mut values = vec![Response::Null; keys.len()];
-        let (mut bytes, mut failure) = (0, None);
-        for_each_concurrent(keys.iter().map(|key| request::get(&frontend, key)), |number, found| {
-            let reply = found.and_then(|found| {
-                let Some(Ok(text)) = found.map(Text::of) else { return Ok(Response::Null) };
-                bytes += text.len() as usize;
-                text.reply()
+    Box::pin(async move {
+        let mut reads = args[1..].iter().map(|key| frontend.call(request::read_request(key)));
+        let mut window: VecDeque<_> = reads.by_ref().take(limits::RESP_CONCURRENT_KEYS).collect();
+        let (mut values, mut bytes) = (Vec::with_capacity(args.len() - 1), 0);
+        while let Some(read) = window.pop_front() {
+            values.push(match request::found(&frontend, read.await)?.map(Text::of) {
+                Some(Ok(text)) => {
+                    bytes += text.len() as usize;
+                    text.reply()?
+                }
+                Some(Err(_)) | None => Response::Null,
             });
-            match reply {
-                Ok(reply) => values[number] = reply,
-                Err(error) => failure = Some(error),
+            if bytes > limits::RESP_RESPONSE_BYTES_MAX {
+                return Err(response_too_large("ask for fewer keys at a time"));
             }
-            failure.is_none() && bytes <= limits::RESP_RESPONSE_BYTES_MAX
-        })
-        .await;
-        match failure {
-            Some(error) => Err(error),
-            None if bytes > limits::RESP_RESPONSE_BYTES_MAX => Err(response_too_large("ask for fewer keys at a time")),
-            None => Ok(Response::Array(values)),
+            window.extend(reads.next());
         }
+        Ok(Response::Array(values))
     })
 }
 
@@ -67,7 +63,7 @@ pub(super) fn bounded(response: Response) -> CommandResult {
 
 /// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
 pub(super) fn set(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         match SetOptions::parse(&args[3..])? {
             SetOptions { condition: None, returns_previous: false, expiry } => {
                 put(&frontend, &args[1], &args[2], expiry).await.map(|()| Response::OK)
@@ -89,7 +85,7 @@ pub(super) fn psetex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 }
 
 fn set_with_ttl(frontend: Rc<Frontend>, args: Args, unit: &'static [u8], command: &'static str) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let expiry = parse_expiry(unit, &args[2], command)?;
         put(&frontend, &args[1], &args[3], expiry).await.map(|()| Response::OK)
     })
@@ -97,7 +93,7 @@ fn set_with_ttl(frontend: Rc<Frontend>, args: Args, unit: &'static [u8], command
 
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
 pub(super) fn mset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let last = distinct_pairs(&args[1..], "mset")?;
         let (keys, mut failures) = (last.len(), Failures::default());
         for_each_concurrent(last.into_iter().map(|(key, value)| put(&frontend, key, value, Expiry::Never)), |_, done| {
@@ -167,21 +163,21 @@ async fn put(frontend: &Frontend, key: &Bytes, value: &Bytes, expiry: Expiry) ->
     };
     let expiry_ms = match expiry {
         Expiry::After(ms) => return write(frontend, request(ms)).await.map(drop),
-        Expiry::Never => 0,
+        Expiry::Never => return write(frontend, request(0)).await.map(drop),
         Expiry::At(at) => at,
         Expiry::Keep => request::get(frontend, key).await?.map_or(0, |found| found.expiry_ms),
     };
-    expiry::write_with_expiry(frontend, expiry_ms, request).await
+    Box::pin(expiry::write_with_expiry(frontend, expiry_ms, request)).await
 }
 
 /// `STRLEN key`.
 pub(super) fn strlen(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move { Ok(Response::Integer(get_text(&frontend, &args[1]).await?.map_or(0, |text| text.len() as i64))) })
+    Box::pin(async move { Ok(Response::Integer(get_text(&frontend, &args[1]).await?.map_or(0, |text| text.len() as i64))) })
 }
 
 /// `GETRANGE key start end`, and `SUBSTR`, its old name.
 pub(super) fn getrange(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    boxed(async move {
+    Box::pin(async move {
         let (start, end) = (parse_integer(&args[2])?, parse_integer(&args[3])?);
         let text = get_text(&frontend, &args[1]).await?.unwrap_or_default();
         let wanted = range(text.len(), start, end);

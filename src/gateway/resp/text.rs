@@ -6,6 +6,7 @@ use super::response::Response;
 use super::session::CommandResult;
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::message::{Found, Manifest, Value};
+use crate::prefetch::prefetch_bytes;
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -49,8 +50,17 @@ impl Text {
 
     /// The reply with the whole string.
     pub(super) fn reply(self) -> CommandResult {
-        let whole = 0..self.len();
-        self.reply_with(whole)
+        match self {
+            Text::Inline(bytes) => {
+                // The replies of a pipeline are encoded together, so their cache misses overlap.
+                prefetch_bytes(&bytes);
+                Ok(Response::Bulk(bytes))
+            }
+            Text::Object(ref manifest) => {
+                let whole = 0..manifest.length;
+                self.reply_with(whole)
+            }
+        }
     }
 
     /// The reply with a range, which must be in bounds.

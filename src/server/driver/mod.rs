@@ -13,7 +13,8 @@ use super::access::{Access, Principal, TokenReplica};
 use super::clock::Clock;
 use super::connection::{BufferBudget, Connection, queue_for_all};
 use super::disk::DiskThreads;
-use super::local_client::{Frontends, Usage};
+use super::frontends::Frontends;
+use super::local_client::Usage;
 use super::metrics::{self, Queues, RequestMetrics, slot_key};
 use super::pending_outputs::PendingOutputs;
 use super::survey::SurveyRequests;
@@ -292,13 +293,14 @@ impl Driver {
 
     /// Queues a request from the HTTP or RESP frontend.
     pub(super) fn on_frontend_request(&mut self, id: u64, frontend: &'static str, request: Request) {
+        let from = Origin { client: FRONTEND_CLIENT_ID, request: id };
         if self.phase != Phase::Serving {
-            return self.frontends.reply(id, Reply::Failed(shutdown_failure()));
+            return self.frontends.reply(from, Reply::Failed(shutdown_failure()));
         }
         if let Some(failure) = self.redirection(&request, PROTOCOL) {
-            return self.frontends.reply(id, Reply::Failed(failure));
+            return self.frontends.reply(from, Reply::Failed(failure));
         }
-        self.enqueue(Queued::Input(Input::Request { from: Origin { client: FRONTEND_CLIENT_ID, request: id }, request }, frontend));
+        self.enqueue(Queued::Input(Input::Request { from, request }, frontend));
     }
 
     /// This peer's metrics, as OpenMetrics text.
@@ -514,7 +516,7 @@ impl Driver {
 
     fn deliver_reply(&mut self, to: Origin, reply: &mut Reply) {
         if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
-            return self.frontends.reply(to.request, std::mem::replace(reply, Reply::Formed));
+            return self.frontends.reply(to, std::mem::replace(reply, Reply::Formed));
         }
         let Some(state) = self.clients.get(slot_key(to.client)) else { return };
         state.principal.redact(reply);

@@ -3,7 +3,7 @@
 use super::batch::Queued;
 use super::{Driver, NATIVE, slot_key};
 use crate::message::{Failure, FailureKind, Found, Reply, Request, Transaction, TransactionReply};
-use crate::peer::{Input, Origin};
+use crate::peer::Input;
 use crate::ring::{MemberId, PartitionId};
 use crate::server::LocalClient;
 use crate::server::address::check_http_address;
@@ -15,7 +15,7 @@ impl Driver {
     /// Queues a privileged request. These are accepted while the peer drains, so that uploads can be published or aborted.
     pub(in crate::server) fn on_object_request(&mut self, request: Request, responder: oneshot::Sender<Reply>) {
         if self.is_running() {
-            let from = Origin { client: Origin::OBJECTS_CLIENT, request: self.frontends.add(responder) };
+            let from = self.frontends.add_object_request(responder);
             self.enqueue(Queued::Input(Input::Request { from, request }, NATIVE));
         }
     }
@@ -27,7 +27,7 @@ impl Driver {
         responder: oneshot::Sender<TransactionReply>,
     ) {
         if self.is_running() {
-            let from = Origin { client: Origin::OBJECTS_CLIENT, request: self.frontends.add_transaction(responder) };
+            let from = self.frontends.add_object_transaction(responder);
             self.enqueue(Queued::Transaction(from, NATIVE, Some(transaction)));
         }
     }

@@ -67,7 +67,7 @@ impl Driver {
 
     fn deliver_transaction_reply(&mut self, to: Origin, reply: TransactionReply) {
         if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
-            return self.frontends.reply_to_transaction(to.request, reply);
+            return self.frontends.reply_to_transaction(to, reply);
         }
         self.queue_reply(to.client, |out| encode_reply(to.request, &reply, out));
     }

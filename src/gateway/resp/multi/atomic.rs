@@ -6,11 +6,14 @@
 //! On a busy key, such as a rate limiter's, the peers farthest from the proposer would lose every attempt. So a block whose writes
 //! depend only on the types of its keys requires only those. Its commit returns the values that it found, and the commands run on
 //! them again to get their replies.
+//!
+//! A block that only names members of one set or hash reads and guards a sample, so that its cost does not depend on the others.
 
 use super::{Item, Replies, Stage};
 use crate::coordinator::DryRun;
 use crate::gateway::resp::command::Handler;
 use crate::gateway::resp::frontend::{Frontend, wall_ms};
+use crate::gateway::resp::request::sample_path;
 use crate::gateway::resp::response::Response;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
@@ -54,8 +57,13 @@ pub(super) async fn run(
     watched: &BTreeMap<&Bytes, Option<ETag>>,
 ) -> Result<Response, NotRun> {
     let mut may_guard_types = watched.is_empty() && items.iter().all(depends_only_on_types);
+    let mut sample = if keys.len() == 1 && watched.is_empty() { sample_of(items) } else { None };
     for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
-        let snapshot = read(frontend, keys).await?;
+        let snapshot = match read(frontend, keys, sample.as_deref()).await {
+            // The proposer predates samples.
+            Err(failure) if failure.kind == FailureKind::BadRequest && sample.take().is_some() => continue,
+            snapshot => snapshot?,
+        };
         if watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag) {
             return Ok(Response::NullArray);
         }
@@ -65,7 +73,7 @@ pub(super) async fn run(
         }
         // A command that failed on this value might write another.
         let guards_types = may_guard_types && !replies.iter().any(|reply| matches!(reply, Response::Error(_)));
-        match commit(frontend, &snapshot, writes, guards_types).await {
+        match commit(frontend, (&snapshot, sample.as_deref()), writes, guards_types).await {
             Ok(Some(found)) if found.iter().all(|(key, now)| now.previous_etag == snapshot[key].previous_etag) => {
                 return Ok(Response::Array(replies));
             }
@@ -104,11 +112,31 @@ fn depends_only_on_types(item: &Item) -> bool {
     }
 }
 
-async fn read(frontend: &Frontend, keys: &BTreeSet<Bytes>) -> Result<Snapshot, Failure> {
+/// The sample on which the replies and writes of a block depend, if there is one. Commands of two types also depend on whether the
+/// first removes the last member.
+fn sample_of(items: &[Item]) -> Option<String> {
+    let (mut members, mut group) = (Vec::new(), None);
+    for item in items {
+        let Item::Pending(command, _, args) = item else { continue };
+        match command.name {
+            "hset" | "hmset" => members.extend(args[2..].iter().step_by(2).cloned()),
+            "hsetnx" | "hincrby" | "hget" | "hexists" | "hstrlen" => members.push(args[2].clone()),
+            "hmget" | "hdel" | "sadd" | "srem" | "sismember" | "smismember" => members.extend_from_slice(&args[2..]),
+            _ => return None,
+        }
+        if *group.get_or_insert(command.group()) != command.group() {
+            return None;
+        }
+    }
+    sample_path(&members)
+}
+
+async fn read(frontend: &Frontend, keys: &BTreeSet<Bytes>, sample: Option<&str>) -> Result<Snapshot, Failure> {
     if keys.is_empty() {
         return Ok(Snapshot::new());
     }
-    let outcome = frontend.transact(Transaction::new(keys.iter().map(|key| operation(key).returning_value()))).await?;
+    let operations = keys.iter().map(|key| operation(key).at(sample.unwrap_or_default()).returning_value());
+    let outcome = frontend.transact(Transaction::new(operations)).await?;
     Ok(keys.iter().cloned().zip(outcome.results).collect())
 }
 
@@ -120,7 +148,7 @@ async fn stage(frontend: &Frontend, items: &[Item], snapshot: &Snapshot) -> Resu
     for item in items {
         replies.push(match item {
             Item::Done(response) => response.clone(),
-            Item::Pending(_, run, args) => run(staged.clone(), args.clone()).await,
+            Item::Pending(_, run, args) => run(staged.clone(), args.clone()).await.unwrap_or_else(|error| error),
         });
         if let Some(reason) = stage.refusal() {
             return Err(NotRun::TooLarge(reason.clone()));
@@ -134,25 +162,29 @@ async fn stage(frontend: &Frontend, items: &[Item], snapshot: &Snapshot) -> Resu
 /// Returns the keys as they were just before the write, with values only if it `guards_types`. `None` if a condition was false.
 async fn commit(
     frontend: &Frontend,
-    snapshot: &Snapshot,
+    (snapshot, sample): (&Snapshot, Option<&str>),
     writes: Vec<(Bytes, Mutation)>,
     guards_types: bool,
 ) -> Result<Option<Snapshot>, Failure> {
-    let mut operations: Vec<KeyOperation> = writes.into_iter().map(|(key, mutation)| operation(&key).then(mutation)).collect();
+    // An operation on the root would read the whole key.
+    let path = sample.and_then(|_| sample_path(&[])).unwrap_or_default();
+    let mut operations: Vec<KeyOperation> =
+        writes.into_iter().map(|(key, mutation)| operation(&key).at(&path).then(mutation)).collect();
     let mut guarded = Vec::new();
     for (key, read) in snapshot {
         let first = operations.iter().position(|operation| operation.key == *key).unwrap_or_else(|| {
             operations.push(operation(key));
             operations.len() - 1
         });
-        operations[first].wants_value = guards_types;
-        operations[first].conditions.push(
-            match (read.previous_etag, read.previous.as_ref().and_then(|found| found.value.as_ref())) {
-                (None, _) => Condition::Absent,
-                (_, Some(value)) if guards_types => Condition::HasType(ValueType::of(value)),
-                (Some(tag), _) => Condition::Matches(vec![tag]),
-            },
-        );
+        let guard = &mut operations[first];
+        (guard.wants_value, guard.path) = (guards_types, sample.unwrap_or_default().to_string());
+        let has_type = read.previous.as_ref().and_then(|found| found.value.as_ref()).map(ValueType::of).map(Condition::HasType);
+        // The tag of a sample does not cover the type.
+        guard.conditions = match read.previous_etag {
+            None => vec![Condition::Absent],
+            Some(_) if guards_types && has_type.is_some() => Vec::from_iter(has_type),
+            Some(tag) => has_type.into_iter().chain([Condition::Matches(vec![tag])]).collect(),
+        };
         guarded.push((key, first));
     }
     let mut outcome = frontend.transact(Transaction::new(operations)).await?;

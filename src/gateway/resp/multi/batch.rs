@@ -18,7 +18,7 @@ pub(super) async fn run(frontend: &Rc<Frontend>, items: Vec<Item>) -> Response {
             match item {
                 Item::Done(response) => queue.push_response(response, Protocol::default()),
                 Item::Pending(command, run, args) => {
-                    let access = command.access(frontend, &args);
+                    let access = command.access(&args);
                     queue.push(run(frontend.clone(), args), access, Protocol::default(), 0);
                 }
             }

@@ -13,7 +13,7 @@ use super::framing::Args;
 use super::frontend::{Frontend, Shared};
 use super::keys::check_key;
 use super::queue::KeyAccess;
-use super::request::{AsyncHandler, boxed};
+use super::request::AsyncHandler;
 use super::response::Response;
 use super::session::{CommandResult, Session};
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
@@ -196,13 +196,13 @@ pub(super) fn watch(session: &mut Session, args: &Args) -> Result<Step, Response
         return ok(session);
     }
     // Ordered like a write: a pipelined GET that overtook it could return a value older than the tag.
-    let access = KeyAccess::keys(new.keys().map(|key| &key[..]), true, &frontend.shared.hasher);
+    let access = KeyAccess::keys(new.keys().map(|key| &key[..]), true);
     let read = async move {
         let outcome = frontend.transact(Transaction::new(new.keys().map(atomic::operation))).await?;
         new.values().zip(outcome.results).for_each(|(tag, result)| _ = tag.set(result.previous_etag));
         Ok(Response::OK)
     };
-    Ok(Step::Async(boxed(read), access))
+    Ok(Step::Async(Box::pin(read), access))
 }
 
 /// `EXEC`.
@@ -229,10 +229,9 @@ pub(super) fn exec(session: &mut Session, _: &Args) -> Result<Step, Response> {
              {BATCH_ADVICE}"
         )));
     }
-    let access =
-        if scans { KeyAccess::All } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true, &frontend.shared.hasher) };
+    let access = if scans { KeyAccess::All } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
     let items = commands.into_iter().map(|(command, args)| start(session, command, args)).collect();
-    Ok(Step::Block(boxed(run(frontend, items, is_one_group.then_some(keys), watches)), access, bytes))
+    Ok(Step::Block(Box::pin(run(frontend, items, is_one_group.then_some(keys), watches)), access, bytes))
 }
 
 const BATCH_ADVICE: &str = "With --resp-allow batch-multi, a peer runs such a block as a non-atomic batch, unless it uses WATCH";

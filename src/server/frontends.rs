@@ -1,0 +1,168 @@
+//! The driver's side of the in-process interface: it takes the frontends' calls and delivers the responses.
+
+use super::access::Access;
+use super::driver::{Driver, SharedDriver};
+use super::lifecycle::Lifecycle;
+use super::local_client::{LocalClient, Query};
+use super::mailbox::{Admitted, Call, Completion, Mailbox};
+use super::objects::Objects;
+use crate::limits;
+use crate::message::{Reply, TransactionReply};
+use crate::peer::Origin;
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+
+/// The driver's state for all frontends, including their pending responses.
+pub(super) struct Frontends {
+    mailbox: Arc<Mailbox>,
+    /// The pending calls of the object layer.
+    object_replies: HashMap<u64, oneshot::Sender<Reply>>,
+    object_transactions: HashMap<u64, oneshot::Sender<TransactionReply>>,
+    last_id: u64,
+    lifecycle: Lifecycle,
+    objects: Objects,
+    access: Arc<Access>,
+    /// The client from which all others are made.
+    template: LocalClient,
+    registered: Vec<LocalClient>,
+}
+
+/// The receiving end of all frontends' clients. Dropping it fails their calls.
+pub(super) struct Calls {
+    mailbox: Arc<Mailbox>,
+    queries: mpsc::Receiver<Query>,
+}
+
+impl Drop for Calls {
+    fn drop(&mut self) {
+        self.mailbox.close();
+    }
+}
+
+impl Frontends {
+    /// `bytes_max` is the connection memory limit per frontend, in bytes.
+    pub(super) fn new(bytes_max: usize, lifecycle: Lifecycle, objects: Objects, access: Arc<Access>) -> (Calls, Frontends) {
+        let (mailbox, (sender, queries)) = (Arc::new(Mailbox::default()), mpsc::channel(limits::FRAMES_PER_BATCH_MAX));
+        let frontends = Frontends {
+            template: LocalClient::new((mailbox.clone(), sender), lifecycle.watch(), objects.clone(), access.clone(), bytes_max),
+            mailbox: mailbox.clone(),
+            object_replies: HashMap::new(),
+            object_transactions: HashMap::new(),
+            last_id: 0,
+            lifecycle,
+            objects,
+            access,
+            registered: Vec::new(),
+        };
+        (Calls { mailbox, queries }, frontends)
+    }
+
+    /// Registers a frontend and returns its client.
+    pub(super) fn register(&mut self, name: &'static str) -> LocalClient {
+        let client = self.client(name);
+        self.registered.push(client.clone());
+        client
+    }
+
+    /// A client whose connections are not counted.
+    pub(super) fn client(&self, name: &'static str) -> LocalClient {
+        self.template.named(name)
+    }
+
+    pub(super) fn objects(&self) -> &Objects {
+        &self.objects
+    }
+
+    pub(super) fn access(&self) -> &Arc<Access> {
+        &self.access
+    }
+
+    /// Open connections per frontend.
+    pub(super) fn connections(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        self.registered.iter().map(|client| (client.name(), client.connections()))
+    }
+
+    /// Registers a request of the object layer.
+    pub(super) fn add_object_request(&mut self, responder: oneshot::Sender<Reply>) -> Origin {
+        self.last_id += 1;
+        self.object_replies.insert(self.last_id, responder);
+        Origin { client: Origin::OBJECTS_CLIENT, request: self.last_id }
+    }
+
+    /// Registers a transaction of the object layer.
+    pub(super) fn add_object_transaction(&mut self, responder: oneshot::Sender<TransactionReply>) -> Origin {
+        self.last_id += 1;
+        self.object_transactions.insert(self.last_id, responder);
+        Origin { client: Origin::OBJECTS_CLIENT, request: self.last_id }
+    }
+
+    /// Delivers a response if its caller is still waiting.
+    #[inline]
+    pub(super) fn reply(&mut self, to: Origin, reply: Reply) {
+        if to.client != Origin::OBJECTS_CLIENT {
+            self.mailbox.complete(to.request, Completion::Reply(reply));
+        } else if let Some(responder) = self.object_replies.remove(&to.request) {
+            let _ = responder.send(reply);
+        }
+    }
+
+    pub(super) fn reply_to_transaction(&mut self, to: Origin, reply: TransactionReply) {
+        if to.client != Origin::OBJECTS_CLIENT {
+            self.mailbox.complete(to.request, Completion::Transaction(reply));
+        } else if let Some(responder) = self.object_transactions.remove(&to.request) {
+            let _ = responder.send(reply);
+        }
+    }
+
+    /// Whether no response is pending.
+    pub(super) fn is_empty(&self) -> bool {
+        self.mailbox.is_idle() && self.object_replies.is_empty() && self.object_transactions.is_empty()
+    }
+
+    /// Signals the frontends to stop accepting clients.
+    pub(super) fn begin_drain(&self) {
+        self.lifecycle.stop();
+    }
+
+    /// Signals the frontends to close all connections.
+    pub(super) fn disconnect_all(&mut self) {
+        self.mailbox.fail_all();
+        self.object_replies.clear();
+        self.object_transactions.clear();
+        self.lifecycle.disconnect();
+    }
+}
+
+/// Forwards the frontends' calls to the driver, for as long as the server runs.
+pub(super) async fn serve_frontends(driver: SharedDriver, mut calls: Calls) {
+    let mut batch = Vec::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(query) = calls.queries.recv() => answer(&mut driver.borrow_mut(), query),
+            () = poll_fn(|context| calls.mailbox.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)) => {
+                let mut driver = driver.borrow_mut();
+                for Admitted { id, frontend, call } in batch.drain(..) {
+                    match call {
+                        Call::Request(request) => driver.on_frontend_request(id, frontend, request),
+                        Call::Transaction(transaction) => driver.on_frontend_transaction(id, frontend, transaction),
+                    }
+                }
+            }
+        }
+        // Callers on other threads could otherwise keep this task from ever yielding.
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
+/// The caller may have stopped waiting.
+fn answer(driver: &mut Driver, query: Query) {
+    match query {
+        Query::Metrics(responder) => drop(responder.send(driver.metrics())),
+        Query::Usage(responder) => drop(responder.send(driver.usage())),
+        Query::RingReport(responder) => drop(responder.send(driver.peer.ring_report())),
+        Query::Survey(responder) => driver.surveys.push(responder),
+    }
+}

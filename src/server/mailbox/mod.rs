@@ -1,0 +1,252 @@
+//! Carries requests from the frontends to the driver, and the responses back.
+//!
+//! A call occupies one slot from its submission until its caller takes the response. It allocates nothing, and the caller's future
+//! holds only a ticket. With thousands of calls in flight, a channel for each would not fit the CPU cache.
+
+use crate::message::{Reply, Request, Transaction, TransactionReply};
+use slotmap::{DefaultKey, Key, KeyData, SlotMap};
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "almost all are requests")]
+pub(super) enum Call {
+    Request(Request),
+    Transaction(Transaction),
+}
+
+/// How a call ended.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "almost all are replies")]
+pub(super) enum Completion {
+    Reply(Reply),
+    Transaction(TransactionReply),
+    /// It never reached the peer.
+    Rejected,
+    /// It reached the peer, which will not respond.
+    Lost,
+}
+
+/// A call that the driver must run and then [`Mailbox::complete`].
+pub(super) struct Admitted {
+    pub id: u64,
+    pub frontend: &'static str,
+    pub call: Call,
+}
+
+/// A queue of calls with its own concurrency limit. The default lane has none.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct LaneId(usize);
+
+#[derive(Debug)]
+pub(super) struct Mailbox(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    slots: SlotMap<DefaultKey, Slot>,
+    lanes: Vec<Lane>,
+    /// Wakes the task that admits calls.
+    driver: Option<Waker>,
+    is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Lane {
+    /// Oldest first. May include cancelled calls, whose slots are gone.
+    queue: VecDeque<DefaultKey>,
+    running: usize,
+    running_max: usize,
+}
+
+#[derive(Debug)]
+struct Slot {
+    lane: usize,
+    caller: Option<Waker>,
+    /// True if the ticket is gone, so that nobody takes the response.
+    is_abandoned: bool,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Queued(&'static str, Call),
+    Running,
+    Done(Completion),
+}
+
+/// A caller's claim to a response. Dropping it cancels the call only if that is still queued in a limited lane.
+#[derive(Debug)]
+pub(super) struct Ticket<'a> {
+    mailbox: &'a Mailbox,
+    /// Null once the response has been taken.
+    key: DefaultKey,
+}
+
+impl Lane {
+    fn new(running_max: usize) -> Lane {
+        Lane { queue: VecDeque::new(), running: 0, running_max }
+    }
+
+    fn can_admit(&self) -> bool {
+        self.running < self.running_max && !self.queue.is_empty()
+    }
+}
+
+impl Default for Mailbox {
+    fn default() -> Mailbox {
+        Mailbox(Mutex::new(State { slots: SlotMap::new(), lanes: vec![Lane::new(usize::MAX)], driver: None, is_closed: false }))
+    }
+}
+
+impl Mailbox {
+    /// Adds a lane that runs at most this many calls at a time. Its callers must bound the number that they queue.
+    pub(super) fn add_lane(&self, running_max: usize) -> LaneId {
+        let mut state = self.lock();
+        state.lanes.push(Lane::new(running_max));
+        LaneId(state.lanes.len() - 1)
+    }
+
+    #[inline]
+    pub(super) fn submit(&self, LaneId(lane): LaneId, frontend: &'static str, call: Call) -> Ticket<'_> {
+        let mut state = self.lock();
+        let stage = if state.is_closed { Stage::Done(Completion::Rejected) } else { Stage::Queued(frontend, call) };
+        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage });
+        if !state.is_closed {
+            state.lanes[lane].queue.push_back(key);
+        }
+        let driver = state.driver_to_wake(lane);
+        drop(state);
+        driver.into_iter().for_each(Waker::wake);
+        Ticket { mailbox: self, key }
+    }
+
+    /// Moves up to `count` calls of each lane to `batch`. Pending if there are none.
+    pub(super) fn poll_admit(&self, context: &Context<'_>, batch: &mut Vec<Admitted>, count: usize) -> Poll<()> {
+        let State { slots, lanes, driver, .. } = &mut *self.lock();
+        for lane in lanes {
+            let end = batch.len() + count.min(lane.running_max - lane.running);
+            while batch.len() < end
+                && let Some(key) = lane.queue.pop_front()
+            {
+                if let Some(slot) = slots.get_mut(key)
+                    && let Stage::Queued(frontend, call) = std::mem::replace(&mut slot.stage, Stage::Running)
+                {
+                    lane.running += 1;
+                    batch.push(Admitted { id: key.data().as_ffi(), frontend, call });
+                }
+            }
+        }
+        if batch.is_empty() {
+            *driver = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    }
+
+    /// Ends a running call. Does nothing if it has already ended.
+    #[inline]
+    pub(super) fn complete(&self, id: u64, completion: Completion) {
+        let key = DefaultKey::from(KeyData::from_ffi(id));
+        let mut state = self.lock();
+        let Some(slot) = state.slots.get_mut(key).filter(|slot| matches!(slot.stage, Stage::Running)) else { return };
+        slot.stage = Stage::Done(completion);
+        let (lane, caller) = (slot.lane, slot.caller.take());
+        if slot.is_abandoned {
+            state.slots.remove(key);
+        }
+        state.lanes[lane].running -= 1;
+        let driver = state.driver_to_wake(lane);
+        drop(state);
+        caller.into_iter().chain(driver).for_each(Waker::wake);
+    }
+
+    /// True if no call is running.
+    pub(super) fn is_idle(&self) -> bool {
+        self.lock().lanes.iter().all(|lane| lane.running == 0)
+    }
+
+    /// Ends all queued and running calls.
+    pub(super) fn fail_all(&self) {
+        let mut state = self.lock();
+        let mut callers = Vec::new();
+        state.slots.retain(|_, slot| {
+            match slot.stage {
+                Stage::Queued(..) => slot.stage = Stage::Done(Completion::Rejected),
+                Stage::Running => slot.stage = Stage::Done(Completion::Lost),
+                Stage::Done(_) => {}
+            }
+            callers.extend(slot.caller.take());
+            !slot.is_abandoned
+        });
+        state.lanes.iter_mut().for_each(|lane| *lane = Lane::new(lane.running_max));
+        drop(state);
+        callers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Ends all calls, and rejects later ones.
+    pub(super) fn close(&self) {
+        self.lock().is_closed = true;
+        self.fail_all();
+    }
+
+    #[inline]
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    #[inline]
+    fn driver_to_wake(&mut self, lane: usize) -> Option<Waker> {
+        self.driver.take_if(|_| self.lanes[lane].can_admit())
+    }
+}
+
+impl Ticket<'_> {
+    /// Takes the response. Must not be called again after that.
+    #[inline]
+    pub(super) fn poll(&mut self, context: &Context<'_>) -> Poll<Completion> {
+        let mut state = self.mailbox.lock();
+        let slot = &mut state.slots[self.key];
+        if !matches!(slot.stage, Stage::Done(_)) {
+            if !slot.caller.as_ref().is_some_and(|caller| caller.will_wake(context.waker())) {
+                slot.caller = Some(context.waker().clone());
+            }
+            return Poll::Pending;
+        }
+        match state.slots.remove(std::mem::take(&mut self.key)) {
+            Some(Slot { stage: Stage::Done(completion), .. }) => Poll::Ready(completion),
+            _ => unreachable!("the slot was just seen to be done"),
+        }
+    }
+
+    #[cold]
+    fn abandon(&self) {
+        let State { slots, lanes, .. } = &mut *self.mailbox.lock();
+        let slot = &mut slots[self.key];
+        let lane = &mut lanes[slot.lane];
+        let is_cancelled = matches!(slot.stage, Stage::Queued(..)) && lane.running_max != usize::MAX;
+        if !is_cancelled && !matches!(slot.stage, Stage::Done(_)) {
+            (slot.is_abandoned, slot.caller) = (true, None);
+            return;
+        }
+        slots.remove(self.key);
+        // While a lane is stalled, clients that reconnect would otherwise grow its queue without limit.
+        if lane.queue.len() > 2 * slots.capacity() {
+            lane.queue.retain(|key| slots.contains_key(*key));
+        }
+    }
+}
+
+impl Drop for Ticket<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if !self.key.is_null() {
+            self.abandon();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
