@@ -11,13 +11,18 @@ use crate::message::{Attempt, Reply, Request, Transaction, TransactionReply};
 use crate::transport::Writer;
 use crate::wire::{Frame, WireError, decode_reply, decode_transaction_reply, encode_transaction};
 use bytes::BytesMut;
-use std::collections::HashMap;
+use slotmap::{DefaultKey, Key, KeyData, SlotMap};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
+
+/// The writer lets other tasks run this many times before it sends. A response takes about that many turns to become the next
+/// request, and a system call costs more than several requests.
+const BATCHING_YIELDS: usize = 3;
 
 /// Why a call got no response.
 #[derive(Debug)]
@@ -40,8 +45,11 @@ pub(super) struct Channel {
 }
 
 struct Shared {
-    address: String,
     state: Mutex<State>,
+    /// Total responses received.
+    received: AtomicU64,
+    /// Set only while `state` is locked.
+    is_closed: AtomicBool,
     /// Wakes the writer when a request is queued or the channel closes.
     queued: Notify,
     /// Wakes blocked callers when the writer drains the queue.
@@ -51,10 +59,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     out: BytesMut,
-    next_id: u64,
-    waiting: HashMap<u64, Caller>,
-    received: u64,
-    closed: Option<ClientError>,
+    /// A call's key is its request id.
+    waiting: SlotMap<DefaultKey, Caller>,
     /// The reader and the writer. Either can block for as long as the peer is stalled, so ending the channel aborts them.
     tasks: Vec<JoinHandle<()>>,
 }
@@ -66,25 +72,24 @@ enum Caller {
 }
 
 impl Caller {
-    /// Fails if the frame is not a valid response to the call. It is no error if the caller has given up.
-    fn respond(self, frame: &Frame) -> Result<(), String> {
+    /// Returns false if the frame is not a valid response to the call. It is no error if the caller has given up.
+    fn respond(self, frame: &Frame) -> bool {
         match self {
-            Caller::Request(sender) => drop(sender.send(decode_reply(frame).map_err(|error| error.to_string())?)),
-            Caller::Transaction(sender) => drop(sender.send(decode_transaction_reply(frame).map_err(|error| error.to_string())?)),
+            Caller::Request(sender) => decode_reply(frame).map(|reply| drop(sender.send(reply))).is_ok(),
+            Caller::Transaction(sender) => decode_transaction_reply(frame).map(|reply| drop(sender.send(reply))).is_ok(),
         }
-        Ok(())
     }
 }
 
 /// Removes a call from `State::waiting` when it times out or its future is dropped.
 struct PendingCall<'a> {
     shared: &'a Shared,
-    id: u64,
+    key: DefaultKey,
 }
 
 impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
-        self.shared.lock().waiting.remove(&self.id);
+        self.shared.lock().waiting.remove(self.key);
     }
 }
 
@@ -95,8 +100,9 @@ impl Channel {
         let (attempt, protocol) = (connection.attempt(), connection.protocol);
         let (reader, writer) = connection.into_halves();
         let shared = Arc::new(Shared {
-            address: address.to_string(),
             state: Mutex::new(State::default()),
+            received: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
             queued: Notify::new(),
             drained: Notify::new(),
         });
@@ -116,53 +122,46 @@ impl Channel {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.shared.lock().closed.is_none()
+        !self.shared.is_closed()
     }
 
     /// Total responses received on this channel.
     pub(super) fn received(&self) -> u64 {
-        self.shared.lock().received
+        self.shared.received.load(Ordering::Relaxed)
     }
 
     /// Sends a request and waits up to `timeout` for the response. Dropping the future discards the response but does not cancel
     /// the request.
     pub(super) async fn call(&self, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
-        self.exchange(|id, out| encode(id, request, out), Caller::Request, timeout).await
+        self.call_until(request, Instant::now() + timeout).await
     }
 
-    /// Like `call`. The channel's protocol must have transactions.
-    pub(super) async fn transact(&self, transaction: &Transaction, timeout: Duration) -> Result<TransactionReply, CallError> {
-        self.exchange(|id, out| encode_transaction(id, transaction, out), Caller::Transaction, timeout).await
+    /// Like `call`, with a deadline.
+    pub(super) fn call_until(&self, request: &Request, deadline: Instant) -> impl Future<Output = Result<Reply, CallError>> {
+        self.exchange(move |id, out| encode(id, request, out), Caller::Request, deadline)
+    }
+
+    /// Like `call_until`. The channel's protocol must have transactions.
+    pub(super) async fn transact(&self, transaction: &Transaction, deadline: Instant) -> Result<TransactionReply, CallError> {
+        self.exchange(|id, out| encode_transaction(id, transaction, out), Caller::Transaction, deadline).await
     }
 
     async fn exchange<R>(
         &self,
-        encode: impl FnOnce(u64, &mut BytesMut) -> Result<(), WireError>,
+        encode: impl Fn(u64, &mut BytesMut) -> Result<(), WireError>,
         caller: fn(oneshot::Sender<R>) -> Caller,
-        timeout: Duration,
+        deadline: Instant,
     ) -> Result<R, CallError> {
-        let deadline = Instant::now() + timeout;
-        let (received, is_full) = {
-            let state = self.shared.lock();
-            (state.received, state.out.len() >= limits::CLIENT_PAUSE_BYTES)
-        };
-        if is_full && timeout_at(deadline, self.wait_for_capacity()).await.is_err() {
-            self.close_if_stalled(received);
-            return Err(CallError::NotSent);
-        }
-        let (sender, response) = oneshot::channel();
-        let pending = {
-            let mut state = self.shared.lock();
-            if state.closed.is_some() {
+        let received = self.received();
+        let (pending, response) = loop {
+            if let Some(queued) = self.try_queue(&encode, caller)? {
+                break queued;
+            }
+            if Box::pin(timeout_at(deadline, self.wait_for_capacity())).await.is_err() {
+                self.close_if_stalled(received);
                 return Err(CallError::NotSent);
             }
-            let id = state.next_id;
-            state.next_id += 1;
-            encode(id, &mut state.out).map_err(CallError::TooLarge)?;
-            state.waiting.insert(id, caller(sender));
-            PendingCall { shared: &self.shared, id }
         };
-        self.shared.queued.notify_one();
         match timeout_at(deadline, response).await {
             Ok(Ok(reply)) => {
                 // The reader has removed the entry, so the guard need not take the lock.
@@ -177,10 +176,34 @@ impl Channel {
         }
     }
 
+    /// Queues a call; `None` if the send queue is full.
+    fn try_queue<R>(
+        &self,
+        encode: impl Fn(u64, &mut BytesMut) -> Result<(), WireError>,
+        caller: fn(oneshot::Sender<R>) -> Caller,
+    ) -> Result<Option<(PendingCall<'_>, oneshot::Receiver<R>)>, CallError> {
+        let mut state = self.shared.lock();
+        if self.shared.is_closed() {
+            return Err(CallError::NotSent);
+        }
+        let State { out, waiting, .. } = &mut *state;
+        if out.len() >= limits::CLIENT_PAUSE_BYTES {
+            return Ok(None);
+        }
+        let (was_empty, (sender, response)) = (out.is_empty(), oneshot::channel());
+        let key = waiting.try_insert_with_key(|key| encode(key.data().as_ffi(), out).map(|()| caller(sender)));
+        drop(state);
+        let pending = PendingCall { shared: &self.shared, key: key.map_err(CallError::TooLarge)? };
+        if was_empty {
+            self.shared.queued.notify_one();
+        }
+        Ok(Some((pending, response)))
+    }
+
     /// Ends the channel if no call was answered during a whole timeout: the peer is stalled or unreachable.
     fn close_if_stalled(&self, received_before: u64) {
         if self.received() == received_before {
-            self.shared.close(ClientError::Lost { address: self.shared.address.clone() });
+            self.shared.close();
         }
     }
 
@@ -195,7 +218,7 @@ impl Channel {
             let drained = self.shared.drained.notified();
             {
                 let state = self.shared.lock();
-                if state.out.len() < limits::CLIENT_PAUSE_BYTES || state.closed.is_some() {
+                if state.out.len() < limits::CLIENT_PAUSE_BYTES || self.shared.is_closed() {
                     return;
                 }
             }
@@ -206,7 +229,7 @@ impl Channel {
 
 impl Drop for Channel {
     fn drop(&mut self) {
-        self.shared.close(ClientError::Lost { address: self.shared.address.clone() });
+        self.shared.close();
     }
 }
 
@@ -216,11 +239,15 @@ impl Shared {
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
+    fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
     /// Closes the channel, failing all pending calls and stopping both tasks.
-    fn close(&self, reason: ClientError) {
+    fn close(&self) {
         let (waiting, tasks) = {
             let mut state = self.lock();
-            state.closed.get_or_insert(reason);
+            self.is_closed.store(true, Ordering::Relaxed);
             (std::mem::take(&mut state.waiting), std::mem::take(&mut state.tasks))
         };
         drop(waiting);
@@ -232,24 +259,14 @@ impl Shared {
 
 /// Dispatches responses to their callers until the socket closes.
 async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
-    let reason = loop {
-        let frame = match reader.receive().await {
-            Ok(frame) => frame,
-            Err(reason) => break reason,
-        };
-        let caller = {
-            let mut state = shared.lock();
-            state.received += 1;
-            state.waiting.remove(&frame.id())
-        };
-        if let Some(Err(reason)) = caller.map(|caller| caller.respond(&frame)) {
-            break reader.violation(reason);
+    while let Ok(frame) = reader.receive().await {
+        shared.received.fetch_add(1, Ordering::Relaxed);
+        let caller = shared.lock().waiting.remove(KeyData::from_ffi(frame.id()).into());
+        if caller.is_some_and(|caller| !caller.respond(&frame)) || shared.is_closed() {
+            break;
         }
-        if shared.lock().closed.is_some() {
-            return;
-        }
-    };
-    shared.close(reason);
+    }
+    shared.close();
 }
 
 /// Writes queued requests in batches until the channel closes. Dropping `writer` then shuts down the write half.
@@ -257,10 +274,16 @@ async fn write_all(mut writer: Writer, shared: Arc<Shared>) {
     let mut batch = BytesMut::new();
     loop {
         shared.queued.notified().await;
+        // A lone call leaves at once. Among concurrent ones, the tasks that are already runnable get to add theirs.
+        if shared.lock().waiting.len() > 1 {
+            for _ in 0..BATCHING_YIELDS {
+                tokio::task::yield_now().await;
+            }
+        }
         loop {
             {
                 let mut state = shared.lock();
-                if state.closed.is_some() {
+                if shared.is_closed() {
                     return;
                 }
                 batch.clear();
@@ -271,7 +294,7 @@ async fn write_all(mut writer: Writer, shared: Arc<Shared>) {
                 break;
             }
             if writer.write_all(&batch).await.is_err() {
-                return shared.close(ClientError::Lost { address: shared.address.clone() });
+                return shared.close();
             }
         }
     }

@@ -160,7 +160,7 @@ impl Reader {
         Ok((frame.id(), decode_reply(frame).map(refuse_objects).map_err(|error| self.violation(error))?))
     }
 
-    pub(super) fn violation(&self, reason: impl ToString) -> ClientError {
+    fn violation(&self, reason: impl ToString) -> ClientError {
         ClientError::Protocol { address: self.address.clone(), reason: reason.to_string() }
     }
 

@@ -112,10 +112,10 @@ impl Endpoint {
     }
 
     /// Records that a request is being sent.
-    pub(super) fn on_request(&self) {
+    pub(super) fn on_request(&self, now: tokio::time::Instant) {
         let mut state = self.lock();
         if state.stalled_since().is_none() {
-            state.awaiting = Some((Instant::now(), state.received()));
+            state.awaiting = Some((now.into_std(), state.received()));
         }
     }
 
@@ -148,8 +148,13 @@ impl Endpoint {
         is_due
     }
 
+    /// The connection, if it is open.
+    pub(super) fn open_channel(&self) -> Option<Arc<Channel>> {
+        self.lock().channel.clone().filter(|channel| channel.is_open())
+    }
+
     pub(super) fn is_open(&self) -> bool {
-        self.lock().channel.as_ref().is_some_and(|channel| channel.is_open())
+        self.open_channel().is_some()
     }
 
     fn last_failure(&self) -> Option<DialFailure> {

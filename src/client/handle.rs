@@ -108,14 +108,14 @@ impl Client {
     ///   write.
     /// * `Overloaded` only once there is no time left to back off and retry.
     /// * `TooLarge` if a read finds a large object. Use [`Db::get_stream`](crate::Db::get_stream).
-    pub async fn request(&self, request: Request) -> Reply {
-        refuse_objects(self.request_with_manifests(request).await)
+    pub async fn request(&self, mut request: Request) -> Reply {
+        refuse_objects(self.request_with_manifests(&mut request).await)
     }
 
-    pub(super) async fn request_with_manifests(&self, mut request: Request) -> Reply {
-        let timeout = resolve_deadline(&mut request, self.options().deadline);
-        self.assign_retry_id(&mut request);
-        self.route(&mut request, timeout).await.unwrap_or_else(Reply::Failed)
+    pub(super) async fn request_with_manifests(&self, request: &mut Request) -> Reply {
+        let timeout = resolve_deadline(request, self.options().deadline);
+        self.assign_retry_id(request);
+        self.route(request, timeout).await.unwrap_or_else(Reply::Failed)
     }
 
     /// Writes a whole value. Fails as described for [`Client::request`].
@@ -251,37 +251,41 @@ impl Client {
     pub(super) async fn send_to(
         &self,
         endpoint: &Endpoint,
-        channel: Arc<Channel>,
-        request: &mut Request,
+        channel: &Channel,
+        request: &Request,
         owner: bool,
         deadline: Instant,
     ) -> Outcome {
         let first = channel.attempt();
         let started = Instant::now();
-        endpoint.on_request();
-        let result = channel.call(request, call_timeout(is_write(request), deadline)).await;
-        if result.is_ok() {
-            endpoint.on_response(started.elapsed());
-        }
-        // An owner that forwards a write has probably lost the partition.
-        if result.is_err() || matches!(&result, Ok(Reply::Written(receipt)) if owner && receipt.coordinator.member != first.member)
-        {
-            self.refresh_ring();
-        }
-        match result {
-            Ok(reply) => Outcome::Response(reply),
-            Err(CallError::TooLarge(error)) => Outcome::Response(failed(FailureKind::TooLarge, error.to_string())),
-            Err(CallError::NotSent) => Outcome::FailOver(format!("the connection to {} was lost", endpoint.address())),
-            Err(error) if !is_write(request) => Outcome::FailOver(describe_call_error(endpoint.address(), &error)),
-            Err(CallError::Lost) if owner => Outcome::Response(Box::pin(self.retry_at(endpoint, request, first, deadline)).await),
-            Err(error) => Outcome::Response(failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &error))),
+        endpoint.on_request(started);
+        let error = match channel.call_until(request, call_deadline(is_write(request), started, deadline)).await {
+            Ok(reply) => {
+                endpoint.on_response(started.elapsed());
+                // An owner that forwards a write has probably lost the partition.
+                if matches!(&reply, Reply::Written(receipt) if owner && receipt.coordinator.member != first.member) {
+                    self.refresh_ring();
+                }
+                return Outcome::Response(reply);
+            }
+            Err(error) => error,
+        };
+        self.refresh_ring();
+        match error {
+            CallError::TooLarge(error) => Outcome::Response(failed(FailureKind::TooLarge, error.to_string())),
+            CallError::NotSent => Outcome::FailOver(format!("the connection to {} was lost", endpoint.address())),
+            error if !is_write(request) => Outcome::FailOver(describe_call_error(endpoint.address(), &error)),
+            CallError::Lost if owner => {
+                Outcome::Response(Box::pin(self.retry_at(endpoint, request.clone(), first, deadline)).await)
+            }
+            error => Outcome::Response(failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &error))),
         }
     }
 
     /// Retries a write at its original coordinator to learn the outcome. Gives up early if that peer stays unreachable, so that a
     /// caller that can reissue the write finds out soon.
-    async fn retry_at(&self, endpoint: &Endpoint, request: &mut Request, first: Attempt, deadline: Instant) -> Reply {
-        set_first_attempt(request, first);
+    async fn retry_at(&self, endpoint: &Endpoint, mut request: Request, first: Attempt, deadline: Instant) -> Reply {
+        set_first_attempt(&mut request, first);
         let mut reconnect_deadline = deadline.min(Instant::now() + RECONNECT_TIMEOUT);
         let mut backoff_ms = limits::REDIAL_MS_MIN;
         loop {
@@ -290,7 +294,7 @@ impl Client {
                     return failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost));
                 }
                 reconnect_deadline = deadline;
-                match channel.call(request, call_timeout(is_write(request), deadline)).await {
+                match channel.call_until(&request, call_deadline(true, Instant::now(), deadline)).await {
                     // This retry had no effect, but the first attempt's outcome is still unknown.
                     Ok(Reply::Failed(failure)) if is_inconclusive(failure.kind) => {}
                     Ok(reply) => return reply,
@@ -321,9 +325,9 @@ impl Routed for Request {
         let Target { endpoint, channel, owner, backup } = target;
         let outcome = match backup {
             Some(backup) if matches!(self, Request::Get(_)) => {
-                client.send_hedged((endpoint, channel), backup, self, deadline).await
+                client.send_hedged((endpoint, &channel), backup, self, deadline).await
             }
-            _ => client.send_to(endpoint, channel, self, owner, deadline).await,
+            _ => client.send_to(endpoint, &channel, self, owner, deadline).await,
         };
         match outcome {
             Outcome::Response(Reply::Failed(failure)) => Outcome::Response(Err(failure)),
@@ -333,10 +337,10 @@ impl Routed for Request {
     }
 }
 
-/// The timeout for one attempt. A read reserves part of its time for other peers.
-pub(super) fn call_timeout(is_write: bool, deadline: Instant) -> Duration {
-    let remaining = deadline.saturating_duration_since(Instant::now());
-    if is_write { remaining + RESPONSE_GRACE } else { remaining / 2 + RESPONSE_GRACE }
+/// The deadline for one attempt. A read reserves part of its time for other peers.
+pub(super) fn call_deadline(is_write: bool, now: Instant, deadline: Instant) -> Instant {
+    let remaining = deadline.saturating_duration_since(now);
+    now + if is_write { remaining } else { remaining / 2 } + RESPONSE_GRACE
 }
 
 /// Whether a retry can fail this way even though the first attempt was applied: the coordinator may have restarted and lack a

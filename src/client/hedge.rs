@@ -6,6 +6,7 @@ use super::handle::{Client, Outcome, RESPONSE_GRACE, describe_call_error};
 use super::ring::RingView;
 use crate::hedging::Budget;
 use crate::message::Request;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,21 +19,21 @@ const DIAL_TIMEOUT_DIVISOR: u32 = 8;
 
 impl Client {
     /// The next owner that is not avoided.
-    pub(super) fn next_healthy_owner(
-        &self,
-        view: Option<&RingView>,
+    pub(super) fn next_healthy_owner<'a>(
+        &'a self,
+        view: Option<&'a RingView>,
         key: Option<&[u8]>,
         from: usize,
         rotation: usize,
-    ) -> Option<Arc<Endpoint>> {
+    ) -> Option<&'a Arc<Endpoint>> {
         let candidates = (from..).map_while(|index| self.candidate(view, key, index, rotation));
         candidates.take_while(|(_, owner)| *owner).map(|(endpoint, _)| endpoint).find(|endpoint| !endpoint.is_avoided())
     }
 
-    /// Returns the connection to a peer, or a human-readable error. A stalled peer accepts connections but never sends its hello,
+    /// Connects to a peer, or returns a human-readable error. A stalled peer accepts connections but never sends its hello,
     /// so if another owner is available this waits only briefly and lets the dial continue in the background.
     pub(super) async fn dial(&self, endpoint: &Arc<Endpoint>, has_backup: bool) -> Result<Arc<Channel>, String> {
-        if !has_backup || endpoint.is_open() {
+        if !has_backup {
             return endpoint.channel(self.connector()).await.map_err(|error| error.to_string());
         }
         let (dialled, connector) = (endpoint.clone(), self.connector().clone());
@@ -63,28 +64,37 @@ impl Client {
     /// A hedged read: also queries `second` if the first owner is slow and the budget allows. The first success wins.
     pub(super) async fn send_hedged(
         &self,
-        first: (&Endpoint, Arc<Channel>),
+        (endpoint, channel): (&Endpoint, &Channel),
         second: &Endpoint,
         request: &Request,
         deadline: Instant,
     ) -> Outcome {
-        let (endpoint, channel) = first;
         self.budget().deposit();
-        let mut copy = request.clone();
-        let primary = self.send_to(endpoint, channel, &mut copy, true, deadline);
-        tokio::pin!(primary);
+        let mut primary = pin!(self.send_to(endpoint, channel, request, true, deadline));
         if let Ok(outcome) = tokio::time::timeout(endpoint.hedge_delay(), &mut primary).await {
             return outcome;
         }
+        // Boxed: this future is large and rarely needed.
+        Box::pin(self.hedge((endpoint, primary), second, request, deadline)).await
+    }
+
+    /// Continues a read whose first attempt is late.
+    async fn hedge(
+        &self,
+        (endpoint, mut primary): (&Endpoint, Pin<&mut impl Future<Output = Outcome>>),
+        second: &Endpoint,
+        request: &Request,
+        deadline: Instant,
+    ) -> Outcome {
         // A fully stalled peer bypasses the budget: it has too many reads pending, and new requests avoid it anyway.
         while !endpoint.is_avoided() && !self.budget().take() {
             if let Ok(outcome) = tokio::time::timeout(BUDGET_POLL_INTERVAL, &mut primary).await {
                 return outcome;
             }
         }
-        let mut hedged = Box::pin(async {
+        let mut hedged = pin!(async {
             let channel = second.channel(self.connector()).await.ok()?;
-            Some(self.send_to(second, channel, &mut request.clone(), true, deadline).await)
+            Some(self.send_to(second, &channel, request, true, deadline).await)
         });
         let (mut first_done, mut second_done) = (None, false);
         loop {

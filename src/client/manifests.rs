@@ -11,7 +11,7 @@ impl Client {
             // Boxed, so that it does not enlarge the future of every plain read.
             return Box::pin(self.get_linearizable(get)).await;
         }
-        match self.request_with_manifests(Request::Get(get)).await {
+        match self.request_with_manifests(&mut Request::Get(get)).await {
             Reply::Found(found) => Ok(Read::Found(found)),
             Reply::Missing(missing) => Ok(Read::Missing(missing)),
             other => Err(unexpected(other)),

@@ -3,7 +3,8 @@
 use super::endpoint::Endpoint;
 use super::handle::{Client, RESPONSE_GRACE};
 use crate::message::{Reply, Request, RingTable};
-use crate::ring::Founder;
+use crate::ring::{Founder, partition_of};
+use smallvec::SmallVec;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -31,8 +32,22 @@ pub(super) struct RingCache {
 pub(super) struct RingView {
     pub(super) table: Arc<RingTable>,
     pub(super) endpoints: Vec<Arc<Endpoint>>,
+    pub(super) owners: Owners,
     /// When it is due for a refresh. It remains usable, because any member forwards requests.
     pub(super) expires: Instant,
+}
+
+/// The owners of each partition, as indexes of members. They are stored inline, because every request looks them up.
+pub(super) struct Owners(Vec<SmallVec<[u16; 4]>>);
+
+impl Owners {
+    /// The owners of a key; none if the table is malformed.
+    pub(super) fn of(&self, key: &[u8]) -> &[u16] {
+        match u16::try_from(self.0.len()) {
+            Ok(partitions) if partitions.is_power_of_two() => &self.0[usize::from(partition_of(key, partitions).0)],
+            _ => &[],
+        }
+    }
 }
 
 impl Client {
@@ -115,8 +130,9 @@ impl Client {
             existing.unwrap_or_else(|| Arc::new(Endpoint::new(&founder.address, Some(founder.member))))
         };
         let endpoints = table.members.iter().map(endpoint).collect();
+        let owners = Owners(table.owners.iter().map(|owners| SmallVec::from_slice(owners)).collect());
         let table = Arc::new(table);
-        let view = Arc::new(RingView { table: table.clone(), endpoints, expires: Instant::now() + RING_AGE_MAX });
+        let view = Arc::new(RingView { table: table.clone(), endpoints, owners, expires: Instant::now() + RING_AGE_MAX });
         *self.inner.ring.view.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(view);
         table
     }

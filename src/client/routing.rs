@@ -6,8 +6,7 @@ use super::handle::{Client, Outcome, describe_call_error};
 use super::request::failure;
 use super::ring::RingView;
 use crate::limits;
-use crate::message::{Failure, FailureKind, RingTable};
-use crate::ring::partition_of;
+use crate::message::{Failure, FailureKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -68,12 +67,17 @@ impl Client {
             };
             // Skip a stalled owner if another is available.
             if backup.is_some() && endpoint.is_avoided() {
-                self.probe_in_background(&endpoint);
+                self.probe_in_background(endpoint);
                 self.refresh_ring();
                 append_reason(&mut tried, &describe_call_error(endpoint.address(), &CallError::TimedOut));
                 continue;
             }
-            let channel = match self.dial(&endpoint, backup.is_some()).await {
+            // The futures of rare steps are boxed, because thousands of this one may be in flight.
+            let dialled = match endpoint.open_channel() {
+                Some(channel) => Ok(channel),
+                None => Box::pin(self.dial(endpoint, backup.is_some())).await,
+            };
+            let channel = match dialled {
                 Ok(channel) => channel,
                 Err(reason) => {
                     self.refresh_ring();
@@ -81,24 +85,35 @@ impl Client {
                     continue;
                 }
             };
-            let target = Target { endpoint: &endpoint, channel, owner, backup: backup.as_deref() };
-            match request.attempt(self, target, deadline).await {
-                Outcome::Response(Err(failure)) if failure.kind == FailureKind::Overloaded => {
-                    if !back_off(failure.retry_after_ms, deadline).await {
+            let target = Target { endpoint, channel, owner, backup: backup.map(Arc::as_ref) };
+            let failure = match request.attempt(self, target, deadline).await {
+                Outcome::Response(Ok(reply)) => return Ok(reply),
+                Outcome::Response(Err(failure)) => failure,
+                Outcome::FailOver(reason) => {
+                    append_reason(&mut tried, &reason);
+                    if Instant::now() >= deadline {
+                        return Err(unreachable(&tried));
+                    }
+                    continue;
+                }
+            };
+            match failure.kind {
+                FailureKind::Overloaded => {
+                    if !Box::pin(back_off(failure.retry_after_ms, deadline)).await {
                         return Err(failure);
                     }
                     candidate -= 1;
                 }
-                Outcome::Response(Err(failure)) if failure.kind == FailureKind::NotFormed => {
+                FailureKind::NotFormed => {
                     if ring_refreshed || !Box::pin(self.fetch_ring()).await {
                         return Err(failure);
                     }
                     (view, ring_refreshed, candidate) = (self.view(), true, 0);
                 }
-                Outcome::Response(Err(failure)) if may_be_local(failure.kind) && Instant::now() < deadline => {
-                    if failure.kind == FailureKind::Unavailable
+                kind if may_be_local(kind) && Instant::now() < deadline => {
+                    if kind == FailureKind::Unavailable
                         && reroutes < REROUTES_MAX
-                        && Box::pin(self.has_ring_changed(view.as_deref(), &endpoint, deadline)).await
+                        && Box::pin(self.has_ring_changed(view.as_deref(), endpoint, deadline)).await
                     {
                         (view, candidate, first_rejection, reroutes) = (self.view(), 0, None, reroutes + 1);
                     } else if first_rejection.is_none() {
@@ -107,35 +122,29 @@ impl Client {
                         return Err(failure);
                     }
                 }
-                Outcome::Response(reply) => return reply,
-                Outcome::FailOver(reason) => {
-                    append_reason(&mut tried, &reason);
-                    if Instant::now() >= deadline {
-                        return Err(unreachable(&tried));
-                    }
-                }
+                _ => return Err(failure),
             }
         }
     }
 
     /// The `index`-th peer to try, and whether it owns the key. The order is owners, other members, seeds.
-    pub(super) fn candidate(
-        &self,
-        view: Option<&RingView>,
+    pub(super) fn candidate<'a>(
+        &'a self,
+        view: Option<&'a RingView>,
         key: Option<&[u8]>,
         index: usize,
         rotation: usize,
-    ) -> Option<(Arc<Endpoint>, bool)> {
-        let seed = |index: usize| Some((self.inner.seeds.get(index)?.clone(), false));
+    ) -> Option<(&'a Arc<Endpoint>, bool)> {
+        let seed = |index: usize| Some((self.inner.seeds.get(index)?, false));
         let Some(view) = view else { return seed(index) };
         let count = view.endpoints.len();
         if index >= count {
             // The members may have moved since the ring was fetched, so the seeds are a last resort.
             return seed(index - count);
         }
-        let owners = owners(&view.table, key);
+        let owners = key.map_or(&[][..], |key| view.owners.of(key));
         let member = member_to_try(owners, count, index, rotation)?;
-        Some((view.endpoints.get(member)?.clone(), index < owners.len()))
+        Some((view.endpoints.get(member)?, index < owners.len()))
     }
 }
 
@@ -143,16 +152,6 @@ impl Client {
 /// partitioned, or have a failing disk or less memory than the others.
 fn may_be_local(kind: FailureKind) -> bool {
     matches!(kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
-}
-
-/// The owners of a request's key; none if it has no key, or the table is malformed.
-fn owners<'t>(table: &'t RingTable, key: Option<&[u8]>) -> &'t [u16] {
-    let Some(key) = key else { return &[] };
-    let Ok(partitions) = u16::try_from(table.owners.len()) else { return &[] };
-    if !partitions.is_power_of_two() {
-        return &[];
-    }
-    table.owners.get(usize::from(partition_of(key, partitions).0)).map_or(&[], Vec::as_slice)
 }
 
 /// The `index`-th member to try: the owners in order, then the others, rotated by `rotation`.

@@ -1,7 +1,7 @@
 //! Sending transactions. Peers do not deduplicate them, so one that may have taken effect is never sent again.
 
 use super::channel::CallError;
-use super::handle::{Client, Outcome, call_timeout, describe_call_error};
+use super::handle::{Client, Outcome, call_deadline, describe_call_error};
 use super::request::{failure, resolve_timeout};
 use super::routing::{Routed, Target};
 use crate::consensus::PROTOCOL_TRANSACTIONS;
@@ -47,8 +47,8 @@ impl Routed for Transaction {
         let started = Instant::now();
         // The peer must give up before the client does, also after a failover.
         self.deadline_ms = deadline.saturating_duration_since(started).as_millis().max(1) as u32;
-        endpoint.on_request();
-        let result = channel.transact(self, call_timeout(is_write, deadline)).await;
+        endpoint.on_request(started);
+        let result = channel.transact(self, call_deadline(is_write, started, deadline)).await;
         match result {
             Ok(_) => endpoint.on_response(started.elapsed()),
             Err(_) => client.refresh_ring(),
