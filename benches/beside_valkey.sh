@@ -3,7 +3,7 @@
 # replicas and `appendfsync always`. The stores take turns, and each cell is the median of its runs.
 #
 # Needs target/release/henge (or HENGE=...), redis-benchmark, redis-cli, and valkey-server or redis-server (or SERVER=...).
-# Settings by environment: REQUESTS (500000), REPEATS (3), BASE_PORT (7700). Everything listens on loopback.
+# Settings by environment: REQUESTS (500000), REPEATS (6), BASE_PORT (7700). Everything listens on loopback.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=/dev/null
@@ -44,16 +44,19 @@ cells=(
     "SET EX|1|SET session:__rand_int__ $value EX 3600"
     "INCR|2|INCR counter:__rand_int__"
 )
-for _ in $(seq "${REPEATS:-3}"); do
+# The store that goes second shares the disk with the background work of the other, so the order alternates.
+ports=("$peer" "$primary")
+for _ in $(seq "${REPEATS:-6}"); do
     for cell in "${cells[@]}"; do
         IFS='|' read -r name divisor command <<<"$cell"
         read -ra words <<<"$command"
-        for port in "$peer" "$primary"; do
+        for port in "${ports[@]}"; do
             # redis-benchmark stops at the first error reply.
             redis-benchmark -p "$port" -c 50 -P 16 -r 50000 -n $((requests / divisor)) --csv "${words[@]}" |
                 tail -n 1 | cut -d '"' -f 4 >>"$work/$name.$port"
         done
     done
+    ports=("${ports[1]}" "${ports[0]}")
 done
 
 "$server" --version

@@ -39,7 +39,7 @@ enum Command {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Checks every state of small models of ring changes, transactions and large objects.
+    /// Checks every state of small models of ring changes, transactions, large objects and tokens.
     Model(model::ModelArguments),
     /// Fuzzes every decoder of external input.
     Fuzz(fuzz::FuzzArguments),
