@@ -30,10 +30,19 @@ class Client:
 
     def command(self, *arguments: str) -> None:
         """Sends a command whose reply is a number."""
-        self.resp.write((f"*{len(arguments)}\r\n" + "".join(f"${len(text)}\r\n{text}\r\n" for text in arguments)).encode())
+        self.exchange([arguments], [b":"])
+
+    def block(self, *arguments: str) -> None:
+        """Sends such a command between MULTI and EXEC, as the default pipeline of redis-py does."""
+        self.exchange([("MULTI",), arguments, ("EXEC",)], [b"+OK", b"+QUEUED", b"*1", b":"])
+
+    def exchange(self, commands: list[tuple[str, ...]], line_starts: list[bytes]) -> None:
+        for arguments in commands:
+            self.resp.write((f"*{len(arguments)}\r\n" + "".join(f"${len(text)}\r\n{text}\r\n" for text in arguments)).encode())
         self.resp.flush()
-        reply = self.resp.readline()
-        require(reply.startswith(b":"), f"{arguments[0]}: {reply!r}")
+        for start in line_starts:
+            reply = self.resp.readline()
+            require(reply.startswith(start), f"{commands}: {reply!r}")
 
     def request(self, method: str, path: str, document: object = None) -> None:
         body = None if document is None else json.dumps(document).encode()
@@ -52,6 +61,7 @@ def measure(client: Client, size: int, requests: int) -> dict[str, float]:
         "SADD": lambda member: client.command("SADD", f"set{size}", member),
         "SISMEMBER": lambda member: client.command("SISMEMBER", f"set{size}", member),
         "one-field patch": lambda member: client.request("PATCH", f"/doc/doc{size}", {member: "other"}),
+        "HSET in MULTI": lambda member: client.block("HSET", f"doc{size}", member, "third"),
         "path read": lambda member: client.request("GET", f"/doc/doc{size}/{member}"),
     }
     means = {}

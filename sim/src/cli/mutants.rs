@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 83] = [
+    const QUICK: [&str; 86] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -173,6 +173,9 @@ mod enabled {
         "checkpoint_drops_deltas",
         "part_repairs",
         "part_written_back",
+        "sample_unwitnessed",
+        "expire_sloppy",
+        "cancel_keeps_joint",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

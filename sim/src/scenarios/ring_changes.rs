@@ -174,9 +174,9 @@ pub(super) fn cancel_during_write(seed: u64, print_trace: bool) -> Vec<Violation
     world.submit(client, 0, |workload| workload.put_plain(KeyId(0), Quorum::Default));
     wait(&mut world, SECOND);
     commit(&mut world, Command::Cancel);
-    world.wait_until("the write is answered", World::clients_are_done);
+    wait(&mut world, SECOND);
     let is_acked = world.has_all_acknowledged(client);
-    expect(&mut world, "r", is_acked, "a cancel failed a write that had its quorum of old owners");
+    expect(&mut world, "r", is_acked, "a write with its quorum of old owners still waits after the cancel");
     finish(world)
 }
 
