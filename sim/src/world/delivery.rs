@@ -63,7 +63,7 @@ impl World {
         });
         if let Some(late) = late {
             self.stats.count_fault("late duplicate");
-            self.after(late, Event::Deliver { from, start, to, session: None, frame: frame.clone() });
+            self.after(late, Event::LateDuplicate { from, start, to, actor: self.nodes[to].actor, frame: frame.clone() });
         }
         if !is_sent {
             self.stats.count_fault("lost message");

@@ -56,7 +56,7 @@ use henge::consensus::ConsensusMessage;
 use henge::message::Message;
 use henge::peer::{Input, Origin, Output};
 use henge::ring::{Change, MemberId, PartitionId, Placement};
-use henge::vclock::{DotSet, Generation};
+use henge::vclock::{Actor, DotSet, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A run with more events is considered livelocked. Scaled up for large clusters.
@@ -73,6 +73,8 @@ const HANG_UP: u64 = 60_000_000;
 pub(crate) enum Event {
     /// A message frame arrives. `session` identifies the connection; `None` marks a late duplicate.
     Deliver { from: usize, start: Generation, to: usize, session: Option<u64>, frame: Bytes },
+    /// A late duplicate is due at the store that had this `actor` when it was sent.
+    LateDuplicate { from: usize, start: Generation, to: usize, actor: Actor, frame: Bytes },
     /// Two peers try to connect.
     Dial { a: usize, b: usize },
     /// A peer notices that a link is gone.
@@ -331,6 +333,10 @@ impl World {
         }
         match event {
             Event::Deliver { from, start, to, session, frame } => self.on_deliver((from, start), to, session, frame),
+            // A lost disk takes its fences with it. No real message outlives both its sender's process and its receiver's disk.
+            Event::LateDuplicate { from, start, to, actor, .. }
+                if self.nodes[to].actor != actor && (self.nodes[from].start != start || self.nodes[from].peer.is_none()) => {}
+            Event::LateDuplicate { from, start, to, frame, .. } => self.on_deliver((from, start), to, None, frame),
             Event::Dial { a, b } => self.on_dial(a, b),
             Event::Hangup { node, other, session } => self.on_hangup(node, other, session),
             Event::Job { node, incarnation, job } => self.on_job(node, incarnation, job),
@@ -442,7 +448,12 @@ impl World {
         !self.queue.values().any(|event| {
             matches!(
                 event,
-                Event::Deliver { .. } | Event::Job { .. } | Event::Request { .. } | Event::Batch { .. } | Event::Response { .. }
+                Event::Deliver { .. }
+                    | Event::LateDuplicate { .. }
+                    | Event::Job { .. }
+                    | Event::Request { .. }
+                    | Event::Batch { .. }
+                    | Event::Response { .. }
             )
         })
     }
@@ -452,7 +463,7 @@ impl Event {
     /// The peer whose pause would defer this event, if any.
     fn node(&self) -> Option<usize> {
         match self {
-            Event::Deliver { to, .. } => Some(*to),
+            Event::Deliver { to, .. } | Event::LateDuplicate { to, .. } => Some(*to),
             Event::Hangup { node, .. }
             | Event::Job { node, .. }
             | Event::Wake { node, .. }
