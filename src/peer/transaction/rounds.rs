@@ -20,7 +20,8 @@ use crate::storage::Store;
 use crate::vclock::{Dot, DotSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 
-/// The longest pause after a failed attempt. The first is at most 4 ms, and the bound doubles.
+/// The bound on the pause after a failed attempt starts at this, and doubles up to the maximum.
+const BACKOFF_MS_MIN: u64 = 4;
 const BACKOFF_MS_MAX: u64 = 1_024;
 /// A round deletes what has expired, so after startup it waits until gossip has compared the clocks, checking at this interval.
 const CLOCK_POLL_MS: u64 = 20;
@@ -357,7 +358,9 @@ impl Rounds {
 
     /// Pauses for a pseudorandom time, which differs between competing proposers because their actors do.
     fn back_off(&mut self, cx: &Cx<'_>) {
-        self.backoff_ms = (2 * self.backoff_ms).clamp(4, BACKOFF_MS_MAX);
+        // A former owner has one last batch to resolve. Its pauses grow more slowly, so that a busy successor cannot starve it.
+        let longer_ms = if cx.cluster.is_owner(self.partition) { 2 * self.backoff_ms } else { self.backoff_ms + BACKOFF_MS_MIN };
+        self.backoff_ms = longer_ms.clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
         let jitter = twox_hash::XxHash3_64::oneshot_with_seed(self.proposer.ballot().actor.0, &cx.now.monotonic_ms.to_le_bytes());
         self.paused_until_ms = cx.now.monotonic_ms + 1 + jitter % self.backoff_ms;
     }
