@@ -179,7 +179,9 @@ impl Peer {
         if self.ring.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms) {
             self.poll_ring(now, outbox);
         }
-        self.ring.announce_members(self.replica.store().durable(), outbox);
+        if self.ring.take_durable_config(self.replica.store().durable()) {
+            self.on_config_durable(now, outbox);
+        }
         self.requests.draw_batch_salt();
         self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);

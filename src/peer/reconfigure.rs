@@ -154,6 +154,19 @@ impl Peer {
         self.repair.anti_entropy.drop_former_replicas(now, &self.env.cluster, &mut self.replica);
     }
 
+    /// Acts on a new configuration that a restart can no longer undo. A sole voter's decision is final only from then on.
+    #[cold]
+    pub(super) fn on_config_durable(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        outbox.push(Output::Members);
+        if self
+            .topology()
+            .map(Topology::config)
+            .is_some_and(|config| config.is_rollback() && config.phase() >= Some(Phase::Release))
+        {
+            self.requests.on_rollback(&mut self.env.cx(now, outbox), &mut self.replica);
+        }
+    }
+
     /// Brings the other subsystems up to date with the agent.
     fn follow_agent(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let (Some(agent), Some(formed)) = (self.ring.agent(), self.formed()) else { return };
@@ -183,13 +196,9 @@ impl Peer {
                 self.replica.store_mut().mark_incomplete(partition);
             }
         }
-        let is_rolled_back = config.is_rollback() && config.phase() >= Some(Phase::Release);
         self.env.cluster.set_topology(now, topology, self.replica.store());
         self.repair.hints.forget_former_members(&self.env.cluster);
         self.repair.anti_entropy.on_new_epoch(&mut self.env.cx(now, outbox), &mut self.replica, is_finished);
         self.transactions.on_new_epoch(&self.env.cx(now, outbox));
-        if is_rolled_back {
-            self.requests.on_rollback(&mut self.env.cx(now, outbox), &mut self.replica);
-        }
     }
 }

@@ -56,7 +56,7 @@ impl Requests {
         }
     }
 
-    /// Called when a ring change is rolled back. Reads will never use its target layout, whose joiners are evicted, so writes stop
+    /// Called when the rollback of a ring change is durable. Reads will never use its target layout, whose joiners are evicted, so writes stop
     /// waiting for it.
     pub fn on_rollback(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         mutant!(CancelKeepsJoint, return);

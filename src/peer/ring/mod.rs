@@ -4,7 +4,7 @@ mod proposal;
 #[cfg(test)]
 mod tests;
 
-use super::{Now, Origin, Output};
+use super::{Now, Origin};
 use crate::membership::{AdminReply, Agent, Control, RingConfig, RingState};
 use crate::message::Lsn;
 use crate::ring::MemberId;
@@ -144,12 +144,10 @@ impl RingControl {
         }
     }
 
-    /// Tells the driver of a new member list once it is durable.
+    /// True, once, when a new configuration has become durable.
     #[inline]
-    pub fn announce_members(&mut self, durable: Lsn, outbox: &mut Vec<Output>) {
-        if self.members_at.take_if(|lsn| *lsn <= durable).is_some() {
-            outbox.push(Output::Members);
-        }
+    pub fn take_durable_config(&mut self, durable: Lsn) -> bool {
+        self.members_at.take_if(|lsn| *lsn <= durable).is_some()
     }
 
     #[inline]

@@ -184,7 +184,7 @@ fn a_removed_member_is_rebuilt_and_serves_nothing_when_it_returns() {
 }
 
 #[test]
-fn a_cancel_completes_a_write_that_waits_for_the_joiners() {
+fn a_cancel_completes_a_write_that_waits_for_the_joiners_once_it_is_durable() {
     let mut ring = Ring::new(1, 2);
     ring.commit(0, ring.reshape(&[0, 1, 2]));
     ring.until(|ring| ring.config(0).phase() == Some(Phase::DualWrite));
@@ -192,7 +192,14 @@ fn a_cancel_completes_a_write_that_waits_for_the_joiners() {
     let write = ring.cluster.begin(0, put("k0", "9", &NONE));
     ring.cluster.run();
     assert!(!ring.cluster.replies.contains_key(&write));
-    ring.commit(0, Command::Cancel);
+    let consent = Consent { fewer_replicas: true, data_loss: true };
+    let cancel = AdminRequest::Propose(Proposal { epoch: ring.config(0).epoch, command: Command::Cancel, consent });
+    ring.call(0, |peer, now, out| {
+        peer.on_admin(now, Origin { client: 9, request: 0 }, cancel, out);
+        assert_eq!(peer.topology().unwrap().config().phase(), Some(Phase::Release));
+        assert!(!out.iter().any(|output| matches!(output, Output::Reply { .. })), "a power cut would still undo the cancel");
+    });
+    ring.tick();
     assert_eq!(written(ring.cluster.replies.remove(&write).unwrap()).acks.len(), 1);
 }
 
