@@ -56,6 +56,7 @@ use henge::consensus::ConsensusMessage;
 use henge::message::Message;
 use henge::peer::{Input, Origin, Output};
 use henge::ring::{Change, MemberId, PartitionId, Placement};
+use henge::storage::DiskJob;
 use henge::vclock::{Actor, DotSet, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -443,18 +444,13 @@ impl World {
         self.members().all(|node| node.peer.as_ref().is_some_and(|peer| peer.store().hints() == 0))
     }
 
-    /// Whether no messages, batches or disk jobs are in flight.
+    /// Whether no messages, batches or disk jobs are in flight. Reads for compaction do not count: in small pieces it takes minutes.
     pub(crate) fn is_quiet(&self) -> bool {
-        !self.queue.values().any(|event| {
-            matches!(
-                event,
-                Event::Deliver { .. }
-                    | Event::LateDuplicate { .. }
-                    | Event::Job { .. }
-                    | Event::Request { .. }
-                    | Event::Batch { .. }
-                    | Event::Response { .. }
-            )
+        !self.queue.values().any(|event| match event {
+            Event::Job { node, job, .. } => !matches!(self.nodes[*node].jobs.get(job), Some(DiskJob::Gather(_))),
+            Event::Deliver { .. } | Event::LateDuplicate { .. } => true,
+            Event::Request { .. } | Event::Batch { .. } | Event::Response { .. } => true,
+            _ => false,
         })
     }
 }
