@@ -56,8 +56,8 @@ impl Requests {
         }
     }
 
-    /// Called when the rollback of a ring change is durable. Reads will never use its target layout, whose joiners are evicted, so writes stop
-    /// waiting for it.
+    /// Called when the rollback of a ring change is durable. Reads will never use its target layout, whose joiners are evicted,
+    /// so writes stop waiting for it.
     pub fn on_rollback(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         mutant!(CancelKeepsJoint, return);
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
