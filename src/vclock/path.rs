@@ -21,8 +21,8 @@ use std::hash::{Hash, Hasher};
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Path(Bytes);
 
-// The comparisons keep the root, by far the most common path, away from `memcmp`. Its pointer is dangling, and on CPUs with AVX-512
-// the masked load from an unmapped page takes hundreds of cycles.
+// The comparisons keep the root, by far the most common path, away from `memcmp`. Its pointer is dangling, and glibc's AVX-512
+// version is slow on an unmapped address, even for a length of 0.
 impl PartialEq for Path {
     #[inline]
     fn eq(&self, other: &Path) -> bool {
