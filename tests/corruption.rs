@@ -311,16 +311,15 @@ async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
     let corrupt = async {
         let peer = &mut cluster.peers[0];
         peer.kill().await;
+        // The kill can fall between the writes of the two manifest copies, which then list different files. Corrupt one copy first,
+        // so that `check` follows the copy that startup will use.
+        let manifest = checkpoint.join("MANIFEST.0");
+        [&manifest, &peer.dir.join("NODE.0")].into_iter().for_each(|path| flip(path, 50));
         // Only the checkpoint file of the tables has a spare.
         let has_spare = |path: &PathBuf| path.with_extension("spare").exists();
         let files = files_in(checkpoint.clone()).into_iter().filter(|path| path.extension().is_some_and(|end| end == "img"));
         let (tables, partitions): (Vec<PathBuf>, Vec<PathBuf>) = files.partition(has_spare);
-        let corrupted = [
-            corrupt_checkpoint_file(peer, tables).await,
-            corrupt_checkpoint_file(peer, partitions).await,
-            checkpoint.join("MANIFEST.0"),
-        ];
-        [&corrupted[2], &peer.dir.join("NODE.0")].into_iter().for_each(|path| flip(path, 50));
+        let corrupted = [corrupt_checkpoint_file(peer, tables).await, corrupt_checkpoint_file(peer, partitions).await, manifest];
         let before = peer.stderr().len();
         peer.start().await;
         let stderr = peer.stderr().split_off(before);
