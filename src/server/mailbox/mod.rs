@@ -9,6 +9,9 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+/// An empty mailbox with more slots than this frees them, so that a burst does not hold memory for good.
+const IDLE_SLOTS_MAX: usize = 16_384;
+
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "almost all are requests")]
 pub(super) enum Call {
@@ -45,6 +48,8 @@ pub(super) struct Mailbox(Mutex<State>);
 #[derive(Debug)]
 struct State {
     slots: SlotMap<DefaultKey, Slot>,
+    /// Added to a slot's key to give the call's id. Grows when the slots are freed, so that an old id matches no new slot.
+    id_offset: u64,
     lanes: Vec<Lane>,
     /// Wakes the task that admits calls.
     driver: Option<Waker>,
@@ -95,7 +100,8 @@ impl Lane {
 
 impl Default for Mailbox {
     fn default() -> Mailbox {
-        Mailbox(Mutex::new(State { slots: SlotMap::new(), lanes: vec![Lane::new(usize::MAX)], driver: None, is_closed: false }))
+        let lanes = vec![Lane::new(usize::MAX)];
+        Mailbox(Mutex::new(State { slots: SlotMap::new(), id_offset: 0, lanes, driver: None, is_closed: false }))
     }
 }
 
@@ -123,7 +129,7 @@ impl Mailbox {
 
     /// Moves up to `count` calls of each lane to `batch`. Pending if there are none.
     pub(super) fn poll_admit(&self, context: &Context<'_>, batch: &mut Vec<Admitted>, count: usize) -> Poll<()> {
-        let State { slots, lanes, driver, .. } = &mut *self.lock();
+        let State { slots, id_offset, lanes, driver, .. } = &mut *self.lock();
         for lane in lanes {
             let end = batch.len() + count.min(lane.running_max - lane.running);
             while batch.len() < end
@@ -133,7 +139,7 @@ impl Mailbox {
                     && let Stage::Queued(frontend, call) = std::mem::replace(&mut slot.stage, Stage::Running)
                 {
                     lane.running += 1;
-                    batch.push(Admitted { id: key.data().as_ffi(), frontend, call });
+                    batch.push(Admitted { id: key.data().as_ffi().wrapping_add(*id_offset), frontend, call });
                 }
             }
         }
@@ -147,13 +153,13 @@ impl Mailbox {
     /// Ends a running call. Does nothing if it has already ended.
     #[inline]
     pub(super) fn complete(&self, id: u64, completion: Completion) {
-        let key = DefaultKey::from(KeyData::from_ffi(id));
         let mut state = self.lock();
+        let key = DefaultKey::from(KeyData::from_ffi(id.wrapping_sub(state.id_offset)));
         let Some(slot) = state.slots.get_mut(key).filter(|slot| matches!(slot.stage, Stage::Running)) else { return };
         slot.stage = Stage::Done(completion);
         let (lane, caller) = (slot.lane, slot.caller.take());
         if slot.is_abandoned {
-            state.slots.remove(key);
+            state.remove(key);
         }
         state.lanes[lane].running -= 1;
         let driver = state.driver_to_wake(lane);
@@ -198,6 +204,22 @@ impl Mailbox {
 
 impl State {
     #[inline]
+    fn remove(&mut self, key: DefaultKey) -> Option<Slot> {
+        let slot = self.slots.remove(key);
+        if self.slots.is_empty() && self.slots.capacity() > IDLE_SLOTS_MAX {
+            self.free_slots();
+        }
+        slot
+    }
+
+    #[cold]
+    fn free_slots(&mut self) {
+        // The low half of an id is a slot's index.
+        self.id_offset = self.id_offset.wrapping_add(std::mem::take(&mut self.slots).capacity() as u64 + 1);
+        self.lanes.iter_mut().for_each(|lane| lane.queue = VecDeque::new());
+    }
+
+    #[inline]
     fn driver_to_wake(&mut self, lane: usize) -> Option<Waker> {
         self.driver.take_if(|_| self.lanes[lane].can_admit())
     }
@@ -215,7 +237,7 @@ impl Ticket<'_> {
             }
             return Poll::Pending;
         }
-        match state.slots.remove(std::mem::take(&mut self.key)) {
+        match state.remove(std::mem::take(&mut self.key)) {
             Some(Slot { stage: Stage::Done(completion), .. }) => Poll::Ready(completion),
             _ => unreachable!("the slot was just seen to be done"),
         }
@@ -223,18 +245,19 @@ impl Ticket<'_> {
 
     #[cold]
     fn abandon(&self) {
-        let State { slots, lanes, .. } = &mut *self.mailbox.lock();
-        let slot = &mut slots[self.key];
-        let lane = &mut lanes[slot.lane];
-        let is_cancelled = matches!(slot.stage, Stage::Queued(..)) && lane.running_max != usize::MAX;
+        let state = &mut *self.mailbox.lock();
+        let slot = &mut state.slots[self.key];
+        let lane = slot.lane;
+        let is_cancelled = matches!(slot.stage, Stage::Queued(..)) && state.lanes[lane].running_max != usize::MAX;
         if !is_cancelled && !matches!(slot.stage, Stage::Done(_)) {
             (slot.is_abandoned, slot.caller) = (true, None);
             return;
         }
-        slots.remove(self.key);
+        state.remove(self.key);
         // While a lane is stalled, clients that reconnect would otherwise grow its queue without limit.
-        if lane.queue.len() > 2 * slots.capacity() {
-            lane.queue.retain(|key| slots.contains_key(*key));
+        let queue = &mut state.lanes[lane].queue;
+        if queue.len() > 2 * state.slots.capacity() {
+            queue.retain(|key| state.slots.contains_key(*key));
         }
     }
 }

@@ -82,3 +82,22 @@ fn closing_tells_the_calls_that_never_ran_from_those_that_may_have() {
     assert!(matches!(poll(&mut submit(&mailbox, limited, "late"), &caller), Poll::Ready(Completion::Rejected)));
     assert!(mailbox.is_idle() && mailbox.lock().slots.is_empty());
 }
+
+#[test]
+fn the_slots_of_a_burst_are_freed_and_its_ids_end_no_later_call() {
+    let (mailbox, driver, caller) = (Mailbox::default(), Arc::default(), Arc::default());
+    let limited = mailbox.add_lane(1);
+    let mut burst: Vec<_> = (0..=IDLE_SLOTS_MAX).map(|_| submit(&mailbox, limited, "burst")).collect();
+    let (_, old_ids) = admit(&mailbox, &driver);
+    burst.truncate(1);
+    mailbox.complete(old_ids[0], Completion::Lost);
+    assert!(poll(&mut burst[0], &caller).is_ready());
+    assert!(mailbox.lock().slots.capacity() < 100 && mailbox.lock().lanes[1].queue.capacity() == 0);
+
+    let mut later = submit(&mailbox, limited, "later");
+    let (names, ids) = admit(&mailbox, &driver);
+    assert_eq!(names, ["later"]);
+    mailbox.complete(old_ids[0], Completion::Lost);
+    mailbox.complete(ids[0], Completion::Reply(Reply::Formed));
+    assert!(matches!(poll(&mut later, &caller), Poll::Ready(Completion::Reply(Reply::Formed))));
+}
