@@ -334,6 +334,10 @@ pub enum Rule {
     CancelKeepsJoint = 228,
     /// A transaction on a sample reads no witness of the other members.
     SampleUnwitnessed = 229,
+    /// A write stops waiting for the joiners before the cancel is durable.
+    CancelUnsynced = 230,
+    /// A former owner backs off exponentially, so that a busy successor starves its last batch.
+    FormerProposerStarved = 231,
 }
 
 impl Rule {
@@ -493,6 +497,8 @@ impl Rule {
         ("sample_unwitnessed", "coordinator", Rule::SampleUnwitnessed),
         ("expire_sloppy", "peer", Rule::ExpireSloppy),
         ("cancel_keeps_joint", "peer", Rule::CancelKeepsJoint),
+        ("cancel_unsynced", "peer", Rule::CancelUnsynced),
+        ("former_proposer_starved", "peer", Rule::FormerProposerStarved),
     ];
 }
 

@@ -158,6 +158,11 @@ impl Peer {
     #[cold]
     pub(super) fn on_config_durable(&mut self, now: Now, outbox: &mut Vec<Output>) {
         outbox.push(Output::Members);
+        self.release_joint_writes(now, outbox);
+    }
+
+    /// After a rollback, lets the writes in flight stop waiting for the joiners.
+    fn release_joint_writes(&mut self, now: Now, outbox: &mut Vec<Output>) {
         if self
             .topology()
             .map(Topology::config)
@@ -200,5 +205,6 @@ impl Peer {
         self.repair.hints.forget_former_members(&self.env.cluster);
         self.repair.anti_entropy.on_new_epoch(&mut self.env.cx(now, outbox), &mut self.replica, is_finished);
         self.transactions.on_new_epoch(&self.env.cx(now, outbox));
+        mutant!(CancelUnsynced, self.release_joint_writes(now, outbox));
     }
 }

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 86] = [
+    const QUICK: [&str; 88] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -176,6 +176,8 @@ mod enabled {
         "sample_unwitnessed",
         "expire_sloppy",
         "cancel_keeps_joint",
+        "cancel_unsynced",
+        "former_proposer_starved",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

@@ -28,7 +28,8 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 59] = [
+pub const DIRECTED: [Directed; 61] = [
+    Directed { rule: Rule::CancelUnsynced, name: "a power cut undoes a cancel", run: ring_changes::cancel_is_undone },
     Directed { rule: Rule::CancelKeepsJoint, name: "a change is cancelled during a write", run: ring_changes::cancel_during_write },
     Directed { rule: Rule::ExpireSloppy, name: "a stale owner sets a TTL on its own", run: rewrites::expiry_at_stale_owner },
     Directed { rule: Rule::IncompleteCounts, name: "a half-restored owner is read", run: replica_repair::read_during_restore },
@@ -158,6 +159,11 @@ pub const DIRECTED: [Directed; 59] = [
         rule: Rule::FormerProposerIgnored,
         name: "a slow proposer loses its partition",
         run: transactions::proposer_loses_partition,
+    },
+    Directed {
+        rule: Rule::FormerProposerStarved,
+        name: "a former owner competes with a busy successor",
+        run: transactions::successor_is_busy,
     },
     Directed {
         rule: Rule::RoundInOneLayout,

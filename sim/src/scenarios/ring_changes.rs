@@ -1,6 +1,8 @@
 //! Directed runs for races in ring changes. Peers are given by index; the founders come first.
 
-use super::directed::{SECOND, exchange_partition, is_apply_of, quiet_plan, request, start, wait, write_then_cut_power};
+use super::directed::{
+    SECOND, cut_power_before_sync, exchange_partition, is_apply_of, quiet_plan, request, start, wait, write_then_cut_power,
+};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -163,8 +165,8 @@ pub(super) fn coordinator_leaves(seed: u64, print_trace: bool) -> Vec<Violation>
     finish(world)
 }
 
-/// A write has its quorum of old owners, and waits for the joiners when a cancel evicts them.
-pub(super) fn cancel_during_write(seed: u64, print_trace: bool) -> Vec<Violation> {
+/// Starts a write that has its quorum of old owners, peer 0 alone, and waits for two joiners. Returns its client.
+fn stall_joint_write(seed: u64, print_trace: bool) -> (World, usize) {
     let mut world = start_ring(seed, print_trace, 1);
     let client = world.add_scripted_client();
     world.clients[client].deadline_ms = Some(10_000);
@@ -173,10 +175,25 @@ pub(super) fn cancel_during_write(seed: u64, print_trace: bool) -> Vec<Violation
     stall_in(&mut world, Phase::Copy);
     world.submit(client, 0, |workload| workload.put_plain(KeyId(0), Quorum::Default));
     wait(&mut world, SECOND);
+    (world, client)
+}
+
+pub(super) fn cancel_during_write(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, client) = stall_joint_write(seed, print_trace);
     commit(&mut world, Command::Cancel);
     wait(&mut world, SECOND);
     let is_acked = world.has_all_acknowledged(client);
     expect(&mut world, "r", is_acked, "a write with its quorum of old owners still waits after the cancel");
+    finish(world)
+}
+
+/// The sole voter loses power before its cancel is synced, so the change goes on.
+pub(super) fn cancel_is_undone(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, client) = stall_joint_write(seed, print_trace);
+    world.propose(0, Command::Cancel);
+    cut_power_before_sync(&mut world, 0);
+    let is_acked = world.has_all_acknowledged(client);
+    expect(&mut world, "r", !is_acked, "a write that no joiner holds was acknowledged, although the change goes on");
     finish(world)
 }
 

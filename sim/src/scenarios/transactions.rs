@@ -324,7 +324,7 @@ pub(super) fn commit_misses_new_owners(seed: u64, print_trace: bool) -> Vec<Viol
 }
 
 /// Peer a stays a member, but the partition moves to much heavier joiners while a's batch is undecided.
-pub(super) fn proposer_loses_partition(seed: u64, print_trace: bool) -> Vec<Violation> {
+fn move_undecided_batch(seed: u64, print_trace: bool) -> World {
     let mut world = start(Plan { ring: Some(RingPlan::scripted(3)), ..plan(seed, 6) }, print_trace);
     let [a, ..] = owners(&world);
     run(&mut world, a, [read(X)]);
@@ -333,8 +333,35 @@ pub(super) fn proposer_loses_partition(seed: u64, print_trace: bool) -> Vec<Viol
     let mut target: Vec<_> = world.nodes.iter().map(|node| node.founder()).collect();
     target[3..].iter_mut().for_each(|joiner| joiner.weight = 10);
     commit(&mut world, Command::Reshape(target));
+    world
+}
+
+pub(super) fn proposer_loses_partition(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = move_undecided_batch(seed, print_trace);
     wait(&mut world, 4 * SECOND);
     world.stop_intercepting();
+    audit_decided(world)
+}
+
+/// Each batch of the successor outdates the former owner's ballot, so that only a short pause lets the latter win a round.
+pub(super) fn successor_is_busy(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = move_undecided_batch(seed, print_trace);
+    let deadline = world.time + u64::from(DEADLINE_MS) * 1_000;
+    stall_in(&mut world, Phase::Drain);
+    let [successor, ..] = owners(&world);
+    // Until then the former owner cannot win a round, and its pauses grow.
+    let unblocked = world.time + 2 * SECOND;
+    while world.time < deadline {
+        world.transact(CLIENT + 1, successor, transaction([put(Y, "1")]), |_, _, _| {});
+        wait(&mut world, 30 * SECOND / 1_000);
+        if world.time > unblocked {
+            world.stop_intercepting();
+        }
+    }
+    audit_decided(world)
+}
+
+fn audit_decided(mut world: World) -> Vec<Violation> {
     world.await_transactions();
     let is_decided = world.stats.transactions.unknown == 0;
     expect(&mut world, "t", is_decided, "a planned change left a transaction unknown");

@@ -359,8 +359,9 @@ impl Rounds {
     /// Pauses for a pseudorandom time, which differs between competing proposers because their actors do.
     fn back_off(&mut self, cx: &Cx<'_>) {
         // A former owner has one last batch to resolve. Its pauses grow more slowly, so that a busy successor cannot starve it.
-        let longer_ms = if cx.cluster.is_owner(self.partition) { 2 * self.backoff_ms } else { self.backoff_ms + BACKOFF_MS_MIN };
-        self.backoff_ms = longer_ms.clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
+        let mut step_ms = if cx.cluster.is_owner(self.partition) { self.backoff_ms } else { BACKOFF_MS_MIN };
+        mutant!(FormerProposerStarved, step_ms = self.backoff_ms);
+        self.backoff_ms = (self.backoff_ms + step_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
         let jitter = twox_hash::XxHash3_64::oneshot_with_seed(self.proposer.ballot().actor.0, &cx.now.monotonic_ms.to_le_bytes());
         self.paused_until_ms = cx.now.monotonic_ms + 1 + jitter % self.backoff_ms;
     }
