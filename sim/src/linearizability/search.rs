@@ -15,6 +15,8 @@ use std::rc::Rc;
 
 /// The tester recurses once per call, and copies the remaining history at each level.
 const CALLS_MAX: usize = 512;
+/// The longest run of unknown calls that a restricted search tries.
+const UNKNOWN_RUN_MAX: usize = 6;
 
 #[derive(Clone, Copy)]
 pub(super) enum Tokens {
@@ -43,6 +45,8 @@ struct Search<'a> {
     calls: Vec<&'a Call>,
     tokens: Tokens,
     steps_left: Cell<u64>,
+    /// How many unknown calls may take effect in a row.
+    unknown_run_max: usize,
     /// The longest prefix of `calls` that a branch has ordered.
     explained: Cell<usize>,
     /// For each combination of remaining calls and state, the sets of unknown calls with which it was reached.
@@ -58,9 +62,21 @@ struct Branch<'a> {
     remaining: CallSet,
     /// Unknown calls that took effect.
     assumed: CallSet,
+    /// How many of them did since the last call that returned.
+    unknown_run: usize,
 }
 
+/// A full search can spend all its steps on permuting unknown calls. It is then repeated with only short runs of them, which may
+/// find an order but cannot show that there is none.
 pub(super) fn run(group: &[&Call], tokens: Tokens, steps: u64) -> Verdict {
+    let finds_order = |unknown_run_max: usize| matches!(search(group, tokens, steps, unknown_run_max), Verdict::Linearizable);
+    match search(group, tokens, steps, usize::MAX) {
+        Verdict::Undecided if (1..=UNKNOWN_RUN_MAX).any(finds_order) => Verdict::Linearizable,
+        verdict => verdict,
+    }
+}
+
+fn search(group: &[&Call], tokens: Tokens, steps: u64, unknown_run_max: usize) -> Verdict {
     let mut returned: Vec<(u64, &Call)> = group.iter().filter_map(|&call| Some((call.returned()?.0, call))).collect();
     returned.sort_by_key(|&(at, _)| at);
     let unknown = group.iter().filter(|call| matches!(call.status, Status::Unknown) && !call.transaction.is_read_only());
@@ -68,8 +84,21 @@ pub(super) fn run(group: &[&Call], tokens: Tokens, steps: u64) -> Verdict {
     if calls.len() > CALLS_MAX {
         return Verdict::Undecided;
     }
-    let search = Search { calls, tokens, steps_left: Cell::new(steps), explained: Cell::new(0), visited: RefCell::default() };
-    let root = Branch { search: &search, state: Rc::default(), remaining: (0..returned.len()).collect(), assumed: CallSet::new() };
+    let search = Search {
+        calls,
+        tokens,
+        steps_left: Cell::new(steps),
+        unknown_run_max,
+        explained: Cell::new(0),
+        visited: RefCell::default(),
+    };
+    let root = Branch {
+        search: &search,
+        state: Rc::default(),
+        remaining: (0..returned.len()).collect(),
+        assumed: CallSet::new(),
+        unknown_run: 0,
+    };
     if tester(root).is_consistent() {
         Verdict::Linearizable
     } else if search.steps_left.get() == 0 {
@@ -107,7 +136,11 @@ fn tester(root: Branch<'_>) -> LinearizabilityTester<usize, Branch<'_>> {
 
 impl Branch<'_> {
     fn step(&mut self, index: usize) -> Option<()> {
-        let Search { calls, tokens, steps_left, explained, .. } = self.search;
+        let Search { calls, tokens, steps_left, unknown_run_max, explained, .. } = self.search;
+        self.unknown_run = if self.remaining.contains(&index) { 0 } else { self.unknown_run + 1 };
+        if self.unknown_run > *unknown_run_max {
+            return None;
+        }
         steps_left.set(steps_left.get().checked_sub(1)?);
         let transaction = &calls[index].transaction;
         self.state = Rc::new(match (calls[index].returned(), tokens) {

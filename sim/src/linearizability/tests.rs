@@ -182,3 +182,12 @@ fn many_unknown_writes_are_decided_within_the_budget_or_do_not_pass() {
     let report = unknown().read("1028", 2).check_within(100);
     assert_eq!((report.passed(), report.undecided, report.violations.len()), (false, 1, 0));
 }
+
+#[test]
+fn permutations_of_unknown_appends_do_not_hide_a_short_order() {
+    let append = |letter: u8| KeyOperation::new("a").then(Mutation::Append(vec![letter].into()));
+    let unknown = || (b'a'..=b'x').fold(created(), |history, letter| history.call([append(letter)], failure(FailureKind::Unknown)));
+    assert!(unknown().read("1xw", 2).check_within(2_000).passed());
+    let report = unknown().read("1xx", 2).check_within(2_000);
+    assert_eq!((report.passed(), report.undecided), (false, 1));
+}
