@@ -100,6 +100,11 @@ impl Network {
         self.links.iter_mut().for_each(|link| link.cut = [false; 2]);
     }
 
+    /// When the last of the messages sent so far arrives.
+    pub fn last_arrival(&self) -> u64 {
+        self.links.iter().flat_map(|link| &link.order).map(|order| order.last_arrival).max().unwrap_or(0)
+    }
+
     /// All pairs, the lower index first.
     pub fn pairs(&self) -> Vec<(usize, usize)> {
         (0..self.peers).flat_map(|a| (a + 1..self.peers).map(move |b| (a, b))).collect()

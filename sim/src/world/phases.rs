@@ -122,6 +122,7 @@ impl World {
     /// siblings.
     pub(crate) fn heal_and_check(&mut self) -> u64 {
         self.stop_faults();
+        let slow_messages_end = self.network.last_arrival();
         if self.plan.ring.is_some() {
             self.settle_ring();
         }
@@ -129,6 +130,8 @@ impl World {
         self.wait_until("the peers are up and linked again", |world| world.is_fully_connected());
         self.wait_until("every owner is complete again", |world| world.all_owners_complete());
         self.wait_until("disk jobs from the fault phase finish", World::has_done_slow_jobs);
+        // Until a delayed message arrives, it can hold up all later ones on its link.
+        self.run_to(self.time.max(slow_messages_end));
         self.wait_until("no peer reports a full disk", World::has_space);
         self.await_voters();
         if self.plan.needs_correct_clocks() {
