@@ -217,11 +217,13 @@ impl SimDisk {
         inode.visible = inode.durable.clone();
     }
 
-    /// Like `damage`, but does nothing and returns false if the file is missing or has unsynced writes.
+    /// Like `damage`, but does nothing and returns false if the file is missing, has unsynced writes, or has replaced another
+    /// whose directory entry is still the durable one.
     pub fn damage_if_synced(&self, path: &str, change: impl FnOnce(&mut Vec<u8>)) -> bool {
         let is_synced = {
             let state = self.state();
-            state.names.get(path).is_some_and(|inode| state.inodes[*inode].unsynced.is_empty())
+            let is_replacement = |inode: &usize| state.durable_names.get(path).is_some_and(|durable| durable != inode);
+            state.names.get(path).is_some_and(|inode| state.inodes[*inode].unsynced.is_empty() && !is_replacement(inode))
         };
         if is_synced {
             self.damage(path, change);
