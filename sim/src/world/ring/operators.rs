@@ -97,6 +97,8 @@ impl World {
 
     fn can_lose(&self, victims: &[MemberId]) -> bool {
         self.plan.ring.as_ref().is_some_and(|ring| ring.loses_members())
+            // A member that is cut off acknowledges W=1 writes alone and loses them when evicted. With N=1 every write is one.
+            && self.replicas() > 1
             && self.is_ready_for_disaster()
             && self.ring_survives(victims)
             && (victims.len() == 1 || self.members().all(|node| durable_store(node).is_some()))
