@@ -54,8 +54,9 @@ pub(super) struct RingControl {
     stored_at: Lsn,
     /// Outputs, each with the LSN that must be durable first.
     held: VecDeque<(Lsn, RingOutput)>,
-    /// When to announce a new member list. The driver then closes links, over which held messages may still have to leave.
-    members_at: Option<Lsn>,
+    /// The LSN at which a new configuration is durable. The driver is told only then, because it closes links over which held
+    /// messages may still have to leave.
+    new_config_at: Option<Lsn>,
     command: Option<PendingCommand>,
     /// Timers, in monotonic milliseconds.
     poll_ms: Option<u64>,
@@ -74,7 +75,7 @@ impl RingControl {
             stored: None,
             stored_at: Lsn(0),
             held: VecDeque::new(),
-            members_at: None,
+            new_config_at: None,
             command: None,
             poll_ms: None,
             propose_ms: None,
@@ -131,7 +132,7 @@ impl RingControl {
         self.poll_ms = (is_busy && !is_removed).then_some(now.monotonic_ms + POLL_MS);
         self.settle_command(now);
         if is_new_epoch {
-            (self.members_at, self.propose_ms) = (Some(self.stored_at), None);
+            (self.new_config_at, self.propose_ms) = (Some(self.stored_at), None);
             self.held.extend(is_removed.then_some((self.stored_at, RingOutput::Removed)));
         }
     }
@@ -147,7 +148,7 @@ impl RingControl {
     /// True, once, when a new configuration has become durable.
     #[inline]
     pub fn take_durable_config(&mut self, durable: Lsn) -> bool {
-        self.members_at.take_if(|lsn| *lsn <= durable).is_some()
+        self.new_config_at.take_if(|lsn| *lsn <= durable).is_some()
     }
 
     #[inline]

@@ -20,7 +20,7 @@ use crate::storage::Store;
 use crate::vclock::{Dot, DotSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 
-/// The bound on the pause after a failed attempt starts at this, and doubles up to the maximum.
+/// The bound on the pause after a failed attempt starts at this, and grows up to the maximum.
 const BACKOFF_MS_MIN: u64 = 4;
 const BACKOFF_MS_MAX: u64 = 1_024;
 /// A round deletes what has expired, so after startup it waits until gossip has compared the clocks, checking at this interval.
@@ -358,7 +358,7 @@ impl Rounds {
 
     /// Pauses for a pseudorandom time, which differs between competing proposers because their actors do.
     fn back_off(&mut self, cx: &Cx<'_>) {
-        // A former owner has one last batch to resolve. Its pauses grow more slowly, so that a busy successor cannot starve it.
+        // A former owner has one last batch to resolve. It backs off linearly, since a busy successor outbids it after a long pause.
         let mut step_ms = if cx.cluster.is_owner(self.partition) { self.backoff_ms } else { BACKOFF_MS_MIN };
         mutant!(FormerProposerStarved, step_ms = self.backoff_ms);
         self.backoff_ms = (self.backoff_ms + step_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
