@@ -1,7 +1,8 @@
-//! Compatibility with the release at commit 8fc7e31. A failure here means that an upgrade would break users.
+//! Compatibility with releases 0.1.0 (commit 8fc7e31) and 0.2.0. A failure here means that an upgrade would break users.
 
 mod client_program;
 mod data_directory;
+mod release_0_2;
 
 use crate::harness::{Folder, Peer};
 
