@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Upgrades a cluster peer by peer from the last release with a fixed ring, then grows and shrinks it.
+"""Upgrades a cluster peer by peer from a release, then grows and shrinks it.
 
 Clients of the old release write throughout, and every acknowledged write is verified. Both binaries are built from git, unless
 HENGE_OLD and HENGE name them.
@@ -25,16 +25,17 @@ from peers import (
     wait_until,
 )
 
-OLD_COMMIT = "8fc7e31"
+COMMITS = {"0.1.0": "8fc7e31", "0.2.0": "0969e6e"}
+FIXED_RING_RELEASE = "0.1.0"
 WRITERS = 4
 # Acknowledged writes that each client must add after every step.
 WRITES_PER_STEP = 100
 
 
-def build_old() -> Path:
-    source = ROOT / "target" / f"henge-{OLD_COMMIT}"
+def build_old(commit: str) -> Path:
+    source = ROOT / "target" / f"henge-{commit}"
     source.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["tar", "-x"], input=subprocess.check_output(["git", "archive", OLD_COMMIT], cwd=ROOT), cwd=source, check=True)
+    subprocess.run(["tar", "-x"], input=subprocess.check_output(["git", "archive", commit], cwd=ROOT), cwd=source, check=True)
     return build("--bin", "henge", "--target-dir", str(source / "target"), source=source)
 
 
@@ -144,12 +145,16 @@ def refused_join(cluster: Cluster, joiner: Peer, culprit: Peer) -> str:
     return result.stderr.strip()
 
 
-def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer) -> None:
+def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer, has_fixed_ring: bool) -> None:
     first, second, third = cluster.members
     for peer in (first, second):
         restart(cluster, peer, cluster.program)
         workload.report(f"upgraded {peer.name}")
-    workload.report(f"a join is refused: {refused_join(cluster, joiner, third)}")
+    if has_fixed_ring:
+        workload.report(f"a join is refused: {refused_join(cluster, joiner, third)}")
+    else:
+        cluster.join([joiner])
+        workload.report(f"{joiner.name} joined the mixed cluster")
     restart(cluster, first, old)
     workload.report(f"rolled back {first.name}")
     for peer in (third, first):
@@ -160,7 +165,7 @@ def upgrade(cluster: Cluster, workload: Workload, old: Path, joiner: Peer) -> No
 def resize(cluster: Cluster, workload: Workload, joiners: list[Peer]) -> None:
     # Stopping an old peer may leave a write with an unknown outcome. A planned ring change must not.
     errors = len(workload.errors())
-    cluster.join(joiners)
+    cluster.join([peer for peer in joiners if peer not in cluster.members])
     workload.report(f"grew to {len(cluster.members)} peers")
     # An old client needs one peer that it knows. The other two leave.
     leavers = cluster.members[:2]
@@ -182,22 +187,29 @@ def refuse_old_binary(cluster: Cluster, old: Path) -> None:
 
 
 def main() -> None:
-    argparse.ArgumentParser(description=__doc__).parse_args()
-    old = from_environment("HENGE_OLD") or build_old()
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--from", dest="release", choices=COMMITS, default="0.2.0", help="the old release (default: %(default)s)")
+    release = parser.parse_args().release
+    has_fixed_ring = release == FIXED_RING_RELEASE
+    old = from_environment("HENGE_OLD") or build_old(COMMITS[release])
     new = from_environment("HENGE") or build("--bin", "henge")
     with temporary_cluster(new) as cluster:
         cluster.form(3, old)
         joiners = cluster.start_peers(3)
         workload = Workload(old, cluster)
         try:
-            workload.report("formed 3 peers of the old release")
-            upgrade(cluster, workload, old, joiners[0])
+            workload.report(f"formed 3 peers of release {release}")
+            upgrade(cluster, workload, old, joiners[0], has_fixed_ring)
             resize(cluster, workload, joiners)
+            if not has_fixed_ring:
+                restart(cluster, cluster.members[0], old)
+                workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
         finally:
             workload.stop()
             for error in workload.errors()[-20:]:
                 print(f"error: {error}")
-        refuse_old_binary(cluster, old)
+        if has_fixed_ring:
+            refuse_old_binary(cluster, old)
         for writer in workload.writers:
             for shell in (writer.shell, Shell(new, cluster)):
                 writer.verify(shell)
