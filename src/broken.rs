@@ -338,6 +338,14 @@ pub enum Rule {
     CancelUnsynced = 230,
     /// A former owner backs off exponentially, so that a busy successor starves its last batch.
     FormerProposerStarved = 231,
+    /// A peer passes on a read that fallback nodes completed, although it reaches R owners itself.
+    SloppyReadKept = 232,
+    /// A peer keeps forwarding writes to an owner that is cut off from the others.
+    CutOffOwnerWrites = 233,
+    /// A peer that has just started uses fallback nodes in place of the owners that it has yet to link with.
+    SloppyAtStartup = 234,
+    /// The expiry of a key is that of its first member to expire.
+    KeyExpiresEarly = 235,
 }
 
 impl Rule {
@@ -499,6 +507,10 @@ impl Rule {
         ("cancel_keeps_joint", "peer", Rule::CancelKeepsJoint),
         ("cancel_unsynced", "peer", Rule::CancelUnsynced),
         ("former_proposer_starved", "peer", Rule::FormerProposerStarved),
+        ("sloppy_read_kept", "peer", Rule::SloppyReadKept),
+        ("cut_off_owner_writes", "peer", Rule::CutOffOwnerWrites),
+        ("sloppy_at_startup", "peer", Rule::SloppyAtStartup),
+        ("key_expires_early", "coordinator", Rule::KeyExpiresEarly),
     ];
 }
 

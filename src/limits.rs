@@ -171,6 +171,11 @@ pub const STALE_MS: u64 = 60_000;
 /// Maximum fallback nodes queried per read. Hints are on the first live nodes of the preference list, and on later ones only if
 /// more nodes were down during the write.
 pub const READ_FALLBACKS_MAX: usize = 8;
+/// How long after startup a peer uses no fallback nodes in place of owners that have yet to link with it (milliseconds). Longer than
+/// the longest reconnect backoff.
+pub(crate) const STARTUP_LINKS_MS: u64 = 2_000;
+/// How long writes avoid an owner that used fallback nodes in place of owners that this peer reaches (milliseconds).
+pub(crate) const CUT_OFF_OWNER_MS: u64 = 5_000;
 /// Maximum versions listed by `why`. A longer list would be unreadable.
 pub const WHY_VERSIONS_MAX: usize = 1_000;
 /// Maximum dedup table entries per client session.

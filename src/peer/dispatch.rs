@@ -89,7 +89,7 @@ impl Peer {
             Message::Confirm(confirm) => self.requests.on_digest_request(cx, &self.replica, from, &confirm),
             Message::Confirmed(confirmed) => self.requests.on_digest_response(cx, &mut self.replica, from, &confirmed),
             Message::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
-            Message::Forwarded(forwarded) => self.requests.on_forwarded(cx, from, *forwarded),
+            Message::Forwarded(forwarded) => self.requests.on_forwarded(cx, &mut self.replica, from, *forwarded),
             Message::FenceAsk(request) => on_fence_request(cx, &mut self.replica, from, &request),
             Message::FencePromise(promise) => {
                 for partition in self.repair.anti_entropy.on_fence_promise(cx, from, &promise) {

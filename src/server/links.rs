@@ -107,7 +107,9 @@ pub(super) async fn maintain_links(driver: SharedDriver, credentials: Credential
 /// Redials a member with exponential backoff whenever it has no link, until it or this peer leaves the cluster.
 async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Credentials) {
     let me = driver.borrow().peer.store().member();
+    let signals = driver.borrow().signals.clone();
     let mut is_first_round = true;
+    let mut last_hurried: Option<Instant> = None;
     let mut backoff_ms = limits::REDIAL_MS_MIN;
     let mut dialer = Dialer { member, last_errors: BTreeMap::new(), occupants: BTreeMap::new(), rounds: 0 };
     while driver.borrow().wants_link(member) {
@@ -132,7 +134,13 @@ async fn maintain_link(driver: SharedDriver, member: MemberId, credentials: Cred
             backoff_ms = limits::REDIAL_MS_MIN;
         }
         let jitter = rand::random::<u64>() % (backoff_ms / 2 + 1);
-        tokio::time::sleep(Duration::from_millis(backoff_ms + jitter)).await;
+        // A member that has just restarted introduces itself, and cannot coordinate until it is dialled. Introductions are
+        // anonymous, so they cut the backoff short only now and then.
+        let may_hurry = last_hurried.is_none_or(|at| at.elapsed() >= Duration::from_millis(limits::REDIAL_MS_MAX));
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_millis(backoff_ms + jitter)) => {}
+            () = signals.introduced.notified(), if may_hurry => last_hurried = Some(Instant::now()),
+        }
         backoff_ms = (backoff_ms * 2).min(limits::REDIAL_MS_MAX);
     }
 }

@@ -178,6 +178,10 @@ mod enabled {
         "cancel_keeps_joint",
         "cancel_unsynced",
         "former_proposer_starved",
+        "sloppy_read_kept",
+        "cut_off_owner_writes",
+        "sloppy_at_startup",
+        "key_expires_early",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

@@ -198,6 +198,12 @@ impl Cluster {
         out.events
     }
 
+    /// True if the member has had no link since this peer started, and gossip has no doubt about it.
+    pub fn awaits_first_link(&self, member: MemberId) -> bool {
+        let is_alive = self.gossip.view().state(member).is_none_or(|(state, _)| state == MemberState::Alive);
+        member != self.me && !self.generations.contains_key(&member) && is_alive
+    }
+
     /// Recomputes whether a member is reachable. Returns the new value if it has changed.
     pub fn update_reachability(&mut self, member: MemberId) -> Option<bool> {
         let is_reachable = self.links.contains_key(&member) && !self.gossip.swim.is_dead(member);

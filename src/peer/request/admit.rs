@@ -5,10 +5,11 @@ use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, Rep
 use super::prepare::rejection;
 use super::retry::WriteId;
 use super::write_request::WriteRequest;
+use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern, capped_quorum_size, quorum_size};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
-    RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, TTL_MS_MAX,
+    RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, STARTUP_LINKS_MS, TTL_MS_MAX,
 };
 use crate::message::{Failure, FailureKind, Get, List, Lsn, Quorum, Reply, Request};
 use crate::peer::Now;
@@ -119,10 +120,10 @@ impl Requests {
         let needs_owners = write.context.is_empty() && intent.removes();
         let concern = WriteConcern { w, strict: write.strict, needs_owners };
         let route = cx.cluster.route(partition);
-        check_write_quorum(cx.cluster, partition, route.owners(), concern)?;
+        check_write_quorum(cx, partition, route.owners(), concern)?;
         if let Some(owners) = route.joint_owners() {
             let concern = WriteConcern { w: capped_quorum_size(write.w, owners.len()), ..concern };
-            check_write_quorum(cx.cluster, partition, owners, concern)?;
+            check_write_quorum(cx, partition, owners, concern)?;
         }
         let is_expiry = matches!(intent, Intent::Expire { .. });
         if !cx.cluster.is_holder(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
@@ -177,34 +178,7 @@ impl Requests {
             return Ok(());
         }
         cx.stats.counts_mut().gets += 1;
-        let r = quorum(cx.cluster, get.r, partition, "R")?;
-        check_read_quorum(cx.cluster, partition, r)?;
-        let snapshot_bytes_max = get.snapshot_bytes_max();
-        let (path, sample) = match get.path.is_empty() || snapshot_bytes_max.is_some() {
-            true => (Path::ROOT, None),
-            false => {
-                let parsed = Selection::parse_path(&get.path);
-                let (path, sample) = parsed.map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
-                (path, sample.map(Arc::new))
-            }
-        };
-        let must_see = optional_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
-        let params = ReadParams {
-            id: cx.next_operation_id(),
-            to,
-            deadline_ms: deadline(cx.now, get.deadline_ms),
-            partition,
-            key: std::mem::take(&mut get.key),
-            r,
-            is_strict: false,
-            must_see: must_see.map(|signed| Box::new(signed.live)),
-            path,
-            last_writer_wins: get.last_writer_wins,
-            // The context of a whole value would let a write supersede the members that a sample omits.
-            wants_context: get.wants_context && sample.is_none(),
-            sample,
-            snapshot_bytes_max,
-        };
+        let params = read_params(cx, to, get, partition, deadline(cx.now, get.deadline_ms))?;
         self.read(cx, replica, params, lookup);
         Ok(())
     }
@@ -248,6 +222,45 @@ impl Requests {
         self.begin(cx.now, id, operation);
         Ok(())
     }
+}
+
+/// Validates a read that this peer coordinates. Moves the key out of `get`.
+#[inline]
+pub(super) fn read_params(
+    cx: &mut Cx<'_>,
+    to: ReplyTo,
+    get: &mut Get,
+    partition: PartitionId,
+    deadline_ms: u64,
+) -> Result<ReadParams, Rejection> {
+    let r = quorum(cx.cluster, get.r, partition, "R")?;
+    check_read_quorum(cx, partition, r)?;
+    let snapshot_bytes_max = get.snapshot_bytes_max();
+    let (path, sample) = match get.path.is_empty() || snapshot_bytes_max.is_some() {
+        true => (Path::ROOT, None),
+        false => {
+            let parsed = Selection::parse_path(&get.path);
+            let (path, sample) = parsed.map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
+            (path, sample.map(Arc::new))
+        }
+    };
+    let must_see = optional_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
+    Ok(ReadParams {
+        id: cx.next_operation_id(),
+        to,
+        deadline_ms,
+        partition,
+        key: std::mem::take(&mut get.key),
+        r,
+        is_strict: false,
+        must_see: must_see.map(|signed| Box::new(signed.live)),
+        path,
+        last_writer_wins: get.last_writer_wins,
+        // The context of a whole value would let a write supersede the members that a sample omits.
+        wants_context: get.wants_context && sample.is_none(),
+        sample,
+        snapshot_bytes_max,
+    })
 }
 
 /// Rejects a write that adds a key or an expiry entry while memory is low.
@@ -315,24 +328,37 @@ fn quorum(cluster: &Cluster, quorum: Quorum, partition: PartitionId, name: &str)
 }
 
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
-fn check_read_quorum(cluster: &Cluster, partition: PartitionId, r: usize) -> Result<(), Rejection> {
-    let owners = cluster.count_live(cluster.owners_of(partition));
-    if owners >= r || owners + cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).count() >= r {
-        Ok(())
-    } else {
-        Err(too_few_replicas(cluster, owners, r, "R", cluster.owners_of(partition)))
+fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<(), Rejection> {
+    let (cluster, owners) = (cx.cluster, cx.cluster.owners_of(partition));
+    let live = cluster.count_live(owners);
+    if live >= r {
+        return Ok(());
     }
+    if live + cluster.live_fallbacks(partition).take(READ_FALLBACKS_MAX).count() < r {
+        return Err(too_few_replicas(cluster, live, r, "R", owners));
+    }
+    check_first_links(cx, owners, r)
+}
+
+/// Rejects the use of fallback nodes just after startup, while the missing owners are probably up and about to link.
+#[cold]
+fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<(), Rejection> {
+    mutant!(SloppyAtStartup, return Ok(()));
+    let expected = owners.iter().filter(|owner| cx.cluster.is_live(**owner) || cx.cluster.awaits_first_link(**owner));
+    if cx.stats.uptime_ms(cx.now) >= STARTUP_LINKS_MS || expected.count() < needed {
+        return Ok(());
+    }
+    let message = format!(
+        "{} has just started and is still connecting to the key's owners: nothing was done; try again, or try another peer",
+        cx.cluster.config().name
+    );
+    Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS))
 }
 
 /// Rejects a write if fewer than W eligible replicas are reachable.
 #[inline]
-fn check_write_quorum(
-    cluster: &Cluster,
-    partition: PartitionId,
-    owners: &[MemberId],
-    concern: WriteConcern,
-) -> Result<(), Rejection> {
-    let WriteConcern { w, strict, needs_owners } = concern;
+fn check_write_quorum(cx: &Cx<'_>, partition: PartitionId, owners: &[MemberId], concern: WriteConcern) -> Result<(), Rejection> {
+    let (cluster, WriteConcern { w, strict, needs_owners }) = (cx.cluster, concern);
     let live = cluster.count_live(owners);
     if live >= w {
         return Ok(());
@@ -341,7 +367,7 @@ fn check_write_quorum(
     // A fallback node counts once, even if it holds hints for several owners.
     let eligible = live + preference_list.stand_ins.len().min(owners.len() - live);
     if eligible >= w && !strict && !needs_owners {
-        return Ok(());
+        return check_first_links(cx, owners, w);
     }
     if needs_owners && eligible >= w && !strict {
         let down = preference_list.down.iter().map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>().join(", ");

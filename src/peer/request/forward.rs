@@ -35,6 +35,10 @@ impl Forwarding {
         !matches!(self.request.as_deref(), Some(Request::Get(_)))
     }
 
+    pub(super) fn request(&self) -> Option<&Request> {
+        self.request.as_deref()
+    }
+
     fn writes_chunk(&self) -> bool {
         self.request.as_deref().and_then(WriteRequest::from_request).is_some_and(|write| is_internal_key(write.key))
     }
@@ -56,12 +60,21 @@ impl Forwarding {
 }
 
 impl Requests {
-    /// The first reachable owner. Slow ones are chosen only if there is no other, and draining ones last of all.
-    fn best_owner(&self, cx: &Cx<'_>, partition: PartitionId, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+    /// The first reachable owner. A write avoids those that are cut off. Slow ones are chosen only if there is no other, and
+    /// draining ones last of all.
+    fn best_owner(
+        &self,
+        cx: &Cx<'_>,
+        partition: PartitionId,
+        mut is_write: bool,
+        is_eligible: impl Fn(MemberId) -> bool,
+    ) -> Option<MemberId> {
+        mutant!(CutOffOwnerWrites, is_write = false);
+        let is_avoided = |owner| is_write && self.cut_off.contains(owner, cx.now.monotonic_ms);
         let ranked = cx.classify_owners(partition).into_iter();
         let best = ranked
             .filter(|(owner, responsiveness)| *responsiveness != Responsiveness::Down && is_eligible(*owner))
-            .min_by_key(|(owner, responsiveness)| (self.is_draining(cx.cluster, *owner), *responsiveness));
+            .min_by_key(|(owner, responsiveness)| (self.is_draining(cx.cluster, *owner), *responsiveness, is_avoided(*owner)));
         best.map(|(owner, _)| owner)
     }
 
@@ -72,7 +85,7 @@ impl Requests {
             write => WriteRequest::from_request(write)?.key,
         };
         let is_new = |owner| owner != cx.cluster.me() && forwarding.targets.iter().all(|(target, _)| *target != owner);
-        self.best_owner(cx, cx.cluster.partition_of(key), is_new)
+        self.best_owner(cx, cx.cluster.partition_of(key), forwarding.is_write(), is_new)
     }
 
     /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
@@ -134,7 +147,7 @@ impl Requests {
         }
         if !cx.cluster.is_confirmed() {
             // Its quorums may be those of an outdated ring.
-            let other = self.best_owner(cx, partition, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
+            let other = self.best_owner(cx, partition, is_write, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
             return other.map(Some).ok_or_else(|| unconfirmed(cx.cluster));
         }
         if retry.is_some_and(|retry| self.dedup.get(retry.session, retry.number).is_some()) {
@@ -150,7 +163,7 @@ impl Requests {
                 false => self.other_coordinator(cx, partition, was_forwarded || was_tried),
             };
         }
-        let live = self.best_owner(cx, partition, |_| true);
+        let live = self.best_owner(cx, partition, is_write, |_| true);
         if is_write && !strict && live.is_none() {
             return fallback_coordinator(cx.cluster, replica, partition, retry, was_forwarded);
         }
@@ -219,7 +232,7 @@ impl Requests {
 
     /// Selects another owner to coordinate a write because the local disk is full.
     fn other_coordinator(&self, cx: &Cx<'_>, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
-        match self.best_owner(cx, partition, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
+        match self.best_owner(cx, partition, true, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
             Some(other) => Ok(Some(other)),
             None => Err(disk_is_full(cx.cluster)),
         }
@@ -276,7 +289,7 @@ impl Requests {
     }
 
     /// Handles the response to a forwarded request. A failure is held back while another owner may still succeed.
-    pub fn on_forwarded(&mut self, cx: &mut Cx<'_>, from: MemberId, forwarded: Forwarded) {
+    pub fn on_forwarded(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, forwarded: Forwarded) {
         let id = forwarded.operation;
         cx.latency.on_forwarded(from);
         if id == DRAIN_NOTICE {
@@ -299,7 +312,9 @@ impl Requests {
         if is_last && is_unavailable && has_time && self.forward_to_next(cx, id) {
             return;
         }
+        self.check_forwarded_write(cx, from, &forwarded.reply);
         if (is_last || !matches!(forwarded.reply, Reply::Failed(_)))
+            && !self.take_over_read(cx, replica, id, from, &forwarded.reply)
             && let Some(operation) = self.operations.remove(&id)
         {
             if let Machine::Forward(forwarding) = &operation.machine {

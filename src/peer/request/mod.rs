@@ -4,6 +4,7 @@
 //! passes through `admit`, `forward`, `digest_read` and, unless digests settle it, `read`.
 
 pub(super) mod admit;
+mod cut_off;
 mod digest_read;
 mod drain;
 mod forward;
@@ -29,6 +30,7 @@ use crate::message::{OperationId, Transaction};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::storage::DedupEntry;
 use bytes::Bytes;
+use cut_off::CutOffOwners;
 use digest_read::DigestReads;
 use drain::Drain;
 use operation::{Caller, Machine};
@@ -53,6 +55,7 @@ pub(super) struct Requests {
     batch_salt: u128,
     rng: ChaCha8Rng,
     drain: Drain,
+    cut_off: CutOffOwners,
     /// Deletes in their probe round, with the dedup entries to log when they take effect.
     probes: BTreeMap<(Bytes, OperationId), Option<DedupEntry>>,
     /// Requests that continue as transactions at the end of the batch.
@@ -80,6 +83,7 @@ impl Requests {
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
+            cut_off: CutOffOwners::default(),
             probes: BTreeMap::new(),
             diverted: Vec::new(),
             earlier_epochs: BTreeSet::new(),

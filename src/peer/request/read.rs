@@ -36,6 +36,7 @@ impl Requests {
         let mut targets = read_targets(cx, partition, cx.cluster.owners_of(partition), must_see.is_some());
         probe_slow_owners(cx, &key, &targets.owners);
         self.shuffle(&mut targets.owners);
+        self.cut_off.sort_first(&mut targets.owners, cx.now.monotonic_ms);
         let local = replica.read_local(cx.cluster, partition, &key, selection.as_deref());
         let filter = ReadFilter { path: path.clone(), wall_ms: cx.now.wall_ms };
         let mut read = Read::new((key, filter), targets, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());

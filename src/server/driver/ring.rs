@@ -34,6 +34,9 @@ impl Driver {
         if let Err(failure) = self.authorize_management(&principal, &address, Action::of_admin_request(&request)) {
             return self.deliver_admin_reply(from, AdminReply::Refused(failure.message));
         }
+        if matches!(request, AdminRequest::Exchange(Some(_))) {
+            self.signals.introduced.notify_waiters();
+        }
         if let AdminRequest::Propose(proposal) = &request {
             let command = printable(&format!("{:?}", proposal.command));
             tracing::info!(by = %principal.name(), %address, epoch = proposal.epoch, %command, "membership change requested");

@@ -1,0 +1,87 @@
+//! Owners that this peer reaches, but that lack links to the other owners.
+//!
+//! Such an owner fills its quorums with fallback nodes, so it returns stale values, and its writes miss the next majority read. A
+//! peer that has forwarded a request recognizes this in the response. It then repeats a read as its coordinator, and sends later
+//! writes to another owner. Reads still go to the first owner, and so show whether it remains cut off.
+
+use super::Requests;
+use super::operation::{Machine, send_reply};
+use crate::broken::mutant;
+use crate::coordinator::{RankedOwners, capped_quorum_size};
+use crate::limits::CUT_OFF_OWNER_MS;
+use crate::message::{FailureKind, Lsn, OperationId, Reply, Request};
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::ring::MemberId;
+use crate::storage::LookupHint;
+use std::collections::BTreeMap;
+
+/// Until when each owner counts as cut off (monotonic milliseconds).
+#[derive(Default, Debug)]
+pub(super) struct CutOffOwners(BTreeMap<MemberId, u64>);
+
+impl CutOffOwners {
+    pub fn contains(&self, owner: MemberId, now_ms: u64) -> bool {
+        self.0.get(&owner).is_some_and(|until_ms| now_ms < *until_ms)
+    }
+
+    /// Moves them to the front, since only they and fallback nodes may hold the writes that they have acknowledged.
+    #[inline]
+    pub fn sort_first(&self, owners: &mut RankedOwners, now_ms: u64) {
+        if !self.0.is_empty() {
+            owners.sort_by_key(|(owner, _)| !self.contains(*owner, now_ms));
+        }
+    }
+
+    fn insert(&mut self, owner: MemberId, now_ms: u64) {
+        self.0.retain(|_, until_ms| now_ms < *until_ms);
+        self.0.insert(owner, now_ms + CUT_OFF_OWNER_MS);
+    }
+}
+
+impl Requests {
+    /// Checks an owner's response to a forwarded write for hints to owners that this peer reaches.
+    pub(super) fn check_forwarded_write(&mut self, cx: &Cx<'_>, owner: MemberId, reply: &Reply) {
+        if let Reply::Written(receipt) = reply
+            && receipt.stood_in.iter().flat_map(|fallback| &fallback.owed).any(|target| cx.cluster.is_live(*target))
+        {
+            self.cut_off.insert(owner, cx.now.monotonic_ms);
+        }
+    }
+
+    /// Takes over a forwarded read that ended without R owners, if this peer reaches R. Returns true if it did.
+    pub(super) fn take_over_read(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        id: OperationId,
+        owner: MemberId,
+        reply: &Reply,
+    ) -> bool {
+        mutant!(SloppyReadKept, return false);
+        let lacked_owners = match reply {
+            Reply::Found(found) => found.stood_in > 0,
+            Reply::Failed(failure) => failure.kind == FailureKind::Unavailable,
+            _ => false,
+        };
+        let Some(operation) = self.operations.get(&id).filter(|_| lacked_owners) else { return false };
+        let Machine::Forward(forwarding) = &operation.machine else { return false };
+        let Some(Request::Get(get)) = forwarding.request() else { return false };
+        let partition = cx.cluster.partition_of(&get.key);
+        let owners = cx.cluster.owners_of(partition);
+        let may_coordinate = cx.cluster.is_confirmed() && !cx.cluster.is_departing() && cx.now.monotonic_ms < operation.deadline_ms;
+        if !may_coordinate || cx.cluster.count_live(owners) < capped_quorum_size(get.r, owners.len()) {
+            return false;
+        }
+        let (mut get, to, deadline_ms) = (get.clone(), operation.to, operation.deadline_ms);
+        self.operations.remove(&id);
+        if matches!(reply, Reply::Found(_)) {
+            self.cut_off.insert(owner, cx.now.monotonic_ms);
+        }
+        match super::admit::read_params(cx, to, &mut get, partition, deadline_ms) {
+            Ok(params) => self.read(cx, replica, params, LookupHint::default()),
+            Err(rejection) => send_reply(cx, to, rejection.into(), Lsn(0)),
+        }
+        true
+    }
+}
