@@ -3,7 +3,7 @@
 use super::read::Merged;
 use super::write::{ReceiptContext, Written};
 use crate::message::{Attempt, Found, KeySnapshot, Missing, Receipt, Reply, Value};
-use crate::vclock::{DotSet, Dots, Entry, Kind, Path, PlainHeader, SignedContext, SigningKeys, render};
+use crate::vclock::{DotSet, Dots, Entry, ExpiryOf, Kind, Path, PlainHeader, SignedContext, SigningKeys, render_with};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -20,7 +20,22 @@ pub fn found_or_missing(
     lww: bool,
     signing_keys: Option<SigningKeys>,
 ) -> Reply {
-    render_reply((&merged.entry, [merged.answered, merged.agreed, merged.stood_in]), key, path, wall_ms, lww, signing_keys)
+    let replicas = [merged.answered, merged.agreed, merged.stood_in];
+    render_reply((&merged.entry, replicas), key, Target::Path(path, signing_keys), wall_ms, lww)
+}
+
+/// The response to a read of a [sample](crate::vclock::Selection::sample_path).
+pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool) -> Reply {
+    render_reply((&merged.entry, [merged.answered, merged.agreed, merged.stood_in]), key, Target::Sample, wall_ms, lww)
+}
+
+/// The subject of a read.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    /// A path, with a context if there are keys to sign it.
+    Path(&'a Path, Option<SigningKeys>),
+    /// A sample. It has no context, which would let a write supersede the members that it omits.
+    Sample,
 }
 
 /// Like [`found_or_missing`], for an entry and the replica counts of [`Found`].
@@ -28,12 +43,15 @@ pub fn found_or_missing(
 pub(super) fn render_reply(
     (entry, [answered, agreed, stood_in]): (&Entry, [u8; 3]),
     key: &[u8],
-    path: &Path,
+    target: Target<'_>,
     wall_ms: u64,
     lww: bool,
-    signing_keys: Option<SigningKeys>,
 ) -> Reply {
-    let rendered = render(entry, path, wall_ms, lww);
+    let (path, signing_keys, expiry) = match target {
+        Target::Path(path, signing_keys) => (path, signing_keys, ExpiryOf::FirstPart),
+        Target::Sample => (&Path::ROOT, None, ExpiryOf::WholeValue),
+    };
+    let rendered = render_with(entry, path, wall_ms, lww, expiry);
     let context = signing_keys.map(|signing_keys| {
         let live: DotSet = rendered.iter().flat_map(|rendered| rendered.dots.iter().copied()).collect();
         let context = if path.is_root() { filled(entry) } else { live.clone() };

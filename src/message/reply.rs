@@ -106,7 +106,8 @@ pub struct Found {
     /// Number of responses from fallback nodes and owners with unrepaired data loss. These can supply a value but cannot prove
     /// absence. 0 if enough complete owners responded.
     pub stood_in: u8,
-    /// Earliest expiry of any returned part of the value, in Unix milliseconds; 0 for never.
+    /// Earliest expiry of any returned part of the value, in Unix milliseconds; 0 for never. Other parts may live longer, so do not
+    /// copy it to a write: [`Expiry::Keep`](super::Expiry::Keep) keeps the expiry of the key.
     pub expiry_ms: u64,
 }
 

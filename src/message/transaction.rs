@@ -41,7 +41,8 @@ pub struct KeyOperation {
     pub last_writer_wins: bool,
 }
 
-/// A test of a value. An expired value is absent. Tests of contents, type and expiry apply to the last writer's sibling.
+/// A test of a value. An expired value is absent. Tests of contents, type and expiry apply to the last writer's sibling. A set or
+/// document expires with the last of its members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Condition {
@@ -140,7 +141,7 @@ pub enum Expiry {
     After(u64),
     /// At this time, in Unix milliseconds.
     At(u64),
-    /// When the current value does or, for a document, the last of its fields.
+    /// When the current value does: for a set or document, when the last of its members does.
     Keep,
 }
 

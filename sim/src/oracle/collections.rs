@@ -1,6 +1,6 @@
 //! Oracle k: a collection with one client, which uses strict majorities, behaves like a map in memory.
 
-use crate::workload::collections::{Extent, Member, Shown};
+use crate::workload::collections::{Extent, Member, Shown, key_expiry_ms};
 use std::collections::BTreeMap;
 
 /// Compares a read with the expected members.
@@ -9,7 +9,10 @@ pub fn check(model: &BTreeMap<String, Member>, extent: &Extent, shown: &Shown) -
     let is_required = |name: &String| !matches!(extent, Extent::Sample(names) if !names.contains(name));
     let expected = in_scope().filter(|(name, _)| is_required(name) || shown.values.contains_key(*name));
     let expected: BTreeMap<String, i64> = expected.map(|(name, member)| (name.clone(), member.value)).collect();
-    let expiry_ms = in_scope().map(|(_, member)| member.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min().unwrap_or(0);
+    let expiry_ms = match extent {
+        Extent::Sample(_) => key_expiry_ms(model),
+        _ => in_scope().map(|(_, member)| member.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min().unwrap_or(0),
+    };
     let is_valid = shown.values == expected
         && shown.values.is_empty() == in_scope().next().is_none()
         && shown.expiry_ms.is_none_or(|shown_ms| shown_ms == expiry_ms);
@@ -32,12 +35,12 @@ mod tests {
             (Extent::Whole, &[("b", 2)], 9, false),
             (path.clone(), &[("a", 1)], 0, true),
             (path, &[], 0, false),
-            (sample("a"), &[("a", 1)], 9, true),
-            (sample("a"), &[("a", 1)], 0, false),
-            (sample("a"), &[("b", 2)], 9, false),
-            (sample("c"), &[("b", 2)], 9, true),
-            (sample("c"), &[("c", 2)], 9, false),
-            (sample("c"), &[], 9, false),
+            (sample("a"), &[("a", 1)], 0, true),
+            (sample("a"), &[("a", 1)], 9, false),
+            (sample("a"), &[("b", 2)], 0, false),
+            (sample("c"), &[("b", 2)], 0, true),
+            (sample("c"), &[("c", 2)], 0, false),
+            (sample("c"), &[], 0, false),
         ] {
             let values = values.iter().map(|(name, value)| (name.to_string(), *value)).collect();
             let shown = Shown { values, expiry_ms: Some(expiry_ms) };

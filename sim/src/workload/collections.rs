@@ -30,18 +30,18 @@ pub struct Member {
 pub struct Shown {
     /// The members and their values.
     pub values: BTreeMap<String, i64>,
-    /// The earliest expiry, if it can be checked (Unix milliseconds; 0: never).
+    /// The expiry, if it can be checked (Unix milliseconds; 0: never).
     pub expiry_ms: Option<u64>,
 }
 
 /// The members that a read must return.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Extent {
-    /// All.
+    /// All. The expiry is the earliest.
     Whole,
     /// This one, and no other.
     Path(String),
-    /// These, and at least one if there is any. The expiry is that of all.
+    /// These, and at least one if there is any. The expiry is the latest of all.
     Sample(Vec<String>),
 }
 
@@ -187,7 +187,8 @@ impl Collection {
 
     fn swap(&self, rng: &mut SimRng) -> Step {
         let (name, member) = (name(rng), Some(Member { value: number(rng), expiry_ms: 0 }).filter(|_| rng.chance(0.7)));
-        let member = member.map(|member| if self.is_set { Member { value: 0, expiry_ms: self.first_expiry_ms() } } else { member });
+        let member =
+            member.map(|member| if self.is_set { Member { value: 0, expiry_ms: key_expiry_ms(&self.members) } } else { member });
         let named = vec![Bytes::from(name.clone())];
         let mutation = match member {
             Some(_) if self.is_set => Mutation::Elements(String::new(), named, Vec::new(), Expiry::Keep),
@@ -204,10 +205,6 @@ impl Collection {
         Step::Swap(transaction, extent, name, member)
     }
 
-    fn first_expiry_ms(&self) -> u64 {
-        self.members.values().map(|member| member.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min().unwrap_or(0)
-    }
-
     fn update(&self, patch: PatchBody, expiry_ms: u64) -> Request {
         let ttl_ms = if expiry_ms == 0 { 0 } else { TTL_ABSOLUTE | expiry_ms };
         Request::Update(Update { strict: true, deadline_ms: self.deadline_ms, ttl_ms, ..Update::of(self.key.clone(), patch) })
@@ -221,6 +218,12 @@ impl Collection {
         let (key, r, session, deadline_ms) = (self.key.clone(), Quorum::Default, Bytes::new(), self.deadline_ms);
         Request::Get(Get { key, path, r, session, last_writer_wins: false, deadline_ms, wants_context: true })
     }
+}
+
+/// When all members are gone (Unix milliseconds; 0: never).
+pub fn key_expiry_ms(members: &BTreeMap<String, Member>) -> u64 {
+    let expiries = || members.values().map(|member| member.expiry_ms);
+    if expiries().any(|expiry_ms| expiry_ms == 0) { 0 } else { expiries().max().unwrap_or(0) }
 }
 
 /// Half of the names are numbers, which a coordinator must first tell from array indexes.

@@ -6,7 +6,7 @@ use crate::limits::TTL_MS_MAX;
 use crate::message::{
     Body, Condition, ETag, Expiry, Failure, FailureKind, KeySnapshot, Manifest, Mutation, ObjectId, PatchBody, ValueType,
 };
-use crate::vclock::{Dot, Entry, Path, Rendered, Selection, Value, render};
+use crate::vclock::{Dot, Entry, ExpiryOf, Path, Rendered, Selection, Value, render_with};
 use bytes::Bytes;
 use std::cell::OnceCell;
 
@@ -37,9 +37,10 @@ impl Current {
         let mut objects: Vec<ObjectId> =
             entry.versions().iter().filter_map(Manifest::of_version).map(|manifest| manifest.id).collect();
         mutant!(SiblingObjectIgnored, objects.truncate(1));
+        let render = |lww| render_with(entry, path, wall_ms, lww, ExpiryOf::WholeValue);
         // An element that only an older sibling array has still exists, and has a tag.
         Current {
-            rendered: render(entry, path, wall_ms, true).or_else(|| render(entry, path, wall_ms, false)),
+            rendered: render(true).or_else(|| render(false)),
             objects,
             etags: Default::default(),
             digest: OnceCell::new(),
@@ -130,14 +131,7 @@ impl Current {
                 (Intent::put(&body), Expiry::Keep)
             }
         };
-        let expiry_ms = match (expiry, self.value()) {
-            // One short-lived field must not make a whole document expire.
-            (Expiry::Keep, Some(Value::Json(_))) => {
-                let expiries = entry.versions().iter().map(|version| entry.expiry_of(version));
-                expiries.max_by_key(|expiry_ms| (*expiry_ms == 0, *expiry_ms)).unwrap_or(0)
-            }
-            _ => self.expiry_ms(expiry),
-        };
+        let expiry_ms = self.expiry_ms(expiry);
         let has_ttl = !matches!(expiry, Expiry::Never | Expiry::Keep);
         if has_ttl && expiry_ms > self.wall_ms.saturating_add(TTL_MS_MAX) {
             return Err(PrepareError::TtlTooLong.into());

@@ -3,7 +3,7 @@
 use super::{Environment, Evaluator, MergedKey};
 use crate::coordinator::PrepareError;
 use crate::coordinator::draft::DraftError;
-use crate::coordinator::reply::render_reply;
+use crate::coordinator::reply::{Target, render_reply};
 use crate::message::{Attempt, Failure, Found, Reply, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::vclock::{
@@ -23,7 +23,7 @@ pub(crate) struct DryRun {
 }
 
 impl DryRun {
-    /// Copies the results of whole-key reads. Fails if a document exceeds the limits.
+    /// Copies the results of sample reads. Every member gets the expiry of its key. Fails if a document exceeds the limits.
     pub fn new<'a>(values: impl Iterator<Item = (&'a Bytes, Option<&'a Found>)>, wall_ms: u64) -> Result<DryRun, Failure> {
         let mut run = DryRun { keys: BTreeMap::new(), clock: HybridClock::default(), wall_ms, dots: 0 };
         for (key, found) in values {
@@ -43,7 +43,12 @@ impl DryRun {
 
     /// The reply to a last-writer-wins read. `None` for a key that was not copied.
     pub fn read(&self, key: &Bytes, path: &Path) -> Option<Reply> {
-        Some(render_reply((&self.keys.get(key)?.entry, [0; 3]), key, path, self.wall_ms, true, None))
+        Some(render_reply((&self.keys.get(key)?.entry, [0; 3]), key, Target::Path(path, None), self.wall_ms, true))
+    }
+
+    /// The size of a key's copy, on which the cost of reading it depends.
+    pub fn size(&self, key: &Bytes) -> Size {
+        self.keys.get(key).map(|merged| Size::of(merged.entry.versions())).unwrap_or_default()
     }
 
     /// Evaluates a transaction, whose writes later calls see.

@@ -4,7 +4,7 @@ mod condition;
 mod dry_run;
 mod restore;
 
-use super::reply::render_reply;
+use super::reply::{Target, render_reply};
 use super::{PrepareError, View, Written, receipt};
 use crate::broken::mutant;
 use crate::consensus::Delta;
@@ -183,8 +183,7 @@ impl<'a> Evaluator<'a> {
             Some(sample) => Current::sampled(entry, sample, wall_ms),
             None => Current::at(entry, &path, wall_ms),
         };
-        // The context of a whole value would let a write supersede the members that a sample omits.
-        let signing_keys = sample.is_none().then_some(self.env.signing_keys);
+        let target = if sample.is_some() { Target::Sample } else { Target::Path(&path, Some(self.env.signing_keys)) };
         // Each operation renders the whole key, so its versions count against the round like a result.
         changes.reserve(entry.versions().len() * DOT_BYTES)?;
         let current = current_of(entry);
@@ -192,7 +191,7 @@ impl<'a> Evaluator<'a> {
         let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };
         let replicas = [self.env.answered, self.env.answered, 0];
         if operation.wants_value
-            && let Reply::Found(found) = render_reply((entry, replicas), &operation.key, &path, wall_ms, lww, signing_keys)
+            && let Reply::Found(found) = render_reply((entry, replicas), &operation.key, target, wall_ms, lww)
         {
             let bytes = |version: &Version| version.path.as_bytes().len() + version.value.len() + DOT_BYTES;
             changes.reserve(entry.versions().iter().map(bytes).sum::<usize>() + found.context.len())?;

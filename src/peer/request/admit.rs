@@ -257,7 +257,7 @@ pub(super) fn read_params(
         path,
         last_writer_wins: get.last_writer_wins,
         // The context of a whole value would let a write supersede the members that a sample omits.
-        wants_context: get.wants_context && sample.is_none(),
+        wants_context: get.wants_context,
         sample,
         snapshot_bytes_max,
     })

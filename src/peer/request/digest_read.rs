@@ -12,7 +12,7 @@ use super::Requests;
 use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
 use super::operation::{ReadParams, send_reply};
 use crate::broken::mutant;
-use crate::coordinator::{Merged, Responsiveness, found_or_missing, plain_found, snapshot_reply};
+use crate::coordinator::{Merged, Responsiveness, found_or_missing, plain_found, sample_reply, snapshot_reply};
 use crate::limits::DIGEST_READ_IDLE_MS;
 use crate::message::{Confirm, Confirmed, Lsn, Message, OperationId, Quorum};
 use crate::peer::env::Cx;
@@ -317,6 +317,7 @@ fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams,
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
     let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());
     let reply = match params.snapshot_bytes_max {
+        None if params.sample.is_some() => sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins),
         None => found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys),
         Some(bytes_max) => snapshot_reply(&merged, cx.now.wall_ms, bytes_max),
     };

@@ -158,6 +158,7 @@ impl ReadParams {
 pub(in crate::peer) struct ReplyOptions {
     pub path: Path,
     pub last_writer_wins: bool,
+    pub is_sample: bool,
     /// Present if the response is a snapshot; see `Get::snapshot`.
     pub snapshot_bytes_max: Option<u32>,
     /// The parameters of a partial read, which may have to start over for the whole key.

@@ -4,7 +4,9 @@ use super::Requests;
 use super::hedge::{probe_slow_owners, read_targets, record_unanswered};
 use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo, send_reply};
 use crate::broken::mutant;
-use crate::coordinator::{Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, found_or_missing, repair, snapshot_reply};
+use crate::coordinator::{
+    Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, found_or_missing, repair, sample_reply, snapshot_reply,
+};
 use crate::limits::COLLECTION_REPAIR_MS;
 use crate::message::{Agreed, Apply, DotReport, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
 use crate::peer::env::Cx;
@@ -45,7 +47,13 @@ impl Requests {
             read.require_owners();
         }
         let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.effects());
-        let options = ReplyOptions { path, last_writer_wins, snapshot_bytes_max: params.snapshot_bytes_max, partial };
+        let options = ReplyOptions {
+            path,
+            last_writer_wins,
+            is_sample: params.sample.is_some(),
+            snapshot_bytes_max: params.snapshot_bytes_max,
+            partial,
+        };
         let machine = Machine::Read { read, options };
         self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
         if let Outcome::Done(merged) = outcome {
@@ -154,6 +162,7 @@ impl Requests {
                 let lww = options.last_writer_wins;
                 let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
                 let reply = match options.snapshot_bytes_max {
+                    None if options.is_sample => sample_reply(merged, read.key(), cx.now.wall_ms, lww),
                     None => found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys),
                     Some(bytes_max) => snapshot_reply(merged, cx.now.wall_ms, bytes_max),
                 };

@@ -21,8 +21,8 @@ mod tests;
 pub use json::strip_bom;
 pub use members::Members;
 pub use merge_patch::{DocumentEdit, PreparedEdit, elements, merge_patch, prepare_edit, remove, set};
-pub(crate) use render::bytes_text;
 pub use render::{Conflict, Rendered, Value, render};
+pub(crate) use render::{ExpiryOf, bytes_text, render_with};
 
 use super::path::push_segment;
 use super::{Dot, Kind, Path, Timestamp, Version};

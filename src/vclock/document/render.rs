@@ -2,6 +2,7 @@
 
 use super::json::write_string;
 use super::members::Members;
+use crate::broken::mutant;
 use crate::vclock::path::segment_name;
 use crate::vclock::{Dot, Dots, Entry, Kind, Path, Timestamp, Typed, Version, effective_expiry, element_member};
 use bytes::Bytes;
@@ -49,6 +50,16 @@ pub struct Rendered {
     pub expiry_ms: u64,
 }
 
+/// The members of a set or document expire one by one, so a value has two expiry times.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum ExpiryOf {
+    /// When the value first changes.
+    #[default]
+    FirstPart,
+    /// When all of it is gone. At the root this is **the key's expiry**, which new members inherit and `TTL` reports.
+    WholeValue,
+}
+
 /// Renders the subtree at `at`, or returns `None` if it is empty. Versions that expire at or before `now_ms` (Unix milliseconds, by
 /// the reader's clock) are hidden. If the path leads into an array, the result has that array's dot and expiry.
 ///
@@ -64,6 +75,11 @@ pub struct Rendered {
 /// * With `last_writer_wins`, each conflict resolves to the newest version by (time, dot), ranking an object by its newest leaf.
 ///   The losing versions are counted in `hidden` and no conflicts are listed.
 pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> Option<Rendered> {
+    render_with(entry, at, now_ms, last_writer_wins, ExpiryOf::FirstPart)
+}
+
+/// Like [`render`], with a choice of what [`Rendered::expiry_ms`] reports.
+pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool, expiry: ExpiryOf) -> Option<Rendered> {
     let versions = entry.versions();
     let expiry_of = |version: &Version| effective_expiry(versions, version);
     let is_live = |version: &Version| expiry_of(version) == 0 || expiry_of(version) > now_ms;
@@ -87,7 +103,7 @@ pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> 
     if visible.is_empty() {
         return None;
     }
-    let mut renderer = Renderer { versions, ..Renderer::default() };
+    let mut renderer = Renderer { versions, expiry, ..Renderer::default() };
     let value = renderer.value_at(&visible, at.as_bytes().len(), last_writer_wins);
     Some(Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expiry_ms })
 }
@@ -170,6 +186,7 @@ fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Vec<Candidate<'a>> 
 struct Renderer<'v> {
     /// All versions of the entry.
     versions: &'v [Version],
+    expiry: ExpiryOf,
     out: Vec<u8>,
     conflicts: Vec<Conflict>,
     hidden: u32,
@@ -184,20 +201,24 @@ impl Renderer<'_> {
             return Some(Value::Json(leaf.value.clone()));
         }
         let Some(candidate) = self.resolve(candidates(versions, depth), depth, last_writer_wins) else {
-            self.expiry_ms = self.earliest_expiry(versions);
+            self.expiry_ms = self.expiry_of(versions, self.expiry);
             return None;
         };
-        self.expiry_ms = match candidate.shape {
-            Shape::Leaf => latest_expiry(&candidate.versions),
-            _ => self.earliest_expiry(&candidate.versions),
-        };
+        // Equal siblings are one value, which remains visible until the last of them expires.
+        let expiry = if candidate.shape == Shape::Leaf { ExpiryOf::WholeValue } else { self.expiry };
+        self.expiry_ms = self.expiry_of(&candidate.versions, expiry);
         Some(self.value(&candidate, depth, last_writer_wins))
     }
 
-    /// The earliest expiry among `versions`; 0 if none expires.
-    fn earliest_expiry(&self, versions: &[&Version]) -> u64 {
+    /// Unix milliseconds; 0 for never.
+    fn expiry_of(&self, versions: &[&Version], mut expiry: ExpiryOf) -> u64 {
+        mutant!(KeyExpiresEarly, expiry = ExpiryOf::FirstPart);
         let expiries = versions.iter().map(|version| effective_expiry(self.versions, version));
-        expiries.filter(|expiry_ms| *expiry_ms != 0).min().unwrap_or(0)
+        let never_is_last = |expiry_ms: &u64| (*expiry_ms == 0, *expiry_ms);
+        match expiry {
+            ExpiryOf::FirstPart => expiries.min_by_key(never_is_last).unwrap_or(0),
+            ExpiryOf::WholeValue => expiries.max_by_key(never_is_last).unwrap_or(0),
+        }
     }
 
     /// Picks the candidate to show. With several, picks the newest under last-writer-wins; otherwise records a conflict and returns
@@ -303,12 +324,6 @@ fn distinct_paths<'a>(versions: &[&'a Version]) -> impl Iterator<Item = &'a Path
 /// Decodes a set element from the last segment of its path.
 fn last_member(path: &Path) -> Bytes {
     element_member(&path.segments().last().unwrap_or_default())
-}
-
-/// The latest expiry among equal siblings; 0 if any never expires.
-fn latest_expiry(versions: &[&Version]) -> u64 {
-    let expiries = || versions.iter().map(|version| version.expiry_ms);
-    if expiries().any(|expiry_ms| expiry_ms == 0) { 0 } else { expiries().max().unwrap_or(0) }
 }
 
 /// Renders bytes with their content type, if any. A malformed type, from a faulty peer or disk, falls back to the raw bytes.

@@ -241,6 +241,12 @@ fn a_sample_has_the_expiry_of_the_whole_set_and_no_context() {
     assert_eq!((uniform.expiry_ms, uniform.context), (0, NONE));
     let Request::Update(update) = add([77]) else { unreachable!() };
     written(cluster.request(0, Request::Update(Update { ttl_ms: 9_000, ..update })));
+    assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, 0, "the other members never expire");
+    let end_ms = cluster.now.wall_ms + 5_000;
+    written(cluster.request(0, Request::Expire(crate::message::Expire::of(bytes("set"), end_ms))));
+    assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, end_ms);
+    let Request::Update(update) = add([77]) else { unreachable!() };
+    written(cluster.request(0, Request::Update(Update { ttl_ms: 9_000, ..update })));
     assert_eq!(found(cluster.request(0, sample("set", "m50"))).expiry_ms, cluster.now.wall_ms + 9_000);
 }
 
