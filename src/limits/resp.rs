@@ -24,7 +24,11 @@ pub const RESP_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 pub const RESP_CONCURRENT_KEYS: usize = 64;
 /// Maximum size of an MGET or KEYS response, in bytes. Responses are buffered whole.
 pub const RESP_RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// Attempts of APPEND or a comparison on a large object that other clients keep changing. Each may rewrite the whole value.
+/// Maximum length of a glob pattern, in bytes. Fits the longest key with every byte escaped.
+pub(crate) const RESP_PATTERN_BYTES_MAX: usize = 4 * super::KEY_BYTES_MAX;
+/// Bytes of values that one command of a MULTI block may read, counting repeated keys and paths each time. It runs without yielding.
+pub(crate) const RESP_STAGED_READ_BYTES_MAX: usize = RESP_RESPONSE_BYTES_MAX;
+/// Attempts of a command that writes only if the value is as it read it, such as APPEND on a large object.
 pub const RESP_SWAP_ATTEMPTS_MAX: usize = 16;
 /// Maximum memory of the commands between MULTI and EXEC, in bytes. Fits a command of the maximum size, or about 80,000 short ones.
 pub const RESP_BLOCK_BYTES_MAX: usize = 32 << 20;

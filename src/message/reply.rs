@@ -104,11 +104,22 @@ pub struct Found {
     /// The live dots, in (path, dot) order.
     pub dots: Dots,
     /// Number of responses from fallback nodes and owners with unrepaired data loss. These can supply a value but cannot prove
-    /// absence. 0 if enough complete owners responded.
+    /// absence. 0 if enough complete owners responded; otherwise the value may be stale.
     pub stood_in: u8,
     /// Earliest expiry of any returned part of the value, in Unix milliseconds; 0 for never. Other parts may live longer, so do not
     /// copy it to a write: [`Expiry::Keep`](super::Expiry::Keep) keeps the expiry of the key.
     pub expiry_ms: u64,
+}
+
+impl Found {
+    /// Fails unless R complete owners responded, so that the value reflects every write that an overlapping quorum acknowledged.
+    pub(crate) fn require_owners(&self) -> Result<(), Failure> {
+        if self.stood_in == 0 {
+            return Ok(());
+        }
+        let message = "too few owners of the key responded, so its value may be stale: nothing was done; try again later";
+        Err(Failure::new(FailureKind::Unavailable, message))
+    }
 }
 
 /// The result of a read that found no value.

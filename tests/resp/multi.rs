@@ -64,7 +64,7 @@ async fn blocks_that_cannot_be_atomic_are_refused_by_default() {
     assert_eq!(last_reply(&mut redis, &format!("MULTI; {set}; {set}; {set}")).await, "+QUEUED");
     assert!(info_number(&mut observer, "used_memory_buffers").await > 3_000_000);
     let replies = redis.pipeline(&vec![set; 8]).await;
-    assert_eq!(replies.iter().filter(|reply| reply.starts_with("-TRYAGAIN ")).count(), 1, "{replies:?}");
+    assert_eq!(replies.iter().filter(|reply| reply.starts_with("-RETRY ")).count(), 1, "{replies:?}");
     assert!(redis.call("EXEC").await.starts_with("-EXECABORT "));
     until("free buffers", async || (info_number(&mut observer, "used_memory_buffers").await < 1_000_000).then_some(())).await;
     assert_eq!(redis.call("DBSIZE").await, ":0");

@@ -114,7 +114,6 @@ fn admit(session: &Session, found: Option<&'static Command>, args: &Args) -> Res
 
 /// Runs an admitted command, or creates its future.
 pub(super) fn start(session: &mut Session, command: &Command, args: Args) -> Step {
-    let frontend = session.latest_frontend();
     match &command.handler {
         Handler::Local(run) | Handler::NoAuth(run) => {
             let response = run(session, &args).unwrap_or_else(|error| error);
@@ -124,7 +123,7 @@ pub(super) fn start(session: &mut Session, command: &Command, args: Args) -> Ste
         Handler::Transaction(run) => run(session, &args).unwrap_or_else(|error| Step::Response(error, session.protocol)),
         Handler::Peer(run) | Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) => {
             let access = command.access(&args);
-            Step::Async(run(frontend.clone(), args), access)
+            Step::Async(run(session.multi.attach_watches(session.latest_frontend()), args), access)
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(*reason), session.protocol),
     }

@@ -4,11 +4,11 @@ use super::framing::Args;
 use super::frontend::{Frontend, wall_ms};
 use super::keys::remove;
 use super::queue::CommandFuture;
-use super::request::{error, sample, transact};
+use super::request::{current_sample, error, get, sample, transact};
 use super::response::Response;
 use super::strings::parse_integer;
 use crate::limits::TTL_MS_MAX;
-use crate::message::{Condition, Expire, Expiry, FailureKind, KeyOperation, Mutation, Reply, Request, TTL_ABSOLUTE};
+use crate::message::{Condition, Expire, Expiry, FailureKind, Found, KeyOperation, Mutation, Reply, Request, TTL_ABSOLUTE};
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -34,6 +34,14 @@ pub(super) fn clamp(expiry: Expiry) -> Expiry {
 
 fn invalid(command: &str) -> Response {
     Response::error(format!("ERR invalid expire time in '{command}' command"))
+}
+
+/// The expiry that a write to this [`sample`] keeps (Unix milliseconds; 0: never). A stale replica may have an expiry that has since
+/// been extended or cleared, and the write would then be lost.
+pub(super) fn kept_expiry(sample: Option<&Found>) -> Result<u64, Response> {
+    let Some(found) = sample.filter(|found| found.expiry_ms != 0) else { return Ok(0) };
+    found.require_owners()?;
+    Ok(found.expiry_ms)
 }
 
 /// Performs a write that expires exactly at `expiry_ms` (Unix milliseconds; 0: never). `request` builds it from a `ttl_ms`.
@@ -157,12 +165,21 @@ async fn expire_at(frontend: &Frontend, key: &Bytes, expiry_ms: u64) -> Result<b
     }
 }
 
-/// `PERSIST key`: returns 1 if an expiry was cleared.
+/// `PERSIST key`: returns 1 if the key had an expiry. Afterwards none of its members has one.
 pub(super) fn persist(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let expires = sample(&frontend, &args[1], &[]).await?.is_some_and(|found| found.expiry_ms != 0);
-        Ok(Response::Integer((expires && expire_at(&frontend, &args[1], 0).await?).into()))
+        let Some(found) = current_sample(&frontend, &args[1], &[]).await? else { return Ok(Response::Integer(0)) };
+        let expires = found.expiry_ms != 0;
+        // A sample omits members only if they all have the same expiry.
+        let must_clear = expires || (found.dots.len() > 1 && may_expire_in_part(&frontend, &args[1]).await?);
+        let is_cleared = must_clear && expire_at(&frontend, &args[1], 0).await?;
+        Ok(Response::Integer((expires && is_cleared).into()))
     })
+}
+
+/// False if no member of a set or document has an expiry. The copy that a MULTI block runs on does not show that.
+async fn may_expire_in_part(frontend: &Frontend, key: &Bytes) -> Result<bool, Response> {
+    Ok(get(frontend, key).await?.is_some_and(|found| found.expiry_ms != 0 || (frontend.stage.is_some() && found.dots.len() > 1)))
 }
 
 /// `TTL key`.

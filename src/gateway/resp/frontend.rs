@@ -2,7 +2,7 @@
 
 use super::cursors::Cursors;
 use super::feature::Feature;
-use super::multi::Stage;
+use super::multi::{Stage, Watches};
 use super::session::ClientInfo;
 use crate::gateway::authenticator::Authenticator;
 use crate::limits;
@@ -14,12 +14,15 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 /// The frontend as one authenticated connection sees it. A command keeps the rights that it started with across a later `AUTH`.
+#[derive(Clone)]
 pub(super) struct Frontend {
     /// Has the rights of the connection's token.
     pub(super) client: LocalClient,
     pub(super) shared: Rc<Shared>,
     /// Takes the requests on keys in place of the peer, while EXEC prepares its write.
     pub(super) stage: Option<Rc<Stage>>,
+    /// The connection's watches when the command arrived, if there were any.
+    pub(super) watches: Option<Rc<Watches>>,
 }
 
 /// The frontend's shared state, owned by one thread.
@@ -59,7 +62,13 @@ pub(super) fn add(count: &Cell<u64>, amount: u64) {
 
 impl Frontend {
     pub(super) fn new(client: LocalClient, shared: Rc<Shared>) -> Rc<Frontend> {
-        Rc::new(Frontend { client, shared, stage: None })
+        Rc::new(Frontend { client, shared, stage: None, watches: None })
+    }
+
+    /// The watches, if the EXEC that they guard could write this key.
+    #[inline]
+    pub(super) fn watches_on(&self, key: &[u8]) -> Option<&Watches> {
+        self.watches.as_deref().filter(|watches| watches.shares_tag_with(key))
     }
 
     /// Submits a request to the coordinator at once.

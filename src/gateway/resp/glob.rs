@@ -1,81 +1,147 @@
 //! Glob patterns for KEYS and SCAN MATCH: `*`, `?`, `[abc]`, `[^a-c]`, and `\` as the escape character.
 
-/// True if the pattern matches the whole text. Patterns are untrusted, so this takes at most pattern × text steps.
-pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut p, mut t) = (0, 0);
-    // Backtracking point: the last `*` and the end of the text it has consumed.
-    let mut star: Option<(usize, usize)> = None;
+use super::response::Response;
+use crate::limits::{KEY_BYTES_MAX, RESP_PATTERN_BYTES_MAX};
+use bytes::Bytes;
+use smallvec::{SmallVec, smallvec};
+use std::ops::RangeInclusive;
+
+/// [`Pattern::filter`] yields after this many steps, which take about a millisecond.
+const STEPS_PER_YIELD: usize = 1 << 20;
+
+/// A pattern, compiled to a nondeterministic automaton whose states are bits (Baeza-Yates and Gonnet, 1992). State `i` means that
+/// the first `i` elements have matched, where an element is anything but a `*`. Matching never backtracks: it takes one step per
+/// byte of text and 64 elements.
+#[derive(Debug)]
+pub struct Pattern {
+    prefix: Vec<u8>,
+    elements: usize,
+    /// The states at a `*`, which any byte keeps.
+    loops: Vec<u64>,
+    /// For each byte, the states that it can leave for the next one.
+    steps: Vec<u64>,
+}
+
+/// A pattern exceeds the length limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("a pattern must be at most {RESP_PATTERN_BYTES_MAX} bytes")]
+pub struct PatternTooLong;
+
+impl From<PatternTooLong> for Response {
+    fn from(error: PatternTooLong) -> Response {
+        Response::error(format!("ERR {error}"))
+    }
+}
+
+impl Pattern {
+    /// Compiles a pattern. Any bytes are valid, as in Redis.
+    ///
+    /// # Errors
+    /// Fails if it is too long.
+    pub fn new(mut text: &[u8]) -> Result<Pattern, PatternTooLong> {
+        if text.len() > RESP_PATTERN_BYTES_MAX {
+            return Err(PatternTooLong);
+        }
+        let prefix = text.iter().copied().take_while(|byte| !b"*?[\\".contains(byte)).take(KEY_BYTES_MAX).collect();
+        let words = text.len() / 64 + 1;
+        let mut pattern = Pattern { prefix, elements: 0, loops: vec![0; words], steps: vec![0; 256 * words] };
+        while let Some(first) = text.split_off_first() {
+            let (word, bit) = (pattern.elements / 64, 1 << (pattern.elements % 64));
+            let mut accept = |byte: u8| pattern.steps[usize::from(byte) * words + word] |= bit;
+            match first {
+                b'*' => {
+                    pattern.loops[word] |= bit;
+                    continue;
+                }
+                b'?' => (0..=u8::MAX).for_each(accept),
+                b'[' => take_class(&mut text).for_each(accept),
+                b'\\' => accept(*text.split_off_first().unwrap_or(first)),
+                literal => accept(*literal),
+            }
+            pattern.elements += 1;
+        }
+        Ok(pattern)
+    }
+
+    /// True if the pattern matches the whole text.
+    pub fn matches(&self, text: &[u8]) -> bool {
+        if text.len() < self.elements {
+            return false;
+        }
+        let mut states: SmallVec<[u64; 2]> = smallvec![0; self.words()];
+        states[0] = 1;
+        for byte in text {
+            let steps = &self.steps[usize::from(*byte) * self.loops.len()..];
+            let mut carry = 0;
+            for ((state, steps), loops) in states.iter_mut().zip(steps).zip(&self.loops) {
+                let advancing = *state & steps;
+                (*state, carry) = (advancing << 1 | carry | *state & loops, advancing >> 63);
+            }
+            if states.iter().all(|state| *state == 0) {
+                return false;
+            }
+        }
+        states[self.elements / 64] >> (self.elements % 64) & 1 == 1
+    }
+
+    /// A prefix that all matches share.
+    pub fn literal_prefix(&self) -> &[u8] {
+        &self.prefix
+    }
+
+    /// The items whose names match. Lets other clients run in between.
+    pub(super) async fn filter<T>(&self, items: Vec<T>, name: fn(&T) -> &Bytes) -> Vec<T> {
+        let (mut matching, mut steps) = (Vec::new(), 0);
+        for item in items {
+            steps += name(&item).len() * self.words();
+            if self.matches(name(&item)) {
+                matching.push(item);
+            }
+            if steps >= STEPS_PER_YIELD {
+                steps = 0;
+                tokio::task::yield_now().await;
+            }
+        }
+        matching
+    }
+
+    fn words(&self) -> usize {
+        self.elements / 64 + 1
+    }
+}
+
+/// Splits off the character class after a `[`, and returns its bytes. An unclosed class extends to the end of the pattern.
+fn take_class(text: &mut &[u8]) -> impl Iterator<Item = u8> + use<> {
+    let is_negated = text.first() == Some(&b'^');
+    *text = &text[usize::from(is_negated)..];
+    let mut is_listed = [false; 256];
     loop {
-        if p < pattern.len() && pattern[p] == b'*' {
-            star = Some((p, t));
-            p += 1;
-            continue;
-        }
-        if t == text.len() && p == pattern.len() {
-            return true;
-        }
-        if t < text.len()
-            && p < pattern.len()
-            && let Some(next) = match_element(&pattern[p..], text[t])
-        {
-            p += next;
-            t += 1;
-            continue;
-        }
-        match star {
-            Some((at, end)) if end < text.len() => {
-                star = Some((at, end + 1));
-                (p, t) = (at + 1, end + 1);
+        let (range, rest): (RangeInclusive<u8>, _) = match *text {
+            [] => break,
+            [b']', rest @ ..] => {
+                *text = rest;
+                break;
             }
-            _ => return false,
-        }
+            [b'\\', escaped, rest @ ..] => (*escaped..=*escaped, rest),
+            [from, b'-', to, rest @ ..] => (*from.min(to)..=*from.max(to), rest),
+            [byte, rest @ ..] => (*byte..=*byte, rest),
+        };
+        is_listed[usize::from(*range.start())..=usize::from(*range.end())].fill(true);
+        *text = rest;
     }
-}
-
-/// A literal prefix shared by all matches.
-pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
-    let end = pattern.iter().position(|byte| b"*?[\\".contains(byte));
-    &pattern[..end.unwrap_or(pattern.len())]
-}
-
-/// The length of the pattern's first element, if it matches `byte`.
-fn match_element(pattern: &[u8], byte: u8) -> Option<usize> {
-    match pattern {
-        [b'?', ..] => Some(1),
-        [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
-        [b'[', class @ ..] => match_class(class, byte).map(|length| length + 1),
-        [literal, ..] => (*literal == byte).then_some(1),
-        [] => None,
-    }
-}
-
-/// Like `match_element`, for the character class after a `[`. An unclosed class extends to the end of the pattern.
-fn match_class(class: &[u8], byte: u8) -> Option<usize> {
-    let negated = class.first() == Some(&b'^');
-    let mut at = usize::from(negated);
-    let mut matched = false;
-    while at < class.len() && class[at] != b']' {
-        match &class[at..] {
-            [b'\\', escaped, ..] => {
-                matched |= *escaped == byte;
-                at += 2;
-            }
-            [from, b'-', to, ..] => {
-                matched |= (*from.min(to)..=*from.max(to)).contains(&byte);
-                at += 3;
-            }
-            _ => {
-                matched |= class[at] == byte;
-                at += 1;
-            }
-        }
-    }
-    (matched != negated).then_some(class.len().min(at + 1))
+    (0..=u8::MAX).filter(move |byte| is_listed[usize::from(*byte)] != is_negated)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rand::rngs::ChaCha8Rng;
+    use rand::{RngExt, SeedableRng};
+    use std::task::{Context, Waker};
+
+    fn matches(pattern: &[u8], text: &[u8]) -> bool {
+        Pattern::new(pattern).unwrap().matches(text)
+    }
 
     #[test]
     fn patterns_match_whole_texts() {
@@ -110,10 +176,54 @@ mod tests {
         assert!(!matches(format!("{pattern}b").as_bytes(), "a".repeat(4_096).as_bytes()));
     }
 
+    /// For patterns without classes or escapes.
+    fn matches_by_definition(pattern: &[u8], text: &[u8]) -> bool {
+        match (pattern.split_first(), text.split_first()) {
+            (None, rest) => rest.is_none(),
+            (Some((b'*', rest)), _) => (0..=text.len()).any(|skipped| matches_by_definition(rest, &text[skipped..])),
+            (Some((element, pattern)), Some((byte, text))) => {
+                [b'?', *byte].contains(element) && matches_by_definition(pattern, text)
+            }
+            (Some(_), None) => false,
+        }
+    }
+
+    #[test]
+    fn patterns_of_several_words_match_by_definition() {
+        let (mut rng, mut matched) = (ChaCha8Rng::seed_from_u64(1), 0);
+        for _ in 0..2_000 {
+            let text: Vec<u8> = (0..rng.random_range(1..200)).map(|_| b"ab"[rng.random_range(0..2)]).collect();
+            let mut pattern = text.clone();
+            for _ in 0..3 {
+                let at = rng.random_range(0..=pattern.len());
+                let end = pattern.len().min(at + rng.random_range(0..3));
+                pattern.splice(at..end, [b"**?a"[rng.random_range(0..4)]]);
+            }
+            let expected = matches_by_definition(&pattern, &text);
+            assert_eq!(matches(&pattern, &text), expected, "{} {}", pattern.escape_ascii(), text.escape_ascii());
+            matched += usize::from(expected);
+        }
+        assert!((200..1_800).contains(&matched), "{matched}");
+    }
+
+    #[test]
+    fn a_long_class_is_one_element_and_a_longer_pattern_is_refused() {
+        let pattern = |length: usize| Pattern::new(format!("*[{}]", "#".repeat(length - 3)).as_bytes());
+        assert_eq!(pattern(RESP_PATTERN_BYTES_MAX).unwrap().words(), 1);
+        assert_eq!(pattern(RESP_PATTERN_BYTES_MAX + 1).unwrap_err(), PatternTooLong);
+    }
+
+    #[test]
+    fn a_costly_filter_yields() {
+        let pattern = Pattern::new(format!("*{}b", "a".repeat(4_000)).as_bytes()).unwrap();
+        let mut filter = std::pin::pin!(pattern.filter(vec![Bytes::from("a".repeat(4_096)); 10], |key| key));
+        assert!(filter.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+
     #[test]
     fn literal_prefix_ends_at_the_first_metacharacter() {
         for (pattern, prefix) in [("user:*", "user:"), ("*", ""), ("abc", "abc"), ("a?", "a"), ("a[b]", "a"), (r"a\*", "a")] {
-            assert_eq!(literal_prefix(pattern.as_bytes()), prefix.as_bytes());
+            assert_eq!(Pattern::new(pattern.as_bytes()).unwrap().literal_prefix(), prefix.as_bytes());
         }
     }
 }

@@ -3,16 +3,18 @@
 //! Names and values that are not UTF-8 are escaped like set members. A member that is not a string reads as its JSON text.
 
 use super::command::wrong_arity;
-use super::expiry::write_with_expiry;
+use super::expiry::{kept_expiry, write_with_expiry};
 use super::framing::Args;
 use super::frontend::Frontend;
 use super::member_scan;
+use super::objects::contended;
 use super::queue::CommandFuture;
-use super::request::{get, sample, transact, unexpected_reply, write, wrong_type};
+use super::request::{current_sample, get, sample, transact, unexpected_reply, write, wrong_type};
 use super::response::Response;
 use super::scan::parse_cursor;
+use super::shape::{Attempt, Shape};
 use super::strings::{bounded, parse_integer};
-use crate::limits::PATH_BYTES_MAX;
+use crate::limits::{PATH_BYTES_MAX, RESP_SWAP_ATTEMPTS_MAX};
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, PatchBody, Request, Update, Value, ValueType};
 use crate::vclock::{Path, element_member, element_name};
 use bytes::Bytes;
@@ -24,8 +26,6 @@ use std::rc::Rc;
 #[derive(Default)]
 struct Hash {
     fields: BTreeMap<Bytes, Bytes>,
-    /// Unix milliseconds; 0 for never.
-    expiry_ms: u64,
 }
 
 impl Hash {
@@ -37,7 +37,7 @@ impl Hash {
             Err(_) => Bytes::copy_from_slice(json.get().as_bytes()),
         };
         let fields = members.into_iter().map(|(name, json)| (element_member(&name), decode(json))).collect();
-        Ok(Hash { fields, expiry_ms: found.expiry_ms })
+        Ok(Hash { fields })
     }
 
     async fn whole(frontend: &Frontend, key: &Bytes) -> Result<Hash, Response> {
@@ -95,11 +95,12 @@ async fn set_fields(frontend: &Frontend, args: &Args, command: &str) -> Result<u
     let fields: BTreeMap<&Bytes, &Bytes> = pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect();
     let names: Vec<Bytes> = fields.keys().copied().cloned().collect();
     names.iter().try_for_each(|name| field_path(name).map(drop))?;
-    let hash = Hash::part(frontend, key, &names).await?;
+    let found = sample(frontend, key, &names).await?;
+    let (expiry_ms, hash) = (kept_expiry(found.as_ref())?, Hash::of(found)?);
     let patch: serde_json::Value = fields.into_iter().map(|(name, value)| (element_name(name), to_json(value))).collect();
     let json = Bytes::from(patch.to_string());
     let update = |ttl_ms| Request::Update(Update { ttl_ms, ..Update::of(key.clone(), PatchBody::Merge { json: json.clone() }) });
-    write_with_expiry(frontend, hash.expiry_ms, update).await?;
+    write_with_expiry(frontend, expiry_ms, update).await?;
     Ok(names.iter().filter(|name| !hash.fields.contains_key(*name)).count())
 }
 
@@ -107,10 +108,18 @@ async fn set_fields(frontend: &Frontend, args: &Args, command: &str) -> Result<u
 pub(super) fn hsetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let path = field_path(&args[2])?;
-        // A condition on the type would read the whole key.
-        Hash::part(&frontend, &args[1], &[]).await?;
         let set = Mutation::Set(path.clone(), to_json(&args[3]).to_string().into(), Expiry::Keep);
-        Ok(transact(&frontend, KeyOperation::new(args[1].clone()).at(path).when(Condition::Absent).then(set)).await?.flag())
+        let create = KeyOperation::new(args[1].clone()).at(path).when(Condition::Absent).then(set);
+        let mut shape = Shape::Object;
+        for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
+            match shape.transact(&frontend, &args[1], vec![create.clone()]).await? {
+                Attempt::Applied => return Ok(Response::Integer(1)),
+                Attempt::Unmet(_) => return Ok(Response::Integer(0)),
+                Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
+                Attempt::OtherShape(actual) => shape = actual,
+            }
+        }
+        Err(contended())
     })
 }
 
@@ -134,7 +143,7 @@ pub(super) fn hincrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 /// `HDEL key field …`: returns the number of fields removed.
 pub(super) fn hdel(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let hash = Hash::part(&frontend, &args[1], &args[2..]).await?;
+        let hash = Hash::of(current_sample(&frontend, &args[1], &args[2..]).await?)?;
         let names: BTreeSet<Bytes> = args[2..].iter().filter(|name| hash.fields.contains_key(*name)).cloned().collect();
         let count = names.len();
         if count > 0 {
@@ -207,6 +216,6 @@ pub(super) fn hscan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let cursor = parse_cursor(&args[2])?;
         let fields = Hash::whole(&frontend, &args[1]).await?.fields;
-        member_scan::page(fields.into_iter().map(|(name, value)| (name, Some(value))).collect(), cursor, &args[3..])
+        member_scan::page(fields.into_iter().map(|(name, value)| (name, Some(value))).collect(), cursor, &args[3..]).await
     })
 }

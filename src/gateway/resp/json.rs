@@ -4,29 +4,22 @@ use super::command::wrong_arity;
 use super::framing::Args;
 use super::frontend::Frontend;
 use super::json_path::JsonPath;
+use super::objects::contended;
 use super::queue::CommandFuture;
-use super::request::{get_path, sample, transact, wrong_type};
+use super::request::{get_path, sample, wrong_type};
 use super::response::Response;
-use super::session::syntax_error;
+use super::session::{CommandResult, syntax_error};
+use super::shape::{Attempt, Shape};
 use super::strings::response_too_large;
-use crate::limits::RESP_RESPONSE_BYTES_MAX;
-use crate::message::{Body, Condition, Expiry, KeyOperation, Mutation, Value};
-use crate::vclock::{Path, bytes_text};
+use crate::limits::{RESP_RESPONSE_BYTES_MAX, RESP_SWAP_ATTEMPTS_MAX};
+use crate::message::{Body, Condition, Expiry, KeyOperation, Mutation, Value, ValueType};
+use crate::vclock::{Path, bytes_text, element_member, element_name, leaves_from_json};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 fn parse_path(text: &[u8]) -> Result<JsonPath, Response> {
     JsonPath::parse(text).map_err(|error| Response::error(format!("ERR invalid JSON path: {error}")))
-}
-
-/// The JSON text of a document, which may lack any but one of its members. `None` if the key is missing.
-async fn outline(frontend: &Frontend, key: &Bytes) -> Result<Option<Bytes>, Response> {
-    match sample(frontend, key, &[]).await?.map(|found| found.value) {
-        None => Ok(None),
-        Some(Some(Value::Json(json))) => Ok(Some(json)),
-        Some(_) => Err(wrong_type()),
-    }
 }
 
 /// The JSON text at a path of a document.
@@ -57,7 +50,7 @@ pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
         if paths.is_empty() {
             paths.insert(".".into(), parse_path(b".")?);
         }
-        if outline(&frontend, &args[1]).await?.is_none() {
+        if Shape::of(sample(&frontend, &args[1], &[]).await?.as_ref())? == Shape::Missing {
             return Ok(Response::Null);
         }
         let is_legacy = paths.values().all(|path| path.is_legacy);
@@ -86,49 +79,118 @@ pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 pub(super) fn set(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let (key, path, json) = (&args[1], parse_path(&args[2])?.path, args[3].clone());
-        let condition = match &args[4..] {
-            [] => None,
-            [option] if option.eq_ignore_ascii_case(b"NX") => Some(Condition::Absent),
-            [option] if option.eq_ignore_ascii_case(b"XX") => Some(Condition::Present),
+        let (may_create, may_replace) = match &args[4..] {
+            [] => (true, true),
+            [option] if option.eq_ignore_ascii_case(b"NX") => (true, false),
+            [option] if option.eq_ignore_ascii_case(b"XX") => (false, true),
             _ => return Err(syntax_error()),
         };
-        let mutation = match (outline(&frontend, key).await?, path.parent()) {
-            (_, None) => Mutation::Put(Body::Json(json), Expiry::Keep),
-            (None, _) => return Err(Response::error("ERR new objects must be created at the root")),
-            (Some(root), Some(parent)) => {
-                let has_place = if parent.is_root() {
-                    is_container(&root)
-                } else {
-                    // The parent may be far larger than the path.
-                    read(&frontend, key, &path).await?.is_some()
-                        || read(&frontend, key, &parent).await?.is_some_and(|parent| is_container(parent.as_bytes()))
-                };
-                if !has_place {
-                    return Ok(Response::Null);
-                }
-                Mutation::Set(path.to_text(), json, Expiry::Keep)
-            }
-        };
-        let mut operation = KeyOperation::new(key.clone()).at(path.to_text()).then(mutation);
-        operation.conditions.extend(condition);
-        Ok(if transact(&frontend, operation).await?.failed.is_none() { Response::OK } else { Response::Null })
+        // Invalid JSON is an error even if nothing would be written.
+        leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
+        let is_element = JsonPath::ends_with_index(&args[2]);
+        SetCommand { frontend: &frontend, key, path, is_element, json, may_create, may_replace }.run().await
     })
 }
 
-fn is_container(json: &[u8]) -> bool {
-    matches!(json.first(), Some(b'{' | b'['))
+struct SetCommand<'a> {
+    frontend: &'a Frontend,
+    key: &'a Bytes,
+    path: Path,
+    /// True if the path ends with an array index, which must exist.
+    is_element: bool,
+    json: Bytes,
+    may_create: bool,
+    may_replace: bool,
 }
 
-/// `JSON.DEL key [path]`: returns 1 if there was a value.
+impl SetCommand<'_> {
+    async fn run(&self) -> CommandResult {
+        let mut shape = Shape::Object;
+        for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
+            let attempt = match (shape, self.path.parent()) {
+                (Shape::Missing, _) if !self.may_create => return Ok(Response::Null),
+                (Shape::Missing, Some(_)) => return Err(Response::error("ERR new objects must be created at the root")),
+                (_, None) => self.set_root(shape).await?,
+                (_, Some(parent)) => self.set_below(shape, &parent).await?,
+            };
+            match attempt {
+                Attempt::Applied => return Ok(Response::OK),
+                Attempt::Unmet(_) => return Ok(Response::Null),
+                Attempt::OtherShape(actual) => shape = actual,
+            }
+        }
+        Err(contended())
+    }
+
+    async fn set_root(&self, shape: Shape) -> Result<Attempt, Response> {
+        let put = self.write(Mutation::Put(Body::Json(self.json.clone()), Expiry::Keep));
+        shape.transact(self.frontend, self.key, vec![put]).await
+    }
+
+    /// Replaces the value at the path, or else adds it to its parent, which must be an object.
+    async fn set_below(&self, shape: Shape, parent: &Path) -> Result<Attempt, Response> {
+        let transact = |operations| shape.transact(self.frontend, self.key, operations);
+        let set = self.write(Mutation::Set(self.path.to_text(), self.json.clone(), Expiry::Keep));
+        let has_parent = parent.is_root() && shape == Shape::Object;
+        if has_parent && self.may_create && !self.is_element {
+            return transact(vec![set]).await;
+        }
+        // This is tried first because the parent may be far larger than the path.
+        let mut replace = set.clone();
+        replace.conditions.insert(0, Condition::Present);
+        let attempt = transact(vec![replace]).await?;
+        if !self.may_create || !matches!(attempt, Attempt::Unmet(_)) {
+            return Ok(attempt);
+        }
+        if self.is_element {
+            let exists = !self.may_replace && read(self.frontend, self.key, &self.path).await?.is_some();
+            return if exists { Ok(attempt) } else { Err(Response::error("ERR array index out of range")) };
+        }
+        transact(vec![KeyOperation::new(self.key.clone()).at(parent.to_text()).when(Condition::HasType(ValueType::Map)), set]).await
+    }
+
+    fn write(&self, mutation: Mutation) -> KeyOperation {
+        let operation = KeyOperation::new(self.key.clone()).at(self.path.to_text()).then(mutation);
+        if self.may_replace { operation } else { operation.when(Condition::Absent) }
+    }
+}
+
+/// `JSON.DEL key [path]`: returns 1 if there was a value. Deleting the last member or element of the root deletes the key.
 pub(super) fn del(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let path = match &args[2..] {
-            [] => String::new(),
-            [path] => parse_path(path)?.path.to_text(),
+        let (key, path) = match &args[1..] {
+            [key] => (key, Path::ROOT),
+            [key, path] => (key, parse_path(path)?.path),
             _ => return Err(wrong_arity("json.del")),
         };
-        outline(&frontend, &args[1]).await?;
-        let operation = KeyOperation::new(args[1].clone()).at(path.clone()).when(Condition::Present);
-        Ok(transact(&frontend, operation.then(Mutation::Delete(path))).await?.flag())
+        let (mut shape, mut empties_array) = (Shape::Object, false);
+        for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
+            match shape.transact(&frontend, key, deletion(key, &path, shape, empties_array)).await? {
+                Attempt::Applied => return Ok(Response::Integer(1)),
+                Attempt::Unmet(0) | Attempt::OtherShape(Shape::Missing) => return Ok(Response::Integer(0)),
+                Attempt::Unmet(_) => empties_array = !empties_array,
+                Attempt::OtherShape(actual) => shape = actual,
+            }
+        }
+        Err(contended())
     })
+}
+
+/// The operations that delete a path. For an element of a root array, a second one checks `empties_array`.
+fn deletion(key: &Bytes, path: &Path, shape: Shape, empties_array: bool) -> Vec<KeyOperation> {
+    const EMPTY: Bytes = Bytes::from_static(b"[]");
+    let root = KeyOperation::new(key.clone());
+    let target = root.clone().at(path.to_text()).when(Condition::Present);
+    let delete = target.clone().then(Mutation::Delete(path.to_text()));
+    let Some(name) = path.segments().next().filter(|_| path.depth() == 1) else { return vec![delete] };
+    let member = element_member(&name);
+    match shape {
+        // Unlike the delete of a path, the removal of a member leaves no empty object.
+        Shape::Object if element_name(&member) == name => {
+            vec![target.then(Mutation::Elements(String::new(), Vec::new(), vec![member], Expiry::Never))]
+        }
+        Shape::Leaf if empties_array => vec![delete, root.when(Condition::Equals(EMPTY)).then(Mutation::Delete(String::new()))],
+        Shape::Leaf => vec![delete, root.when(Condition::Differs(EMPTY))],
+        _ => vec![delete],
+    }
 }

@@ -41,6 +41,11 @@ impl JsonPath {
         }
         Ok(JsonPath { path, is_legacy })
     }
+
+    /// True if the text of a valid path ends with an array index, such as `[0]`.
+    pub(super) fn ends_with_index(text: &[u8]) -> bool {
+        matches!(text, [.., b'0'..=b'9', b']'])
+    }
 }
 
 /// Splits off a name that has no quotes.

@@ -26,12 +26,12 @@ pub(super) fn del(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
         args[1..].iter().try_for_each(|key| check_key(key))?;
         let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
-        let (count, mut removed, mut failures) = (keys.len(), 0, Failures::default());
+        let (mut removed, mut failures) = (0, Failures::default());
         for_each_concurrent(keys.into_iter().map(|key| remove(&frontend, key)), |_, done| {
             failures.record(done.map(|existed| removed += usize::from(existed)))
         })
         .await;
-        failures.outcome(count, Response::count(removed))
+        failures.outcome(Response::count(removed))
     })
 }
 
@@ -55,12 +55,16 @@ pub(super) async fn remove(frontend: &Frontend, key: &Bytes) -> Result<bool, Res
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
 pub(super) fn exists(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let (mut existing, mut failures) = (0, Failures::default());
+        let (mut existing, mut failure) = (0, None);
         for_each_concurrent(args[1..].iter().map(|key| sample(&frontend, key, &[])), |_, found| {
-            failures.record(found.map(|found| existing += usize::from(found.is_some())))
+            match found {
+                Ok(found) => existing += usize::from(found.is_some()),
+                Err(error) => failure = Some(error),
+            }
+            failure.is_none()
         })
         .await;
-        failures.outcome(1, Response::count(existing))
+        failure.map_or(Ok(Response::count(existing)), Err)
     })
 }
 

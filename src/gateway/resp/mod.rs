@@ -16,7 +16,8 @@ mod expiry;
 mod feature;
 pub mod framing;
 mod frontend;
-mod glob;
+#[doc(hidden)]
+pub mod glob;
 mod hashes;
 mod inline;
 mod input;
@@ -34,6 +35,7 @@ mod scan;
 mod server_info;
 mod session;
 mod sets;
+mod shape;
 mod streamed;
 mod string_options;
 mod strings;

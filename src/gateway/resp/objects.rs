@@ -111,10 +111,8 @@ fn unchanged(found: Option<&Found>) -> Condition {
     found.map_or(Condition::Absent, |found| Condition::Matches(vec![ETag::of(&found.dots, true)]))
 }
 
-fn contended() -> Response {
-    Response::error(format!(
-        "TRYAGAIN other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written"
-    ))
+pub(super) fn contended() -> Response {
+    Response::error(format!("RETRY other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written"))
 }
 
 async fn write(frontend: &Frontend, operation: KeyOperation) -> Result<Outcome, Failure> {

@@ -39,29 +39,49 @@ fn read_path(key: &Bytes, path: String) -> Request {
     })
 }
 
-/// Reads a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.
-pub(super) async fn get(frontend: &Frontend, key: &Bytes) -> Result<Option<Found>, Response> {
-    found(frontend, frontend.call(read_request(key)).await)
+/// Reads a path, in order with the connection's WATCH if that concerns the key.
+async fn read(frontend: &Frontend, key: &Bytes, path: String) -> Reply {
+    match frontend.watches_on(key) {
+        // Boxed, so that the future of a plain read stays small.
+        Some(watches) => Box::pin(watches.read(frontend, key, path)).await,
+        None => frontend.call(read_path(key, path)).await,
+    }
 }
 
-/// Like [`get`], but a large set or document may lack members other than these. Its type and expiry are those of the whole.
+/// Reads a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.
+pub(super) async fn get(frontend: &Frontend, key: &Bytes) -> Result<Option<Found>, Response> {
+    found(frontend, read(frontend, key, String::new()).await)
+}
+
+/// Like [`get`], but a large set or document may lack members other than these. Only this read reports the key's expiry.
 pub(super) async fn sample(frontend: &Frontend, key: &Bytes, members: &[Bytes]) -> Result<Option<Found>, Response> {
-    let Some(path) = sample_path(members) else { return get(frontend, key).await };
-    match frontend.call(read_path(key, path)).await {
+    match read(frontend, key, sample_path(members)).await {
         // The coordinator predates samples.
         Reply::Failed(failure) if failure.kind == FailureKind::BadRequest => get(frontend, key).await,
         reply => found(frontend, reply),
     }
 }
 
-/// The path that samples these members; `None` if they are too many.
-pub(super) fn sample_path(members: &[Bytes]) -> Option<String> {
+/// A [`sample`] for a command that would skip its write on a stale value, and yet report success.
+pub(super) async fn current_sample(frontend: &Frontend, key: &Bytes, members: &[Bytes]) -> Result<Option<Found>, Response> {
+    let found = sample(frontend, key, members).await?;
+    found.iter().try_for_each(Found::require_owners)?;
+    Ok(found)
+}
+
+/// The path that samples these members, or all if they are too many.
+pub(super) fn sample_path(members: &[Bytes]) -> String {
     if members.iter().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
-        return None;
+        return whole_sample_path();
     }
     // A name that makes no path is in no value.
     let paths: Vec<Path> = members.iter().filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect();
-    Some(Selection::sample_path(&paths))
+    Selection::sample_path(&paths)
+}
+
+/// The path that samples every member.
+pub(super) fn whole_sample_path() -> String {
+    Selection::sample_path([&Path::ROOT])
 }
 
 /// Interprets the reply to a read.
@@ -79,7 +99,7 @@ pub(super) fn found(frontend: &Frontend, reply: Reply) -> Result<Option<Found>, 
 
 /// Like [`get`], for one path of a document.
 pub(super) async fn get_path(frontend: &Frontend, key: &Bytes, path: String) -> Result<Option<Found>, Response> {
-    found(frontend, frontend.call(read_path(key, path)).await)
+    found(frontend, read(frontend, key, path).await)
 }
 
 /// Submits a write at once. The future yields its receipt.
@@ -153,15 +173,17 @@ pub(super) fn unexpected_reply() -> Failure {
 }
 
 /// Maps a failure to a Redis-style error. Clients recognize some of these codes and display the message for all.
+///
+/// Codes such as `TRYAGAIN` and `LOADING` must not be used. After those, go-redis resends a whole pipeline, whose other commands
+/// have run.
 impl From<Failure> for Response {
     fn from(failure: Failure) -> Response {
         let code = match failure.kind {
             _ if failure.is_permission_denied() => "NOPERM",
             FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext | FailureKind::TooManySiblings => "ERR",
-            FailureKind::Unavailable => "UNAVAILABLE",
+            FailureKind::Unavailable | FailureKind::NotFormed => "UNAVAILABLE",
             FailureKind::Unknown => "UNKNOWN",
-            FailureKind::Overloaded => "TRYAGAIN",
-            FailureKind::NotFormed => "LOADING",
+            FailureKind::Overloaded => "RETRY",
             FailureKind::Storage => "MISCONF",
             FailureKind::OutOfMemory => "OOM",
         };
@@ -264,8 +286,8 @@ mod tests {
             (TooManySiblings, "ERR"),
             (Unavailable, "UNAVAILABLE"),
             (Unknown, "UNKNOWN"),
-            (Overloaded, "TRYAGAIN"),
-            (NotFormed, "LOADING"),
+            (Overloaded, "RETRY"),
+            (NotFormed, "UNAVAILABLE"),
             (Storage, "MISCONF"),
             (OutOfMemory, "OOM"),
         ] {

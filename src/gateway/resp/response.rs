@@ -59,6 +59,11 @@ impl Response {
         Response::Error(text.into())
     }
 
+    /// True for the error after which a write may or may not apply.
+    pub(super) fn is_unknown(&self) -> bool {
+        matches!(self, Response::Error(text) if text.starts_with("UNKNOWN "))
+    }
+
     /// True if it must be sent as a `StreamedReply`.
     pub(super) fn has_object(&self) -> bool {
         self.objects().next().is_some()

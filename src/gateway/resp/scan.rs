@@ -2,13 +2,13 @@
 
 use super::framing::Args;
 use super::frontend::Frontend;
-use super::glob;
+use super::glob::Pattern;
 use super::keys::{remove, type_name};
 use super::queue::CommandFuture;
 use super::request::{error, for_each_concurrent};
 use super::response::Response;
 use super::session::syntax_error;
-use super::strings::{parse_integer, response_too_large};
+use super::strings::{Failures, parse_integer, response_too_large};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{List, Listed, Quorum, Reply, Request};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ pub(super) const COUNT_DEFAULT: usize = 100;
 
 /// SCAN options.
 struct Scan {
-    pattern: Option<Bytes>,
+    pattern: Option<Pattern>,
     count: usize,
     kind: Option<Vec<u8>>,
 }
@@ -30,7 +30,7 @@ impl Scan {
         while let [option, value, rest @ ..] = options {
             options = rest;
             match &option.to_ascii_uppercase()[..] {
-                b"MATCH" => scan.pattern = Some(value.clone()),
+                b"MATCH" => scan.pattern = Some(Pattern::new(value)?),
                 b"TYPE" => scan.kind = Some(value.to_ascii_lowercase()),
                 b"COUNT" => scan.count = parse_count(value)?.min(SCAN_PAGE_KEYS_MAX),
                 _ => return Err(syntax_error()),
@@ -40,11 +40,14 @@ impl Scan {
     }
 
     fn prefix(&self) -> Bytes {
-        self.pattern.as_ref().map(|pattern| pattern.slice_ref(glob::literal_prefix(pattern))).unwrap_or_default()
+        self.pattern.as_ref().map(|pattern| Bytes::copy_from_slice(pattern.literal_prefix())).unwrap_or_default()
     }
 
-    fn matches(&self, key: &[u8]) -> bool {
-        self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, key))
+    async fn filter(&self, keys: Vec<Bytes>) -> Vec<Bytes> {
+        match &self.pattern {
+            Some(pattern) => pattern.filter(keys, |key| key).await,
+            None => keys,
+        }
     }
 }
 
@@ -80,7 +83,7 @@ pub(super) fn scan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
             frontend.shared.cursors.borrow_mut().finish(cursor);
             0
         };
-        let mut keys: Vec<Bytes> = page.keys.into_iter().filter(|key| scan.matches(key)).collect();
+        let mut keys = scan.filter(page.keys).await;
         if let Some(kind) = &scan.kind {
             keys = filter_by_type(&frontend, keys, kind).await?;
         }
@@ -110,11 +113,11 @@ async fn filter_by_type(frontend: &Frontend, keys: Vec<Bytes>, kind: &[u8]) -> R
 /// `KEYS pattern`.
 pub(super) fn keys(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let scan = Scan { pattern: Some(args[1].clone()), count: SCAN_PAGE_KEYS_MAX, kind: None };
+        let scan = Scan { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
         let (mut keys, mut bytes, mut after) = (Vec::new(), 0, Bytes::new());
         loop {
             let page = fetch_page(&frontend, scan.prefix(), after, scan.count).await?;
-            for key in page.keys.into_iter().filter(|key| scan.matches(key)) {
+            for key in scan.filter(page.keys).await {
                 // Include the per-element memory overhead.
                 bytes += key.len() + size_of::<Response>();
                 keys.push(Response::Bulk(key));
@@ -163,34 +166,22 @@ pub(super) fn flush(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
             _ => return Err(syntax_error()),
         }
         tracing::info!(by = frontend.client.principal().name(), "deleting all keys for a Redis client");
-        let mut deleted = 0;
-        match delete_all(&frontend, &mut deleted).await {
-            // The codes of other errors promise that nothing was done.
-            Err(Response::Error(error)) if deleted > 0 => {
-                Err(Response::error(format!("UNKNOWN the flush stopped after {deleted} keys; repeat it: {error}")))
+        let (mut after, mut failures) = (Bytes::new(), Failures::default());
+        loop {
+            let page = match fetch_page(&frontend, Bytes::new(), after.clone(), SCAN_PAGE_KEYS_MAX).await {
+                Err(Response::Error(error)) if !after.is_empty() => {
+                    return Err(Response::error(format!("UNKNOWN the flush stopped halfway, so repeat it: {error}")));
+                }
+                page => page?,
+            };
+            for_each_concurrent(page.keys.iter().map(|key| remove(&frontend, key)), |_, done| failures.record(done.map(drop)))
+                .await;
+            if !failures.is_empty() || !page.more {
+                return failures.outcome(Response::OK);
             }
-            result => result.map(|()| Response::OK),
+            after = page.resume_after;
         }
     })
-}
-
-async fn delete_all(frontend: &Frontend, deleted: &mut usize) -> Result<(), Response> {
-    let (mut after, mut failure) = (Bytes::new(), None);
-    loop {
-        let page = fetch_page(frontend, Bytes::new(), after, SCAN_PAGE_KEYS_MAX).await?;
-        for_each_concurrent(page.keys.iter().map(|key| remove(frontend, key)), |_, done| {
-            match done {
-                Ok(_) => *deleted += 1,
-                Err(error) => failure = Some(error),
-            }
-            true
-        })
-        .await;
-        if failure.is_some() || !page.more {
-            return failure.map_or(Ok(()), Err);
-        }
-        after = page.resume_after;
-    }
 }
 
 /// Extrapolates the local key count to all partitions, assuming a uniform distribution.

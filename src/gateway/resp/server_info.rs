@@ -3,7 +3,7 @@
 use super::command::{self, Command};
 use super::framing::Args;
 use super::frontend::{Frontend, wall_ms};
-use super::glob;
+use super::glob::{Pattern, PatternTooLong};
 use super::queue::CommandFuture;
 use super::response::Response;
 use super::session::{CommandResult, REDIS_VERSION, Session, syntax_error};
@@ -123,8 +123,12 @@ pub(super) fn config(session: &mut Session, args: &Args) -> CommandResult {
         ("slave-read-only", "no".into()),
         ("timeout", "0".into()),
     ];
-    let patterns: Vec<Vec<u8>> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-    let wanted = |name: &str| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes()));
+    if patterns.iter().map(|pattern| pattern.len() + 1).sum::<usize>() > limits::RESP_PATTERN_BYTES_MAX {
+        return Err(PatternTooLong.into());
+    }
+    let patterns: Vec<Pattern> =
+        patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect::<Result<_, _>>()?;
+    let wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
     let found = options.into_iter().filter(|(name, _)| wanted(name));
     Ok(Response::Map(found.map(|(name, value)| (Response::bulk(name), Response::Bulk(value.into()))).collect()))
 }
@@ -160,7 +164,8 @@ fn list_commands(filter: &[Bytes]) -> CommandResult {
         },
         _ => return Err(syntax_error()),
     };
-    let names = command::supported().map(|command| command.name).filter(|name| glob::matches(&pattern, name.as_bytes()));
+    let pattern = Pattern::new(&pattern)?;
+    let names = command::supported().map(|command| command.name).filter(|name| pattern.matches(name.as_bytes()));
     Ok(Response::Array(names.map(Response::bulk).collect()))
 }
 

@@ -13,7 +13,7 @@ use super::session::CommandResult;
 use super::string_options::SetOptions;
 use super::text::{Text, get_text, text_reply};
 use crate::limits;
-use crate::message::{Body, Expiry, Put, Quorum, Request};
+use crate::message::{Body, Expiry, Found, Put, Quorum, Request, Value};
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -27,11 +27,20 @@ pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 /// `MGET key …`. Non-string values are returned as null, as in Redis.
 pub(super) fn mget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let mut reads = args[1..].iter().map(|key| frontend.call(request::read_request(key)));
+        let submit = |key: &Bytes| frontend.watches_on(key).is_none().then(|| frontend.call(request::read_request(key)));
+        let mut reads = args[1..].iter().map(|key| (key, submit(key)));
         let mut window: VecDeque<_> = reads.by_ref().take(limits::RESP_CONCURRENT_KEYS).collect();
         let (mut values, mut bytes) = (Vec::with_capacity(args.len() - 1), 0);
-        while let Some(read) = window.pop_front() {
-            values.push(match request::found(&frontend, read.await)?.map(Text::of) {
+        while let Some((key, read)) = window.pop_front() {
+            let found = match read {
+                Some(read) => request::found(&frontend, read.await)?,
+                None => request::get(&frontend, key).await?,
+            };
+            // A set is returned as null, but it has been read.
+            if let Some(Found { value: Some(Value::Set(members)), .. }) = &found {
+                bytes += members.as_packed().len();
+            }
+            values.push(match found.map(Text::of) {
                 Some(Ok(text)) => {
                     bytes += text.len() as usize;
                     text.reply()?
@@ -95,12 +104,12 @@ fn set_with_ttl(frontend: Rc<Frontend>, args: Args, unit: &'static [u8], command
 pub(super) fn mset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let last = distinct_pairs(&args[1..], "mset")?;
-        let (keys, mut failures) = (last.len(), Failures::default());
+        let mut failures = Failures::default();
         for_each_concurrent(last.into_iter().map(|(key, value)| put(&frontend, key, value, Expiry::Never)), |_, done| {
             failures.record(done)
         })
         .await;
-        failures.outcome(keys, Response::OK)
+        failures.outcome(Response::OK)
     })
 }
 
@@ -113,30 +122,40 @@ pub(super) fn distinct_pairs<'a>(pairs: &'a [Bytes], command: &str) -> Result<Ha
     Ok(pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect())
 }
 
-/// The failures of a multi-key command.
+/// The results of a write of several keys.
 #[derive(Default)]
 pub(super) struct Failures {
-    count: usize,
+    keys: usize,
+    failed: usize,
     first: Option<Response>,
+    /// True if a write succeeded or has an unknown outcome.
+    may_have_written: bool,
 }
 
 impl Failures {
     /// Records one result. Always returns true, so that `for_each_concurrent` continues.
     pub(super) fn record(&mut self, done: Result<(), Response>) -> bool {
+        self.keys += 1;
+        self.may_have_written |= done.as_ref().err().is_none_or(Response::is_unknown);
         if let Err(error) = done {
-            self.count += 1;
+            self.failed += 1;
             self.first.get_or_insert(error);
         }
         true
     }
 
-    /// Returns `response` if no key failed, otherwise the first error and the failure count.
-    pub(super) fn outcome(self, keys: usize, response: Response) -> CommandResult {
-        match self.first {
+    pub(super) fn is_empty(&self) -> bool {
+        self.failed == 0
+    }
+
+    /// Returns `response` if no key failed. Only `-UNKNOWN` leaves open that some were written, so other codes are replaced.
+    pub(super) fn outcome(self, response: Response) -> CommandResult {
+        let Failures { keys, failed, first, may_have_written } = self;
+        match first {
             None => Ok(response),
-            Some(Response::Error(first)) if keys > 1 => {
-                Err(Response::error(format!("{first} ({} of the {keys} keys failed; the others succeeded)", self.count)))
-            }
+            Some(Response::Error(first)) if keys > 1 && may_have_written => Err(Response::error(format!(
+                "UNKNOWN the command may have applied in part, so repeat it: {failed} of {keys} keys failed, the first with {first}"
+            ))),
             Some(error) => Err(error),
         }
     }
@@ -165,7 +184,7 @@ async fn put(frontend: &Frontend, key: &Bytes, value: &Bytes, expiry: Expiry) ->
         Expiry::After(ms) => return write(frontend, request(ms)).await.map(drop),
         Expiry::Never => return write(frontend, request(0)).await.map(drop),
         Expiry::At(at) => at,
-        Expiry::Keep => request::get(frontend, key).await?.map_or(0, |found| found.expiry_ms),
+        Expiry::Keep => expiry::kept_expiry(Box::pin(request::sample(frontend, key, &[])).await?.as_ref())?,
     };
     Box::pin(expiry::write_with_expiry(frontend, expiry_ms, request)).await
 }

@@ -6,6 +6,7 @@ mod collections;
 mod disk;
 mod etag;
 mod frames;
+mod glob;
 mod hosts;
 mod json_path;
 mod load_input;
@@ -35,6 +36,7 @@ pub fn all() -> Vec<Target> {
         etag::targets(),
         hosts::targets(),
         json_path::targets(),
+        glob::targets(),
         load_input::targets(),
         objects::targets(),
         resp::targets(),

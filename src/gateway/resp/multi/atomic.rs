@@ -13,7 +13,7 @@ use super::{Item, Replies, Stage};
 use crate::coordinator::DryRun;
 use crate::gateway::resp::command::Handler;
 use crate::gateway::resp::frontend::{Frontend, wall_ms};
-use crate::gateway::resp::request::sample_path;
+use crate::gateway::resp::request::{sample_path, whole_sample_path};
 use crate::gateway::resp::response::Response;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
@@ -44,9 +44,9 @@ struct Staged {
     writes: Vec<(Bytes, Mutation)>,
 }
 
-/// An operation that reports a key's tag, with siblings resolved as in other commands.
+/// An operation that reports a key's tag and expiry, with siblings resolved as in other commands.
 pub(super) fn operation(key: &Bytes) -> KeyOperation {
-    KeyOperation { last_writer_wins: true, ..KeyOperation::new(key.clone()) }
+    KeyOperation { last_writer_wins: true, ..KeyOperation::new(key.clone()).at(whole_sample_path()) }
 }
 
 /// Returns the reply of EXEC. `keys` includes the `watched` ones.
@@ -57,13 +57,9 @@ pub(super) async fn run(
     watched: &BTreeMap<&Bytes, Option<ETag>>,
 ) -> Result<Response, NotRun> {
     let mut may_guard_types = watched.is_empty() && items.iter().all(depends_only_on_types);
-    let mut sample = if keys.len() == 1 && watched.is_empty() { sample_of(items) } else { None };
+    let sample = (keys.len() == 1 && watched.is_empty()).then(|| sample_of(items)).flatten().unwrap_or_else(whole_sample_path);
     for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
-        let snapshot = match read(frontend, keys, sample.as_deref()).await {
-            // The proposer predates samples.
-            Err(failure) if failure.kind == FailureKind::BadRequest && sample.take().is_some() => continue,
-            snapshot => snapshot?,
-        };
+        let snapshot = read(frontend, keys, &sample).await?;
         if watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag) {
             return Ok(Response::NullArray);
         }
@@ -73,7 +69,7 @@ pub(super) async fn run(
         }
         // A command that failed on this value might write another.
         let guards_types = may_guard_types && !replies.iter().any(|reply| matches!(reply, Response::Error(_)));
-        match commit(frontend, (&snapshot, sample.as_deref()), writes, guards_types).await {
+        match commit(frontend, &snapshot, &sample, writes, guards_types).await {
             Ok(Some(found)) if found.iter().all(|(key, now)| now.previous_etag == snapshot[key].previous_etag) => {
                 return Ok(Response::Array(replies));
             }
@@ -94,7 +90,7 @@ pub(super) async fn run(
         }
     }
     Err(NotRun::Failed(Response::error(format!(
-        "TRYAGAIN other clients changed the keys of the block {RESP_EXEC_ATTEMPTS_MAX} times meanwhile; nothing was written"
+        "RETRY other clients changed the keys of the block {RESP_EXEC_ATTEMPTS_MAX} times meanwhile; nothing was written"
     ))))
 }
 
@@ -128,14 +124,14 @@ fn sample_of(items: &[Item]) -> Option<String> {
             return None;
         }
     }
-    sample_path(&members)
+    Some(sample_path(&members))
 }
 
-async fn read(frontend: &Frontend, keys: &BTreeSet<Bytes>, sample: Option<&str>) -> Result<Snapshot, Failure> {
+async fn read(frontend: &Frontend, keys: &BTreeSet<Bytes>, sample: &str) -> Result<Snapshot, Failure> {
     if keys.is_empty() {
         return Ok(Snapshot::new());
     }
-    let operations = keys.iter().map(|key| operation(key).at(sample.unwrap_or_default()).returning_value());
+    let operations = keys.iter().map(|key| operation(key).at(sample).returning_value());
     let outcome = frontend.transact(Transaction::new(operations)).await?;
     Ok(keys.iter().cloned().zip(outcome.results).collect())
 }
@@ -143,9 +139,10 @@ async fn read(frontend: &Frontend, keys: &BTreeSet<Bytes>, sample: Option<&str>)
 async fn stage(frontend: &Frontend, items: &[Item], snapshot: &Snapshot) -> Result<Staged, NotRun> {
     let values = snapshot.iter().map(|(key, result)| (key, result.previous.as_ref()));
     let stage = Rc::new(Stage::new(DryRun::new(values, wall_ms()).map_err(|failure| NotRun::TooLarge(failure.message))?));
-    let staged = Rc::new(Frontend { client: frontend.client.clone(), shared: frontend.shared.clone(), stage: Some(stage.clone()) });
+    let staged = Rc::new(Frontend { stage: Some(stage.clone()), ..frontend.clone() });
     let mut replies = Replies::default();
     for item in items {
+        stage.begin_command();
         replies.push(match item {
             Item::Done(response) => response.clone(),
             Item::Pending(_, run, args) => run(staged.clone(), args.clone()).await.unwrap_or_else(|error| error),
@@ -162,12 +159,13 @@ async fn stage(frontend: &Frontend, items: &[Item], snapshot: &Snapshot) -> Resu
 /// Returns the keys as they were just before the write, with values only if it `guards_types`. `None` if a condition was false.
 async fn commit(
     frontend: &Frontend,
-    (snapshot, sample): (&Snapshot, Option<&str>),
+    snapshot: &Snapshot,
+    sample: &str,
     writes: Vec<(Bytes, Mutation)>,
     guards_types: bool,
 ) -> Result<Option<Snapshot>, Failure> {
     // An operation on the root would read the whole key.
-    let path = sample.and_then(|_| sample_path(&[])).unwrap_or_default();
+    let path = sample_path(&[]);
     let mut operations: Vec<KeyOperation> =
         writes.into_iter().map(|(key, mutation)| operation(&key).at(&path).then(mutation)).collect();
     let mut guarded = Vec::new();
@@ -177,7 +175,7 @@ async fn commit(
             operations.len() - 1
         });
         let guard = &mut operations[first];
-        (guard.wants_value, guard.path) = (guards_types, sample.unwrap_or_default().to_string());
+        (guard.wants_value, guard.path) = (guards_types, sample.to_string());
         let has_type = read.previous.as_ref().and_then(|found| found.value.as_ref()).map(ValueType::of).map(Condition::HasType);
         // The tag of a sample does not cover the type.
         guard.conditions = match read.previous_etag {

@@ -6,6 +6,7 @@
 mod atomic;
 mod batch;
 mod stage;
+mod watch;
 
 use super::command::{self, Command, Handler, Step};
 use super::feature::Feature;
@@ -17,14 +18,15 @@ use super::request::AsyncHandler;
 use super::response::Response;
 use super::session::{CommandResult, Session};
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
-use crate::message::{ETag, Transaction};
+use crate::message::Transaction;
 use crate::ring::routing_key;
 use atomic::NotRun;
 use bytes::Bytes;
 pub(super) use stage::Stage;
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use watch::Watch;
+pub(super) use watch::Watches;
 
 /// Approximate memory of a queued argument or a watch, besides its data.
 const OVERHEAD_BYTES: usize = 128;
@@ -34,14 +36,11 @@ const OVERHEAD_BYTES: usize = 128;
 pub(super) struct Multi {
     block: Block,
     block_bytes: usize,
-    watches: Watches,
+    watches: Rc<Watches>,
     watch_bytes: usize,
     /// A WATCH was refused. A client that pipelines it must not get an unguarded write.
     lacks_watch: bool,
 }
-
-/// The tag of each watched key, or `None` if it was absent. A cell is empty until its WATCH has succeeded.
-type Watches = BTreeMap<Bytes, Rc<OnceCell<Option<ETag>>>>;
 
 #[derive(Default)]
 enum Block {
@@ -68,6 +67,15 @@ impl Multi {
     /// The memory of the block and the watches.
     pub(super) fn bytes(&self) -> usize {
         self.block_bytes + self.watch_bytes
+    }
+
+    /// The frontend for a command outside a block.
+    #[inline]
+    pub(super) fn attach_watches(&self, frontend: &Rc<Frontend>) -> Rc<Frontend> {
+        if self.watches.0.is_empty() {
+            return frontend.clone();
+        }
+        Rc::new(Frontend { watches: Some(self.watches.clone()), ..Frontend::clone(frontend) })
     }
 
     /// Makes the open block fail, if there is one.
@@ -106,7 +114,7 @@ impl Multi {
                 Err(Response::error(format!("ERR a MULTI block must be at most {RESP_BLOCK_BYTES_MAX} bytes: send smaller ones")))
             }
             total if total > PARTIAL_FRAME_BYTES_EXEMPT && !shared.has_spare_budget() => Err(Response::error(
-                "TRYAGAIN the transaction exceeds this peer's client buffers: send smaller ones or raise --memory",
+                "RETRY the transaction exceeds this peer's client buffers: send smaller ones or raise --memory",
             )),
             _ => Ok(()),
         }
@@ -115,21 +123,21 @@ impl Multi {
     /// Returns those of the keys that were not watched yet.
     fn add_watches(&mut self, shared: &Shared, keys: &[Bytes]) -> Result<Watches, Response> {
         keys.iter().try_for_each(|key| check_key(key))?;
-        if !share_tag(keys.iter().chain(self.watches.keys().next())) {
+        if !share_tag(keys.iter().chain(self.watches.0.keys().next())) {
             return Err(Response::error(
                 "CROSSSLOT Keys in request don't hash to the same slot: watched keys must share a {hash tag}",
             ));
         }
-        let new = keys.iter().filter(|key| !self.watches.contains_key(*key));
-        let new: Watches = new.map(|key| (Bytes::copy_from_slice(key), Rc::default())).collect();
-        if self.watches.len() + new.len() > RESP_WATCHED_KEYS_MAX {
+        let new = keys.iter().filter(|key| !self.watches.0.contains_key(*key));
+        let new: BTreeMap<_, _> = new.map(|key| (Bytes::copy_from_slice(key), Rc::default())).collect();
+        if self.watches.0.len() + new.len() > RESP_WATCHED_KEYS_MAX {
             return Err(Response::error(format!("ERR at most {RESP_WATCHED_KEYS_MAX} keys can be watched")));
         }
         let bytes = memory(new.keys());
         self.admit(shared, bytes)?;
         self.watch_bytes += bytes;
-        self.watches.extend(new.clone());
-        Ok(new)
+        Rc::make_mut(&mut self.watches).0.extend(new.clone());
+        Ok(Watches(new))
     }
 }
 
@@ -191,7 +199,7 @@ pub(super) fn watch(session: &mut Session, args: &Args) -> Result<Step, Response
         return Err(Response::error("ERR WATCH inside MULTI is not allowed"));
     }
     let frontend = session.latest_frontend().clone();
-    let new = session.multi.add_watches(&frontend.shared, &args[1..]).inspect_err(|_| session.multi.lacks_watch = true)?;
+    let Watches(new) = session.multi.add_watches(&frontend.shared, &args[1..]).inspect_err(|_| session.multi.lacks_watch = true)?;
     if new.is_empty() {
         return ok(session);
     }
@@ -199,7 +207,7 @@ pub(super) fn watch(session: &mut Session, args: &Args) -> Result<Step, Response
     let access = KeyAccess::keys(new.keys().map(|key| &key[..]), true);
     let read = async move {
         let outcome = frontend.transact(Transaction::new(new.keys().map(atomic::operation))).await?;
-        new.values().zip(outcome.results).for_each(|(tag, result)| _ = tag.set(result.previous_etag));
+        new.values().zip(outcome.results).for_each(|(watch, result)| watch.set(Watch::Seen(result.previous_etag)));
         Ok(Response::OK)
     };
     Ok(Step::Async(Box::pin(read), access))
@@ -219,7 +227,7 @@ pub(super) fn exec(session: &mut Session, _: &Args) -> Result<Step, Response> {
         return Err(failed_watch());
     }
     let named = commands.iter().flat_map(|(command, args)| command.keys(args));
-    let keys: BTreeSet<Bytes> = named.map(Bytes::copy_from_slice).chain(watches.keys().cloned()).collect();
+    let keys: BTreeSet<Bytes> = named.map(Bytes::copy_from_slice).chain(watches.0.keys().cloned()).collect();
     let scans = commands.iter().any(|(command, _)| matches!(command.handler, Handler::Scan(_) | Handler::Flush(_)));
     let is_one_group = !scans && share_tag(keys.iter());
     let frontend = session.latest_frontend().clone();
@@ -237,7 +245,7 @@ pub(super) fn exec(session: &mut Session, _: &Args) -> Result<Step, Response> {
 const BATCH_ADVICE: &str = "With --resp-allow batch-multi, a peer runs such a block as a non-atomic batch, unless it uses WATCH";
 
 fn may_batch(frontend: &Frontend, watches: &Watches) -> bool {
-    watches.is_empty() && frontend.shared.allowed.contains(&Feature::BatchMulti)
+    watches.0.is_empty() && frontend.shared.allowed.contains(&Feature::BatchMulti)
 }
 
 fn failed_watch() -> Response {
@@ -257,9 +265,16 @@ fn start(session: &mut Session, command: &'static Command, args: Args) -> Item {
 }
 
 /// `group` holds the keys, if they share a hash tag.
-async fn run(frontend: Rc<Frontend>, items: Vec<Item>, group: Option<BTreeSet<Bytes>>, watches: Watches) -> CommandResult {
+async fn run(frontend: Rc<Frontend>, items: Vec<Item>, group: Option<BTreeSet<Bytes>>, watches: Rc<Watches>) -> CommandResult {
     if let Some(keys) = group {
-        let tags = watches.iter().map(|(key, tag)| Some((key, *tag.get()?))).collect::<Option<_>>().ok_or_else(failed_watch)?;
+        let mut tags = BTreeMap::new();
+        for (key, watch) in &watches.0 {
+            match watch.get() {
+                Watch::Pending => return Err(failed_watch()),
+                Watch::Created => return Ok(Response::NullArray),
+                Watch::Seen(tag) => tags.insert(key, tag),
+            };
+        }
         match atomic::run(&frontend, &items, &keys, &tags).await {
             Ok(response) => return Ok(response),
             Err(NotRun::Failed(error)) => return Err(error),

@@ -3,25 +3,34 @@
 use crate::coordinator::DryRun;
 use crate::gateway::resp::expiry::clamp;
 use crate::gateway::resp::request::unexpected_reply;
-use crate::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::limits::{RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, KeyOperation, Missing, Mutation, PatchBody, Reply, Request, TTL_ABSOLUTE, Transaction,
     TransactionReply,
 };
-use crate::vclock::Path;
+use crate::vclock::Selection;
 use bytes::Bytes;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
+
+/// Reading a member costs about as much as copying this many bytes.
+const MEMBER_BYTES: usize = 64;
 
 pub(in crate::gateway::resp) struct Stage {
     copy: RefCell<DryRun>,
     writes: RefCell<Vec<(Bytes, Mutation)>>,
     /// Why the block cannot be one transaction.
     refusal: OnceCell<String>,
+    /// The cost of the current command's reads.
+    read_bytes: Cell<usize>,
 }
 
 impl Stage {
     pub(super) fn new(copy: DryRun) -> Stage {
-        Stage { copy: RefCell::new(copy), writes: RefCell::default(), refusal: OnceCell::new() }
+        Stage { copy: RefCell::new(copy), writes: RefCell::default(), refusal: OnceCell::new(), read_bytes: Cell::new(0) }
+    }
+
+    pub(super) fn begin_command(&self) {
+        self.read_bytes.set(0);
     }
 
     pub(super) fn take_writes(&self) -> Vec<(Bytes, Mutation)> {
@@ -52,7 +61,12 @@ impl Stage {
     }
 
     fn read(&self, key: &Bytes, path: &str) -> Result<Reply, Failure> {
-        let path = Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
+        let (path, _) = Selection::parse_path(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
+        if self.read_bytes.get() > RESP_STAGED_READ_BYTES_MAX {
+            return Err(self.refuse(format!("one command reads more than {RESP_STAGED_READ_BYTES_MAX} bytes of values")));
+        }
+        let size = self.copy.borrow().size(key);
+        self.read_bytes.set(self.read_bytes.get() + size.bytes + size.leaves * MEMBER_BYTES);
         self.copy.borrow().read(key, &path).ok_or_else(unexpected_reply)
     }
 

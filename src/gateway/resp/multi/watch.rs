@@ -1,0 +1,50 @@
+//! The keys that a connection watches.
+//!
+//! EXEC compares each key's tag with the one that WATCH saw. That protects the client only if its reads in between returned that
+//! same state, which a plain read need not. So they run as transactions too: a linearizable read between two equal tags returns the
+//! state that the tags identify.
+
+use super::atomic::operation;
+use crate::gateway::resp::frontend::Frontend;
+use crate::message::{ETag, Missing, Reply, Transaction};
+use crate::ring::routing_key;
+use bytes::Bytes;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Watched keys, which share a hash tag. Clones share the state of each key.
+#[derive(Clone, Default)]
+pub(in crate::gateway::resp) struct Watches(pub(super) BTreeMap<Bytes, Rc<Cell<Watch>>>);
+
+/// The state of one watched key.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Watch {
+    /// WATCH has not succeeded.
+    #[default]
+    Pending,
+    /// The key's tag, or `None` if it was absent.
+    Seen(Option<ETag>),
+    /// It was absent, and a later read found it. EXEC could not tell if it were deleted again.
+    Created,
+}
+
+impl Watches {
+    /// True if the key has the hash tag of the watched ones. A watch on one key commonly guards others that are written with it.
+    pub(in crate::gateway::resp) fn shares_tag_with(&self, key: &[u8]) -> bool {
+        self.0.keys().next().is_some_and(|watched| routing_key(watched) == routing_key(key))
+    }
+
+    /// Reads a path as a transaction.
+    pub(in crate::gateway::resp) async fn read(&self, frontend: &Frontend, key: &Bytes, path: String) -> Reply {
+        let found = match frontend.transact(Transaction::new([operation(key).at(path).returning_value()])).await {
+            Ok(mut outcome) => outcome.results.pop().and_then(|result| result.previous),
+            Err(failure) => return Reply::Failed(failure),
+        };
+        let Some(found) = found else { return Reply::Missing(Missing { context: Bytes::new(), answered: 0 }) };
+        if let Some(watch) = self.0.get(key).filter(|watch| watch.get() == Watch::Seen(None)) {
+            watch.set(Watch::Created);
+        }
+        Reply::Found(found)
+    }
+}
