@@ -87,11 +87,12 @@ fn alternative_parses(argument: &str, parsed: &KeyPath) -> Vec<KeyPath> {
 }
 
 async fn exists(key: &[u8], path: &str, client: &Client) -> Result<bool, Failure> {
-    Ok(matches!(look_up(key, path, client).await?, Read::Found(_)))
+    Ok(matches!(look_up(key, path, client).await?.0, Read::Found(_)))
 }
 
-/// Reads from a majority, or else from one owner: the guarded command may need no majority.
-pub(super) async fn look_up(key: &[u8], path: &str, client: &Client) -> Result<Read, Failure> {
+/// Reads from a majority, or else from one owner: the guarded command may need no majority. The flag is true in that case, in which
+/// the result may be stale and has a context.
+pub(super) async fn look_up(key: &[u8], path: &str, client: &Client) -> Result<(Read, bool), Failure> {
     let get = |r| Get {
         key: key.to_vec().into(),
         path: path.to_owned(),
@@ -99,11 +100,11 @@ pub(super) async fn look_up(key: &[u8], path: &str, client: &Client) -> Result<R
         session: Default::default(),
         last_writer_wins: false,
         deadline_ms: LOOKUP_DEADLINE_MS,
-        wants_context: false,
+        wants_context: r != Quorum::Default,
     };
-    match client.look_up(get(Quorum::Default), false).await {
-        Ok(read) => Ok(read),
-        Err(_) => client.look_up(get(Quorum::Exactly(1)), false).await,
+    match client.look_up(get(Quorum::Default), false).await.and_then(|read| read.require_owners_if(true)) {
+        Ok(read) => Ok((read, false)),
+        Err(_) => Ok((client.look_up(get(Quorum::Exactly(1)), false).await?, true)),
     }
 }
 

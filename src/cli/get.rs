@@ -90,7 +90,7 @@ pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) 
         deadline_ms: flags.deadline_ms(),
         wants_context: true,
     };
-    match client.look_up(get, command.linearizable).await? {
+    match client.look_up(get, command.linearizable).await?.require_owners_if(flags.is_strict())? {
         Read::Found(found) => {
             if let Some(value) = found.value.as_ref().filter(|_| found.conflicts.is_empty()) {
                 deliver(&command, value, client, json).await?;
@@ -136,8 +136,8 @@ fn show_found(command: &ReadCommand, found: &Found, json: bool) -> Result<(), Ex
         output::eprint_if_terminal(format!("{} not shown", plural(found.hidden, "older sibling")));
     }
     if found.stood_in > 0 {
-        output::eprint_if_terminal(format!(
-            "{} of {} responses came from fallback nodes or incomplete replicas; newer versions may exist",
+        output::eprint_line(format!(
+            "warning: {} of {} responses came from fallback nodes or incomplete replicas; newer versions may exist",
             found.stood_in, found.answered
         ));
     }

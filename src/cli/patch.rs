@@ -8,8 +8,9 @@ use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::conditional::patch_mutation;
 use crate::client::{Client, Read};
-use crate::message::{PatchBody, Update, Value};
+use crate::message::{Found, Missing, PatchBody, Update, Value};
 use crate::vclock::Path;
+use bytes::Bytes;
 
 /// The flags of `henge patch`.
 #[derive(clap::Args, Clone, Debug)]
@@ -51,7 +52,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     write(request(&args)?, &args, client, json).await
 }
 
-async fn write(update: Update, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+async fn write(mut update: Update, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let key = update.key.clone();
     match args.rest.len() {
         0 => dotted_key::warn_if_path(&args.key, client).await,
@@ -59,7 +60,7 @@ async fn write(update: Update, args: &Args, client: &Client, json: bool) -> Resu
         _ => {}
     }
     if update.context.is_empty() {
-        refuse_bytes(&key, client).await?;
+        update.context = refuse_bytes(&key, client).await?;
     }
     if args.condition.is_set() {
         let mutation = patch_mutation(update.patch, update.ttl_ms)?;
@@ -70,9 +71,11 @@ async fn write(update: Update, args: &Args, client: &Client, json: bool) -> Resu
 }
 
 /// A patch would replace opaque bytes whole, even JSON text that `put --file` or a Redis client has stored.
-async fn refuse_bytes(key: &[u8], client: &Client) -> Result<(), Exit> {
-    match dotted_key::look_up(key, "", client).await {
-        Ok(Read::Found(found)) if matches!(found.value, Some(Value::Bytes(_) | Value::Typed(_))) => {
+///
+/// If the check may have been stale, returns its context. Bytes that it did not see then survive the patch as a sibling.
+async fn refuse_bytes(key: &[u8], client: &Client) -> Result<Bytes, Exit> {
+    match dotted_key::look_up(key, "", client).await? {
+        (Read::Found(found), _) if matches!(found.value, Some(Value::Bytes(_) | Value::Typed(_))) => {
             let message = format!(
                 "{} holds bytes, not a document, and a patch would discard them; nothing was written. Store JSON as a document with \
                  `put --type application/json`, or delete the key first",
@@ -80,7 +83,8 @@ async fn refuse_bytes(key: &[u8], client: &Client) -> Result<(), Exit> {
             );
             Err(Exit::new(Exit::REFUSED, message))
         }
-        _ => Ok(()),
+        (Read::Found(Found { context, .. }) | Read::Missing(Missing { context, .. }), true) => Ok(context),
+        (_, false) => Ok(Bytes::new()),
     }
 }
 
@@ -95,7 +99,7 @@ fn request(args: &Args) -> Result<Update, Exit> {
     Ok(Update { key, patch, context, w, deadline_ms, retry: None, strict: args.flags.strict, ttl_ms: args.ttl.unwrap_or(0) })
 }
 
-fn set(target: KeyPath, value: &str) -> Result<(bytes::Bytes, PatchBody), Exit> {
+fn set(target: KeyPath, value: &str) -> Result<(Bytes, PatchBody), Exit> {
     // `KeyPath::parse` has already validated the path.
     let at = Path::parse(&target.path).map_err(|error| Exit::new(Exit::USAGE, error.to_string()))?;
     Ok((target.key, PatchBody::Set { path: target.path, json: argument_json(value, &at)? }))

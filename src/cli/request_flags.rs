@@ -12,6 +12,9 @@ pub(super) struct ReadFlags {
     /// Replicas that must respond: one, quorum, all, or a number
     #[arg(short, long, value_name = "R", default_value = "quorum", value_parser = parse_quorum, help_heading = "Request")]
     pub(super) r: Quorum,
+    /// Fail unless R owners of the key respond; otherwise fallback nodes may count, and the value may be stale. Implied by -r all
+    #[arg(long, help_heading = "Request")]
+    strict: bool,
     /// Require a result at least as recent as this causal context (from --print-context or --json)
     #[arg(long, value_name = "CONTEXT", help_heading = "Request")]
     context: Option<String>,
@@ -50,6 +53,10 @@ pub(super) struct WriteFlags {
 }
 
 impl ReadFlags {
+    pub(super) fn is_strict(&self) -> bool {
+        self.strict || self.r == Quorum::All
+    }
+
     /// Decodes `--context`; empty if absent. Exit code 2 if it is malformed.
     pub(super) fn context(&self) -> Result<Bytes, Exit> {
         read_context(self.context.as_deref())

@@ -82,7 +82,8 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Clien
             .iter()
             .map(|key| {
                 let (client, get) = (client.clone(), get(args, key.clone(), session.clone()));
-                tokio::spawn(async move { client.look_up(get, false).await })
+                let is_strict = args.flags.is_strict();
+                tokio::spawn(async move { client.look_up(get, false).await?.require_owners_if(is_strict) })
             })
             .collect();
         for (key, response) in chunk.iter().zip(tasks) {

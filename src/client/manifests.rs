@@ -40,6 +40,14 @@ impl Client {
 }
 
 impl Read {
+    /// If `is_strict`, fails for a value that fallback nodes helped to find.
+    pub(crate) fn require_owners_if(self, is_strict: bool) -> Result<Read, Failure> {
+        if is_strict && let Read::Found(found) = &self {
+            found.require_owners()?;
+        }
+        Ok(self)
+    }
+
     pub(super) fn without_objects(self) -> Result<Read, Failure> {
         if let Read::Found(found) = &self {
             check_no_object(found)?;

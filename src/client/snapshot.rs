@@ -20,11 +20,8 @@ pub(crate) enum SnapshotRead {
 impl Client {
     /// Reads a key's snapshot from `r` complete owners, unless it has more than `bytes_max` bytes.
     pub(crate) async fn read_snapshot(&self, key: Bytes, r: Quorum, bytes_max: u32) -> Result<SnapshotRead, Failure> {
-        match self.look_up(Get::snapshot(key, r, bytes_max), false).await {
+        match self.look_up(Get::snapshot(key, r, bytes_max), false).await.and_then(|read| read.require_owners_if(true)) {
             Ok(Read::Missing(_)) => Ok(SnapshotRead::Missing),
-            Ok(Read::Found(Found { stood_in: 1.., .. })) => {
-                Err(Failure::new(FailureKind::Unavailable, "too few owners of the key responded, so its value may be stale"))
-            }
             Ok(Read::Found(Found { value: None, .. })) => Ok(SnapshotRead::TooLarge),
             Ok(Read::Found(Found { value: Some(Value::Bytes(packed)), .. })) => {
                 Ok(SnapshotRead::Found(KeySnapshot::decode(&packed).map_err(|_| invalid_response())?, packed))

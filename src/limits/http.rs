@@ -2,9 +2,9 @@
 
 /// Maximum size of a request head, in bytes. Fits a fully percent-encoded key, a causal context and browser headers.
 pub const HTTP_HEAD_BYTES_MAX: usize = 128 << 10;
-/// Maximum causal context length in a response header, in characters. Common clients reject lines of 64 KiB or more. Longer
-/// contexts are available from `/batch/get`.
-pub const HTTP_CONTEXT_CHARS_MAX: usize = 48 << 10;
+/// Maximum causal context length in a response header, in characters. aiohttp and Apache reject a line of more than 8,190
+/// bytes, and Node.js a head of more than 16 KiB. Longer contexts are available from `/batch/get`.
+pub const HTTP_CONTEXT_CHARS_MAX: usize = 8_000;
 /// Timeout for the next complete request head, in milliseconds. Client pools keep idle connections about this long, and a slow
 /// sender costs no more than an idle one.
 pub const HTTP_HEAD_DEADLINE_MS: u64 = 60_000;

@@ -82,14 +82,14 @@ async fn the_recipe_passes_hosts_keys_large_contexts_and_large_bodies() {
     let found = proxy.get("/kv/a").await;
     proxy.request("GET", "/kv/a", &[("If-None-Match", found.header("etag").unwrap())], None).await.assert_status(304, "");
 
-    // Patching every second field fragments the context, here beyond both of nginx's default header limits.
-    let fields = |step| Value::from_iter((0..6_400).step_by(step).map(|n| (format!("f{n:04}"), json!(step)))).to_string();
+    // Patching every second field fragments the context, here beyond nginx's default limit for response headers.
+    let fields = |step| Value::from_iter((0..4_800).step_by(step).map(|n| (format!("f{n:04}"), json!(step)))).to_string();
     proxy.send_json("PUT", "/doc/wide?deadline=60000", &fields(1)).await.assert_status(201, "");
     proxy.send_json("PATCH", "/doc/wide?deadline=60000", &fields(2)).await.assert_status(204, "");
     let wide = "/doc/wide?deadline=60000";
     let found = proxy.get(wide).await;
     for context in [found.assert_status(200, "").context(), direct.get(wide).await.context()] {
-        assert!((8 << 10..HTTP_CONTEXT_CHARS_MAX).contains(&context.len()), "{} characters", context.len());
+        assert!((4 << 10..HTTP_CONTEXT_CHARS_MAX).contains(&context.len()), "{} characters", context.len());
     }
     proxy.request("PUT", wide, &[JSON, ("Henge-Context", found.context())], Some(b"{}")).await.assert_status(201, "");
     assert_eq!(proxy.get(wide).await.assert_status(200, "").body, b"{}");

@@ -90,7 +90,8 @@ impl Fetcher {
         let (path, session) = (String::new(), Bytes::new());
         let get = Get { key: key.clone(), path, r: self.r, session, last_writer_wins: true, deadline_ms: 0, wants_context: false };
         let mut exported = Exported { key, line: Vec::new(), losses: Vec::new(), is_uninspected: false };
-        let Read::Found(found) = self.retry(|| self.client.look_up(get.clone(), false)).await? else { return Ok(exported) };
+        let read = || async { self.client.look_up(get.clone(), false).await?.require_owners_if(true) };
+        let Read::Found(found) = self.retry(read).await? else { return Ok(exported) };
         let Some(value) = found.value.as_ref().filter(|value| Manifest::of(value).is_none()) else {
             exported.losses.push(Loss::LargeObject);
             return Ok(exported);

@@ -69,7 +69,7 @@ impl GetStreamBuilder {
     }
 
     async fn send(&self, wants_context: bool) -> Result<Read, Error> {
-        Ok(self.read.db.client.look_up(Get { wants_context, ..self.read.request.clone() }, self.read.is_linearizable).await?)
+        Ok(self.read.mode.look_up(&self.read.db, Get { wants_context, ..self.read.request.clone() }).await?)
     }
 
     fn open(&self, found: &Found, value: &Value) -> ValueReader {

@@ -18,8 +18,22 @@ pub struct Versioned<T> {
     pub etag: ETag,
 }
 
-async fn send(db: &Db, request: Get, is_linearizable: bool) -> Result<Read, Failure> {
-    db.client.look_up(request, is_linearizable).await?.without_objects()
+async fn send(db: &Db, request: Get, mode: ReadMode) -> Result<Read, Failure> {
+    mode.look_up(db, request).await?.without_objects()
+}
+
+/// The guarantees of a read beyond its quorum.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct ReadMode {
+    is_strict: bool,
+    is_linearizable: bool,
+}
+
+impl ReadMode {
+    /// Returns large objects as their manifests.
+    pub(super) async fn look_up(self, db: &Db, request: Get) -> Result<Read, Failure> {
+        db.client.look_up(request, self.is_linearizable).await?.require_owners_if(self.is_strict)
+    }
 }
 
 /// Options for [`Db::get`] and [`Db::get_json`].
@@ -30,14 +44,14 @@ pub struct GetBuilder<T> {
     pub(super) db: Db,
     pub(super) request: Get,
     pub(super) decode: fn(Bytes) -> Result<T, Error>,
-    pub(super) is_linearizable: bool,
+    pub(super) mode: ReadMode,
 }
 
 impl<T> GetBuilder<T> {
     pub(super) fn new(db: &Db, key: Bytes, decode: fn(Bytes) -> Result<T, Error>) -> Self {
         let (path, session) = (String::new(), Bytes::new());
         let request = Get { key, path, r: Quorum::Default, session, last_writer_wins: false, deadline_ms: 0, wants_context: false };
-        GetBuilder { db: db.clone(), request, decode, is_linearizable: false }
+        GetBuilder { db: db.clone(), request, decode, mode: ReadMode::default() }
     }
 
     /// Reads only this path of a document: `a.b`, with `\.` for a dot in a name.
@@ -46,9 +60,17 @@ impl<T> GetBuilder<T> {
         self
     }
 
-    /// Sets the read quorum, R. The default is a majority.
+    /// Sets the read quorum, R. The default is a majority. [`Quorum::All`] implies [`strict`](Self::strict).
     pub fn quorum(mut self, quorum: Quorum) -> Self {
         self.request.r = quorum;
+        self.mode.is_strict |= quorum == Quorum::All;
+        self
+    }
+
+    /// Fails as unavailable unless R owners of the key respond. Otherwise fallback nodes may complete the quorum, and the value may
+    /// then be stale.
+    pub fn strict(mut self) -> Self {
+        self.mode.is_strict = true;
         self
     }
 
@@ -73,7 +95,7 @@ impl<T> GetBuilder<T> {
     /// Orders the read with the key's conditional writes. It needs a majority of the owners and cannot have a `quorum` or a
     /// `session`. For a missing key, [`siblings`](Self::siblings) then returns an empty context.
     pub fn linearizable(mut self) -> Self {
-        self.is_linearizable = true;
+        self.mode.is_linearizable = true;
         self
     }
 
@@ -83,14 +105,14 @@ impl<T> GetBuilder<T> {
             return Err(invalid("`with_etag` reads a whole key and takes no path").into());
         }
         let (key, last_writer_wins) = (self.request.key.clone(), self.request.last_writer_wins);
-        let Read::Found(found) = send(&self.db, self.request, self.is_linearizable).await? else { return Ok(None) };
+        let Read::Found(found) = send(&self.db, self.request, self.mode).await? else { return Ok(None) };
         Ok(Some(Versioned { value: (self.decode)(sole_value(&key, &found)?)?, etag: ETag::of(&found.dots, last_writer_wins) }))
     }
 
     /// Sends the read and returns all concurrent values, with the context that a write needs to supersede them.
     pub async fn siblings(self) -> Result<Siblings<T>, Error> {
         let path = self.request.path.clone();
-        let (values, context) = match send(&self.db, Get { wants_context: true, ..self.request }, self.is_linearizable).await? {
+        let (values, context) = match send(&self.db, Get { wants_context: true, ..self.request }, self.mode).await? {
             Read::Found(found) => (whole_values(&found, &path)?, found.context),
             Read::Missing(missing) => (Vec::new(), missing.context),
         };
@@ -106,7 +128,7 @@ impl<T: 'static> IntoFuture for GetBuilder<T> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let key = self.request.key.clone();
-            match send(&self.db, self.request, self.is_linearizable).await? {
+            match send(&self.db, self.request, self.mode).await? {
                 Read::Found(found) => (self.decode)(sole_value(&key, &found)?).map(Some),
                 Read::Missing(_) => Ok(None),
             }

@@ -7,8 +7,9 @@ use super::key_path::KeyPath;
 use super::problem::{Kind, Problem};
 use super::state::{AppState, unexpected_reply};
 use super::write::{Change, WriteOptions};
-use crate::message::{Condition, Found, Get, KeyOperation, Quorum, Reply, Request, Transaction, Value};
+use crate::message::{Condition, Found, Get, KeyOperation, Quorum, Reply, Transaction, Value};
 use crate::vclock::{Path, Selection, array};
+use axum::http::StatusCode;
 
 /// The change that applies `patch`, a valid document, at the target; `None` if a merge patch of the whole document does. A change
 /// that depends on a read is tied to it by a context or guard in `options`.
@@ -24,18 +25,32 @@ pub(super) async fn resolve(
     if options.is_conditional() {
         return resolve_conditional(state, target, patch, options).await;
     }
-    // A sample shows every array on the way to the target, at the cost of the target alone. An older coordinator rejects it.
-    if let Ok(sample) = read(state, target, &Selection::sample_path([&target.path]), options).await
-        && sample.is_none_or(|sample| matches!(patch_element(&sample, &target.path, patch), Ok(None)))
-    {
-        return Ok(None);
-    }
-    let Some(found) = read(state, target, "", options).await? else { return Ok(None) };
-    let change = patch_element(&found, &target.path, patch)?;
-    if change.is_some() && options.context.is_empty() {
-        options.context = found.context;
+    // A sample shows every array on the way to the target, at the cost of the target alone.
+    let is_strict = options.strict || may_index(&target.path);
+    let whole = match state.read(get(target, Selection::sample_path([&target.path]), options), true).await {
+        Ok(Reply::Found(sample)) if !matches!(patch_element(&sample, &target.path, patch), Ok(None)) => Quorum::Default,
+        Ok(_) => return Ok(None),
+        // The coordinator predates samples.
+        Err(problem) if problem.status() == StatusCode::BAD_REQUEST => Quorum::Default,
+        // The write may succeed without a majority of owners.
+        Err(problem) if problem.status() == StatusCode::SERVICE_UNAVAILABLE && !is_strict => Quorum::Exactly(1),
+        Err(problem) => return Err(problem),
+    };
+    let (change, context) = match state.read(Get { r: whole, ..get(target, String::new(), options) }, is_strict).await? {
+        Reply::Found(found) => (patch_element(&found, &target.path, patch)?, found.context),
+        Reply::Missing(missing) => (None, missing.context),
+        _ => return Err(unexpected_reply()),
+    };
+    // With this context, an array that a stale owner did not show survives the merge patch as a sibling.
+    if options.context.is_empty() && (change.is_some() || whole != Quorum::Default) {
+        options.context = context;
     }
     Ok(change)
+}
+
+/// True if a segment may be an array index. Only a current value tells whether it is.
+fn may_index(path: &Path) -> bool {
+    path.segments().any(|segment| segment.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 /// Reads only if the preconditions leave the change open. A missing target is set by its path, which never replaces an array.
@@ -49,8 +64,7 @@ async fn resolve_conditional(
         return Ok(Some(merge(b"", patch)));
     }
     let must_exist = options.conditions.iter().any(|condition| matches!(condition, Condition::Present | Condition::Matches(_)));
-    let may_index = target.path.segments().any(|segment| segment.bytes().all(|byte| byte.is_ascii_digit()));
-    if must_exist && !may_index {
+    if must_exist && !may_index(&target.path) {
         return Ok(None);
     }
     let read = KeyOperation::new(target.key.clone());
@@ -87,22 +101,14 @@ fn merge(current: &[u8], patch: &[u8]) -> Change {
     array::merge(current, patch).map_or(Change::Delete, |json| Change::Set(json.into()))
 }
 
-/// Reads from a majority, or else from one owner: the write may well succeed without a majority of owners.
-async fn read(state: &AppState, target: &KeyPath, path: &str, options: &WriteOptions) -> Result<Option<Found>, Problem> {
-    let get = |r| {
-        Request::Get(Get {
-            key: target.key.clone(),
-            path: path.into(),
-            r,
-            session: options.context.clone(),
-            last_writer_wins: false,
-            deadline_ms: options.deadline_ms,
-            wants_context: options.context.is_empty(),
-        })
-    };
-    let reply = match state.call(get(Quorum::Default)).await {
-        Ok(reply) => reply,
-        Err(_) => state.call(get(Quorum::Exactly(1))).await?,
-    };
-    Ok(if let Reply::Found(found) = reply { Some(found) } else { None })
+fn get(target: &KeyPath, path: String, options: &WriteOptions) -> Get {
+    Get {
+        key: target.key.clone(),
+        path,
+        r: Quorum::Default,
+        session: options.context.clone(),
+        last_writer_wins: false,
+        deadline_ms: options.deadline_ms,
+        wants_context: options.context.is_empty(),
+    }
 }

@@ -42,6 +42,9 @@ struct Outcome {
     ttl: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     hidden: Option<u32>,
+    /// Fallback nodes among the responders. If there were any, the value may be stale.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stood_in: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,6 +67,7 @@ impl Outcome {
             conflict_kinds: Vec::new(),
             ttl: None,
             hidden: None,
+            stood_in: None,
             context: None,
             problem: None,
         }
@@ -86,6 +90,7 @@ impl Outcome {
             conflict_kinds: found.conflicts.iter().map(|conflict| conflict.values.iter().map(kind_of).collect()).collect(),
             ttl: (found.expiry_ms != 0).then(|| found.expiry_ms.saturating_sub(wall_ms()).div_ceil(1_000).max(1)),
             hidden: lww.then_some(found.hidden),
+            stood_in: Some(found.stood_in).filter(|count| *count > 0),
             context: Some(SignedContext::to_text(&found.context)),
             ..Outcome::new(key, status)
         }
@@ -104,7 +109,8 @@ fn kind_of(value: &Value) -> &'static str {
 
 pub(super) async fn get(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let query = Query::parse(parts.uri.query(), &["r", "lww", "deadline"])?;
+    let query = Query::parse(parts.uri.query(), &["r", "strict", "lww", "deadline"])?;
+    let is_strict = query.is_strict_read()?;
     let (r, lww, deadline_ms) = (query.quorum("r")?, query.flag("lww")?, query.deadline_ms()?);
     check_headers(&parts.headers)?;
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
@@ -124,6 +130,9 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
     });
     let mut budget = BATCH_RESPONSE_BYTES_MAX;
     let to_outcome = |index: usize, result: Result<Reply, Problem>| match result {
+        Ok(Reply::Found(found)) if is_strict && let Err(failure) = found.require_owners() => {
+            Outcome::failed(&keys[index], &failure.into())
+        }
         // The first value always fits, so that any key can be read in a batch of its own.
         Ok(Reply::Found(found)) => match budget.checked_sub(response_bytes(&found).min(BATCH_RESPONSE_BYTES_MAX)) {
             Some(remaining) => {

@@ -1,8 +1,10 @@
 //! Reads request bodies with size limits and a timeout.
 
+use super::checksum::{request_checksum, trailer_checksum};
 use super::problem::{Kind, Problem};
 use super::state::AppState;
 use crate::limits::{HTTP_BODY_BYTES_STEP, HTTP_BODY_DEADLINE_MS};
+use crate::object::Publication;
 use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -11,10 +13,13 @@ use http_body_util::BodyExt;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
+use twox_hash::XxHash3_64;
 
 /// A body, or its start, and its memory reservation, which is released on drop.
 pub(super) struct BufferedBody {
     pub(super) bytes: Bytes,
+    /// The checksum that the client declared. That of a whole body has been verified.
+    pub(super) checksum: Option<u64>,
     _permits: Vec<OwnedSemaphorePermit>,
 }
 
@@ -38,7 +43,7 @@ pub(super) async fn read_body(
     if let Some(length) = declared_length(headers)?.filter(|length| *length > bytes_max as u64) {
         return Err(too_large(&format!("has {length} bytes"), bytes_max));
     }
-    match read_start(state, &mut body, bytes_max).await? {
+    match read_start(state, headers, &mut body, bytes_max).await? {
         (buffered, None) => Ok(buffered),
         (_, Some(limit)) => Err(limit),
     }
@@ -47,15 +52,20 @@ pub(super) async fn read_body(
 /// Reads a body to its end, or until it exceeds a limit on size, time or memory, which is then returned too.
 pub(super) async fn read_start(
     state: &AppState,
+    headers: &HeaderMap,
     body: &mut Body,
     bytes_max: usize,
 ) -> Result<(BufferedBody, Option<Problem>), Problem> {
     let (mut first, mut buffer, mut permits) = (Bytes::new(), BytesMut::new(), Vec::new());
+    let mut checksum = request_checksum(headers)?;
     let deadline = Instant::now() + Duration::from_millis(HTTP_BODY_DEADLINE_MS);
     let limit = 'read: loop {
         let Ok(frame) = timeout_at(deadline, body.frame()).await else { break Some(too_slow()) };
         let Some(frame) = frame else { break None };
         let frame = frame.map_err(|error| Problem::new(Kind::BadBody, format!("the body is truncated: {error}")).closing())?;
+        if let Some(trailers) = frame.trailers_ref() {
+            checksum = trailer_checksum(checksum, trailers)?;
+        }
         let Ok(chunk) = frame.into_data() else { continue };
         // Most bodies arrive in one chunk and need no copy.
         if first.is_empty() && buffer.is_empty() {
@@ -75,7 +85,11 @@ pub(super) async fn read_start(
             }
         }
     };
-    Ok((BufferedBody { bytes: if buffer.is_empty() { first } else { buffer.freeze() }, _permits: permits }, limit))
+    let bytes = if buffer.is_empty() { first } else { buffer.freeze() };
+    if limit.is_none() && checksum.is_some() {
+        Publication::check_checksum(checksum, XxHash3_64::oneshot(&bytes))?;
+    }
+    Ok((BufferedBody { bytes, checksum, _permits: permits }, limit))
 }
 
 fn too_slow() -> Problem {

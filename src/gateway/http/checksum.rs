@@ -1,4 +1,4 @@
-//! The `Henge-Checksum` header: the XXH3-64 hash of a whole value.
+//! The `Henge-Checksum` header or trailer: the XXH3-64 hash of a whole value.
 
 use super::problem::{Kind, Problem};
 use super::read::header_value;
@@ -15,6 +15,16 @@ pub(super) fn request_checksum(headers: &HeaderMap) -> Result<Option<u64>, Probl
         Problem::new(Kind::BadHeader, "Henge-Checksum is malformed or repeated; nothing was written")
             .next("send xxh3= followed by the 16 hexadecimal digits that xxhsum -H3 prints")
     })
+}
+
+/// The checksum that the client declared before or after the body, if any.
+pub(super) fn trailer_checksum(declared: Option<u64>, trailers: &HeaderMap) -> Result<Option<u64>, Problem> {
+    match (declared, request_checksum(trailers)?) {
+        (Some(header), Some(trailer)) if header != trailer => {
+            Err(Problem::new(Kind::BadHeader, "the Henge-Checksum header and trailer differ; nothing was written"))
+        }
+        (header, trailer) => Ok(header.or(trailer)),
+    }
 }
 
 fn parse(text: &str) -> Option<u64> {

@@ -166,6 +166,8 @@ fn parse_range(text: &str, length: u64) -> Option<RangeSelection> {
     let (first, last) = range.trim().split_once('-')?;
     let wanted = match (first.is_empty(), last.is_empty()) {
         (true, true) => return None,
+        // A suffix of an empty value is satisfiable (section 14.1.1), but no `Content-Range` can describe it.
+        (true, false) if length == 0 && parse_offset(last)? > 0 => return None,
         (true, false) => length.saturating_sub(parse_offset(last)?)..length,
         (false, true) => parse_offset(first)?..length,
         (false, false) => {
@@ -265,6 +267,7 @@ mod tests {
         }
         assert_eq!(parse_range("bytes=4294967296-", 1 << 40), Some(RangeSelection::Part(1 << 32..1 << 40)));
         assert_eq!(select_range(&headers(&[("range", "bytes=0-0")]), tag(), 0), RangeSelection::Unsatisfiable);
+        assert_eq!(select_range(&headers(&[("range", "bytes=-5")]), tag(), 0), RangeSelection::Whole);
         assert_eq!(select_range(&headers(&[("range", "bytes=0-1"), ("range", "bytes=0-1")]), tag(), 10), RangeSelection::Whole);
     }
 

@@ -59,7 +59,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         set_context_header(&mut headers, &vec![7; HTTP_CONTEXT_CHARS_MAX]);
         assert!(headers.get(CONTEXT).is_none());
-        assert_eq!(headers[CONTEXT_LENGTH], "65536");
+        assert_eq!(headers[CONTEXT_LENGTH], (HTTP_CONTEXT_CHARS_MAX * 4).div_ceil(3).to_string());
     }
 
     #[test]

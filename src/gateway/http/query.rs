@@ -33,6 +33,11 @@ impl Query {
         Ok(Query { pairs })
     }
 
+    /// True if a read must fail instead of completing its quorum with fallback nodes.
+    pub(super) fn is_strict_read(&self) -> Result<bool, Problem> {
+        Ok(self.flag("strict")? || self.quorum("r")? == Quorum::All)
+    }
+
     /// A parameter's decoded bytes; empty if absent.
     pub(super) fn bytes(&self, name: &str) -> Vec<u8> {
         self.find(name).and_then(|value| value.clone()).unwrap_or_default()

@@ -15,7 +15,6 @@ use super::routes::HandlerResult;
 use super::state::{AppState, unexpected_reply};
 use super::transaction;
 use crate::gateway::json::{ConflictJson, ValueJson};
-use crate::message::Request as PeerRequest;
 use crate::message::{Conflict, ETag, Found, Get, KeyOperation, Manifest, Quorum, Reply, Value};
 use axum::body::Body;
 use axum::http::header::{
@@ -44,8 +43,8 @@ pub(super) struct ReadTarget {
 /// Performs a read and builds the response.
 pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, uri: &Uri, headers: &HeaderMap) -> HandlerResult {
     let known: &[&str] = match target.document {
-        true => &["r", "lww", "linearizable", "deadline"],
-        false => &["r", "lww", "linearizable", "deadline", "object", "redirect"],
+        true => &["r", "strict", "lww", "linearizable", "deadline"],
+        false => &["r", "strict", "lww", "linearizable", "deadline", "object", "redirect"],
     };
     let query = Query::parse(uri.query(), known)?;
     let get = Get {
@@ -57,11 +56,12 @@ pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, 
         deadline_ms: query.deadline_ms()?,
         wants_context: true,
     };
-    let (linearizable, object) = (query.flag("linearizable")?, query.text("object"));
+    let (strict, linearizable, object) = (query.is_strict_read()?, query.flag("linearizable")?, query.text("object"));
     if query.flag("redirect")? {
         return Ok(redirect(state, &get.key, uri).await);
     }
-    let mut read = Read { state, method, headers, get, document: target.document, linearizable, object, download_failed: false };
+    let mut read =
+        Read { state, method, headers, get, document: target.document, strict, linearizable, object, download_failed: false };
     let result = read.attempt().await;
     if !read.download_failed {
         return result;
@@ -80,6 +80,7 @@ struct Read<'a> {
     headers: &'a HeaderMap,
     get: Get,
     document: bool,
+    strict: bool,
     linearizable: bool,
     /// The id of the large object to select among the siblings.
     object: Option<String>,
@@ -94,7 +95,7 @@ impl Read<'_> {
         let reply = if self.linearizable {
             Reply::Found(read_linearizable(state, get).await?.ok_or_else(|| Problem::new(Kind::NotFound, detail))?)
         } else {
-            state.call(PeerRequest::Get(get)).await?
+            state.read(get, self.strict).await?
         };
         match reply {
             Reply::Found(Found { value: Some(value @ (Value::Bytes(_) | Value::Typed(_))), .. }) if self.document => {

@@ -4,7 +4,7 @@ use super::problem::{Kind, Problem};
 use crate::auth::{Action, SecurityReport};
 use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP};
 use crate::membership::RingReport;
-use crate::message::{FailureKind, Reply, Request, Transaction, TransactionOutcome};
+use crate::message::{FailureKind, Get, Reply, Request, Transaction, TransactionOutcome};
 use crate::server::{LocalClient, Objects, Principal, Survey};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -53,6 +53,15 @@ impl AppState {
             Reply::Failed(failure) => Err(Problem::from(failure)),
             reply => Ok(reply),
         }
+    }
+
+    /// Like [`AppState::call`]. A strict read fails if fallback nodes were needed to complete its quorum.
+    pub(super) async fn read(&self, get: Get, is_strict: bool) -> Result<Reply, Problem> {
+        let reply = self.call(Request::Get(get)).await?;
+        if is_strict && let Reply::Found(found) = &reply {
+            found.require_owners()?;
+        }
+        Ok(reply)
     }
 
     /// Runs a transaction, converting a failure into a `Problem`.

@@ -1,7 +1,7 @@
 //! `PUT /kv/KEY`: buffers a small value, and streams a larger one into an object.
 
 use super::body::{BufferedBody, declared_length, read_body, read_start};
-use super::checksum::{request_checksum, set_checksum_header};
+use super::checksum::{request_checksum, set_checksum_header, trailer_checksum};
 use super::conditional::precondition_failed;
 use super::diagnostics::fetch_ring;
 use super::key_path::KeyPath;
@@ -18,7 +18,6 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use std::io;
-use twox_hash::XxHash3_64;
 
 /// Stores a request body. hyper sends `100 Continue` only when the body is first read, so a refusal before that saves the transfer.
 pub(super) async fn store(
@@ -36,7 +35,7 @@ pub(super) async fn store(
         return Box::pin(put.stream(body, small_bytes_max)).await;
     }
     match read_body(state, headers, body, small_bytes_max).await {
-        Ok(buffered) => put.write_small(buffered.bytes.clone()).await,
+        Ok(buffered) => put.write_small(buffered.bytes.clone(), buffered.checksum).await,
         Err(problem) if problem.status() == StatusCode::PAYLOAD_TOO_LARGE => {
             let detail =
                 format!("a value above {small_bytes_max} bytes waits only for a majority of its owners; nothing was written");
@@ -67,13 +66,11 @@ struct Put<'a> {
 }
 
 impl Put<'_> {
-    async fn write_small(&self, bytes: Bytes) -> HandlerResult {
-        if self.checksum.is_some() {
-            Publication::check_checksum(self.checksum, XxHash3_64::oneshot(&bytes))?;
-        }
+    /// Requires: `checksum` has been verified.
+    async fn write_small(&self, bytes: Bytes, checksum: Option<u64>) -> HandlerResult {
         let change = Change::Put(value_from_body(self.headers, bytes)?);
         let mut response = write(self.state, self.target, self.options, change, StatusCode::CREATED).await?;
-        if let Some(checksum) = self.checksum {
+        if let Some(checksum) = checksum {
             set_checksum_header(response.headers_mut(), checksum);
         }
         Ok(response)
@@ -84,8 +81,8 @@ impl Put<'_> {
         // A chunked body is an ordinary request while it stays within the limits of one.
         let start = match length {
             Some(_) => None,
-            None => match read_start(state, &mut body, small_bytes_max).await? {
-                (whole, None) => return self.write_small(whole.bytes.clone()).await,
+            None => match read_start(state, headers, &mut body, small_bytes_max).await? {
+                (whole, None) => return self.write_small(whole.bytes.clone(), whole.checksum).await,
                 (start, Some(_)) => Some(start),
             },
         };
@@ -96,7 +93,7 @@ impl Put<'_> {
             context: options.context.clone(),
         };
         match state.objects().upload(publication, length, BodySource { start, body, checksum }).await.map_err(upload_problem)? {
-            Stored::Small(bytes, _reservation) => self.write_small(bytes).await,
+            Stored::Small(bytes, _reservation) => self.write_small(bytes, checksum).await,
             Stored::ConditionFailed(outcome) => {
                 Err(precondition_failed(outcome.results.last().and_then(|result| result.previous_etag)).closing())
             }
@@ -140,6 +137,10 @@ impl Source for BodySource {
         self.start = None;
         let frame = self.body.frame().await.transpose().map_err(io::Error::other)?;
         // The only other kind of frame holds trailers, which end the body.
+        if let Some(trailers) = frame.as_ref().and_then(|frame| frame.trailers_ref()) {
+            let malformed = |_| io::Error::other("its Henge-Checksum trailer is malformed, or differs from the header");
+            self.checksum = trailer_checksum(self.checksum, trailers).map_err(malformed)?;
+        }
         Ok(frame.and_then(|frame| frame.into_data().ok()))
     }
 

@@ -43,7 +43,7 @@ pub(super) struct WriteOptions {
     pub(super) guard: Option<Condition>,
     pub(super) w: Quorum,
     pub(super) ttl_ms: u64,
-    strict: bool,
+    pub(super) strict: bool,
     pub(super) deadline_ms: u32,
     /// True if the response should contain the write receipt.
     receipt: bool,
