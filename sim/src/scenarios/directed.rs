@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{objects, replica_repair, rewrites, ring_changes, transactions};
+use super::{objects, prior_reads, replica_repair, rewrites, ring_changes, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,11 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 61] = [
+pub const DIRECTED: [Directed; 65] = [
+    Directed { rule: Rule::SloppyReadKept, name: "the first owner is cut off", run: prior_reads::requests_through_another_peer },
+    Directed { rule: Rule::CutOffOwnerWrites, name: "the first owner is cut off", run: prior_reads::requests_through_another_peer },
+    Directed { rule: Rule::SloppyAtStartup, name: "a stale owner restarts", run: prior_reads::read_at_a_starting_owner },
+    Directed { rule: Rule::KeyExpiresEarly, name: "one field has a TTL", run: prior_reads::field_beside_a_short_lived_one },
     Directed { rule: Rule::CancelUnsynced, name: "a power cut undoes a cancel", run: ring_changes::cancel_is_undone },
     Directed { rule: Rule::CancelKeepsJoint, name: "a change is cancelled during a write", run: ring_changes::cancel_during_write },
     Directed { rule: Rule::ExpireSloppy, name: "a stale owner sets a TTL on its own", run: rewrites::expiry_at_stale_owner },

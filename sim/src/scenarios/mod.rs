@@ -2,6 +2,7 @@
 
 pub mod directed;
 mod objects;
+mod prior_reads;
 mod replica_repair;
 mod rewrites;
 mod ring_changes;

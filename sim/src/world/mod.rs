@@ -4,7 +4,7 @@
 //! are the network, `faults` injects faults, and `observer` reports peer outputs to the oracles as they are sent.
 
 mod bootstrap;
-mod calls;
+pub(crate) mod calls;
 mod client;
 mod collections;
 mod consensus;

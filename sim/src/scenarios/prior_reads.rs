@@ -1,0 +1,107 @@
+//! Directed runs for reads on which a write depends: at an owner that has no links to the other owners, and of a key's expiry.
+
+use super::directed::{SECOND, start_cluster, wait};
+use super::transactions::{block_applies, sever};
+use crate::node::Down;
+use crate::oracle::Violation;
+use crate::world::World;
+use crate::world::calls::{Call, Response};
+use bytes::Bytes;
+use henge::message::{Expiry, Get, KeyOperation, Mutation, PatchBody, Quorum, Reply, Request, Transaction, Update, Value};
+use henge::vclock::Selection;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// Outside the workload's key space, so only these runs check its value.
+const KEY: Bytes = Bytes::from_static(b"document");
+const DEADLINE_MS: u32 = 2_000;
+
+fn call(world: &mut World, peer: usize, call: Call) -> Response {
+    let response = Rc::new(RefCell::new(None));
+    let slot = response.clone();
+    world.call(900, peer, &call, DEADLINE_MS, move |_, end| *slot.borrow_mut() = Some(end));
+    world.wait_until("the scripted call ends", |_| response.borrow().is_some());
+    response.take().expect("a call ends by its timeout")
+}
+
+fn merge(world: &mut World, peer: usize, json: &'static str, ttl_ms: u64) -> Reply {
+    let update = Update { ttl_ms, deadline_ms: DEADLINE_MS, ..Update::of(KEY, PatchBody::Merge { json: json.into() }) };
+    let reply = call(world, peer, Call::Request(Request::Update(update))).into_reply();
+    // A write without a context supersedes only older timestamps.
+    wait(world, 5_000);
+    reply
+}
+
+fn read(world: &mut World, peer: usize, path: String) -> Reply {
+    let (r, session) = (Quorum::Default, Bytes::new());
+    let get = Get { key: KEY, path, r, session, last_writer_wins: true, deadline_ms: DEADLINE_MS, wants_context: false };
+    call(world, peer, Call::Request(Request::Get(get))).into_reply()
+}
+
+fn expect_value(world: &mut World, peer: usize, json: &'static str) {
+    match read(world, peer, String::new()) {
+        Reply::Found(found) if found.value == Some(Value::Json(json.into())) => {}
+        other => world.violations.push(Violation::new("e", format!("{json} was acknowledged, but peer {peer} read {other:?}"))),
+    }
+}
+
+/// Five peers, of which the key's first owner has missed the latest write. Returns the owners and another peer.
+fn with_stale_first_owner(seed: u64, print_trace: bool) -> (World, Vec<usize>, usize) {
+    let mut world = start_cluster((seed, print_trace), 5, 4);
+    let owners = world.owners_of(world.partition_of(&KEY));
+    let (stale, other) = (owners[0], (0..5).find(|peer| !owners.contains(peer)).expect("two peers are no owners"));
+    merge(&mut world, stale, r#"{"n":1}"#, 0);
+    wait(&mut world, SECOND);
+    block_applies(&mut world, move |_, to, _| to == stale);
+    merge(&mut world, owners[1], r#"{"n":2}"#, 0);
+    owners[1..].iter().for_each(|owner| sever(&mut world, stale, *owner));
+    (world, owners, other)
+}
+
+/// A peer that reaches all owners reads and writes while the first is cut off, and then while all are cut off from each other.
+pub(crate) fn requests_through_another_peer(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners, other) = with_stale_first_owner(seed, print_trace);
+    expect_value(&mut world, other, r#"{"n":2}"#);
+    // A hint would make up for a write at the first owner.
+    block_applies(&mut world, {
+        let owners = owners.clone();
+        move |from, to, _| to == owners[0] || !owners.contains(&from)
+    });
+    merge(&mut world, other, r#"{"n":3}"#, 0);
+    expect_value(&mut world, owners[1], r#"{"n":3}"#);
+    sever(&mut world, owners[1], owners[2]);
+    expect_value(&mut world, other, r#"{"n":3}"#);
+    world.violations
+}
+
+/// The stale owner restarts, and is asked before it has linked with the other owners.
+pub(crate) fn read_at_a_starting_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners, other) = with_stale_first_owner(seed, print_trace);
+    world.go_down_for(owners[0], Down::Kill, SECOND / 2);
+    world.wait_until("the owner links again", |world| {
+        world.nodes[owners[0]].peer.is_some() && world.network.link(owners[0], other).is_up
+    });
+    wait(&mut world, SECOND / 4);
+    if let Reply::Found(found) = read(&mut world, owners[0], String::new())
+        && found.value != Some(Value::Json(r#"{"n":2}"#.into()))
+    {
+        world.violations.push(Violation::new("e", format!("an owner that had just started read {found:?}")));
+    }
+    world.violations
+}
+
+/// A field that keeps the expiry of its key must outlive a field with a short TTL.
+pub(crate) fn field_beside_a_short_lived_one(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_cluster((seed, print_trace), 3, 4);
+    merge(&mut world, 0, r#"{"name":"a"}"#, 0);
+    merge(&mut world, 0, r#"{"otp":"1"}"#, 3_000);
+    match read(&mut world, 1, Selection::sample_path([])) {
+        Reply::Found(found) if found.expiry_ms == 0 => {}
+        other => world.violations.push(Violation::new("k", format!("the sample of a key that never expires is {other:?}"))),
+    }
+    let set = KeyOperation::new(KEY).then(Mutation::Set("name".into(), r#""b""#.into(), Expiry::Keep));
+    call(&mut world, 1, Call::Transaction(Transaction::new([set])));
+    wait(&mut world, 5 * SECOND);
+    expect_value(&mut world, 2, r#"{"name":"b"}"#);
+    world.violations
+}
