@@ -102,6 +102,9 @@ pub const TRANSACTION_BYTES_IN_FLIGHT_MAX: usize = 64 << 20;
 pub const ROUND_BYTES_TARGET: usize = 1 << 20;
 /// Size of the keys that a round reads, and of its writes and results. Each must fit a frame.
 pub const ROUND_BYTES_MAX: usize = FRAME_BYTES_MAX - (2 << 20);
+/// Size of the arrays and paths that one transaction may search, counted once per operation. A round takes no further transaction
+/// once it has searched this much.
+pub(crate) const ROUND_SEARCH_BYTES_MAX: usize = 32 << 20;
 /// Encoded size of a restored key. Repair can take a key past the limits of client writes, and a backup of it must still restore,
 /// so this and the next three are higher. A round must be able to read the key.
 pub const RESTORED_BYTES_MAX: usize = ROUND_BYTES_MAX - (2 << 20);

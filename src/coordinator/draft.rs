@@ -2,7 +2,9 @@
 
 use super::write::{Plan, ReceiptContext};
 use crate::broken::mutant;
-use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX};
+use crate::limits::{
+    DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, DOCUMENT_PATH_BYTES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX,
+};
 use crate::message::{Body, DotFilter, DotReport, PatchBody, Scope};
 use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Size, Timestamp,
@@ -145,6 +147,9 @@ impl Intent {
             }
             PatchBody::Elements { path, add, remove } => match add.len() + remove.len() {
                 0 => return Err(DraftError::NoMember),
+                members @ 1..=DOCUMENT_LEAVES_MAX if members * path.len() > DOCUMENT_PATH_BYTES_MAX => {
+                    return Err(DocumentError::PathsTooLong.into());
+                }
                 1..=DOCUMENT_LEAVES_MAX => elements(&Path::parse(path)?, add, remove)?,
                 members => return Err(DraftError::TooManyMembers(members)),
             },
@@ -213,7 +218,7 @@ fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&SignedContext>) 
         }
         None => {
             context.union_with(view.entry.context());
-            view.entry.dots().for_each(|dot| context.insert(dot));
+            context.extend(view.entry.dots());
         }
     }
     Draft {
@@ -314,10 +319,8 @@ fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, 
 /// because other actors' amounts must keep their dots.
 fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
     check_seen(view, signed)?;
-    let is_live = |version: &&Version| {
-        let expiry_ms = view.entry.expiry_of(version);
-        expiry_ms == 0 || expiry_ms > view.wall_ms
-    };
+    let expiries = view.entry.expiries();
+    let is_live = |version: &&Version| !expiries.has_expired(version, view.wall_ms);
     let (mut leaves, mut times, mut superseded) = (Leaves::new(), Vec::new(), Dots::new());
     for version in view.entry.versions().iter().filter(is_live) {
         match version.kind {
@@ -385,15 +388,17 @@ impl Draft {
     /// Also supersedes the dots that an earlier attempt superseded.
     pub fn supersede(&mut self, superseded: &DotSet) {
         self.extend_context(superseded);
-        let more: Dots = superseded.dots().filter(|dot| !self.superseded.contains(dot)).collect();
-        self.superseded.extend(more);
+        let mut more = superseded.clone();
+        more.subtract(&self.superseded.iter().copied().collect());
+        self.superseded.extend(more.dots());
     }
 
     /// Lets the new leaves live as long as the last of the versions they supersede. An edited array thus keeps its TTL, and the
     /// empty object left by a removal does not outlive the document.
     pub(super) fn inheriting_expiry(mut self, entry: &Entry) -> Draft {
         let superseded = entry.versions().iter().filter(|version| self.context.contains(version.dot));
-        self.expiry_ms = superseded.map(|version| entry.expiry_of(version)).max_by_key(|expiry_ms| (*expiry_ms == 0, *expiry_ms));
+        let expiries = entry.expiries();
+        self.expiry_ms = superseded.map(|version| expiries.of(version)).max_by_key(|expiry_ms| (*expiry_ms == 0, *expiry_ms));
         self
     }
 

@@ -82,8 +82,8 @@ impl Intent {
             if is_in_array(path) {
                 return Err(PrepareError::CrdtInArray(path.clone()));
             }
-            let amounts = view.entry.versions().iter().filter(|version| version.kind == Kind::Amount && version.path == *path);
-            let sum = amounts.filter(|version| is_unexpired(view, version)).map(|version| i128::from(version.amount())).sum();
+            let amounts = unexpired(view).filter(|version| version.kind == Kind::Amount && version.path == *path);
+            let sum = amounts.map(|version| i128::from(version.amount())).sum();
             counter_add(sum, *amount).ok_or(PrepareError::Overflow { sum, amount: *amount })?;
         }
         match self.changes() {
@@ -132,11 +132,8 @@ fn is_in_set(view: View<'_>, path: &Path) -> bool {
 }
 
 fn unexpired(view: View<'_>) -> impl Iterator<Item = &Version> {
-    view.entry.versions().iter().filter(move |version| is_unexpired(view, version))
-}
-
-fn is_unexpired(view: View<'_>, version: &Version) -> bool {
-    !(1..=view.wall_ms).contains(&view.entry.expiry_of(version))
+    let expiries = view.entry.expiries();
+    view.entry.versions().iter().filter(move |version| !expiries.has_expired(version, view.wall_ms))
 }
 
 /// The JSON text that was split into these leaves.

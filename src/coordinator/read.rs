@@ -160,7 +160,8 @@ impl ReadFilter {
 
     /// True if any version of the entry is part of the result.
     pub fn any_visible(&self, entry: &Entry) -> bool {
-        entry.versions().iter().any(|version| self.is_visible(version, entry.expiry_of(version)))
+        let expiries = entry.expiries();
+        entry.versions().iter().any(|version| self.is_visible(version, expiries.of(version)))
     }
 
     /// True if a live version that expires at `expiry_ms` (milliseconds since 1970; 0: never) is part of the result.
@@ -295,9 +296,7 @@ impl Read {
             }
         }
         self.query_next_owner(id, now_ms, effects);
-        for dot in self.missing_values(&self.merge()) {
-            self.fetch_value(id, dot, effects);
-        }
+        self.fetch_values(id, self.missing_values(&self.merge()), effects);
     }
 
     /// Handles a change in reachability, by querying other replicas or finishing with the responses so far.
@@ -438,8 +437,9 @@ impl Read {
             self.replicas.iter().any(Replica::is_outstanding) || self.next_owner().or_else(|| self.next_fallback()).is_some();
         let (complete, others) = self.counts();
         // A missing value is worth waiting for only if the quorum is met and a holder is reachable.
-        let is_fetchable = |dot: &Dot| self.holders(*dot).any(|holder| holder.responsiveness != Responsiveness::Down);
-        let waits_for_value = complete + others >= self.needed && self.missing_values(&self.merge()).iter().any(is_fetchable);
+        let holders = || self.holders(self.missing_values(&self.merge()));
+        let waits_for_value =
+            complete + others >= self.needed && holders().iter().any(|holder| holder.responsiveness != Responsiveness::Down);
         !has_candidates && !waits_for_value
     }
 
@@ -456,7 +456,7 @@ impl Read {
         let merged = self.merge();
         let missing = self.missing_values(&merged);
         if !missing.is_empty() {
-            missing.into_iter().for_each(|dot| self.fetch_value(id, dot, effects));
+            self.fetch_values(id, missing, effects);
             return Outcome::Pending;
         }
         if self.verdict(&merged) != Verdict::Unreachable && self.session_is_seen(&merged) {
@@ -573,14 +573,26 @@ impl Read {
         merged.dots().filter(|dot| !with_values.contains(*dot)).collect()
     }
 
-    fn holders(&self, dot: Dot) -> impl Iterator<Item = &Replica> {
-        let holds = move |response: &Response| response.mode == FetchMode::Dots && self.entry_of(response).is_live(dot);
-        self.responses().filter(move |(_, response)| holds(response)).map(|(replica, _)| replica)
+    /// Replicas that together have these values, preferring the most responsive.
+    fn holders(&self, mut missing: Vec<Dot>) -> Vec<&Replica> {
+        if missing.is_empty() {
+            return Vec::new();
+        }
+        let mut candidates: Vec<_> = self.responses().filter(|(_, response)| response.mode == FetchMode::Dots).collect();
+        candidates.sort_by_key(|(replica, _)| replica.responsiveness);
+        let mut holders = Vec::new();
+        for (replica, response) in candidates {
+            let (held, count): (DotSet, _) = (self.entry_of(response).dots().collect(), missing.len());
+            missing.retain(|dot| !held.contains(*dot));
+            if missing.len() < count {
+                holders.push(replica);
+            }
+        }
+        holders
     }
 
-    fn fetch_value(&self, id: OperationId, dot: Dot, effects: &mut Effects) {
-        // Prefer the most responsive holder.
-        if let Some(holder) = self.holders(dot).min_by_key(|holder| holder.responsiveness) {
+    fn fetch_values(&self, id: OperationId, missing: Vec<Dot>, effects: &mut Effects) {
+        for holder in self.holders(missing) {
             let wants_values = |fetch: &Fetch| fetch.operation == id && fetch.mode == FetchMode::Full;
             let is_requested =
                 effects.sends.iter().any(|(to, message)| {
@@ -647,7 +659,7 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
         RepairPicks,
         if let Some(newest) = merged.entry.versions().iter().max_by_key(|version| version.time) {
             let mut context = merged.entry.context().clone();
-            merged.entry.dots().for_each(|dot| context.insert(dot));
+            context.extend(merged.entry.dots());
             entry = pack(&Entry::new(vec![newest.clone()], context));
         }
     );

@@ -119,7 +119,7 @@ pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], signing_keys:
 
 fn filled(entry: &Entry) -> DotSet {
     let mut seen = entry.context().clone();
-    entry.dots().for_each(|dot| seen.insert(dot));
+    seen.extend(entry.dots());
     seen
 }
 

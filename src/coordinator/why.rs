@@ -116,7 +116,7 @@ impl WhyQuery {
         let shown: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| self.filter.selects(presence.version)).collect();
         let state = live_state(&shown);
         let statuses = statuses(&shown, &state, self.filter.wall_ms);
-        let listed = shown.iter().zip(statuses).take(WHY_VERSIONS_MAX);
+        let listed = shown.iter().zip(statuses);
         let versions: Vec<Judged> =
             listed.map(|(presence, (status, concurrent))| self.describe(presence, &state, (status, concurrent), &author)).collect();
         WhyReport {
@@ -233,8 +233,8 @@ impl WhyQuery {
     /// The versions that a read of the path returns if these replicas respond.
     fn live_among<'a, 'w>(&self, replicas: u64, presence: &'w [VersionPresence<'a>]) -> Vec<&'w VersionPresence<'a>> {
         let live: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| presence.is_live_among(replicas)).collect();
-        let state = state_of(live.iter().map(|presence| presence.version));
-        live.into_iter().filter(|presence| self.filter.is_visible(presence.version, state.expiry_of(presence.version))).collect()
+        let expiries = state_of(live.iter().map(|presence| presence.version)).expiries();
+        live.into_iter().filter(|presence| self.filter.is_visible(presence.version, expiries.of(presence.version))).collect()
     }
 }
 
@@ -261,12 +261,10 @@ fn replica_state(response: &Response) -> Held {
     }
 }
 
-/// Each version's status, with the live versions that replaced it or conflict with it.
+/// The status of each version that is listed, with the live versions that replaced it or conflict with it.
 fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> Vec<(Fate, Vec<Dot>)> {
-    let expires = |version: &Version| Some(state.expiry_of(version)).filter(|expiry_ms| *expiry_ms != 0);
-    let is_live = |presence: &VersionPresence<'_>| {
-        presence.superseded == 0 && expires(presence.version).is_none_or(|expiry_ms| expiry_ms > wall_ms)
-    };
+    let expiries = state.expiries();
+    let is_live = |presence: &VersionPresence<'_>| presence.superseded == 0 && !expiries.has_expired(presence.version, wall_ms);
     let live: Vec<&Version> = versions.iter().filter(|presence| is_live(presence)).map(|presence| presence.version).collect();
     // A leaf conflicts with the leaves below it. Conflicts are grouped under the path of their topmost leaf.
     let mut leaves: BTreeMap<&Path, ()> = BTreeMap::new();
@@ -277,33 +275,43 @@ fn statuses(versions: &[&VersionPresence<'_>], state: &Entry, wall_ms: u64) -> V
         let above = path.ancestors().filter(|above| leaves.contains_key(above)).min_by_key(|above| above.as_bytes().len());
         above.unwrap_or_else(|| path.clone())
     };
-    let mut conflict_groups: BTreeMap<Path, Vec<&Version>> = BTreeMap::new();
-    for version in &live {
-        conflict_groups.entry(group_of(&version.path)).or_default().push(version);
+    let mut newest_in_group: BTreeMap<Path, &Version> = BTreeMap::new();
+    for version in live.iter().copied() {
+        let newest = newest_in_group.entry(group_of(&version.path)).or_insert(version);
+        if (version.time, version.dot) > (newest.time, newest.dot) {
+            *newest = version;
+        }
     }
     let status = |presence: &&VersionPresence<'_>| {
         let version = presence.version;
         let group = group_of(&version.path);
-        let concurrent: Vec<&Version> = conflict_groups.get(&group).map(Vec::as_slice).unwrap_or_default().to_vec();
         if presence.superseded != 0 {
-            let overlapping = |other: &&&Version| other.path.contains(&version.path) || version.path.contains(&other.path);
-            let overlapping = live.iter().filter(overlapping).take(CONCURRENT_MAX);
-            return (Fate::Replaced, overlapping.map(|other| other.dot).collect());
+            return (Fate::Replaced, overlapping(&live, &version.path).take(CONCURRENT_MAX).map(|other| other.dot).collect());
         }
         if !is_live(presence) {
             return (Fate::Expired, Vec::new());
         }
+        // These conflict only with values at or above them, so the members below need not be searched.
+        let is_marker = matches!(version.kind, Kind::EmptyMap | Kind::Term);
+        let nearby = overlapping(&live, &version.path).take_while(|other| !is_marker || other.path <= version.path);
         let others: Vec<Dot> =
-            concurrent.iter().filter(|other| conflicts_with(version, other)).map(|other| other.dot).take(CONCURRENT_MAX).collect();
+            nearby.filter(|other| conflicts_with(version, other)).map(|other| other.dot).take(CONCURRENT_MAX).collect();
         if others.is_empty() {
             return (Fate::Shown, others);
         }
-        let newest = concurrent.iter().max_by_key(|version| (version.time, version.dot)).expect("the group contains this version");
+        let newest = newest_in_group[&group];
         // An object wins as a whole if it contains the newest leaf.
         let wins = newest.dot == version.dot || (newest.path != group && version.path != group);
         (if wins { Fate::SiblingNewest } else { Fate::SiblingOlder }, others)
     };
-    versions.iter().map(status).collect()
+    versions.iter().take(WHY_VERSIONS_MAX).map(status).collect()
+}
+
+/// Those of the versions, which are sorted by path, that are above, at or below `path`.
+fn overlapping<'a>(versions: &'a [&'a Version], path: &'a Path) -> impl Iterator<Item = &'a Version> {
+    let from = |path: &Path| versions[versions.partition_point(|version| version.path < *path)..].iter().copied();
+    let above = path.ancestors().flat_map(move |ancestor| from(&ancestor).take_while(move |version| version.path == ancestor));
+    above.chain(from(path).take_while(|version| path.contains(&version.path)))
 }
 
 /// The size of a value without its content type. That of a large object saturates at `u32::MAX`.

@@ -20,7 +20,7 @@ use crate::limits::RESEND_BYTES_MAX;
 use crate::message::{Ack, Acks, Applied, Apply, DotReport, Message, OperationId, Recipients, StoodIn, SyncMode};
 use crate::prefetch::prefetch;
 use crate::ring::MemberId;
-use crate::vclock::{DotSet, Dots, Entry, pack, unpack};
+use crate::vclock::{Dot, DotSet, Dots, Entry, pack, unpack};
 use bytes::Bytes;
 
 /// A prepared write, ready for replication.
@@ -302,13 +302,19 @@ impl Write {
         if !self.count(from, applied.sync, applied.complete) {
             return Outcome::Pending;
         }
-        for dot in applied.uncovered.iter().copied() {
-            mutant!(BlindDelete, break);
-            if !self.plan.dots.contains(&dot) {
-                self.slow_path.get_or_insert_default().reported.insert(dot);
-            }
+        if !applied.uncovered.is_empty() {
+            self.record_reported(&applied.uncovered);
         }
         self.outcome()
+    }
+
+    fn record_reported(&mut self, dots: &[Dot]) {
+        mutant!(BlindDelete, return);
+        let mut reported: DotSet = dots.iter().copied().collect();
+        reported.subtract(&self.plan.dots.iter().copied().collect());
+        if !reported.is_empty() {
+            self.slow_path.get_or_insert_default().reported.union_with(&reported);
+        }
     }
 
     #[inline(always)]

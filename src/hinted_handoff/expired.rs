@@ -11,8 +11,9 @@ use bytes::Bytes;
 pub fn without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
     let is_expired = |expiry_ms: u64| expiry_ms != 0 && expiry_ms.saturating_add(EXPIRY_GRACE_MS) <= wall_ms;
     let entry = unpack(packed).ok()?;
+    let expiries = entry.expiries();
     let expired: Vec<Dot> =
-        entry.versions().iter().filter(|version| is_expired(entry.expiry_of(version))).map(|version| version.dot).collect();
+        entry.versions().iter().filter(|version| is_expired(expiries.of(version))).map(|version| version.dot).collect();
     if expired.is_empty() {
         return None;
     }

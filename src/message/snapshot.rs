@@ -74,7 +74,8 @@ impl Restored {
 impl KeySnapshot {
     /// The versions that have not expired at `wall_ms` (Unix milliseconds). It is empty if a read would find no value.
     pub fn of(entry: &Entry, wall_ms: u64) -> KeySnapshot {
-        let is_live = |version: &&Version| !(1..=wall_ms).contains(&entry.expiry_of(version));
+        let expiries = entry.expiries();
+        let is_live = |version: &&Version| !expiries.has_expired(version, wall_ms);
         let versions: Versions = entry.versions().iter().filter(is_live).map(writable).collect();
         if versions.iter().all(|version| version.kind == Kind::Term) { KeySnapshot::default() } else { KeySnapshot::new(versions) }
     }
@@ -147,10 +148,11 @@ impl KeySnapshot {
     /// Identifies the contents in any cluster: it ignores dots, timestamps and the ids of objects. It is the wrapping sum of one
     /// hash per version, so the digests of a snapshot's [parts](KeySnapshot::parts) add up to its own.
     pub fn digest(&self) -> u128 {
+        let expiries = self.0.expiries();
         let hash = |version: &Version| {
             let mut hasher = SipHasher13::new();
             hasher.write(&[version.kind as u8]);
-            hasher.write(&self.0.expiry_of(version).to_le_bytes());
+            hasher.write(&expiries.of(version).to_le_bytes());
             hasher.write(&(version.path.as_bytes().len() as u64).to_le_bytes());
             hasher.write(version.path.as_bytes());
             match Manifest::of_version(version) {

@@ -217,6 +217,19 @@ impl FromIterator<Dot> for DotSet {
     }
 }
 
+impl Extend<Dot> for DotSet {
+    #[inline]
+    fn extend<I: IntoIterator<Item = Dot>>(&mut self, dots: I) {
+        // Each insertion may shift all intervals, and a collection has tens of thousands of dots in no order.
+        const ONE_BY_ONE_MAX: usize = 256;
+        let mut dots = dots.into_iter().fuse();
+        dots.by_ref().take(ONE_BY_ONE_MAX).for_each(|dot| self.insert(dot));
+        if let Some(next) = dots.next() {
+            self.union_with(&std::iter::once(next).chain(dots).collect());
+        }
+    }
+}
+
 /// True if `previous` ends before `next` with a gap in between. Both must have the same actor.
 #[inline]
 fn has_gap_between(previous: &Interval, next: &Interval) -> bool {

@@ -101,6 +101,11 @@ impl Entry {
         effective_expiry(&self.versions, version)
     }
 
+    /// Like [`Entry::expiry_of`], for a loop over the versions: that searches a counter's amounts for its TTLs each time.
+    pub(crate) fn expiries(&self) -> Expiries {
+        Expiries::new(&self.versions)
+    }
+
     /// True if a version of this dot is live here.
     pub fn is_live(&self, dot: Dot) -> bool {
         self.versions.iter().any(|version| version.dot == dot)
@@ -163,7 +168,7 @@ impl Entry {
         let mut new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
         drop_superseded(&mut incoming.versions, clock, &self.versions);
         self.merge(incoming);
-        new.iter().for_each(|dot| clock.insert(*dot));
+        clock.extend(new.iter().copied());
         // A replica that is catching up has a hole in its clock for each missed write that was superseded since. Subtracting that
         // clock exactly would store the list of holes with every key.
         self.context.trim(clock);
@@ -192,6 +197,29 @@ impl Entry {
     }
 }
 
+/// Computes the effective expiries of an entry's versions.
+#[derive(Default)]
+pub(crate) struct Expiries {
+    counter_ttls: Vec<Version>,
+}
+
+impl Expiries {
+    /// `versions` must be sorted by path.
+    pub fn new(versions: &[Version]) -> Expiries {
+        Expiries { counter_ttls: versions.iter().filter(|version| version.kind == Kind::Term).cloned().collect() }
+    }
+
+    /// Unix milliseconds; 0 for never.
+    pub fn of(&self, version: &Version) -> u64 {
+        effective_expiry(&self.counter_ttls, version)
+    }
+
+    /// True if the version has expired at `wall_ms` (Unix milliseconds).
+    pub fn has_expired(&self, version: &Version, wall_ms: u64) -> bool {
+        (1..=wall_ms).contains(&self.of(version))
+    }
+}
+
 /// The effective expiry of `version` among `versions`, which must be sorted by path. Unix milliseconds; 0 for never.
 ///
 /// An increment expires with the earliest counter TTL at its path that ends after it was written. Increments written after a TTL
@@ -216,7 +244,7 @@ impl PartialEq for Entry {
     fn eq(&self, other: &Entry) -> bool {
         let all_dots = |entry: &Entry| {
             let mut seen = entry.context.clone();
-            entry.dots().for_each(|dot| seen.insert(dot));
+            seen.extend(entry.dots());
             seen
         };
         self.versions == other.versions && all_dots(self) == all_dots(other)

@@ -36,6 +36,7 @@ pub use dot::{Actor, Dot, Dots, Generation};
 pub use dot_set::{DotSet, Interval};
 pub use dot_set_codec::{decode_dot_set, encode_dot_set};
 pub use element::{element_member, element_name};
+pub(crate) use entry::Expiries;
 pub use entry::{Entry, Kind, Version, Versions, effective_expiry, increment_expiry};
 pub(crate) use indexed::IndexedEntry;
 pub(crate) use leaf_hash::version_hash;

@@ -1,6 +1,6 @@
 //! Facts about a whole entry that can be kept up to date one path at a time.
 
-use super::{Entry, Kind, Path, Version, effective_expiry};
+use super::{Entry, Expiries, Kind, Path, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl Totals {
     }
 
     fn count(&mut self, versions: &[Version], step: fn(usize, usize) -> usize) {
-        let size = Size::of(versions);
+        let (size, expiries) = (Size::of(versions), Expiries::new(versions));
         self.size = Size { leaves: step(self.size.leaves, size.leaves), bytes: step(self.size.bytes, size.bytes) };
         for version in versions {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
@@ -70,7 +70,7 @@ impl Totals {
                 count_in(&mut self.expiries, version.expiry_ms, step);
             }
             if version.kind != Kind::Term {
-                count_in(&mut self.lifetimes, effective_expiry(versions, version), step);
+                count_in(&mut self.lifetimes, expiries.of(version), step);
             }
         }
     }

@@ -38,6 +38,11 @@ impl GetStreamBuilder {
         Self { read: self.read.quorum(quorum), ..self }
     }
 
+    /// See [`GetBuilder::strict`].
+    pub fn strict(self) -> Self {
+        Self { read: self.read.strict(), ..self }
+    }
+
     /// Overrides the timeout for finding the value, up to 60 s. The transfer may take any time.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { read: self.read.timeout(timeout), ..self }

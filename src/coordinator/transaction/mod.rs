@@ -8,7 +8,7 @@ use super::reply::{Target, render_reply};
 use super::{PrepareError, View, Written, receipt};
 use crate::broken::mutant;
 use crate::consensus::Delta;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET};
+use crate::limits::{CLOCK_AHEAD_MS_MAX, ROUND_BYTES_MAX, ROUND_BYTES_TARGET, ROUND_SEARCH_BYTES_MAX};
 use crate::message::{
     Acks, Attempt, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Reply, RestoreMode, Restored, Transaction,
     TransactionOutcome, TransactionReply,
@@ -66,6 +66,8 @@ pub(crate) struct Evaluator<'a> {
     env: Environment<'a>,
     keys: BTreeMap<Bytes, MergedKey>,
     changes: Changes,
+    /// The paths and arrays that all operations have searched, in bytes.
+    searched_bytes: usize,
     fencing_token: u64,
 }
 
@@ -100,12 +102,13 @@ impl Changes {
 impl<'a> Evaluator<'a> {
     /// `fencing_token` is the last one issued in the partition.
     pub fn new(env: Environment<'a>, keys: BTreeMap<Bytes, MergedKey>, fencing_token: u64) -> Evaluator<'a> {
-        Evaluator { env, keys, changes: Changes::default(), fencing_token }
+        Evaluator { env, keys, changes: Changes::default(), searched_bytes: 0, fencing_token }
     }
 
     /// False if the transaction should wait for the next round.
     pub fn has_room_for(&self, transaction: &Transaction) -> bool {
         self.changes.bytes < ROUND_BYTES_TARGET
+            && self.searched_bytes < ROUND_SEARCH_BYTES_MAX
             && transaction.operations.iter().all(|operation| self.keys.contains_key(&operation.key))
     }
 
@@ -118,8 +121,15 @@ impl<'a> Evaluator<'a> {
             }
         }
         let mut changes = Changes { deltas: Vec::new(), ..self.changes };
-        let mut results = Vec::new();
+        let (mut results, searched_before) = (Vec::new(), self.searched_bytes);
         for operation in &transaction.operations {
+            if self.searched_bytes - searched_before > ROUND_SEARCH_BYTES_MAX {
+                let message = format!(
+                    "the operations of the transaction would search more than {ROUND_SEARCH_BYTES_MAX} bytes of arrays and paths: \
+                     use fewer operations"
+                );
+                return Err(Failure::new(FailureKind::TooLarge, message));
+            }
             let entry = entries.get_mut(&operation.key).expect("inserted above");
             let evaluated = self.run_operation(operation, entry, &mut changes);
             self.changes.bytes = changes.bytes;
@@ -157,7 +167,8 @@ impl<'a> Evaluator<'a> {
         let mut entry = merged.entry.clone();
         entry.versions().iter().for_each(|version| _ = self.env.clock.observe(version.time, wall_ms, CLOCK_AHEAD_MS_MAX));
         // A counter's TTL stays, because it also hides amounts that this quorum lacks.
-        let has_expired = |version: &&Version| version.kind != Kind::Term && (1..=wall_ms).contains(&entry.expiry_of(version));
+        let expiries = entry.expiries();
+        let has_expired = |version: &&Version| version.kind != Kind::Term && expiries.has_expired(version, wall_ms);
         let mut expired: DotSet = entry.versions().iter().filter(has_expired).map(|version| version.dot).collect();
         mutant!(ExpiredKept, expired = DotSet::new());
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
@@ -186,6 +197,11 @@ impl<'a> Evaluator<'a> {
         let target = if sample.is_some() { Target::Sample } else { Target::Path(&path, Some(self.env.signing_keys)) };
         // Each operation renders the whole key, so its versions count against the round like a result.
         changes.reserve(entry.versions().len() * DOT_BYTES)?;
+        let searched = |version: &Version| match version.kind {
+            Kind::Array if version.is_array_above(&path) => version.value.len(),
+            _ => version.path.as_bytes().len(),
+        };
+        self.searched_bytes += entry.versions().iter().map(searched).sum::<usize>();
         let current = current_of(entry);
         let etag = current.etag(lww);
         let mut result = KeyResult { previous_etag: etag, etag, ..KeyResult::default() };

@@ -27,6 +27,8 @@ pub(super) fn restore(
     if snapshot.versions().iter().any(|version| version.expiry_ms > stamp.wall_ms.saturating_add(TTL_MS_MAX)) {
         return Err(PrepareError::TtlTooLong.into());
     }
+    // The cost of what follows depends on these limits.
+    check_limits(snapshot.entry(), packed.len())?;
     let may_have_expired = snapshot.versions().iter().any(|version| version.expiry_ms != 0 || version.kind == Kind::Term);
     let snapshot = if may_have_expired { KeySnapshot::of(snapshot.entry(), stamp.wall_ms) } else { snapshot };
     let held = KeySnapshot::of(entry, stamp.wall_ms);
@@ -42,8 +44,6 @@ pub(super) fn restore(
         let mut merged = entry.clone();
         merged.merge_with(&delta);
         check_limits(&merged, pack(&merged).len())?;
-    } else {
-        check_limits(&delta, packed.len())?;
     }
     Ok((restored, Some(delta)))
 }
@@ -56,7 +56,7 @@ fn is_equivalent(a: &KeySnapshot, b: &KeySnapshot) -> bool {
 
 fn seen(entry: &Entry) -> DotSet {
     let mut seen = entry.context().clone();
-    entry.dots().for_each(|dot| seen.insert(dot));
+    seen.extend(entry.dots());
     seen
 }
 

@@ -351,6 +351,6 @@ impl RecordRepair {
 /// All dots that an entry has seen, live or superseded.
 fn dots_seen_by(entry: &Entry) -> DotSet {
     let mut seen: DotSet = entry.context().clone();
-    entry.dots().for_each(|dot| seen.insert(dot));
+    seen.extend(entry.dots());
     seen
 }

@@ -117,7 +117,8 @@ pub(super) fn plan_retry(
         return Err(Rejection(FailureKind::Unknown, message, 0));
     }
     let key_id = (partition, key);
-    let is_lost = |dot: Dot| !entry.is_live(dot) && replica.losses().may_have_lost(&key_id, dot);
+    let live: DotSet = entry.dots().collect();
+    let is_lost = |dot: Dot| !live.contains(dot) && replica.losses().may_have_lost(&key_id, dot);
     let mut has_lost_dot = first_attempt.dots().into_iter().any(is_lost);
     mutant!(LossesForgotten, has_lost_dot = false);
     if has_lost_dot {
@@ -131,7 +132,7 @@ pub(super) fn plan_retry(
     }
     let (_, key) = key_id;
     let clock = clock_for(cx.cluster, replica, partition);
-    let is_unseen = |dot: Dot| !entry.has_seen(dot) && !clock.contains(dot);
+    let is_unseen = |dot: Dot| !live.contains(dot) && !entry.context().contains(dot) && !clock.contains(dot);
     if first_attempt.dots().into_iter().any(is_unseen) || entry.dots().any(|dot| first_attempt.covered.contains(dot)) {
         // The local state predates the write, so replicating it would not include the write.
         let message = format!(

@@ -11,7 +11,7 @@ use crate::message::{OperationId, PROTOCOL_PARTIAL_READS, Recipients, is_record_
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{Store, has_expired};
+use crate::storage::Store;
 use crate::vclock::{DotSet, Entry, Selection, Size, unpack};
 use bytes::Bytes;
 use smallvec::smallvec;
@@ -110,7 +110,8 @@ impl QuorumRead {
     pub fn restart_for_whole_keys(&mut self, cx: &mut Cx<'_>) -> bool {
         let needs_whole = |MergedKey { entry, is_divergent, .. }: &MergedKey| {
             mutant!(PartWrittenBack, return false);
-            *is_divergent || entry.versions().iter().any(|version| has_expired(entry, version, cx.now.wall_ms))
+            let expiries = entry.expiries();
+            *is_divergent || entry.versions().iter().any(|version| expiries.has_expired(version, cx.now.wall_ms))
         };
         let mut keys = self.merged.iter().flatten().zip(&self.selections);
         let restarts = keys.any(|((merged, _), selection)| selection.is_some() && needs_whole(merged));

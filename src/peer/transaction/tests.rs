@@ -237,3 +237,13 @@ fn a_restore_is_not_forwarded_to_older_peers() {
     // Older owners can still vote for it.
     assert_eq!(run(cluster, owners[2], restore("k", &packed)).results[0].number, Some(Restored::Created as i64));
 }
+
+#[test]
+fn a_transaction_may_search_a_large_array_only_so_often() {
+    let cluster = &mut cluster(3);
+    let array = format!(r#"["{}"]"#, "x".repeat(VALUE_BYTES_MAX - 100));
+    cluster.put(0, "k", &array, &NONE);
+    let tests = |count| Transaction::new(vec![on("k").at("0").when(Condition::Present); count]);
+    assert!(cluster.transact(0, tests(2)).unwrap().succeeded());
+    assert_eq!(cluster.transact(0, tests(TRANSACTION_OPERATIONS_MAX)).unwrap_err().kind, FailureKind::TooLarge);
+}

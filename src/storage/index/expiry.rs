@@ -22,8 +22,9 @@ impl Expiry {
     #[must_use]
     pub fn from_entry(entry: &Entry) -> Option<Expiry> {
         let first_ms = entry.versions().iter().map(|version| version.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min()?;
+        let expiries = entry.expiries();
         // A counter TTL version (`Kind::Term`) alone does not keep the key visible.
-        let times = || entry.versions().iter().filter(|version| version.kind != Kind::Term).map(|version| entry.expiry_of(version));
+        let times = || entry.versions().iter().filter(|version| version.kind != Kind::Term).map(|version| expiries.of(version));
         let hidden_ms = if times().any(|expiry_ms| expiry_ms == 0) { 0 } else { times().max().unwrap_or(1) };
         Some(Expiry { first_ms, hidden_ms })
     }

@@ -442,7 +442,7 @@ impl Replay {
                 packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,
             };
             let clock = index.partition_mut(partition).clock_mut();
-            entry.dots().for_each(|dot| clock.insert(dot));
+            clock.extend(entry.dots());
             mutant!(
                 RemovalUnreplayed,
                 if packed.is_empty() {
@@ -463,7 +463,7 @@ impl Replay {
         let key = Bytes::copy_from_slice(key);
         let (entry, gone) = self.deltas.entry(partition).or_default().entry(key.clone()).or_default().push(packed, gone)?;
         let state = self.index(partition)?.partition_mut(partition);
-        entry.dots().for_each(|dot| state.clock_mut().insert(dot));
+        state.clock_mut().extend(entry.dots());
         state.clock_mut().union_with(&gone);
         state.set_context(&key, entry.into_parts().1);
         Ok(())

@@ -195,7 +195,7 @@ impl Salvaged {
             clock.union_with(&seen);
         }
         if let Ok(entry) = unpack(&Bytes::copy_from_slice(entry)) {
-            entry.dots().for_each(|dot| clock.insert(dot));
+            clock.extend(entry.dots());
         }
     }
 

@@ -28,7 +28,6 @@ use crate::storage::cache::budget::Budget;
 use crate::storage::cache::collections::Collections;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
-use crate::storage::index::expiry::has_expired;
 use crate::storage::index::partition::Partition;
 use crate::storage::index::watches::Watches;
 use crate::storage::log::fields::encode_dots;
@@ -441,7 +440,8 @@ impl Store {
         // A plain version's dot is in its slot, so it needs no disk read.
         let (entry, _) = self.read_dots(partition, key)?;
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
-        let is_gone = |version: &&Version| is_plain || has_expired(&entry, version, by_ms);
+        let expiries = entry.expiries();
+        let is_gone = |version: &&Version| is_plain || expiries.has_expired(version, by_ms);
         let mut gone: DotSet = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
         mutant!(ExpireAll, gone = entry.versions().iter().map(|version| version.dot).collect());
         let (mut kept, context) = entry.into_parts();

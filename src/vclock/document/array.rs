@@ -3,6 +3,7 @@
 use super::json::strip_bom;
 use crate::vclock::{Kind, Path, Version};
 use bytes::Bytes;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -87,18 +88,44 @@ impl Version {
     }
 }
 
-/// The value at a relative path of a JSON text.
+/// The value at a relative path of a normalized JSON text.
 pub(crate) fn select<'a>(json: &'a [u8], segments: &[Cow<'_, str>]) -> Option<&'a [u8]> {
-    segments.iter().try_fold(json, |json, segment| Node::parse(json).child(segment))
+    let rest = segments.iter().try_fold(json, |json, segment| seek_child(json, segment))?;
+    Some(&rest[..rest.len() - split_value::<IgnoredAny>(rest)?.1.len()])
 }
 
-/// True if a relative path leads into an array of a JSON text, with a valid index or not.
+/// True if a relative path leads into an array of a normalized JSON text, with a valid index or not.
 pub(crate) fn enters_array(json: &[u8], segments: &[Cow<'_, str>]) -> bool {
     let Some((segment, rest)) = segments.split_first() else { return false };
-    match Node::parse(json) {
-        Node::Array(_) => true,
-        node => node.child(segment).is_some_and(|child| enters_array(child, rest)),
+    json.starts_with(b"[") || seek_child(json, segment).is_some_and(|child| enters_array(child, rest))
+}
+
+/// The text from the start of a child of the first value. It reads only what precedes the child, so that a path of any depth takes
+/// one pass.
+fn seek_child<'a>(json: &'a [u8], segment: &str) -> Option<&'a [u8]> {
+    let skip_value = |text: &'a [u8]| split_value::<IgnoredAny>(text)?.1.strip_prefix(b",");
+    match json {
+        [b'[', b']', ..] => None,
+        [b'[', elements @ ..] => (0..index(segment, usize::MAX).ok()?).try_fold(elements, |rest, _| skip_value(rest)),
+        [b'{', members @ ..] => {
+            let mut members = members;
+            loop {
+                let (name, rest) = split_value::<String>(members)?;
+                let value = rest.strip_prefix(b":")?;
+                if name == segment {
+                    return Some(value);
+                }
+                members = skip_value(value)?;
+            }
+        }
+        _ => None,
     }
+}
+
+/// Splits off the first value of a text.
+fn split_value<T: DeserializeOwned>(text: &[u8]) -> Option<(T, &[u8])> {
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter();
+    Some((values.next()?.ok()?, &text[values.byte_offset()..]))
 }
 
 /// A JSON text with `value` set at a relative path, or with that path removed if there is no value. `None` if the text as a whole

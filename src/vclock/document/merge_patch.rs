@@ -68,8 +68,16 @@ pub fn remove(path: Path) -> Vec<DocumentEdit> {
 
 /// Removes members from the set at `set`, then adds others.
 pub fn elements(set: &Path, add: &[Bytes], remove: &[Bytes]) -> Result<Vec<DocumentEdit>, PathError> {
-    let discards = remove.iter().map(|member| Ok(DocumentEdit::Discard { path: set.push(&element_name(member))? }));
-    let new = add.iter().map(|member| Ok(DocumentEdit::Add { path: set.push(&element_name(member))? }));
+    // Each edit walks the subtree of its member, so repeats are dropped.
+    let (mut removed, mut added) = (BTreeSet::new(), BTreeSet::new());
+    let discards = remove
+        .iter()
+        .filter(|member| removed.insert(*member))
+        .map(|member| Ok(DocumentEdit::Discard { path: set.push(&element_name(member))? }));
+    let new = add
+        .iter()
+        .filter(|member| added.insert(*member))
+        .map(|member| Ok(DocumentEdit::Add { path: set.push(&element_name(member))? }));
     discards.chain(new).collect()
 }
 

@@ -4,7 +4,7 @@ use super::json::write_string;
 use super::members::Members;
 use crate::broken::mutant;
 use crate::vclock::path::segment_name;
-use crate::vclock::{Dot, Dots, Entry, Kind, Path, Timestamp, Typed, Version, effective_expiry, element_member};
+use crate::vclock::{Dot, Dots, Entry, Expiries, Kind, Path, Timestamp, Typed, Version, element_member};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
@@ -81,8 +81,8 @@ pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> 
 /// Like [`render`], with a choice of what [`Rendered::expiry_ms`] reports.
 pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool, expiry: ExpiryOf) -> Option<Rendered> {
     let versions = entry.versions();
-    let expiry_of = |version: &Version| effective_expiry(versions, version);
-    let is_live = |version: &Version| expiry_of(version) == 0 || expiry_of(version) > now_ms;
+    let expiries = entry.expiries();
+    let is_live = |version: &Version| !expiries.has_expired(version, now_ms);
     if let [version] = versions
         && matches!(version.kind, Kind::Bytes | Kind::Typed)
         && version.path.is_root()
@@ -103,7 +103,7 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
     if visible.is_empty() {
         return None;
     }
-    let mut renderer = Renderer { versions, expiry, ..Renderer::default() };
+    let mut renderer = Renderer { expiries, expiry, ..Renderer::default() };
     let value = renderer.value_at(&visible, at.as_bytes().len(), last_writer_wins);
     Some(Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expiry_ms })
 }
@@ -183,9 +183,8 @@ fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Vec<Candidate<'a>> 
 }
 
 #[derive(Default)]
-struct Renderer<'v> {
-    /// All versions of the entry.
-    versions: &'v [Version],
+struct Renderer {
+    expiries: Expiries,
     expiry: ExpiryOf,
     out: Vec<u8>,
     conflicts: Vec<Conflict>,
@@ -193,7 +192,7 @@ struct Renderer<'v> {
     expiry_ms: u64,
 }
 
-impl Renderer<'_> {
+impl Renderer {
     /// The value at the requested path; `None` if that path is in conflict.
     fn value_at(&mut self, versions: &[&Version], depth: usize, last_writer_wins: bool) -> Option<Value> {
         if let Some(leaf) = single_leaf(versions, depth) {
@@ -213,7 +212,7 @@ impl Renderer<'_> {
     /// Unix milliseconds; 0 for never.
     fn expiry_of(&self, versions: &[&Version], mut expiry: ExpiryOf) -> u64 {
         mutant!(KeyExpiresEarly, expiry = ExpiryOf::FirstPart);
-        let expiries = versions.iter().map(|version| effective_expiry(self.versions, version));
+        let expiries = versions.iter().map(|version| self.expiries.of(version));
         let never_is_last = |expiry_ms: &u64| (*expiry_ms == 0, *expiry_ms);
         match expiry {
             ExpiryOf::FirstPart => expiries.min_by_key(never_is_last).unwrap_or(0),

@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Memory of an added version or a row of the totals, apart from its path and value.
 const NODE_BYTES: usize = 384;
+/// Each path of a selection decodes a block. This many versions may be decoded however small the entry is.
+const DECODED_SLACK: u64 = 1_024 * BLOCK_LEAVES as u64;
 
 #[derive(Debug)]
 pub(crate) struct IndexedEntry {
@@ -77,14 +79,20 @@ impl IndexedEntry {
         Entry::new(self.starting_at(&Path::ROOT).collect::<Vec<_>>(), context)
     }
 
-    /// The selected versions, sorted, and the size of the others. `None` if the selection needs all.
+    /// The selected versions, sorted, and the size of the others. `None` if the selection needs all, or costs more than all.
     pub fn select(&self, selection: &Selection) -> Option<(Vec<Version>, Size)> {
         if (selection.is_sample && !self.totals.is_uniform()) || selection.sets.iter().any(|path| self.totals.has_set(path)) {
             return None;
         }
-        let above = selection.subtrees.iter().chain(&selection.objects).flat_map(Path::ancestors);
-        let points: BTreeSet<Path> = above.chain(selection.objects.iter().cloned()).collect();
-        let mut versions: Vec<Version> = points.iter().flat_map(|path| self.at(path)).collect();
+        let decoded_max = self.decoded.load(Ordering::Relaxed) + 2 * self.totals.size().leaves as u64 + DECODED_SLACK;
+        let check_cost = || (self.decoded.load(Ordering::Relaxed) <= decoded_max).then_some(());
+        let parents: BTreeSet<Path> = selection.subtrees.iter().chain(&selection.objects).filter_map(Path::parent).collect();
+        let above = parents.iter().flat_map(Path::ancestors).chain(parents.iter().cloned());
+        let mut versions = Vec::new();
+        for path in above.chain(selection.objects.iter().cloned()).collect::<BTreeSet<Path>>() {
+            check_cost()?;
+            versions.extend(self.at(&path));
+        }
         // An edit inside an array depends on all that conflicts with the array.
         let mut selection = selection.clone();
         versions.iter().filter(|version| version.kind == Kind::Array).for_each(|array| selection.add_subtree(&array.path));
@@ -94,11 +102,13 @@ impl IndexedEntry {
         let mut previous: Option<&Path> = None;
         for path in &selection.subtrees {
             if previous.is_none_or(|previous| !previous.contains(path)) {
+                check_cost()?;
                 versions.extend(self.below(path));
                 previous = Some(path);
             }
         }
         for path in &selection.objects {
+            check_cost()?;
             let witness = self.below(path).find(|version| version.kind != Kind::Term && !selection.covers(&version.path));
             let witness = witness.or_else(|| self.below(path).find(|version| !selection.covers(&version.path)));
             versions.extend(witness.iter().flat_map(|witness| self.at(&witness.path)));

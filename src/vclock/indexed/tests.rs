@@ -57,3 +57,19 @@ fn a_selection_has_every_covered_version_and_a_witness_for_each_object() {
         Ok(())
     });
 }
+
+#[test]
+fn a_selection_that_would_decode_the_entry_many_times_gives_up() {
+    let parent = Path::parse(&["a"; 60].join(".")).unwrap();
+    let version = |counter: u64| {
+        let leaf =
+            crate::vclock::Leaf { path: parent.push(&counter.to_string()).unwrap(), kind: Kind::Element, value: Bytes::new() };
+        leaf.into_version(Dot { actor: crate::vclock::Actor(1), counter }, crate::vclock::Timestamp(1), 0)
+    };
+    let entry = Entry::new((1..=2_000).map(version).collect::<Vec<_>>(), DotSet::new());
+    let indexed = IndexedEntry::new(pack(&entry), &entry).unwrap();
+    let mut selection = Selection::of(&parent);
+    parent.ancestors().for_each(|ancestor| selection.add_object(&ancestor));
+    assert!(indexed.select(&selection).is_none());
+    assert!(indexed.take_decoded() < DECODED_SLACK + 5 * 2_000);
+}

@@ -128,3 +128,12 @@ fn large_set_operations_are_subquadratic() {
     even.subtract(&odd);
     assert_eq!(even.interval_count(), 200_000);
 }
+
+#[test]
+fn extending_by_many_dots_equals_inserting_each() {
+    let dots = || (0..2_000).map(|n| Dot { actor: Actor(n % 3), counter: 1 + n * 7_919 % 3_001 });
+    let (mut extended, mut inserted) = (DotSet::new(), DotSet::new());
+    extended.extend(dots());
+    dots().for_each(|dot| inserted.insert(dot));
+    assert_eq!(extended, inserted);
+}

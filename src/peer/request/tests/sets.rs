@@ -168,3 +168,11 @@ fn retried_expire_is_applied_once() {
     assert_eq!(first.dots, again.dots);
     assert_eq!(cluster.found(1, "k").expiry_ms, expiry_ms);
 }
+
+#[test]
+fn members_under_a_long_path_are_refused_before_their_paths_are_built() {
+    let members = (0..5_000).map(|number| bytes(&number.to_string())).collect();
+    let update = Update::elements(bytes("k"), &"p".repeat(4_000), members, Vec::new());
+    let failure = failed(TestCluster::new(3).request(0, Request::Update(update)));
+    assert!(failure.message.contains("paths of the document"), "{failure:?}");
+}
