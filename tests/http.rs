@@ -5,6 +5,7 @@ mod conditional;
 mod objects;
 mod proxy;
 mod semantics;
+mod stale_owner;
 
 use crate::harness::process::run;
 use crate::harness::{Cluster, Folder, Peer, Process, TIMEOUT, assert_contains, free_base_port, free_ports, tools, until};

@@ -166,3 +166,32 @@ async fn check_curl(one: &Endpoint, folder: &Path) {
     let output = run(Command::new("bash").args(["-ec", script]).env("URL", url).current_dir(folder)).await;
     assert_eq!((output.code, output.stdout.as_str()), (Some(0), "201 200 400 201 206 206 "), "{}", output.stderr);
 }
+
+#[tokio::test]
+async fn a_checksum_in_a_trailer_is_verified() {
+    let (cluster, endpoints) = http_cluster("http-trailers").await;
+    let one = &endpoints[0];
+    let send = async |path: &str, header: &str, body: &[u8], trailer: &str| {
+        let head = format!(
+            "PUT {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n{header}\r\n{:x}\r\n",
+            body.len()
+        );
+        let end = format!("\r\n0\r\nHenge-Checksum: {trailer}\r\n\r\n");
+        Response::take(&mut one.raw(&[head.as_bytes(), body, end.as_bytes()].concat()).await.as_slice(), false).unwrap()
+    };
+    let json = "Content-Type: application/json\r\n";
+    for (path, header, body) in [("/kv/small", "", b"small".to_vec()), ("/kv/large", "", data(0)), ("/doc/d", json, b"1".to_vec())]
+    {
+        let (right, wrong) = (checksum(&body), checksum(b"other"));
+        let with_header = |sum: &str| format!("{header}Henge-Checksum: {sum}\r\n");
+        for (header, trailer) in
+            [(header, &wrong[..]), (header, "md5=0"), (&with_header(&right), &wrong), (&with_header(&wrong), &right)]
+        {
+            send(path, header, &body, trailer).await.assert_status(400, "");
+            one.get(path).await.assert_status(404, "not-found");
+        }
+        send(path, header, &body, &right).await.assert_status(201, "");
+        assert!(one.get(path).await.body == body);
+    }
+    cluster.check_events();
+}

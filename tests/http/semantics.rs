@@ -1,9 +1,10 @@
 //! RFC 9110 sections 8, 9 and 13, and input that could be misread.
 
 use super::{JSON, Response, http_cluster};
-use crate::harness::assert_contains;
+use crate::harness::{assert_contains, process, tools};
 use henge::limits::BATCH_RESPONSE_BYTES_MAX;
-use serde_json::json;
+use serde_json::{Value, json};
+use std::process::Command;
 
 #[tokio::test]
 async fn encoded_or_ambiguous_content_is_never_stored() {
@@ -146,5 +147,26 @@ async fn the_batch_response_limit_counts_escapes() {
     let results = response.json()["results"].take();
     let count = |status: u16| results.as_array().unwrap().iter().filter(|result| result["status"] == status).count();
     assert_eq!((count(200), count(413)), (2, 2));
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_long_context_does_not_overflow_the_headers_of_stock_clients() {
+    let (cluster, endpoints) = http_cluster("http-long-context").await;
+    let (one, path) = (&endpoints[0], "/doc/wide?deadline=60000");
+    // Patching every second field fragments the context.
+    let fields = |step| Value::from_iter((0..16_000).step_by(step).map(|n| (format!("f{n}"), json!(step)))).to_string();
+    one.send_json("PUT", path, &fields(1)).await.assert_status(201, "");
+    one.send_json("PATCH", path, &fields(2)).await.assert_status(204, "");
+    let batch = one.send_json("POST", "/batch/get?deadline=60000", r#"{"keys":["wide"]}"#).await.json();
+    let context = batch["results"][0]["context"].as_str().unwrap();
+    assert!(context.len() > 16 << 10, "{} characters", context.len());
+    if tools::available("node", &["--version"]) {
+        let script = "fetch(process.argv[1]).then((r) => console.log(r.status + ' ' + r.headers.has('henge-context-length')))";
+        let output = process::run(Command::new("node").args(["-e", script, &format!("http://{}{path}", one.0)])).await;
+        assert_eq!(output.stdout.trim(), "200 true", "{output:?}");
+    }
+    one.request("PUT", path, &[JSON, ("Henge-Context", context)], Some(b"{}")).await.assert_status(201, "");
+    assert_eq!(one.get(path).await.assert_status(200, "").body, b"{}");
     cluster.check_events();
 }

@@ -1,8 +1,9 @@
 //! Expiry over RESP where timing matters, which the differential test avoids.
 
-use super::resp_cluster;
+use super::{assert_replies, last_reply, resp_cluster};
 use crate::harness::until;
 use crate::resp_client::Redis;
+use henge::message::{PatchBody, TTL_ABSOLUTE, Update};
 
 #[tokio::test]
 async fn pipelined_expiry_is_exact_and_expired_keys_are_absent() {
@@ -26,5 +27,55 @@ async fn pipelined_expiry_is_exact_and_expired_keys_are_absent() {
     assert_eq!(redis.call("SET token v PX 1").await, "+OK");
     until("the token expires", async || (redis.call("EXISTS token").await == ":0").then_some(())).await;
     assert_eq!(redis.call("DEL token").await, ":0");
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_key_expires_with_the_last_of_its_members() {
+    let (cluster, addresses) = resp_cluster("resp-key-expiry", 4, &[]).await;
+    let (client, mut redis) = (cluster.client().await, Redis::connect(&addresses[0]).await);
+    let add_brief = async |key: &str, is_set: bool| {
+        let patch = match is_set {
+            true => PatchBody::Elements { path: String::new(), add: vec!["brief".into()], remove: Vec::new() },
+            false => PatchBody::Set { path: "brief".into(), json: r#""1""#.into() },
+        };
+        let update = Update { ttl_ms: TTL_ABSOLUTE | 3_000_000_000_000, ..Update::of(key.to_string().into(), patch) };
+        client.update(update).await.unwrap();
+    };
+    let expiry_of = async |key: &str, path: &str| {
+        let read = client.get(henge::message::Get { path: path.into(), ..crate::harness::get(key) }).await;
+        crate::harness::values::found(read).expiry_ms
+    };
+    // Of a large collection, only a sample is read.
+    for (size, is_set, end) in
+        [1, 500].into_iter().flat_map(|size| [(size, true, -1), (size, false, -1), (size, false, 4_000_000_000_i64)])
+    {
+        let (key, add, value) =
+            (format!("k{size}{is_set}{end}"), if is_set { "SADD" } else { "HSET" }, if is_set { "" } else { " v" });
+        let members: String = (0..size).map(|number| format!(" member-{number:09}{value}")).collect();
+        redis.call(&format!("{add} {key}{members}")).await;
+        if end > 0 {
+            redis.call(&format!("EXPIREAT {key} {end}")).await;
+        }
+        add_brief(&key, is_set).await;
+        assert_eq!(redis.call(&format!("EXPIRETIME {key}")).await, format!(":{end}"));
+        assert_eq!(redis.call(&format!("{add} {key} plain{value}")).await, ":1");
+        let block = format!("MULTI; {add} {key} queued{value}; EXPIRETIME {key}; EXEC");
+        assert_eq!(last_reply(&mut redis, &block).await, format!("[:1 :{end}]"));
+        for member in ["plain", "queued"] {
+            assert_eq!(expiry_of(&key, member).await, end.max(0) as u64 * 1_000, "{key} {member}");
+        }
+        assert_eq!(expiry_of(&key, "").await, 3_000_000_000_000, "a native read reports the first expiry");
+        assert_eq!(redis.call(&format!("EXPIREAT {key} 3500000000 GT")).await, ":0");
+        assert_eq!(redis.call(&format!("PERSIST {key}")).await, if end > 0 { ":1" } else { ":0" });
+        assert_eq!(expiry_of(&key, "").await, 0);
+    }
+    for script in ["SET # v KEEPTTL", "SET # v XX KEEPTTL", "MULTI; SET # v KEEPTTL; EXEC", "MULTI; PERSIST #; EXEC"] {
+        assert_replies(&mut redis, &[("HSET h name a", ":1")]).await;
+        add_brief("h", false).await;
+        last_reply(&mut redis, &script.replace('#', "h")).await;
+        assert_eq!(expiry_of("h", "").await, 0, "{script}");
+        redis.call("DEL h").await;
+    }
     cluster.check_events();
 }

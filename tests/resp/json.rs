@@ -38,7 +38,32 @@ async fn json_commands_read_and_change_paths_of_documents() {
             (r#"JSON.SET d $ {"a":1}"#, "+QUEUED"),
             ("JSON.DEL d $.a", "+QUEUED"),
             ("JSON.GET d", "+QUEUED"),
-            ("EXEC", "[+OK :1 {}]"),
+            ("EXEC", "[+OK :1 nil]"),
+            ("EXISTS d", ":0"),
+            ("JSON.SET d $.a 1 XX", "nil"),
+            (r#"JSON.SET d $ {"a":{"b":1},"c":[1]}"#, "+OK"),
+            ("JSON.SET d $.c[0] 2 NX", "nil"),
+            ("JSON.SET d $.c[1] 2 XX", "nil"),
+            ("JSON.SET d $.c[1] 2 NX", "-ERR array index out of range"),
+            ("JSON.SET d $.a[0] 2", "-ERR array index out of range"),
+            ("JSON.SET d $.c.name 2", "nil"),
+            ("JSON.DEL d $.a.b", ":1"),
+            ("JSON.DEL d $.c", ":1"),
+            ("JSON.GET d", r#"{"a":{}}"#),
+            ("JSON.DEL d $.a", ":1"),
+            ("EXISTS d", ":0"),
+            ("JSON.SET d $ [1,{}]", "+OK"),
+            ("JSON.SET d $.name 1", "nil"),
+            ("JSON.SET d $[1].name 1", "+OK"),
+            ("JSON.DEL d $[0]", ":1"),
+            ("JSON.GET d", r#"[{"name":1}]"#),
+            ("HSETNX d f 1", WRONG_TYPE),
+            ("JSON.DEL d $[0]", ":1"),
+            ("EXISTS d", ":0"),
+            ("JSON.SET d $ {}", "+OK"),
+            ("JSON.DEL d $.none", ":0"),
+            ("EXPIREAT d 4000000000", ":1"),
+            ("JSON.SET d $ 1", "+OK"),
             ("EXPIRETIME d", ":4000000000"),
             ("JSON.DEL d", ":1"),
             ("EXISTS d", ":0"),
@@ -54,11 +79,24 @@ async fn json_commands_read_and_change_paths_of_documents() {
         ("JSON.GET d $..a", "only simple paths"),
         ("JSON.GET d INDENT x", "formatting"),
         ("JSON.SET d $ {", "not JSON"),
-        ("JSON.SET d $[0] 1", "not an index"),
+        ("JSON.SET d $ { NX", "not JSON"),
+        ("JSON.SET d $[0] 1", "out of range"),
         ("JSON.SET d $ 1 NX XX", "syntax"),
     ] {
         let refused = redis.call(command).await;
         assert!(refused.starts_with("-ERR ") && refused.contains(message), "{command}: {refused}");
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn setting_a_path_does_not_revive_a_deleted_document() {
+    let (cluster, addresses) = resp_cluster("resp-json-race", 3, &["--sync", "never"]).await;
+    let (mut setter, mut deleter) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[1]).await);
+    for _ in 0..100 {
+        assert_eq!(setter.call(r#"JSON.SET d $ {"a":{"b":1}}"#).await, "+OK");
+        let (_, deleted) = tokio::join!(setter.call("JSON.SET d $.a.c 2"), deleter.call("JSON.DEL d"));
+        assert_eq!((deleted, setter.call("EXISTS d").await), (":1".into(), ":0".into()));
     }
     cluster.check_events();
 }

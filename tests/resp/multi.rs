@@ -101,3 +101,38 @@ async fn the_options_allow_batches_and_flushing_within_a_tokens_rights() {
     assert_eq!(last_reply(&mut redis, "FLUSHALL; DBSIZE").await, ":0");
     cluster.check_events();
 }
+
+#[tokio::test]
+async fn exec_fails_if_a_read_under_watch_saw_another_state() {
+    let (cluster, addresses) = resp_cluster("resp-watch-reads", 4, &[]).await;
+    let (mut watcher, mut other) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[1]).await);
+    for (create, read, seen) in [("SET k 1", "GET k", "1"), ("SET k 1", "MGET x k", "[nil 1]"), ("HSET k f 1", "HGET k f", "1")] {
+        assert_eq!(watcher.call("WATCH k").await, "+OK");
+        other.call(create).await;
+        assert_eq!(watcher.call(read).await, seen);
+        other.call("DEL k").await;
+        assert_eq!(last_reply(&mut watcher, "MULTI; SET k 2; EXEC").await, "nil", "{read}");
+    }
+    assert_eq!(last_reply(&mut watcher, "WATCH k; GET k; MULTI; SET k 2; EXEC").await, "[+OK]");
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_command_that_repeats_a_large_key_is_refused() {
+    let (cluster, addresses) = resp_cluster("resp-repeats", 1, &[]).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    let members: String = (0..200).map(|number| format!(" {number:04000}")).collect();
+    assert_eq!(redis.call(&format!("SADD s{members}")).await, ":200");
+    let keys = " s".repeat(50_000);
+    assert_contains(&redis.call(&format!("MGET{keys}")).await, &["-ERR the response exceeds"]);
+    assert_contains(
+        &last_reply(&mut redis, &format!("MULTI; EXISTS{keys}; EXEC")).await,
+        &["-EXECABORT", "one command reads more"],
+    );
+    for command in ["KEYS", "SCAN 0 MATCH", "SSCAN s 0 MATCH", "CONFIG GET", "COMMAND LIST FILTERBY PATTERN"] {
+        let reply = redis.call(&format!("{command} *[{}]", "#".repeat(100_000))).await;
+        assert_eq!(reply, "-ERR a pattern must be at most 16384 bytes", "{command}");
+    }
+    assert_eq!(redis.call(&format!("KEYS *[{}s]", "#".repeat(16_000))).await, "[s]");
+    cluster.check_events();
+}
