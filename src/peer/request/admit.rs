@@ -256,7 +256,6 @@ pub(super) fn read_params(
         must_see: must_see.map(|signed| Box::new(signed.live)),
         path,
         last_writer_wins: get.last_writer_wins,
-        // The context of a whole value would let a write supersede the members that a sample omits.
         wants_context: get.wants_context,
         sample,
         snapshot_bytes_max,
