@@ -4,7 +4,9 @@ use super::{Error, copy, to_json};
 use crate::message::{Found, Value};
 use crate::vclock::Path;
 use bytes::Bytes;
-use serde_json::Value as Json;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 /// The concurrent values of a key, from [`GetBuilder::siblings`](crate::builder::GetBuilder::siblings).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,7 +58,7 @@ pub(super) fn to_bytes(value: &Value) -> Bytes {
     match value {
         Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes) => bytes.clone(),
         Value::Typed(typed) => typed.bytes(),
-        Value::Set(members) => members.iter().map(text_or_hex).collect::<Json>().to_string().into(),
+        Value::Set(members) => members.iter().map(text_or_hex).collect::<serde_json::Value>().to_string().into(),
     }
 }
 
@@ -98,20 +100,40 @@ fn fill(object: &[u8], depth: usize, mut conflicts: &[Conflict]) -> Result<Vec<V
         fields.push((path, expand(values, path.depth(), nested)?));
         conflicts = later;
     }
-    let mut document: Json = serde_json::from_slice(object)?;
+    let mut document = Node::Text(serde_json::from_slice(object)?);
     let mut copies = Vec::new();
     for n in 0..fields.iter().map(|(_, values)| values.len()).max().unwrap_or(1) {
         // A field with fewer values keeps its last one.
         for (path, value) in fields.iter().filter_map(|(path, values)| Some((path, values.get(n)?))) {
             let mut field = &mut document;
             for name in path.segments().skip(depth) {
-                field = field.as_object_mut().ok_or_else(malformed)?.entry(name).or_insert(Json::Null);
+                field = field.members()?.entry(name.into()).or_insert(Node::Null);
             }
-            *field = serde_json::from_slice(&to_bytes(value))?;
+            *field = Node::Text(serde_json::from_slice(&to_bytes(value))?);
         }
         copies.push(Value::Json(to_json(&document)?));
     }
     Ok(copies)
+}
+
+/// A JSON value that is parsed only along the paths that change. The rest stays text, which keeps numbers exact.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Node {
+    Null,
+    Text(Box<RawValue>),
+    Object(BTreeMap<String, Node>),
+}
+
+impl Node {
+    /// Fails if this is not an object.
+    fn members(&mut self) -> Result<&mut BTreeMap<String, Node>, Error> {
+        if let Node::Text(text) = self {
+            let members: BTreeMap<String, Box<RawValue>> = serde_json::from_str(text.get()).map_err(|_| malformed())?;
+            *self = Node::Object(members.into_iter().map(|(name, text)| (name, Node::Text(text))).collect());
+        }
+        if let Node::Object(members) = self { Ok(members) } else { Err(malformed()) }
+    }
 }
 
 fn malformed() -> Error {
