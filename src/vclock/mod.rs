@@ -27,6 +27,7 @@ mod varint;
 
 pub use compat::*;
 pub use counter::counter_add;
+pub(crate) use document::normalize as normalize_json;
 pub use document::{
     Conflict, DocumentEdit, DocumentError, Leaf, Members, PreparedEdit, Rendered, Value, elements, leaves_from_json, merge_patch,
     prepare_edit, remove, render, set, strip_bom,

@@ -1,8 +1,8 @@
 //! A fixed-size uniform sample of all document paths (reservoir sampling, Vitter 1985).
 
-use crate::vclock::Path;
+use crate::vclock::{Path, normalize_json};
 use bytes::Bytes;
-use serde_json::Value as Json;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 pub(super) struct PathSample {
@@ -13,12 +13,12 @@ pub(super) struct PathSample {
     revisions: BTreeMap<Bytes, u64>,
 }
 
-/// A document path and its expected value.
+/// A document path and the JSON text expected there.
 #[derive(Clone, Debug)]
 pub(super) struct SampledPath {
     pub(super) key: Bytes,
     pub(super) path: String,
-    pub(super) expected: Json,
+    pub(super) expected: Bytes,
     revision: u64,
 }
 
@@ -30,7 +30,7 @@ impl PathSample {
     /// Offers every path below the root of a document. Does not descend into arrays.
     pub(super) fn offer(&mut self, key: &Bytes, json: &[u8]) {
         if self.capacity > 0
-            && let Ok(document) = serde_json::from_slice(json)
+            && let Ok(document) = normalize_json(json)
         {
             self.offer_members(key, &document, &mut Vec::new());
         }
@@ -47,8 +47,13 @@ impl PathSample {
         self.paths.iter().filter(|path| self.revisions.get(&path.key) == Some(&path.revision))
     }
 
-    fn offer_members<'a>(&mut self, key: &Bytes, value: &'a Json, names: &mut Vec<&'a str>) {
-        for (name, member) in value.as_object().into_iter().flatten() {
+    /// Requires a normalized text, whose depth limit bounds the recursion.
+    fn offer_members(&mut self, key: &Bytes, json: &[u8], names: &mut Vec<String>) {
+        if !json.starts_with(b"{") {
+            return;
+        }
+        for (name, member) in serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).unwrap_or_default() {
+            let member = member.get().as_bytes();
             names.push(name);
             self.seen += 1;
             let index = if self.paths.len() < self.capacity { self.paths.len() } else { rand::random_range(0..self.seen) as usize };
@@ -56,7 +61,8 @@ impl PathSample {
                 && let Ok(path) = Path::from_segments(&*names)
             {
                 let revision = *self.revisions.entry(key.clone()).or_default();
-                let sampled = SampledPath { key: key.clone(), path: path.to_text(), expected: member.clone(), revision };
+                let sampled =
+                    SampledPath { key: key.clone(), path: path.to_text(), expected: Bytes::copy_from_slice(member), revision };
                 match self.paths.get_mut(index) {
                     Some(old) => *old = sampled,
                     None => self.paths.push(sampled),

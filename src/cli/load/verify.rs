@@ -9,8 +9,8 @@ use super::{is_expired, lock};
 use crate::client::{Client, Read};
 use crate::gateway::json::ValueJson;
 use crate::message::{Body, FailureKind, Get, Members, Quorum, Value};
+use crate::vclock::normalize_json;
 use bytes::Bytes;
-use serde_json::Value as Json;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl Verify {
     pub(super) async fn verify_paths(&self, nth: usize, workers: usize) {
         let targets: Vec<SampledPath> = lock(&self.sample).paths().skip(nth).step_by(workers).cloned().collect();
         for SampledPath { key, path, expected, .. } in targets {
-            self.check(&key, &path, &Value::Json(expected.to_string().into()), 0).await;
+            self.check(&key, &path, &Value::Json(expected), 0).await;
         }
     }
 
@@ -156,13 +156,12 @@ fn compare(read: Read, expected: &Value, expiry_ms: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Ignores the order of members.
+/// Ignores the order of members. Numbers must have the same spelling.
 fn is_same(found: &Value, expected: &Value) -> bool {
-    let parse = |json: &Bytes| serde_json::from_slice::<Json>(json).ok();
     let sorted = |members: &Members| members.iter().collect::<std::collections::BTreeSet<_>>();
     match (found, expected) {
         _ if found == expected => true,
-        (Value::Json(found), Value::Json(expected)) => parse(found).is_some_and(|found| Some(found) == parse(expected)),
+        (Value::Json(found), Value::Json(expected)) => normalize_json(expected).is_ok_and(|expected| *found == expected),
         (Value::Set(found), Value::Set(expected)) => sorted(found) == sorted(expected),
         _ => false,
     }

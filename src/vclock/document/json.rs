@@ -1,7 +1,7 @@
 //! A JSON parser that splits objects into members and keeps all other values as text.
 //!
-//! `serde_json::Value` is unsuitable: with `arbitrary_precision` it preserves numbers by way of a private object key, and mistakes
-//! a user's object with that key for a number. String escapes are still handled by serde_json.
+//! `serde_json::Value` is unsuitable: it rounds numbers, and misreads objects that have one of its private member names. String
+//! escapes are still handled by serde_json.
 
 use super::DocumentError;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
@@ -34,6 +34,20 @@ pub fn strip_bom(text: &[u8]) -> &[u8] {
 
 /// Parses a JSON text to be stored at a path of the given depth.
 pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed, DocumentError> {
+    parse_with(text, depth, |parser| parser.value()).map(|(root, texts)| Parsed { root, texts })
+}
+
+/// A JSON text in the form that a read returns it, so that equal documents have equal bytes.
+pub(crate) fn normalize(text: &[u8]) -> Result<Bytes, DocumentError> {
+    parse_with(text, 0, |parser| parser.text()).map(|((), texts)| texts)
+}
+
+/// Parses a whole text with `root`. Returns its result and the parser's output buffer.
+fn parse_with<T>(
+    text: &[u8],
+    depth: usize,
+    root: impl FnOnce(&mut Parser) -> Result<T, DocumentError>,
+) -> Result<(T, Bytes), DocumentError> {
     let text = strip_bom(text);
     if text.len() > DOCUMENT_BYTES_MAX {
         return Err(DocumentError::TooLarge { bytes: text.len() });
@@ -43,9 +57,9 @@ pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed, DocumentError> 
         parser.offset = error.valid_up_to();
         return Err(parser.syntax_error("bytes that are not UTF-8"));
     }
-    let root = parser.value()?;
+    let root = root(&mut parser)?;
     match parser.peek() {
-        None => Ok(Parsed { root, texts: parser.texts.into() }),
+        None => Ok((root, parser.texts.into())),
         Some(_) => Err(parser.syntax_error("trailing characters after the value")),
     }
 }

@@ -18,6 +18,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use json::normalize;
 pub use json::strip_bom;
 pub use members::Members;
 pub use merge_patch::{DocumentEdit, PreparedEdit, elements, merge_patch, prepare_edit, remove, set};

@@ -1,6 +1,7 @@
 //! Tests that documents round-trip and that invalid JSON is rejected.
 
 use super::*;
+use serde_json::value::RawValue;
 
 #[test]
 fn documents_and_their_subtrees_round_trip() {
@@ -33,12 +34,9 @@ fn documents_and_their_subtrees_round_trip() {
 fn rendered_text_is_valid_json() {
     check("documents as serde_json reads them", 1_000, doc(), |doc| {
         let text = TestKey::with(&doc.unnormalized_text()).text(&Path::ROOT).unwrap();
-        prop_assert!(serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok());
-        if !text.contains("$serde_json") {
-            let (ours, theirs): (serde_json::Value, serde_json::Value) =
-                (serde_json::from_str(&text).unwrap(), serde_json::from_str(&doc.unnormalized_text()).unwrap());
-            prop_assert_eq!(ours, theirs);
-        }
+        let read = |text: &str| serde_json::from_str::<Reference>(text).unwrap().0;
+        prop_assert_eq!(read(&text), read(&doc.unnormalized_text()));
+        prop_assert_eq!(json::normalize(doc.unnormalized_text().as_bytes()).unwrap(), text);
         Ok(())
     });
 }
@@ -58,7 +56,7 @@ fn serde_json_private_keys_are_ordinary_members() {
         assert_eq!(key.text(&Path::ROOT).as_deref(), Some(text));
     }
     // The control: serde_json's own value loses the object.
-    let value: serde_json::Value = serde_json::from_str(r#"{"$serde_json::private::Number":"1"}"#).unwrap();
+    let value: serde_json::Value = serde_json::from_str(r#"{"$serde_json::private::RawValue":"1"}"#).unwrap();
     assert!(!value.is_object());
 }
 
@@ -132,8 +130,7 @@ fn parser_accepts_the_same_inputs_as_serde_json() {
     let random = prop::collection::vec(tokens, 0..8).prop_map(|tokens| tokens.concat().into_bytes());
     check("mangled JSON", 20_000, prop_oneof![texts, random], |text| {
         let ours = leaves_from_json(&text, &Path::ROOT);
-        // `IgnoredAny` accepts lone surrogates and `Value` special-cases the private keys, so neither can be the reference.
-        let theirs = serde_json::from_slice::<Strict>(&text);
+        let theirs = serde_json::from_slice::<Reference>(&text);
         prop_assert_eq!(ours.is_ok(), theirs.is_ok(), "{:?}: {:?}, {:?}", String::from_utf8_lossy(&text), ours.err(), theirs.err());
         accepted.set(accepted.get() + u32::from(theirs.is_ok()));
         let _ = merge_patch(&text);
@@ -142,45 +139,24 @@ fn parser_accepts_the_same_inputs_as_serde_json() {
     println!("  {} of them were accepted", accepted.get());
 }
 
-/// Validates any JSON, decoding every string and treating serde_json's private keys as ordinary.
-struct Strict;
+/// A document as serde_json reads it, with every string decoded and numbers as text. `IgnoredAny` would accept lone surrogates,
+/// and `Value` rounds numbers and misreads its private keys.
+struct Reference(Doc);
 
-impl<'de> serde::Deserialize<'de> for Strict {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Strict, D::Error> {
-        struct Visitor;
-        impl<'de> serde::de::Visitor<'de> for Visitor {
-            type Value = Strict;
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("JSON")
+impl<'de> serde::Deserialize<'de> for Reference {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Reference, D::Error> {
+        let text = <&RawValue>::deserialize(deserializer)?.get();
+        let doc = match text.as_bytes()[0] {
+            b'{' => serde_json::from_str(text).map(|members: std::collections::BTreeMap<String, Reference>| {
+                Doc::Object(members.into_iter().map(|(name, member)| (name, member.0)).collect())
+            }),
+            b'[' => {
+                serde_json::from_str(text).map(|items: Vec<Reference>| Doc::Array(items.into_iter().map(|item| item.0).collect()))
             }
-            fn visit_bool<E>(self, _: bool) -> Result<Strict, E> {
-                Ok(Strict)
-            }
-            fn visit_u64<E>(self, _: u64) -> Result<Strict, E> {
-                Ok(Strict)
-            }
-            fn visit_i64<E>(self, _: i64) -> Result<Strict, E> {
-                Ok(Strict)
-            }
-            fn visit_f64<E>(self, _: f64) -> Result<Strict, E> {
-                Ok(Strict)
-            }
-            fn visit_unit<E>(self) -> Result<Strict, E> {
-                Ok(Strict)
-            }
-            fn visit_str<E>(self, _: &str) -> Result<Strict, E> {
-                Ok(Strict)
-            }
-            fn visit_seq<A: serde::de::SeqAccess<'de>>(self, mut items: A) -> Result<Strict, A::Error> {
-                while items.next_element::<Strict>()?.is_some() {}
-                Ok(Strict)
-            }
-            fn visit_map<A: serde::de::MapAccess<'de>>(self, mut members: A) -> Result<Strict, A::Error> {
-                while members.next_entry::<String, Strict>()?.is_some() {}
-                Ok(Strict)
-            }
-        }
-        deserializer.deserialize_any(Visitor)
+            b'"' => serde_json::from_str(text).map(|string: String| Doc::Scalar(serde_json::Value::from(string).to_string())),
+            _ => Ok(Doc::Scalar(text.into())),
+        };
+        doc.map(Reference).map_err(serde::de::Error::custom)
     }
 }
 
