@@ -11,8 +11,6 @@ use crate::message::{Conflict, ETag, Found, Get, Manifest, Missing, Value};
 use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
-use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
@@ -205,17 +203,10 @@ fn found_json(command: &ReadCommand, found: &Found) -> String {
     with_values(&summary, found)
 }
 
-/// A JSON object with `value` and `conflicts` added. Stored JSON stays text, because `serde_json::Value` reserves some member names.
+/// A JSON object with `value` and `conflicts` added.
 pub(super) fn with_values(summary: &serde_json::Value, found: &Found) -> String {
-    let mut fields: BTreeMap<&str, _> =
-        summary.as_object().into_iter().flatten().map(|(name, field)| (&**name, raw(field))).collect();
-    fields.insert("value", raw(&found.value.as_ref().map(ValueJson::new)));
-    fields.insert("conflicts", raw(&ConflictJson::all(&found.conflicts)));
-    raw(&fields).to_string()
-}
-
-fn raw(value: &impl serde::Serialize) -> Box<RawValue> {
-    to_raw_value(value).expect("maps with string keys serialize")
+    let value = output::raw_json(&found.value.as_ref().map(ValueJson::new));
+    output::with_members(summary, [("value", value), ("conflicts", output::raw_json(&ConflictJson::all(&found.conflicts)))])
 }
 
 fn show_missing(command: &ReadCommand, missing: &Missing, json: bool) -> Result<(), Exit> {

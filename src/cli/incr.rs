@@ -5,6 +5,7 @@ use super::key_path::KeyPath;
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::{Client, Read};
+use crate::gateway::json::ValueJson;
 use crate::message::{Get, Quorum, Receipt, Update};
 use crate::vclock::SignedContext;
 use serde_json::json;
@@ -86,10 +87,11 @@ async fn show_counter(target: &KeyPath, receipt: &Receipt, flags: &WriteFlags, c
         }
     };
     if json {
-        output::print_line(json!({
-            "key": output::key_text(&target.key), "path": target.path, "value": value.as_ref().map(output::value_json),
+        let summary = json!({
+            "key": output::key_text(&target.key), "path": target.path,
             "acks": receipt.acks.len(), "context": SignedContext::to_text(&receipt.context),
-        }))?;
+        });
+        output::print_line(output::with_members(&summary, [("value", output::raw_json(&value.as_ref().map(ValueJson::new)))]))?;
     }
     match value {
         Some(_) if json => Ok(()),

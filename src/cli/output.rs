@@ -5,6 +5,8 @@ use super::indent::indent;
 use crate::gateway::json::{ValueJson, checksum_text};
 pub(super) use crate::gateway::text::{bytes_text, duration_text};
 use crate::message::{Manifest, Value};
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, IsTerminal, Write};
 
 tokio::task_local! {
@@ -49,7 +51,7 @@ pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
     match value {
         Value::Bytes(bytes) | Value::Counter(bytes) => bytes.to_vec(),
         Value::Typed(typed) => typed.bytes().to_vec(),
-        Value::Set(_) => value_json(value).to_string().into_bytes(),
+        Value::Set(_) => raw_json(&ValueJson::new(value)).to_string().into_bytes(),
         Value::Json(json) => match json.first() {
             Some(b'"') => serde_json::from_slice::<String>(json).map_or_else(|_| json.to_vec(), String::into_bytes),
             Some(b'{' | b'[') if indented => indent(json),
@@ -74,15 +76,15 @@ pub(super) fn print_value(value: &Value) -> Result<(), Exit> {
     print(&out)
 }
 
-/// Converts a value to the HTTP API's JSON form: a document is unchanged, a counter is a number and a set is an array. Bytes become
-/// `{"text": …}` if they are UTF-8 and `{"base64": …}` otherwise, plus any `content_type`.
-pub(super) fn value_json(value: &Value) -> serde_json::Value {
-    as_json(&ValueJson::new(value))
+/// The JSON object `summary` with further members. They stay text, because `serde_json::Value` would round stored numbers.
+pub(super) fn with_members<const N: usize>(summary: &serde_json::Value, members: [(&str, Box<RawValue>); N]) -> String {
+    let summary = summary.as_object().into_iter().flatten().map(|(name, member)| (&**name, raw_json(member)));
+    raw_json(&summary.chain(members).collect::<BTreeMap<_, _>>()).to_string()
 }
 
-fn as_json(value: &impl serde::Serialize) -> serde_json::Value {
-    // Cannot fail: the value holds only string-keyed maps, numbers and strings.
-    serde_json::to_value(value).expect("values serialize to JSON")
+/// Serializes to JSON text.
+pub(super) fn raw_json(value: &impl serde::Serialize) -> Box<RawValue> {
+    to_raw_value(value).expect("maps with string keys serialize")
 }
 
 /// Decodes a key for display, replacing invalid UTF-8.
@@ -110,11 +112,12 @@ mod tests {
 
     #[test]
     fn json_output_distinguishes_bytes_from_documents() {
+        let value_json = |value: &Value| raw_json(&ValueJson::new(value));
         assert_eq!(value_json(&json(r#"{"a":1.0}"#)).to_string(), r#"{"a":1.0}"#);
         assert_eq!(value_json(&Value::Bytes(Bytes::from_static(b"hi"))).to_string(), r#"{"text":"hi"}"#);
         assert_eq!(value_json(&Value::Bytes(Bytes::from_static(b"\xff\xfe"))).to_string(), r#"{"base64":"//4="}"#);
         let typed = Value::Typed(crate::message::Typed::new("image/png", b"\xff\xfe").unwrap());
-        assert_eq!(value_json(&typed).to_string(), r#"{"base64":"//4=","content_type":"image/png"}"#);
+        assert_eq!(value_json(&typed).to_string(), r#"{"content_type":"image/png","base64":"//4="}"#);
         assert_eq!(value_bytes(&typed, true), b"\xff\xfe");
         let names = Value::Set(crate::message::Members::new([&b"a"[..], b"\xff"]));
         assert_eq!(value_bytes(&names, true), br#"["a",{"base64":"/w=="}]"#);
