@@ -1,7 +1,7 @@
 //! One key of every kind that a backup must preserve. The fixture holds them too, so they must not change.
 
 use crate::harness::values::found;
-use crate::harness::{Cluster, bytes, conflict, get, json, put, read, value};
+use crate::harness::{Cluster, bytes, conflict, get, json, put, read};
 use henge::client::Client;
 use henge::limits::VALUE_BYTES_MAX;
 use henge::message::{
@@ -98,7 +98,7 @@ pub async fn check(cluster: &Cluster) {
     assert_eq!(conflict(&read(&client, "doc").await, "c"), ["1", "2"]);
     let document =
         r#"{"c":1,"empty":{},"later":true,"list":[1,{"a":null}],"n":1.50,"soon":true,"stats":{"hits":5},"tags":["a","fffe"]}"#;
-    assert_eq!(value(&last_writer("doc").await).to_string(), document);
+    assert_eq!(last_writer("doc").await.value, Some(Value::Json(document.into())));
     for (path, expiry_ms) in [("n", 0), ("soon", EXPIRY_MS), ("later", EXPIRY_MS + 1)] {
         assert_eq!(at("doc", path).await.expiry_ms, expiry_ms, "{path}");
     }

@@ -1,7 +1,20 @@
 use super::*;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
-use serde_json::{Map, Number, Value};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// Like `serde_json::Value`, but numbers keep their spelling.
+#[derive(Clone, Debug, serde::Serialize)]
+#[serde(untagged)]
+enum Value {
+    Null,
+    Bool(bool),
+    Number(Box<RawValue>),
+    String(String),
+    Array(Vec<Value>),
+    Object(BTreeMap<String, Value>),
+}
 
 fn cases(cases: u32) -> Config {
     Config { cases, failure_persistence: None, rng_seed: RngSeed::Fixed(22), ..Config::default() }
@@ -92,7 +105,7 @@ impl Style<'_> {
 
 fn number() -> impl Strategy<Value = Value> {
     let written = "-?(0|[1-9][0-9]{0,24})(\\.[0-9]{1,20})?([eE][+-]?[0-9]{1,3})?";
-    proptest::string::string_regex(written).unwrap().prop_map(|text| Value::Number(text.parse::<Number>().unwrap()))
+    proptest::string::string_regex(written).unwrap().prop_map(|text| Value::Number(RawValue::from_string(text).unwrap()))
 }
 
 fn text() -> impl Strategy<Value = String> {
@@ -104,12 +117,11 @@ fn text() -> impl Strategy<Value = String> {
 }
 
 fn value() -> impl Strategy<Value = Value> {
-    let scalar = prop_oneof![Just(Value::Null), any::<bool>().prop_map(Value::from), number(), text().prop_map(Value::from)];
+    let scalar = prop_oneof![Just(Value::Null), any::<bool>().prop_map(Value::Bool), number(), text().prop_map(Value::String)];
     scalar.prop_recursive(5, 40, 6, |inner| {
         prop_oneof![
-            prop::collection::vec(inner.clone(), 0..6).prop_map(Value::from),
-            prop::collection::btree_map(text(), inner, 0..6)
-                .prop_map(|members| Value::Object(members.into_iter().collect::<Map<_, _>>())),
+            prop::collection::vec(inner.clone(), 0..6).prop_map(Value::Array),
+            prop::collection::btree_map(text(), inner, 0..6).prop_map(Value::Object),
         ]
     })
 }
@@ -162,7 +174,7 @@ proptest! {
     #[test]
     fn values_round_trip_in_every_syntax((key, value, line) in line()) {
         let read = parse_line(line.as_bytes()).unwrap().unwrap();
-        prop_assert_eq!(&read.json, &value.to_string(), "{}", line);
+        prop_assert_eq!(&read.json, &serde_json::to_string(&value).unwrap(), "{}", line);
         prop_assert_eq!(read.key, key);
     }
 
@@ -180,7 +192,10 @@ proptest! {
             }
         }
         match parse_line(&bytes) {
-            Ok(Some(line)) => prop_assert!(serde_json::from_str::<Value>(&line.json).is_ok(), "{}", line.json),
+            Ok(Some(line)) => {
+                prop_assert!(serde_json::from_str::<&RawValue>(&line.json).is_ok(), "{}", line.json);
+                prop_assert!(crate::vclock::normalize_json(line.json.as_bytes()).is_ok(), "{}", line.json);
+            }
             Ok(None) => {}
             Err(error) => prop_assert!(error.column >= 1 && error.column <= bytes.len() + 1, "{}", error),
         }
