@@ -1,4 +1,8 @@
-"""A Garage cluster on loopback, with a replica on every node. It syncs data and metadata, and does not try to compress."""
+"""A Garage cluster on loopback, with a replica on every node. It syncs data and metadata, and does not try to compress.
+
+The block size is the one that Garage's manual recommends for large files on a fast network. The number of concurrent block writes
+lies in the recommended ranges for both NVMe and spinning disks.
+"""
 
 import os
 import secrets
@@ -21,6 +25,8 @@ replication_factor = {replicas}
 metadata_fsync = true
 data_fsync = true
 compression_level = "none"
+block_size = "10MiB"
+block_max_concurrent_writes_per_request = 10
 rpc_secret = "{secret}"
 rpc_bind_addr = "{rpc}"
 rpc_public_addr = "{rpc}"

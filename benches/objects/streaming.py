@@ -4,7 +4,7 @@
   memory   peak resident memory while one much larger object goes in and out
   latency  p99 of small requests, alone and during an upload at half speed
 
-Garage gets one PUT with an unsigned payload, at its default block size. Downloads follow their upload, so both stores may serve
+Garage gets one PUT with an unsigned payload, and is tuned for large files. Downloads follow their upload, so both stores may serve
 them from the page cache. Binaries are built, unless HENGE and RING_LOAD name them; GARAGE overrides the garage on PATH. Data goes
 under TMPDIR, which should be a disk with 25 GiB free. Exits with 1 if a target is missed.
 """
