@@ -1,5 +1,6 @@
 //! The target of `--output`. A regular file is replaced by a rename once it is complete; devices and pipes are written directly.
 
+use crate::server::file_sync::{sync_if_supported, sync_parent};
 use rustix::fs::{Access, AtFlags, CWD};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -23,6 +24,16 @@ struct Replacement {
     temporary: PathBuf,
     /// If set, the file gets its temporary name only when it is complete, so that no signal can leave it behind.
     is_unnamed: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CommitError {
+    /// The target was not replaced.
+    #[error(transparent)]
+    Write(#[from] io::Error),
+    /// The file is complete and has its name, but a power cut could still undo that.
+    #[error(transparent)]
+    DirectorySync(io::Error),
 }
 
 impl OutputFile {
@@ -84,7 +95,7 @@ impl OutputFile {
         let Some(Replacement { target, temporary, is_unnamed }) = &self.replacement else { return Ok(()) };
         // A power cut must not replace the old contents with unwritten ones.
         if target.exists() {
-            self.file.sync_data()?;
+            sync_if_supported(&self.file)?;
         }
         if *is_unnamed {
             rustix::fs::linkat(CWD, descriptor_path(&self.file), CWD, temporary, AtFlags::SYMLINK_FOLLOW)?;
@@ -92,14 +103,14 @@ impl OutputFile {
         fs::rename(temporary, target)
     }
 
-    /// Like `commit`, but a regular file also survives a power cut.
-    pub(super) fn commit_durably(self) -> io::Result<()> {
+    /// Like `commit`, but a regular file also survives a power cut, as far as its file system can sync.
+    pub(super) fn commit_durably(self) -> Result<(), CommitError> {
         if self.file.metadata()?.is_file() {
-            self.file.sync_all()?;
+            sync_if_supported(&self.file)?;
         }
-        let directory = self.replacement.as_ref().and_then(|replacement| File::open(replacement.target.parent()?).ok());
+        let target = self.replacement.as_ref().map(|replacement| replacement.target.clone());
         self.commit()?;
-        directory.map_or(Ok(()), |directory| directory.sync_all())
+        target.map_or(Ok(()), |target| sync_parent(&target).map_err(CommitError::DirectorySync))
     }
 
     /// Writes contents that are already in memory. A file that is a mount point or in a read-only directory is overwritten in place.

@@ -1,6 +1,7 @@
 //! Files for keys, certificates and tokens. An existing file is never overwritten by accident, and a failure leaves nothing behind.
 
 use super::Exit;
+use crate::server::file_sync::{sync_if_supported, sync_parent};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -27,13 +28,14 @@ impl NewFile {
     pub(super) fn rename(self, target: &Path) -> Result<(), Exit> {
         self.0.iter().try_for_each(|path| fs::rename(path, target)).map_err(|error| failed(target, &error))?;
         self.keep();
-        Ok(())
+        sync_parent(target).map_err(|error| failed(target, &error))
     }
 
     fn create(path: &Path, contents: &[u8], mode: u32) -> Result<NewFile, Exit> {
         let mut file = File::options().write(true).create_new(true).mode(mode).open(path).map_err(|error| failed(path, &error))?;
         let created = NewFile(Some(path.to_path_buf()));
-        file.write_all(contents).and_then(|()| file.sync_all()).map_err(|error| failed(path, &error))?;
+        let written = file.write_all(contents).and_then(|()| sync_if_supported(&file));
+        written.and_then(|()| sync_parent(path)).map_err(|error| failed(path, &error))?;
         Ok(created)
     }
 }

@@ -1,6 +1,7 @@
 //! Validating and creating a data directory.
 
 use super::file_disk::FileDiskError;
+use super::file_sync::{is_unsupported, sync_parent};
 use rustix::fs::{Access, access};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -18,6 +19,13 @@ const VOLUME_ENTRIES: [&str; 8] =
 /// Checks, without writing, that `dir` is a peer's directory, is empty, or can be created. The error is a message for the operator.
 pub(super) fn check(dir: &Path) -> Result<(), String> {
     let names = list_writable(dir).map_err(|error| FileDiskError::Io { root: dir.into(), error }.to_string())?;
+    if lacks_directory_sync(dir) {
+        return Err(format!(
+            "the file system of {} cannot sync directories, so a power cut could lose acknowledged writes; give --dir a directory \
+             on a local file system, such as ext4 or XFS",
+            dir.display()
+        ));
+    }
     if names.is_empty() || names.iter().any(|name| name.starts_with("NODE.") || name == "LOCK") {
         return Ok(());
     }
@@ -26,6 +34,12 @@ pub(super) fn check(dir: &Path) -> Result<(), String> {
         dir.display(),
         names[..names.len().min(3)].join(", ")
     ))
+}
+
+/// Tries `dir`, or else its nearest existing ancestor.
+fn lacks_directory_sync(dir: &Path) -> bool {
+    let existing = std::path::absolute(dir).ok().and_then(|dir| File::open(dir.ancestors().find(|path| path.is_dir())?).ok());
+    existing.is_some_and(|directory| directory.sync_data().is_err_and(|error| is_unsupported(&error)))
 }
 
 /// Lists `dir`, ignoring `VOLUME_ENTRIES`. Fails unless it, or else its nearest existing ancestor, is writable.
@@ -50,9 +64,9 @@ pub(crate) fn create(dir: &Path) -> io::Result<()> {
     dir.parent().map_or(Ok(()), fs::create_dir_all)?;
     DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir)?;
     // An existing directory may have been created a moment ago, but may also be a mount point whose parent cannot be synced.
-    for parent in dir.ancestors().skip(1).take(missing.max(1)) {
-        match File::open(parent).and_then(|parent| parent.sync_all()) {
-            Err(error) if missing > 0 && error.kind() != ErrorKind::PermissionDenied => return Err(error),
+    for created in dir.ancestors().take(missing.max(1)) {
+        match sync_parent(created) {
+            Err(error) if missing > 0 => return Err(error),
             _ => {}
         }
     }

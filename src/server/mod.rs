@@ -17,6 +17,7 @@ pub mod disk;
 mod driver;
 mod fd_limit;
 pub mod file_disk;
+pub(crate) mod file_sync;
 mod frontends;
 mod handshake;
 mod lifecycle;

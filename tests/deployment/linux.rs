@@ -69,3 +69,55 @@ async fn the_parents_of_a_new_data_directory_are_synced() {
     let name = folder.path().file_name().unwrap().display();
     assert_contains(&traced.stderr, &[&format!("{name}>)"), &format!("{name}/outer>)")]);
 }
+
+#[tokio::test]
+async fn output_files_need_no_sync_support_but_a_data_directory_does() {
+    if !tools::available("strace", &["true"]) {
+        return;
+    }
+    let folder = Folder::new("deploy-no-sync");
+    let peer = single_peer(&folder, |_| {}).await;
+    let out = folder.path().join("out");
+    fs::create_dir(&out).unwrap();
+    // Makes syncs fail, of everything or only of the directory.
+    let failing = async |error: &str, only_directory: bool, line: &str| {
+        let mut strace = command("strace");
+        strace.current_dir(&out).env("HENGE_PEER", &peer.address).args(["-f", "-o", "../trace", "-e", "trace=fsync,fdatasync"]);
+        strace.arg(format!("--inject=fsync,fdatasync:error={error}"));
+        if only_directory {
+            strace.arg("-P").arg(&out);
+        }
+        let output = run(strace.arg(PROGRAM).args(line.split(' '))).await;
+        assert_contains(&fs::read_to_string(folder.path().join("trace")).unwrap(), &["(INJECTED)"]);
+        output
+    };
+    for (error, only_directory) in [("EINVAL", true), ("EOPNOTSUPP", false)] {
+        let lines = ["backup NAME.henge", "tls init --dir NAME peer", "token create NAME --rights read -o NAME.token"];
+        for line in lines.map(|line| line.replace("NAME", &error.to_lowercase())) {
+            let output = failing(error, only_directory, &line).await;
+            assert_eq!(output.code, Some(0), "{error} {line}: {output:?}");
+        }
+    }
+    for (line, contents) in [("get k -o file", "v"), ("export -o file", "{\"key\":\"k\",\"value\":\"v\"}\n")] {
+        fs::write(out.join("file"), "old").unwrap();
+        assert_eq!(failing("EINVAL", false, line).await.code, Some(0), "{line}");
+        assert_eq!(fs::read_to_string(out.join("file")).unwrap(), contents);
+    }
+
+    // A failing disk is still an error, and the message says what is there.
+    for (only_directory, message) in [(false, "no backup was made"), (true, "is complete, but syncing its directory failed")] {
+        let output = failing("EIO", only_directory, "backup eio.henge").await;
+        assert_eq!((output.code, out.join("eio.henge").exists()), (Some(4), only_directory), "{output:?}");
+        assert_contains(&output.stderr, &[message]);
+    }
+    for file in ["einval.henge", "eio.henge"] {
+        assert_eq!(cli(&peer, &["restore", "--verify", out.join(file).to_str().unwrap()]).await.code, Some(0));
+    }
+
+    fs::write(out.join("henge.toml"), "dir = 'data'\nlisten = '127.0.0.1:0'").unwrap();
+    for line in ["config check henge.toml", "serve --stop-at-eof --config henge.toml"] {
+        let output = failing("EINVAL", true, line).await;
+        assert_eq!((output.code, out.join("data").exists()), (Some(4), false), "{output:?}");
+        assert_contains(&output.stderr, &["cannot sync directories"]);
+    }
+}

@@ -5,7 +5,7 @@ use crate::backup::{BLOCK_BYTES, BlockWriter, Encoder, Losses, Origin};
 use crate::cli::Exit;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
-use crate::cli::output_file::{OutputFile, STDOUT};
+use crate::cli::output_file::{CommitError, OutputFile, STDOUT};
 use crate::message::KeySnapshot;
 use indicatif::ProgressBar;
 use std::io;
@@ -23,7 +23,7 @@ pub(super) struct Sink {
     sent: u64,
     /// Bytes of records, and then `None` for the end.
     sender: mpsc::Sender<Option<Vec<u8>>>,
-    thread: JoinHandle<io::Result<u64>>,
+    thread: JoinHandle<Result<u64, CommitError>>,
 }
 
 impl Sink {
@@ -86,13 +86,20 @@ impl Sink {
     }
 
     async fn join(&mut self) -> Result<u64, Exit> {
-        (&mut self.thread).await.map_err(io::Error::other).flatten().map_err(|error| unwritable(&self.path, &error))
+        let written = (&mut self.thread).await.unwrap_or_else(|panic| Err(io::Error::other(panic).into()));
+        written.map_err(|error| match error {
+            CommitError::Write(error) => unwritable(&self.path, &error),
+            CommitError::DirectorySync(error) => Exit::new(
+                Exit::REFUSED,
+                format!("{:?} is complete, but syncing its directory failed: {error}; copy it to another disk", self.path),
+            ),
+        })
     }
 }
 
-fn write_blocks(output: OutputFile, mut receiver: mpsc::Receiver<Option<Vec<u8>>>) -> io::Result<u64> {
+fn write_blocks(output: OutputFile, mut receiver: mpsc::Receiver<Option<Vec<u8>>>) -> Result<u64, CommitError> {
     let mut blocks = BlockWriter::new(output.file())?;
-    while let Some(records) = receiver.blocking_recv().ok_or(io::ErrorKind::Interrupted)? {
+    while let Some(records) = receiver.blocking_recv().ok_or(io::Error::from(io::ErrorKind::Interrupted))? {
         blocks.write(&records)?;
     }
     let (_, bytes) = blocks.finish()?;
