@@ -536,7 +536,7 @@ async fn status_metrics_and_dashboard_endpoints_respond() {
     assert_eq!(one.get("/readyz").await.assert_status(200, "").body, b"ready\n");
     let metrics = String::from_utf8(one.get("/metrics").await.assert_status(200, "").body.clone()).unwrap();
     let why_metric = |name: &str| {
-        let is_match = |line: &&str| line.starts_with(name) && line.contains("kind=\"why\"");
+        let is_match = |line: &&str| line.starts_with(name) && line.contains("kind=\"why\",door=\"http\"");
         metrics.lines().find(is_match).and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
     };
     let seconds = why_metric("henge_request_seconds_sum");

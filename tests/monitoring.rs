@@ -6,12 +6,11 @@ use crate::harness::process::{command, run};
 use crate::harness::{Cluster, Folder, Peer, free_ports, henge, tools, until};
 use promql::Catalog;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 const ALERTS: &str = include_str!("../docs/deploy/alerts.yml");
 const ALERT_TESTS: &str = include_str!("monitoring/alerts.test.yml");
 const DASHBOARD: &str = include_str!("../docs/deploy/grafana.json");
-/// Defines the values of the label `outcome`. Each is exported only once a request has ended that way.
-const REQUEST_METRICS: &str = include_str!("../src/server/metrics/requests.rs");
 
 /// A PromQL expression, and the legend or annotations that refer to its labels.
 struct Query {
@@ -74,18 +73,14 @@ async fn scrape_cluster() -> Catalog {
     let mut catalog = Catalog::default();
     let mut keys = 0..;
     // Only some keys belong to the peer that is down, and leave a hint.
-    until("hints and finished anti-entropy exchanges", async || {
+    until("a hint", async || {
         henge(&["--peer", &cluster.peers[0].address, "put", &format!("key{}", keys.next()?), "value"]).await;
         for address in &http[..3] {
             catalog.add_scrape(&run(command("curl").args(["-sf", &format!("http://{address}/metrics")])).await.stdout);
         }
-        ["henge_hints", "henge_comparison_keys_total"].iter().all(|metric| catalog.has(metric)).then_some(())
+        catalog.has("henge_hints").then_some(())
     })
     .await;
-    let outcomes = REQUEST_METRICS.split_once("const OUTCOMES").and_then(|(_, rest)| rest.split_once("\n];")).unwrap().0;
-    for outcome in outcomes.split('"').skip(1).step_by(2) {
-        catalog.add_value("henge_requests_total", "outcome", outcome);
-    }
     catalog
 }
 
@@ -101,6 +96,52 @@ async fn peers_export_every_metric_and_label_that_is_named() {
             assert_eq!(catalog.check(&expression, &template), Ok(()), "{name}: {expression}");
         }
     }
+}
+
+/// The counters and histogram buckets of a scrape, by name and labels.
+async fn scrape_counters(address: &str) -> BTreeMap<String, f64> {
+    let text = run(command("curl").args(["-sf", &format!("http://{address}/metrics")])).await.stdout;
+    let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    let is_counter =
+        |series: &str| series.split('{').next().is_some_and(|name| name.ends_with("_total") || name.ends_with("_bucket"));
+    samples.filter(|(series, _)| is_counter(series)).map(|(series, value)| (series.to_string(), value.parse().unwrap())).collect()
+}
+
+/// `rate()` misses the value with which a series first appears.
+#[tokio::test]
+async fn no_counter_appears_or_vanishes_with_an_event() {
+    if !tools::available("curl", &["--version"]) || !tools::available("redis-cli", &["--version"]) {
+        return;
+    }
+    let folder = Folder::new("monitoring-counters");
+    let (http, resp) = (format!("127.0.0.1:{}", free_ports(1)), free_ports(1).to_string());
+    let mut peers: Vec<Peer> = (1..=4).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
+    peers[0].arguments = vec![format!("--http={http}"), format!("--resp=127.0.0.1:{resp}")];
+    let mut cluster = Cluster::from_peers(peers, folder).await;
+    let first = scrape_counters(&http).await;
+    let failed_puts = r#"henge_requests_total{kind="put",door="resp",outcome="unavailable"}"#;
+    let delivered = r#"henge_hints_paid_total{owner="peer-4"}"#;
+    assert_eq!((first.get(failed_puts), first.get(delivered)), (Some(&0.0), Some(&0.0)));
+
+    cluster.peers[3].kill().await;
+    cluster.linked().await;
+    for key in 0..60 {
+        run(command("curl").args(["-sf", "-X", "PUT", "-d", "v", &format!("http://{http}/kv/{key}")])).await;
+    }
+    cluster.peers[3].start().await;
+    until("the delivery of all hints", async || {
+        let is_pending = cluster.peers[0].status().await?.member.debts.iter().any(|backlog| backlog.hints > 0);
+        (!is_pending && scrape_counters(&http).await[delivered] > 0.0).then_some(())
+    })
+    .await;
+    for peer in &mut cluster.peers[1..] {
+        peer.kill().await;
+    }
+    cluster.linked().await;
+    run(command("redis-cli").args(["-p", &resp, "SET", "k", "v"])).await;
+    let last = scrape_counters(&http).await;
+    assert!(last[failed_puts] > 0.0);
+    assert_eq!(first.keys().collect::<Vec<_>>(), last.keys().collect::<Vec<_>>());
 }
 
 #[test]

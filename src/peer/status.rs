@@ -5,7 +5,7 @@ use super::{Now, Peer};
 use crate::anti_entropy::PartnerStatus;
 use crate::membership::{Agent, MemberReport, RingReport, Snapshot};
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
-use crate::ring::{Change, Founder, Placement};
+use crate::ring::{Change, Founder, MemberId, Placement};
 
 /// A peer's in-flight work and temporary state. `limits` defines the bounds.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -103,6 +103,11 @@ impl Peer {
         let disk = store.is_full().then_some("its disk is full: writes are rejected. Free disk space, or remove keys");
         let memory = "it has no memory left for new keys. Start it with a larger --memory, or remove keys";
         disk.into_iter().chain(store.is_short_of_memory().then_some(memory)).map(str::to_string)
+    }
+
+    /// The number of hints delivered to a member since startup.
+    pub(crate) fn delivered_hints(&self, target: MemberId) -> u64 {
+        self.repair.hints.delivered(target)
     }
 
     fn exchange_status(&self, now: Now) -> Vec<ComparisonStatus> {

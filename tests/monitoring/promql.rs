@@ -25,7 +25,7 @@ impl Catalog {
     }
 
     /// Adds a label value to a metric that has been scraped.
-    pub fn add_value(&mut self, metric: &str, label: &str, value: &str) {
+    fn add_value(&mut self, metric: &str, label: &str, value: &str) {
         self.0.get_mut(metric).expect("a scraped metric").entry(label.into()).or_default().insert(value.into());
     }
 

@@ -25,6 +25,10 @@ impl HintSender {
         self.handoff.on_wake(now.monotonic_ms);
     }
 
+    pub fn delivered(&self, target: MemberId) -> u64 {
+        self.handoff.progress(target).0
+    }
+
     pub fn next_wake(&self, store: &Store) -> Option<u64> {
         // Hints wait while the disk has no space to record a delivery.
         if store.accepts_deletes() { self.handoff.next_wake() } else { None }

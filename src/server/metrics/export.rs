@@ -2,10 +2,11 @@
 //!
 //! Request and disk metrics are recorded as events occur (`requests`, `disk`); the rest are read from the peer at scrape time.
 //! Names follow Prometheus conventions: base units (seconds, bytes), `_total` for counters, and one label per dimension.
+//! Counters and histograms are exported from the start, at 0: `rate()` does not count the value with which a series first appears.
 
 use super::requests::{Labels, LatencyHistogram, OutcomeLabels, RequestMetrics, Series};
 use crate::membership::{MemberReport, Phase, RingReport};
-use crate::message::{Status, ViewState};
+use crate::message::{ComparisonStatus, Status, ViewState};
 use crate::object::ObjectUsage;
 use crate::peer::{Load, Now, Peer, TransactionStats};
 use crate::ring::MemberId;
@@ -113,12 +114,13 @@ pub(in crate::server) fn render(
     // Members with one name would overwrite each other's series.
     let names = DisplayNames::new(peer.members());
     names.apply(&mut status);
-    requests(&mut scrape, request_metrics);
+    requests(&mut scrape, request_metrics, queues);
     queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
     transactions(&mut scrape, peer.transaction_stats());
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status);
     on_disk(&mut scrape, peer.store());
+    hints(&mut scrape, &status, peer);
     repair(&mut scrape, &status);
     membership(&mut scrape, &status, queues);
     ring(&mut scrape, &peer.ring_report(), &names);
@@ -173,14 +175,15 @@ impl EncodeMetric for Latencies {
     }
 }
 
-fn requests(scrape: &mut Scrape, request_metrics: &RequestMetrics) {
+fn requests(scrape: &mut Scrape, request_metrics: &RequestMetrics, queues: &Queues) {
+    let all_series = request_metrics.all_series(queues.connections.iter().map(|(frontend, _)| *frontend));
     let requests = Family::<OutcomeLabels, Counter>::default();
-    for (labels, count) in request_metrics.series.iter().flat_map(Series::outcome_counts) {
+    for (labels, count) in all_series.iter().flat_map(Series::outcome_counts) {
         requests.get_or_create(&labels).inc_by(count);
     }
     scrape.registry.register("requests", "Completed requests, by kind, frontend (door) and outcome", requests);
     let latencies = |select: fn(&Series) -> &LatencyHistogram| {
-        Latencies(request_metrics.series.iter().map(|series| (series.labels, select(series).clone())).collect())
+        Latencies(all_series.iter().map(|series| (series.labels, select(series).clone())).collect())
     };
     let help = "Time from receiving a request to sending its response";
     scrape.registry.register_with_unit("request", help, Unit::Seconds, latencies(|series| &series.latency));
@@ -277,11 +280,8 @@ fn on_disk(scrape: &mut Scrape, store: &Store) {
     scrape.counter("scrub_damage", "Corrupt regions found by scrubbing", scrubbed.damaged);
 }
 
-fn repair(scrape: &mut Scrape, status: &Status) {
+fn hints(scrape: &mut Scrape, status: &Status, peer: &Peer) {
     let member = &status.member;
-    scrape.counter("read_repairs", "Replicas updated by read repair", member.repairs);
-    scrape.counter("hedges", "Slow reads hedged to one more replica", member.hedges);
-    scrape.counter("stood_in_reads", "Reads served with fallback nodes", member.stood_in);
     scrape.gauge("hints_full", "1 while hint storage is full and new hints are rejected", u64::from(member.hints_full));
     let backlogs = || member.debts.iter();
     scrape.gauges(
@@ -298,12 +298,15 @@ fn repair(scrape: &mut Scrape, status: &Status) {
     );
     let oldest = backlogs().map(|backlog| (backlog.name.clone(), backlog.oldest_ms as f64 / 1e3));
     scrape.seconds_by_label("hint_oldest", "Age of the oldest hint, by target", "owner", oldest);
-    scrape.counters(
-        "hints_paid",
-        "Hinted keys delivered to their targets",
-        "owner",
-        backlogs().map(|backlog| (backlog.name.clone(), backlog.paid)),
-    );
+    let delivered = status.links.iter().map(|link| (link.name.clone(), peer.delivered_hints(link.member)));
+    scrape.counters("hints_paid", "Hinted keys delivered to their targets", "owner", delivered);
+}
+
+fn repair(scrape: &mut Scrape, status: &Status) {
+    let member = &status.member;
+    scrape.counter("read_repairs", "Replicas updated by read repair", member.repairs);
+    scrape.counter("hedges", "Slow reads hedged to one more replica", member.hedges);
+    scrape.counter("stood_in_reads", "Reads served with fallback nodes", member.stood_in);
     scrape.gauge("partitions_shared", "Partitions shared with other owners", member.shared);
     scrape.gauge(
         "partitions_in_step",
@@ -314,30 +317,15 @@ fn repair(scrape: &mut Scrape, status: &Status) {
         status.links.iter().find(|link| link.member == member).map_or_else(|| member.to_string(), |link| link.name.clone())
     };
     let exchanges = || status.comparisons.iter().map(|exchange| (name(exchange.member), exchange));
-    scrape.counters(
-        "comparisons",
-        "Completed anti-entropy exchanges, by remote owner",
-        "owner",
-        exchanges().map(|(label_value, exchange)| (label_value, exchange.pulls)),
-    );
-    scrape.counters(
-        "comparison_keys",
-        "Keys fetched by anti-entropy",
-        "owner",
-        exchanges().map(|(label_value, exchange)| (label_value, exchange.keys)),
-    );
-    scrape.counters(
-        "comparison_sent_bytes",
-        "Bytes of anti-entropy requests",
-        "owner",
-        exchanges().map(|(label_value, exchange)| (label_value, exchange.sent_bytes)),
-    );
-    scrape.counters(
-        "comparison_received_bytes",
-        "Bytes of anti-entropy responses",
-        "owner",
-        exchanges().map(|(label_value, exchange)| (label_value, exchange.received_bytes)),
-    );
+    let mut per_owner = |name: &str, help: &str, value: fn(&ComparisonStatus) -> u64| {
+        // Any member can become a co-owner, and its first exchanges are then the largest.
+        let zeros = status.links.iter().map(|link| (link.name.clone(), 0));
+        scrape.counters(name, help, "owner", zeros.chain(exchanges().map(|(owner, exchange)| (owner, value(exchange)))));
+    };
+    per_owner("comparisons", "Completed anti-entropy exchanges, by remote owner", |exchange| exchange.pulls);
+    per_owner("comparison_keys", "Keys fetched by anti-entropy", |exchange| exchange.keys);
+    per_owner("comparison_sent_bytes", "Bytes of anti-entropy requests", |exchange| exchange.sent_bytes);
+    per_owner("comparison_received_bytes", "Bytes of anti-entropy responses", |exchange| exchange.received_bytes);
     let round_times = exchanges().filter_map(|(label_value, exchange)| Some((label_value, exchange.all_within_ms? as f64 / 1e3)));
     scrape.seconds_by_label(
         "comparison_round",

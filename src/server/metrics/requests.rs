@@ -37,6 +37,7 @@ pub(super) struct OutcomeLabels {
 }
 
 /// Metrics of the completed requests of one kind and frontend.
+#[derive(Clone)]
 pub(super) struct Series {
     pub labels: Labels,
     /// Time from when the peer handles a request until its response is sent.
@@ -65,7 +66,7 @@ pub(in crate::server) struct RequestMetrics {
     /// Siblings that last-writer-wins has hidden.
     pub hidden: u64,
     /// One per label combination seen so far; a few dozen at most.
-    pub(super) series: Vec<Series>,
+    series: Vec<Series>,
     /// In-flight requests, keyed by slot rather than by client-chosen IDs.
     in_flight: SlotMap<DefaultKey, InFlight>,
     started: Instant,
@@ -117,6 +118,9 @@ const BUCKETS_NS: [u64; BUCKETS.len()] = {
     bounds
 };
 
+/// Values of the `kind` label.
+const KINDS: [&str; 9] = ["put", "remove", "update", "expire", "get", "list", "why", "transaction", "other"];
+
 /// Values of the `outcome` label.
 const OUTCOMES: [&str; 14] = [
     "done",
@@ -146,10 +150,14 @@ pub(in crate::server) fn histogram() -> Histogram {
 }
 
 impl Series {
-    /// The non-zero request counts, by outcome.
+    fn new(labels: Labels) -> Series {
+        Series { labels, latency: LatencyHistogram::default(), quorum: LatencyHistogram::default(), requests: Default::default() }
+    }
+
+    /// The request counts, by outcome.
     pub(super) fn outcome_counts(&self) -> impl Iterator<Item = (OutcomeLabels, u64)> {
         let Labels { kind, door } = self.labels;
-        let by_outcome = OUTCOMES.iter().zip(self.requests).filter(|(_, count)| *count > 0);
+        let by_outcome = OUTCOMES.iter().zip(self.requests);
         by_outcome.map(move |(outcome, count)| (OutcomeLabels { kind, door, outcome }, count))
     }
 }
@@ -181,6 +189,14 @@ impl RequestMetrics {
             slow_threshold,
             log_limiter: LogLimiter { since: Instant::now(), count: 0 },
         }
+    }
+
+    /// A series for each kind of request at each of `frontends`. Unused ones are added only here, which keeps the search short that
+    /// every request makes.
+    pub(super) fn all_series(&self, frontends: impl Iterator<Item = &'static str>) -> Vec<Series> {
+        let labels = frontends.flat_map(|door| KINDS.map(|kind| Labels { kind, door }));
+        let unused = labels.filter(|labels| self.series.iter().all(|series| series.labels != *labels));
+        self.series.iter().cloned().chain(unused.map(Series::new)).collect()
     }
 
     /// The latencies of all reads and writes: each bucket's upper bound in seconds, and its count. Diagnostics are left out, since
@@ -288,12 +304,8 @@ impl RequestMetrics {
     fn series_index(&mut self, labels: Labels) -> usize {
         let known = self.series.iter().position(|series| series.labels.matches(labels));
         known.unwrap_or_else(|| {
-            self.series.push(Series {
-                labels,
-                latency: LatencyHistogram::default(),
-                quorum: LatencyHistogram::default(),
-                requests: Default::default(),
-            });
+            debug_assert!(KINDS.contains(&labels.kind), "{} is missing from KINDS", labels.kind);
+            self.series.push(Series::new(labels));
             self.series.len() - 1
         })
     }
@@ -397,7 +409,7 @@ mod tests {
                 "{name}"
             );
         }
-        assert_eq!(request_metrics.series[0].outcome_counts().count(), OUTCOMES.len() - 4);
+        assert_eq!(request_metrics.series[0].outcome_counts().filter(|(_, count)| *count > 0).count(), OUTCOMES.len() - 4);
     }
 
     #[test]
