@@ -185,5 +185,5 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within two weeks"
           description: >-
-            No new connection will be possible after that. Replace the file and send the peer SIGHUP. For short-lived certificates,
-            lower this threshold.
+            No new connection will be possible after that. Replace the files; if that is done, the peer's log says why it refuses
+            them. For short-lived certificates, lower this threshold.

@@ -48,6 +48,10 @@ pub struct SecurityReport {
     pub open_listeners: Vec<String>,
     /// The number of live tokens.
     pub tokens: u32,
+    /// The separate certificate of the HTTP and RESP listeners, or an intermediate one that expires earlier.
+    // The encoding of this struct is fixed, so the field travels beside it.
+    #[serde(skip)]
+    pub frontend_certificate: Option<Validity>,
 }
 
 /// A peer's TLS settings.
@@ -78,6 +82,14 @@ impl AccessRequest {
             AccessRequest::Report => Action::Status,
             AccessRequest::List | AccessRequest::Create(_) | AccessRequest::Revoke(_) => Action::Admin,
         }
+    }
+}
+
+impl SecurityReport {
+    /// The certificates in use, by their label in the metrics: `peer`, `ca` and `frontend`.
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = (&'static str, Validity)> {
+        let of_peer = self.tls.iter().flat_map(|tls| [("peer", tls.certificate), ("ca", tls.ca)]);
+        of_peer.chain(self.frontend_certificate.map(|validity| ("frontend", validity)))
     }
 }
 

@@ -75,7 +75,7 @@ pub struct PeerOptions {
     /// Address to which other peers redirect HTTP clients [default: --http, with the advertised host for a wildcard]
     #[arg(long, env = "HENGE_HTTP_ADVERTISE", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
     pub http_advertise: Option<String>,
-    /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
+    /// Host names that the HTTP listener accepts besides its own, localhost and IP addresses, such as a proxy's; * accepts any
     #[arg(long, env = "HENGE_HTTP_ALLOWED_HOSTS", value_name = "NAME,...", value_delimiter = ',')]
     #[arg(help_heading = "HTTP and Redis frontends")]
     pub http_allowed_hosts: Option<Vec<String>>,
@@ -90,6 +90,12 @@ pub struct PeerOptions {
     /// File containing a token with write rights; HTTP and Redis clients must then present it or one from `henge token create`
     #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE", help_heading = "HTTP and Redis frontends")]
     pub client_token_file: Option<PathBuf>,
+    /// PEM certificate chain for the HTTP and Redis listeners, from any CA; they then require TLS [default: --tls-cert]
+    #[arg(long, env = "HENGE_FRONTEND_TLS_CERT", value_name = "FILE", help_heading = "Security")]
+    pub frontend_tls_cert: Option<PathBuf>,
+    /// The PEM private key of --frontend-tls-cert
+    #[arg(long, env = "HENGE_FRONTEND_TLS_KEY", value_name = "FILE", help_heading = "Security")]
+    pub frontend_tls_key: Option<PathBuf>,
     /// Refuse HTTP and Redis clients that have no token [default: true with TLS, unless it is optional]
     #[arg(long, env = "HENGE_REQUIRE_TOKEN", num_args = 0..=1, default_missing_value = "true", help_heading = "Security")]
     pub require_token: Option<bool>,

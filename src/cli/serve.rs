@@ -10,7 +10,7 @@ use crate::client::{Connector, Options};
 use crate::gateway::{Token, http, resp};
 use crate::limits;
 use crate::server::{
-    Config, Gateway, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address, check_http_address, serve_with,
+    Config, FrontendTls, Gateway, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address, check_http_address, serve_with,
 };
 use clap::ArgMatches;
 use std::collections::BTreeSet;
@@ -24,10 +24,10 @@ use tracing_subscriber::prelude::*;
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
-    options: PeerOptions,
+    pub(super) options: PeerOptions,
     /// TOML configuration file; flags and environment variables override it
     #[arg(long, env = "HENGE_CONFIG", value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
     /// On this startup, move a log that is corrupt, or that other peers rejected as stale, to quarantine/ and continue with the
     /// readable data
     #[arg(long, help_heading = "Recovery")]
@@ -46,16 +46,17 @@ pub struct Args {
 /// Runs one peer until SIGTERM or Ctrl-C.
 pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Result<(), Exit> {
     // The handler is installed first, since reading the options can block.
-    let tls = Arc::new(OnceLock::new());
-    let reloadable = tls.clone();
+    let loaded = Arc::new(OnceLock::new());
+    let reloadable = loaded.clone();
     on_reload_signals(move |signal| reload(signal, reloadable.get()))?;
     let startup = StartupGuard::arm()?;
     let reexec = Reexec::prepare();
     let EffectiveOptions { options, .. } = EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?;
     let (mut config, mut serve_options, gateways) = prepare(&options)?;
     let join = join_addresses(&options)?;
+    loaded.get_or_init(|| serve_options.clone());
     let connector = Connector {
-        tls: serve_options.tls.as_ref().map(|loaded| tls.get_or_init(|| loaded.clone()).dialler().clone()),
+        tls: serve_options.tls.as_ref().map(|tls| tls.dialler().clone()),
         old_secret: serve_options.old_secret.clone(),
         ..Options { secret: config.secret.clone(), ..Options::default() }.into()
     };
@@ -127,6 +128,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
     let client_token = options.client_token_file.as_deref().map(read_token).transpose()?;
     let serve_options = ServeOptions {
         tls: server_tls(options, config.advertise.as_ref().unwrap_or(&config.listen))?,
+        frontend_tls: frontend_tls(options)?,
         old_secret: options.old_secret_file.as_deref().map(read_secret).transpose()?,
         require_token: options.require_token,
         client_token: client_token.clone(),
@@ -142,7 +144,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
 fn server_tls(options: &PeerOptions, address: &str) -> Result<Option<ServerTls>, Exit> {
     let is_optional = options.tls_optional.unwrap_or_default();
     let files = match (options.tls_ca.clone(), options.tls_cert.clone(), options.tls_key.clone()) {
-        (None, None, None) if !is_optional => return Ok(None),
+        (None, None, None) if !is_optional || options.frontend_tls_cert.is_some() => return Ok(None),
         (Some(ca), Some(certificate), Some(key)) => TlsFiles { ca, certificate, key },
         _ => {
             return Err(Exit::new(
@@ -154,12 +156,30 @@ fn server_tls(options: &PeerOptions, address: &str) -> Result<Option<ServerTls>,
     ServerTls::load(files, address, is_optional).map(Some).map_err(|error| Exit::new(Exit::USAGE, error.to_string()))
 }
 
-/// Reloads the TLS files on SIGHUP.
-fn reload(signal: &str, tls: Option<&ServerTls>) {
-    match tls.filter(|_| signal == "SIGHUP").map(ServerTls::reload) {
-        Some(Ok(())) => tracing::info!("SIGHUP: reloaded the TLS files"),
-        Some(Err(error)) => tracing::error!(%error, "SIGHUP: cannot reload the TLS files; the previous ones stay in use"),
-        None => tracing::info!("{}", ignored(signal)),
+fn frontend_tls(options: &PeerOptions) -> Result<Option<FrontendTls>, Exit> {
+    match (options.frontend_tls_cert.clone(), options.frontend_tls_key.clone()) {
+        (None, None) => Ok(None),
+        (Some(certificate), Some(key)) => FrontendTls::load(certificate, key, options.tls_optional.unwrap_or_default())
+            .map(Some)
+            .map_err(|error| Exit::new(Exit::USAGE, error.to_string())),
+        _ => Err(Exit::new(Exit::USAGE, "--frontend-tls-cert and --frontend-tls-key need each other")),
+    }
+}
+
+/// Reloads the TLS files on SIGHUP. `options` is `None` until they have been read.
+fn reload(signal: &str, options: Option<&ServeOptions>) {
+    let options = options.filter(|_| signal == "SIGHUP");
+    let peer = options.and_then(|options| options.tls.as_ref()).map(ServerTls::reload);
+    let frontend = options.and_then(|options| options.frontend_tls.as_ref()).map(FrontendTls::reload);
+    if peer.is_none() && frontend.is_none() {
+        tracing::info!("{}", ignored(signal));
+    }
+    for (files, outcome) in [("the TLS files", peer), ("the frontends' TLS files", frontend)] {
+        match outcome {
+            Some(Ok(())) => tracing::info!("SIGHUP: reloaded {files}"),
+            Some(Err(error)) => tracing::error!(%error, "SIGHUP: cannot reload {files}; the previous ones stay in use"),
+            None => {}
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `henge tls init`: makes a CA and peers' certificates.
 
 pub(super) mod authority;
+mod signer;
 
 use super::layout::plural;
 use super::{Exit, GlobalArgs, output};
@@ -54,8 +55,7 @@ pub fn run(Args { command: Command::Init(args) }: Args, global: &GlobalArgs) -> 
         }
     }
     let (authority, is_new) = Authority::open_or_create(&args.dir)?;
-    for subject in &args.peers {
-        let files = authority.issue(subject, args.days)?;
+    for (subject, files) in args.peers.iter().zip(authority.issue(&args.peers, args.days)?) {
         let [ca, certificate, key] = [&files.ca, &files.certificate, &files.key].map(|path| path.display().to_string());
         match global.json {
             true => output::print_line(json!({ "hosts": subject.hosts, "ca": ca, "cert": certificate, "key": key }))?,

@@ -2,7 +2,7 @@
 
 use crate::limits::HELLO_DEADLINE_MS;
 use crate::server::LocalClient;
-use crate::transport::{self, Listener, Socket, linger};
+use crate::transport::{self, Socket, linger};
 use socket2::{SockRef, TcpKeepalive};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -89,15 +89,15 @@ pub(super) async fn accept_loop<F>(
 /// Runs any TLS handshake. `None` if the connection must close.
 async fn establish(stream: TcpStream, address: SocketAddr, client: &LocalClient, plaintext_refusal: &[u8]) -> Option<Socket> {
     let access = client.access();
-    let handshake =
-        timeout(Duration::from_millis(HELLO_DEADLINE_MS), transport::accept(stream, access.tls.as_ref(), Listener::Frontend));
+    let tls = access.frontend_certificate().map(|certificate| certificate.config);
+    let handshake = timeout(Duration::from_millis(HELLO_DEADLINE_MS), transport::accept(stream, tls));
     let accepted = tokio::select! {
         biased;
         accepted = handshake => accepted.ok()?,
         () = client.stopping() => return None,
     };
     let mut socket = accepted.inspect_err(|error| tracing::debug!(%address, %error, "a TLS handshake failed")).ok()?;
-    if socket.is_tls() || !access.requires_tls() {
+    if socket.is_tls() || !access.frontends_require_tls {
         return Some(socket);
     }
     if socket.writer.write_all(plaintext_refusal).await.is_ok() && socket.writer.shutdown().await.is_ok() {

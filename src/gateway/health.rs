@@ -2,7 +2,7 @@
 
 use super::json::state_text;
 use super::text::{bytes_text, duration_text, plural};
-use crate::auth::{TlsReport, Validity};
+use crate::auth::{SecurityReport, Validity};
 use crate::limits::HINT_AGE_WARNING_MS;
 use crate::message::{DebtStatus, MemberStatus, Status, ViewState};
 use serde::Serialize;
@@ -52,12 +52,16 @@ impl Health {
     }
 
     /// Adds a warning for each of a member's certificates that is due for renewal. `now` is in Unix seconds.
-    pub(crate) fn check_certificates(&mut self, name: &str, tls: TlsReport, now: i64) {
-        let due = [("certificate", tls.certificate), ("CA certificate", tls.ca)]
-            .into_iter()
-            .filter(|(_, validity)| validity.needs_renewal(now));
-        let texts =
-            due.map(|(which, validity)| format!("{name}: its {which} {}; renew it and send SIGHUP", expiry_text(validity, now)));
+    pub(crate) fn check_certificates(&mut self, name: &str, security: &SecurityReport, now: i64) {
+        let due = security.certificates().filter(|(_, validity)| validity.needs_renewal(now));
+        let texts = due.map(|(label, validity)| {
+            let which = match label {
+                "ca" => "CA certificate",
+                "frontend" => "frontend certificate",
+                _ => "certificate",
+            };
+            format!("{name}: its {which} {}; replace the file", expiry_text(validity, now))
+        });
         self.warnings.extend(advise(texts, "see Certificates in docs/security.md"));
     }
 

@@ -51,6 +51,8 @@ pub const MEMORY_BYTES_BASELINE: usize = 24 << 20;
 pub const TLS_HANDSHAKE_BYTES_MAX: usize = 32 << 10;
 /// Maximum size of a PEM file (bytes). Fits a system's bundle of CAs several times.
 pub const PEM_FILE_BYTES_MAX: u64 = 4 << 20;
+/// Interval at which a peer reads its TLS files (milliseconds). It installs a replacement when two reads in a row have found it.
+pub const TLS_FILE_POLL_MS: u64 = 2_000;
 /// Maximum body of a frame with credentials, or with one token record (bytes). Fits the largest record twice.
 pub const CREDENTIAL_BODY_BYTES_MAX: usize = 4 << 10;
 /// Live tokens per cluster. The whole table travels in one message, also after both sides of a network partition have filled it.

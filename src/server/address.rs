@@ -1,6 +1,8 @@
 //! Syntax of the `HOST:PORT` addresses that peers advertise and dial.
 
+use super::Config;
 use crate::limits::MEMBER_ADDRESS_BYTES_MAX;
+use crate::transport::host_of;
 use std::net::{IpAddr, SocketAddr};
 
 /// Checks that another process could dial `address`. A host name is not resolved: its record may not exist yet, or not be visible
@@ -48,16 +50,26 @@ pub fn check_http_address(address: &str) -> Result<(), &'static str> {
     }
 }
 
-/// The HTTP address to advertise by default. A wildcard takes the host of `native`, the peer's advertised address. Loopback is
-/// advertised only if `native` is loopback too: on another machine it would lead to a different process.
-pub(super) fn advertised_http(bound: SocketAddr, native: &str) -> Option<String> {
-    let (host, _) = native.rsplit_once(':')?;
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+/// The HTTP address to advertise by default. A host name in `listen` is kept, because a certificate may name only that. A wildcard
+/// takes the host of `native`, the peer's advertised address. Loopback is advertised only by a peer that [`is_local`]: on another
+/// machine it would lead to a different process.
+pub(super) fn advertised_http(listen: &str, bound: SocketAddr, native: &str, is_local: bool) -> Option<String> {
     if bound.ip().is_unspecified() {
+        let (host, _) = native.rsplit_once(':')?;
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
         return Some(ip.map_or_else(|| format!("{host}:{}", bound.port()), |ip| SocketAddr::new(ip, bound.port()).to_string()));
     }
-    let is_local = host == "localhost" || ip.is_some_and(|ip| ip.is_loopback());
-    (is_local || !bound.ip().is_loopback()).then(|| bound.to_string())
+    (is_local || !bound.ip().is_loopback()).then(|| advertised(listen, bound))
+}
+
+/// True if other peers reach this one over loopback. `bound` is the address of its native listener.
+pub(super) fn is_local(config: &Config, bound: SocketAddr) -> bool {
+    match config.advertise.as_deref().map(host_of) {
+        Some(host) if host != host_of(&config.listen) => {
+            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        }
+        _ => bound.ip().is_loopback(),
+    }
 }
 
 fn is_host(host: &str) -> bool {
@@ -75,14 +87,18 @@ mod tests {
 
     #[test]
     fn the_default_http_address_is_reachable_from_other_peers() {
-        for (bound, native, expected) in [
-            ("0.0.0.0:80", "db-1:7", Some("db-1:80")),
-            ("[::]:80", "fd00::1:7", Some("[fd00::1]:80")),
-            ("10.0.0.2:80", "db-1:7", Some("10.0.0.2:80")),
-            ("127.0.0.1:80", "127.0.0.1:7", Some("127.0.0.1:80")),
-            ("127.0.0.1:80", "db-1:7", None),
+        for (listen, bound, native, expected) in [
+            ("0.0.0.0:80", "0.0.0.0:80", "db-1:7", Some("db-1:80")),
+            ("[::]:80", "[::]:80", "fd00::1:7", Some("[fd00::1]:80")),
+            ("10.0.0.2:80", "10.0.0.2:80", "db-1:7", Some("10.0.0.2:80")),
+            ("web-1:0", "10.0.0.2:80", "db-1:7", Some("web-1:80")),
+            ("[fd00::2]:80", "[fd00::2]:80", "db-1:7", Some("[fd00::2]:80")),
+            ("127.0.0.1:80", "127.0.0.1:80", "127.0.0.1:7", Some("127.0.0.1:80")),
+            ("localhost:80", "127.0.0.1:80", "127.0.0.1:7", Some("localhost:80")),
+            ("localhost:80", "127.0.0.1:80", "db-1:7", None),
         ] {
-            assert_eq!(advertised_http(bound.parse().unwrap(), native).as_deref(), expected);
+            let is_local = native.starts_with("127.");
+            assert_eq!(advertised_http(listen, bound.parse().unwrap(), native, is_local).as_deref(), expected);
             assert!(expected.is_none_or(|address| check_http_address(address).is_ok()));
         }
     }

@@ -6,7 +6,7 @@ use crate::membership::Snapshot;
 use crate::message::SyncMode;
 use crate::object::Settings;
 use crate::ring::{Change, MemberId};
-use crate::transport::ServerTls;
+use crate::transport::{FrontendTls, ServerTls};
 use crate::vclock::Generation;
 use crate::wire::Secret;
 use std::net::SocketAddr;
@@ -64,11 +64,14 @@ pub struct ServeOptions {
     /// The `HOST:PORT` to which other peers redirect HTTP clients. By default it is derived from the HTTP listener.
     pub http_advertise: Option<String>,
     /// Encrypts links and the native, HTTP and RESP listeners. Peers then need a certificate, and native clients a token, the secret
-    /// or a certificate. A custom [`Gateway`](super::Gateway) gets the plain TCP listener all the same.
+    /// or a certificate. A custom [`Gateway`](super::Gateway) gets the plain TCP listener all the same. The files are reloaded when
+    /// they change.
     pub tls: Option<ServerTls>,
+    /// Encrypts the HTTP and RESP listeners with a certificate of their own, with or without [`ServeOptions::tls`].
+    pub frontend_tls: Option<FrontendTls>,
     /// The secret that [`Config::secret`] replaces. Both are accepted and offered.
     pub old_secret: Option<Secret>,
-    /// Whether HTTP and RESP clients need a token. By default they do if TLS is required, or their frontend has a token of its own.
+    /// Whether HTTP and RESP clients need a token. By default they do if they need TLS, or their frontend has a token of its own.
     pub require_token: Option<bool>,
     /// A token with write rights that native clients may present.
     pub client_token: Option<Token>,
@@ -82,8 +85,12 @@ impl ServeOptions {
         self.tls.as_ref().is_some_and(ServerTls::is_required)
     }
 
+    pub(super) fn frontends_require_tls(&self) -> bool {
+        self.frontend_tls.as_ref().map_or(self.requires_tls(), FrontendTls::is_required)
+    }
+
     pub(super) fn requires_token(&self) -> bool {
-        self.client_token.is_some() || self.require_token.unwrap_or(self.requires_tls())
+        self.client_token.is_some() || self.require_token.unwrap_or(self.frontends_require_tls())
     }
 
     pub(super) fn object_settings(&self) -> Settings {

@@ -9,7 +9,7 @@ use super::reader::FrameReader;
 use crate::auth::{Action, PROTOCOL_ACCESS};
 use crate::limits;
 use crate::peer::{HandshakeVerdict, NodeIdentity};
-use crate::transport::{self, Listener, ServerTls, Socket, TlsError, host_of, linger, tcp};
+use crate::transport::{self, ServerTls, Socket, TlsError, host_of, linger, tcp};
 use crate::wire::{
     Authentication, Frame, Hello, Hellos, Identity, Kind, RefusalCode, Refused, Role, Versions, WireError, decode_hello,
     decode_refused, encode_hello, encode_refused, printable, take_frame,
@@ -89,7 +89,8 @@ pub(super) async fn accept(
 ) -> Option<(Caller, Established)> {
     let (access, deadline) = (&credentials.access, Instant::now() + Duration::from_millis(limits::HELLO_DEADLINE_MS));
     tcp::configure(&stream);
-    let socket = timeout_at(deadline, transport::accept(stream, access.tls.as_ref(), Listener::Native)).await.ok()?;
+    let tls = access.tls.as_ref().map(ServerTls::native_config);
+    let socket = timeout_at(deadline, transport::accept(stream, tls)).await.ok()?;
     if let Some(error) = socket.as_ref().err().and_then(TlsError::of) {
         log_refusal(driver, &address, &Refused::tls(error.to_string()));
     }

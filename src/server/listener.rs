@@ -63,7 +63,7 @@ pub(super) async fn reserve_frontend(gateway: &Gateway, options: &ServeOptions) 
 /// Resolves a frontend's listen address. A non-loopback one requires TLS and tokens, or `insecure`.
 pub(super) async fn frontend_address(gateway: &Gateway, options: &ServeOptions) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&gateway.listen).await?;
-    let is_protected = options.requires_tls() && options.requires_token();
+    let is_protected = options.frontends_require_tls() && options.requires_token();
     if !listen.ip().is_loopback() && !is_protected && !gateway.insecure {
         return Err(ServeError::PlainDoor { door: gateway.name, listen });
     }

@@ -40,7 +40,7 @@ mod stream_input;
 mod streams;
 mod survey;
 
-pub use crate::transport::{ServerTls, TlsFiles, linger};
+pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
 pub(crate) use access::Principal;
 pub use address::{check_dial_address, check_http_address};
 pub(crate) use clock::wall_ms;

@@ -1,7 +1,7 @@
 //! Server startup, event loop and shutdown.
 
-use super::access::{Access, TokenReplica, store_tokens};
-use super::address::advertised_http;
+use super::access::{Access, NATIVE_FLAG, RenewalWatch, TokenReplica, store_tokens};
+use super::address::{advertised_http, is_local};
 use super::clock::{Clock, wall_ms};
 use super::config::{Config, Replacement, ServeError, ServeOptions};
 use super::disk::DiskThreads;
@@ -26,6 +26,7 @@ use crate::ring::{Change, ClusterId, Founder};
 use crate::storage::{
     DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace, replace_in,
 };
+use crate::transport::host_of;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -75,9 +76,18 @@ async fn serve_local(
     let address = reserved.address.clone();
     options.advertised.get_or_init(|| address.clone());
     let (peer, disk, clock) = open_peer(&config, &options, address.clone())?;
-    let access = Arc::new(Access::new(&config, &options));
+    let http = reserved_frontends.iter().find(|(_, gateway)| gateway.name == "http");
+    let http_address = http.and_then(|(port, gateway)| {
+        let derived = || advertised_http(&gateway.listen, port.local_addr, &address, is_local(&config, reserved.local_addr));
+        options.http_advertise.clone().or_else(derived)
+    });
+    let own_addresses = [Some(&address), http_address.as_ref(), http.map(|(_, gateway)| &gateway.listen)];
+    let own_hosts = own_addresses.into_iter().flatten().map(|address| host_of(address).to_string()).collect();
+    let access = Arc::new(Access::new(&config, &options, own_hosts));
+    warn_if_uncertified(&access, http_address.as_deref());
+    let _renewal = RenewalWatch::start(&access).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let tokens = TokenReplica::open(&disk, access.clone())?;
-    access.declare_listener("listen", &reserved.local_addr.to_string(), config.secret.is_some() || access.requires_tls());
+    access.declare_listener(NATIVE_FLAG, &reserved.local_addr.to_string(), config.secret.is_some() || access.requires_tls());
     let listener = reserved.listen()?;
     let marker_disk = disk.clone();
     let (threads, results) = DiskThreads::start(disk).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
@@ -89,7 +99,7 @@ async fn serve_local(
     let (calls, frontends) = Frontends::new(buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
     let request_metrics = RequestMetrics::new(config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
-    driver.borrow_mut().http_address = http_address(&reserved_frontends, &options, &address);
+    driver.borrow_mut().http_address = http_address;
     let credentials = Credentials::new(access);
     spawn_local(store_tokens(driver.clone(), Arc::downgrade(&marker_disk)));
     spawn_local(forward_disk_results(driver.clone(), results));
@@ -146,10 +156,17 @@ async fn serve_local(
     stopped
 }
 
-/// The address to advertise for the HTTP listener, if there is one.
-fn http_address(frontends: &[(ReservedPort, Gateway)], options: &ServeOptions, native: &str) -> Option<String> {
-    let (port, _) = frontends.iter().find(|(_, gateway)| gateway.name == "http")?;
-    options.http_advertise.clone().or_else(|| advertised_http(port.local_addr, native))
+/// Only a warning, since clients that come through a load balancer may never ask for a redirect.
+fn warn_if_uncertified(access: &Access, http_address: Option<&str>) {
+    if let Some((certificate, address)) = access.frontend_certificate().zip(http_address)
+        && !certificate.covers(address)
+    {
+        tracing::warn!(
+            %address,
+            "the HTTP listener's certificate does not name its advertised address, so ?redirect to this peer fails; set \
+             --http-advertise to one of the certificate's names"
+        );
+    }
 }
 
 /// Starts the HTTP and RESP frontends.

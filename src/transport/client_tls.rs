@@ -1,10 +1,10 @@
 //! The TLS configuration of a dialler.
 
+use super::identity::{Identity, PEER_FLAGS, key_error, provider};
 use super::{TlsError, pem};
+use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::TLS13;
-use rustls::{ClientConfig, Error};
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -15,6 +15,8 @@ pub struct ClientTls {
     config: Arc<RwLock<Arc<ClientConfig>>>,
     /// Whether to dial again in plaintext if the remote side has no TLS.
     pub(super) allows_plaintext: bool,
+    /// The name to verify in place of the host that is dialled.
+    pub(super) expected_host: Option<Arc<str>>,
 }
 
 impl ClientTls {
@@ -34,8 +36,13 @@ impl ClientTls {
         Ok(ClientTls::of(client_config(ca, Some((certificate, key)))?, false))
     }
 
+    /// Verifies that the certificate names `host`, whichever address is dialled.
+    pub(crate) fn expecting(self, host: &str) -> ClientTls {
+        ClientTls { expected_host: Some(host.into()), ..self }
+    }
+
     pub(super) fn of(config: ClientConfig, allows_plaintext: bool) -> ClientTls {
-        ClientTls { config: Arc::new(RwLock::new(Arc::new(config))), allows_plaintext }
+        ClientTls { config: Arc::new(RwLock::new(Arc::new(config))), allows_plaintext, expected_host: None }
     }
 
     pub(super) fn config(&self) -> Arc<ClientConfig> {
@@ -53,27 +60,17 @@ impl fmt::Debug for ClientTls {
     }
 }
 
-/// Named explicitly, so that a program that embeds henge can install another default.
-pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(aws_lc_rs::default_provider())
-}
-
 pub(super) fn client_config(ca: &[u8], identity: Option<(&[u8], &[u8])>) -> Result<ClientConfig, TlsError> {
-    let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(key_error)?;
+    let unusable = |error| key_error(PEER_FLAGS, error);
+    let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(unusable)?;
     let builder = builder.with_root_certificates(pem::roots(&pem::certificates("--tls-ca", ca)?)?);
     let mut config = match identity {
         None => builder.with_no_client_auth(),
         Some((chain, key)) => {
-            builder.with_client_auth_cert(pem::certificates("--tls-cert", chain)?, pem::private_key(key)?).map_err(key_error)?
+            let identity = Identity::parse(PEER_FLAGS, chain, key)?;
+            builder.with_client_auth_cert(identity.chain, identity.key).map_err(unusable)?
         }
     };
     config.resumption = Resumption::disabled();
     Ok(config)
-}
-
-pub(super) fn key_error(error: Error) -> TlsError {
-    match error {
-        Error::InconsistentKeys(_) => TlsError::new("--tls-key does not belong to the first certificate in --tls-cert"),
-        other => TlsError::new(format!("cannot use --tls-cert with --tls-key: {other}")),
-    }
 }

@@ -59,7 +59,9 @@ pub(super) fn certificate_problem(error: &CertificateError) -> String {
         NotValidForNameContext { expected, .. } => {
             format!("is not valid for the name {}; issue one that has it, or use one of its names", expected.to_str())
         }
-        InvalidPurpose | InvalidPurposeContext { .. } => "lacks a purpose; a peer's needs both serverAuth and clientAuth".into(),
+        InvalidPurpose | InvalidPurposeContext { .. } => {
+            "lacks a purpose; a peer's needs both serverAuth and clientAuth, while --frontend-tls-cert needs only the first".into()
+        }
         // For example a CA's own certificate, or one without extensions.
         other => format!("is unsuitable ({other}); a peer needs an X.509 v3 certificate with its names, issued by a separate CA"),
     }

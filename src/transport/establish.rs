@@ -1,11 +1,12 @@
 //! Dialling and accepting, up to the end of the TLS handshake. Callers set the deadline; the input is bounded here.
 
 use super::session::{Session, with_buffer};
-use super::{ClientTls, Listener, ServerTls, Socket, TlsError, linger, tcp};
+use super::{ClientTls, Socket, TlsError, linger, tcp};
 use crate::limits::TLS_HANDSHAKE_BYTES_MAX;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, Connection, ServerConnection};
+use rustls::{ClientConnection, Connection, ServerConfig, ServerConnection};
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -16,7 +17,8 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 pub(crate) async fn connect(address: &str, host: &str, tls: Option<&ClientTls>) -> io::Result<Socket> {
     let dial = async || TcpStream::connect(address).await.inspect(tcp::configure);
     if let Some(tls) = tls {
-        let client = ClientConnection::new(tls.config(), server_name(host)?).map_err(io::Error::other)?;
+        let name = server_name(tls.expected_host.as_deref().unwrap_or(host))?;
+        let client = ClientConnection::new(tls.config(), name).map_err(io::Error::other)?;
         let stream = dial().await?;
         match handshake(&stream, client.into()).await {
             Ok(session) => return Ok(Socket::new(stream, Some(session))),
@@ -28,14 +30,14 @@ pub(crate) async fn connect(address: &str, host: &str, tls: Option<&ClientTls>) 
 }
 
 /// Runs the TLS handshake if the client starts one. If it must but does not, the caller refuses it in its own protocol.
-pub(crate) async fn accept(mut stream: TcpStream, tls: Option<&ServerTls>, listener: Listener) -> io::Result<Socket> {
+pub(crate) async fn accept(mut stream: TcpStream, tls: Option<Arc<ServerConfig>>) -> io::Result<Socket> {
     let Some(tls) = tls else { return Ok(Socket::plaintext(stream)) };
     let mut first = [0];
     stream.peek(&mut first).await?;
     if first != [HANDSHAKE_RECORD] {
         return Ok(Socket::plaintext(stream));
     }
-    let server = ServerConnection::new(tls.config(listener)).map_err(io::Error::other)?;
+    let server = ServerConnection::new(tls).map_err(io::Error::other)?;
     match handshake(&stream, server.into()).await {
         Ok(session) => Ok(Socket::new(stream, Some(session))),
         Err(error) => {

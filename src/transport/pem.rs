@@ -22,7 +22,7 @@ pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 /// Parses at least one certificate. `flag` names the input in errors, which never quote it: it may hold a key.
-pub(super) fn certificates(flag: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(crate) fn certificates(flag: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_bom(pem)).collect();
     parsed.ok().filter(|all| !all.is_empty()).ok_or_else(|| {
         TlsError::new(format!("{flag} has no valid BEGIN CERTIFICATE block; give a PEM file (`openssl x509 -inform der` converts)"))
@@ -30,9 +30,9 @@ pub(super) fn certificates(flag: &str, pem: &[u8]) -> Result<Vec<CertificateDer<
 }
 
 /// Parses a PKCS #8, PKCS #1 or SEC 1 key.
-pub(super) fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+pub(super) fn private_key(flag: &str, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(without_bom(pem))
-        .map_err(|_| TlsError::new("--tls-key has no unencrypted PEM private key; `openssl pkey` converts and decrypts keys"))
+        .map_err(|_| TlsError::new(format!("{flag} has no unencrypted PEM private key; `openssl pkey` converts and decrypts keys")))
 }
 
 pub(super) fn roots(authorities: &[CertificateDer<'static>]) -> Result<RootCertStore, TlsError> {

@@ -1,6 +1,6 @@
 //! A connection and its halves. They behave alike with and without TLS.
 
-use super::server_tls::verify_name;
+use super::identity::verify_name;
 use super::session::{Session, with_buffer};
 use bytes::BufMut;
 use std::io::{self, ErrorKind, IoSlice};

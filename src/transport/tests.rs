@@ -26,7 +26,7 @@ fn server_tls() -> ServerTls {
 async fn pair(tls: &ServerTls) -> (Socket, Socket) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let accepting = async { accept(listener.accept().await.unwrap().0, Some(tls), Listener::Native).await };
+    let accepting = async { accept(listener.accept().await.unwrap().0, Some(tls.native_config())).await };
     let (client, server) = tokio::join!(connect(&address, "127.0.0.1", Some(tls.dialler())), accepting);
     (client.unwrap(), server.unwrap())
 }

@@ -101,7 +101,7 @@ async fn certificates_are_reloaded_and_their_expiry_is_reported_and_enforced() {
     assert!(reload(&mut site).await);
     assert_contains(
         &succeeds(site.as_token("admin", 0, "status").await).stdout,
-        &["DEGRADED", "certificate expires in 5 d", "SIGHUP"],
+        &["DEGRADED", "certificate expires in 5 d", "replace the file"],
     );
     let status = json_lines(&succeeds(site.as_token("admin", 0, "status --json").await).stdout);
     assert_eq!(status[0]["security"]["tls"]["certificate"]["not_after"], seconds);

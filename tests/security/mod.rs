@@ -1,9 +1,11 @@
 //! TLS and tokens, against real peers on loopback.
 
+mod authority;
 mod certificates;
 mod connection;
 mod matrix;
 mod operations;
+mod renewal;
 mod rollout;
 mod tokens;
 
@@ -119,12 +121,17 @@ impl Site {
 
     /// Writes `tls/NAME.pem` and `tls/NAME.key`: a certificate from the cluster's CA, as `change` leaves it.
     fn issue(&self, name: &str, host: &str, change: impl FnOnce(&mut CertificateParams)) {
-        let issuer =
-            Issuer::from_ca_cert_pem(&self.read("tls/ca.pem"), KeyPair::from_pem(&self.read("tls/ca.key")).unwrap()).unwrap();
+        self.issue_in("tls", name, host, change);
+    }
+
+    /// Like `issue`, from the CA in `dir`.
+    fn issue_in(&self, dir: &str, name: &str, host: &str, change: impl FnOnce(&mut CertificateParams)) {
+        let [ca, ca_key] = ["pem", "key"].map(|extension| self.read(&format!("{dir}/ca.{extension}")));
+        let issuer = Issuer::from_ca_cert_pem(&ca, KeyPair::from_pem(&ca_key).unwrap()).unwrap();
         let (mut params, key) = (CertificateParams::new([host.to_string()]).unwrap(), KeyPair::generate().unwrap());
         change(&mut params);
-        std::fs::write(self.path(&format!("tls/{name}.pem")), params.signed_by(&key, &issuer).unwrap().pem()).unwrap();
-        std::fs::write(self.path(&format!("tls/{name}.key")), key.serialize_pem()).unwrap();
+        std::fs::write(self.path(&format!("{dir}/{name}.pem")), params.signed_by(&key, &issuer).unwrap().pem()).unwrap();
+        std::fs::write(self.path(&format!("{dir}/{name}.key")), key.serialize_pem()).unwrap();
     }
 
     /// Asserts that no log or data directory has a token, a key or the secret, and that no peer has panicked.

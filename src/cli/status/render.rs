@@ -17,7 +17,9 @@ pub(super) fn render(reports: &[Report], change: Option<&RingChange>, wide: bool
         .map(|Report { name, response, .. }| (name.as_str(), response.as_ref().map_err(|failure| failure.message.as_str())))
         .collect();
     let (mut health, now) = (Health::of(&responses), (wall_ms() / 1_000) as i64);
-    security::with_tls(reports).for_each(|(name, tls)| health.check_certificates(name, tls, now));
+    for (name, security) in security::known(reports) {
+        health.check_certificates(name, security, now);
+    }
     let verdict = format!("Health: {} ({})", health.level().to_uppercase(), health.summary());
     let mut lines = vec![verdict, table(reports, wide).to_string()];
     let (change, objects, tls) = (change.map(change_text), super::objects::summary(reports), security::summary(reports, now));

@@ -1,10 +1,11 @@
 //! A certificate authority in a directory. Keys are ECDSA P-256, which every client supports.
 
+use super::signer::Signer;
 use crate::cli::Exit;
 use crate::cli::private_file::NewFile;
-use crate::server::{TlsFiles, data_dir};
-use crate::transport::read_pem;
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use crate::server::{ServerTls, TlsFiles, data_dir};
+use crate::transport::{TlsError, certificates, read_pem};
+use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
 use rustls::pki_types::ServerName;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -19,7 +20,9 @@ const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 pub(in crate::cli) struct Authority {
     dir: PathBuf,
-    issuer: Issuer<'static, KeyPair>,
+    /// The contents of ca.pem.
+    bundle: Vec<u8>,
+    signer: Signer,
 }
 
 /// A peer to certify.
@@ -45,25 +48,33 @@ impl Authority {
         let unusable = |reason: String| {
             refused(format!("cannot use the CA in {}: {reason}; restore it, or use another directory", dir.display()))
         };
-        let read = |path: &Path| {
-            read_pem(path).map(|pem| String::from_utf8_lossy(&pem).into_owned()).map_err(|error| unusable(error.to_string()))
-        };
-        let key = KeyPair::from_pem(&read(&key)?).map_err(|_| unusable("ca.key is not an unencrypted PKCS #8 key".into()))?;
-        let issuer = Issuer::from_ca_cert_pem(&read(&certificate)?, key).map_err(|error| unusable(format!("ca.pem: {error}")))?;
-        Ok((Authority { dir: dir.to_path_buf(), issuer }, is_new))
+        let unreadable = |error: TlsError| unusable(error.to_string());
+        let (bundle, key) = (read_pem(&certificate).map_err(unreadable)?, read_pem(&key).map_err(unreadable)?);
+        let signer = Signer::new(&certificates("ca.pem", &bundle).map_err(unreadable)?, &key);
+        let signer = signer.map_err(|error| unusable(error.to_string()))?;
+        Ok((Authority { dir: dir.to_path_buf(), bundle, signer }, is_new))
     }
 
-    /// Writes a new key and certificate for a peer, replacing any that it has.
-    pub(in crate::cli) fn issue(&self, subject: &Subject, days: u16) -> Result<TlsFiles, Exit> {
-        let (certificate, key) = self.sign(subject, days).map_err(generation_failed)?;
-        let files = subject.files(&self.dir);
-        // Both are complete before either is replaced.
-        let temporary = || self.dir.join(format!(".henge-{:016x}.part", rand::random::<u64>()));
-        let (key, certificate) =
-            (NewFile::private(&temporary(), key.as_bytes())?, NewFile::public(&temporary(), certificate.as_bytes())?);
-        key.rename(&files.key)?;
-        certificate.rename(&files.certificate)?;
-        Ok(files)
+    /// Writes a new key and certificate for each peer, replacing any that it has. Nothing is written unless a peer would accept
+    /// every one of them.
+    pub(in crate::cli) fn issue(&self, subjects: &[Subject], days: u16) -> Result<Vec<TlsFiles>, Exit> {
+        let mut verified = Vec::new();
+        for subject in subjects {
+            let (certificate, key) = self.sign(subject, days).map_err(generation_failed)?;
+            let (files, contents) = (subject.files(&self.dir), [self.bundle.clone(), certificate.into(), key.into()]);
+            ServerTls::check(&files.certificate, &contents).map_err(|error| {
+                refused(format!("the CA in {} cannot certify {}: {error}; nothing was written", self.dir.display(), subject.name))
+            })?;
+            verified.push((files, contents));
+        }
+        for (files, [_, certificate, key]) in &verified {
+            // Both are complete before either is replaced.
+            let temporary = || self.dir.join(format!(".henge-{:016x}.part", rand::random::<u64>()));
+            let (key, certificate) = (NewFile::private(&temporary(), key)?, NewFile::public(&temporary(), certificate)?);
+            key.rename(&files.key)?;
+            certificate.rename(&files.certificate)?;
+        }
+        Ok(verified.into_iter().map(|(files, _)| files).collect())
     }
 
     fn sign(&self, subject: &Subject, days: u16) -> Result<(String, String), rcgen::Error> {
@@ -74,7 +85,7 @@ impl Authority {
         // Python 3.13 and other strict verifiers need it.
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
-        Ok((params.signed_by(&key, &self.issuer)?.pem(), key.serialize_pem()))
+        Ok((self.signer.sign(&params, &key)?, key.serialize_pem()))
     }
 }
 

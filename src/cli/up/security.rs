@@ -31,7 +31,7 @@ impl SecurityFiles {
     /// Makes the CA if there is none, and renews the peers' certificates. Returns the settings with which `up` acts as a peer.
     pub(super) fn issue<'a>(&self, names: impl Iterator<Item = &'a str>) -> Result<Option<ClientTls>, Exit> {
         let (authority, _) = Authority::open_or_create(&self.tls)?;
-        let issued = names.map(|name| authority.issue(&Subject::local(name), PEER_DAYS)).collect::<Result<Vec<_>, _>>()?;
+        let issued = authority.issue(&names.map(Subject::local).collect::<Vec<_>>(), PEER_DAYS)?;
         issued.first().map(|files| client_tls(&files.ca, Some((&files.certificate, &files.key)))).transpose()
     }
 

@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 const ANY: &str = "*";
 
-/// A host name that the HTTP frontend accepts in addition to `localhost` and IP addresses, or `*` for any name.
+/// A host name that the HTTP frontend accepts besides `localhost`, IP addresses and the peer's own names, or `*` for any name.
 ///
 /// Case and a trailing dot are ignored, and so is the port of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -59,10 +59,11 @@ pub(super) fn request_host(version: Version, uri: &Uri, headers: &HeaderMap) -> 
     }
 }
 
-/// Accepts the listed names, and those that a third party's DNS cannot point at this machine.
-pub(super) fn check_host(host: &str, allowed: &[AllowedHost]) -> Result<(), Problem> {
+/// Accepts the listed names, the peer's own, and those that a third party's DNS cannot point at this machine.
+pub(super) fn check_host(host: &str, allowed: &[AllowedHost], own: &[String]) -> Result<(), Problem> {
     let is_local = host.is_empty() || host == "localhost" || host.ends_with(".localhost") || host.parse::<IpAddr>().is_ok();
-    if is_local || allowed.iter().any(|AllowedHost(name)| name == host || name == ANY) {
+    let is_listed = || allowed.iter().any(|AllowedHost(name)| name == host || name == ANY);
+    if is_local || is_listed() || own.iter().any(|name| normalize(name) == host) {
         return Ok(());
     }
     Err(Problem::new(Kind::Misdirected, format!("{host:?} is not an allowed host of this peer")))
@@ -94,14 +95,15 @@ mod tests {
     }
 
     #[test]
-    fn only_local_and_listed_names_are_accepted() {
+    fn only_local_own_and_listed_names_are_accepted() {
         let allowed = ["DB.example.", " henge_peers"].map(|name| name.parse().unwrap());
-        for host in ["localhost", "henge.localhost", "127.0.0.1", "::1", "10.0.0.1", "db.example", "henge_peers"] {
-            assert!(check_host(host, &allowed).is_ok(), "{host}");
+        let own = ["DB-1.example.".to_string()];
+        for host in ["localhost", "henge.localhost", "127.0.0.1", "::1", "10.0.0.1", "db.example", "henge_peers", "db-1.example"] {
+            assert!(check_host(host, &allowed, &own).is_ok(), "{host}");
         }
         for host in ["localhost.example", "127.0.0.1.example", "xlocalhost", "x.db.example", "db.example.org", "*"] {
-            assert!(check_host(host, &allowed).is_err(), "{host}");
-            assert!(check_host(host, &["*".parse().unwrap()]).is_ok(), "{host}");
+            assert!(check_host(host, &allowed, &own).is_err(), "{host}");
+            assert!(check_host(host, &["*".parse().unwrap()], &[]).is_ok(), "{host}");
         }
     }
 

@@ -94,7 +94,7 @@ impl App {
         let host = request_host(request.version(), request.uri(), request.headers())?;
         // Without a list, names are checked only where nothing else protects the data: on loopback without a token.
         if !self.allowed_hosts.is_empty() || (is_loopback && !self.authenticator.requires_token()) {
-            check_host(&host, &self.allowed_hosts)?;
+            check_host(&host, &self.allowed_hosts, &self.authenticator.unrestricted().access().own_hosts)?;
         }
         if PUBLIC_PATHS.contains(&request.uri().path()) || request.uri().path().starts_with(console::ASSET_PREFIX) {
             return Ok(self.authenticator.unrestricted().clone());

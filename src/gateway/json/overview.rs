@@ -46,9 +46,7 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
         topology.iter().flat_map(|topology| topology.routes()).map(of_route).collect::<Vec<_>>()
     };
     let mut health = Health::of(&responses);
-    if let Some(tls) = survey.security.tls {
-        health.check_certificates(&names.name_of(report.me.member), tls, (survey.wall_ms / 1_000) as i64);
-    }
+    health.check_certificates(&names.name_of(report.me.member), &survey.security, (survey.wall_ms / 1_000) as i64);
     let latency = survey.latency.iter().map(|(bound, count)| json!([bound.is_finite().then_some(bound), count]));
     let change = RingChange::of(report);
     json!({

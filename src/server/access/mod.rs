@@ -1,28 +1,37 @@
 //! Authentication of connections, for all listeners. It yields a [`Principal`], which then authorizes each request.
 
 mod principal;
+mod renewal;
 mod replica;
 mod requests;
 
 pub(crate) use principal::Principal;
+pub(super) use renewal::RenewalWatch;
 pub(super) use replica::{TokenReplica, store_tokens};
 pub(super) use requests::serve_access_request;
 
 use super::{Config, ServeOptions};
 use crate::auth::{Grant, Rights, SecurityReport, Token, TokenHash, TokenTable};
-use crate::transport::ServerTls;
+use crate::transport::{FrontendCertificate, FrontendTls, ServerTls};
 use crate::wire::{Refused, Secret};
 use principal::Authority;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+/// The option that sets the address of the native listener.
+pub(super) const NATIVE_FLAG: &str = "listen";
 const UNKNOWN_TOKEN: &str = "the token is unknown or has been revoked; see `henge token list`";
 
 /// A peer's security settings and the principals of its tokens.
 #[derive(Debug)]
 pub(crate) struct Access {
     pub(crate) tls: Option<ServerTls>,
+    frontend_tls: Option<FrontendTls>,
+    /// Whether the HTTP and RESP listeners refuse plaintext.
+    pub(crate) frontends_require_tls: bool,
+    /// The hosts that this peer advertises or serves HTTP at. The HTTP frontend always accepts them.
+    pub(crate) own_hosts: Vec<String>,
     /// The cluster secret, if any, and then the one that it replaces.
     pub(super) secrets: Vec<Secret>,
     /// Whether frontends need a token even without `--client-token-file`.
@@ -56,11 +65,14 @@ pub(super) struct Evidence<'a> {
 }
 
 impl Access {
-    pub(super) fn new(config: &Config, options: &ServeOptions) -> Access {
+    pub(super) fn new(config: &Config, options: &ServeOptions, own_hosts: Vec<String>) -> Access {
         let failures = Arc::<Failures>::default();
         let principal = |name, authority| Principal::new(name, authority, failures.clone());
         Access {
             tls: options.tls.clone(),
+            frontend_tls: options.frontend_tls.clone(),
+            frontends_require_tls: options.frontends_require_tls(),
+            own_hosts,
             secrets: config.secret.iter().flat_map(|secret| std::iter::once(secret).chain(&options.old_secret)).cloned().collect(),
             requires_token: options.requires_token(),
             client_token: options.client_token.clone(),
@@ -74,8 +86,13 @@ impl Access {
         }
     }
 
-    /// True if plaintext connections are refused.
-    pub(crate) fn requires_tls(&self) -> bool {
+    /// What the HTTP and RESP listeners present. `None` if they have no TLS.
+    pub(crate) fn frontend_certificate(&self) -> Option<FrontendCertificate> {
+        self.frontend_tls.as_ref().map(FrontendTls::certificate).or_else(|| self.tls.as_ref().map(ServerTls::frontend_certificate))
+    }
+
+    /// True if the native listener refuses plaintext.
+    pub(super) fn requires_tls(&self) -> bool {
         self.tls.as_ref().is_some_and(ServerTls::is_required)
     }
 
@@ -127,7 +144,8 @@ impl Access {
 
     /// Records a listener, and warns if it lacks encryption or authentication. `flag` is its option of `henge serve`.
     pub(crate) fn declare_listener(&self, flag: &str, address: &str, is_authenticated: bool) {
-        let lacks = match (self.requires_tls(), is_authenticated) {
+        let is_encrypted = if flag == NATIVE_FLAG { self.requires_tls() } else { self.frontends_require_tls };
+        let lacks = match (is_encrypted, is_authenticated) {
             (true, true) => return,
             (true, false) => "serves clients without credentials",
             (false, true) => "accepts unencrypted connections",
@@ -139,7 +157,8 @@ impl Access {
 
     pub(crate) fn report(&self) -> SecurityReport {
         let (open_listeners, tokens) = (lock(&self.open_listeners).clone(), lock(&self.tokens).len() as u32);
-        SecurityReport { tls: self.tls.as_ref().map(ServerTls::report), open_listeners, tokens }
+        let frontend_certificate = self.frontend_tls.as_ref().map(|tls| tls.certificate().validity);
+        SecurityReport { tls: self.tls.as_ref().map(ServerTls::report), open_listeners, tokens, frontend_certificate }
     }
 
     /// Ends the admission of guests, once this peer is in a cluster.

@@ -145,16 +145,13 @@ fn security(scrape: &mut Scrape, access: &Access) {
     let checks = [("authentication", &failures.authentication), ("authorization", &failures.authorization)];
     let counts = checks.map(|(check, count)| (check.to_string(), count.load(Ordering::Relaxed)));
     scrape.counters("access_denied", "Refused credentials, and requests beyond a token's rights", "check", counts);
-    if let Some(tls) = report.tls {
-        let expiries =
-            [("peer", tls.certificate), ("ca", tls.ca)].map(|(name, validity)| (name.to_string(), validity.not_after as f64));
-        scrape.seconds_by_label(
-            "tls_certificate_expiry_timestamp",
-            "When a certificate expires, as Unix time",
-            "certificate",
-            expiries,
-        );
-    }
+    let expiries = report.certificates().map(|(label, validity)| (label.to_string(), validity.not_after as f64));
+    scrape.seconds_by_label(
+        "tls_certificate_expiry_timestamp",
+        "When a certificate expires, as Unix time",
+        "certificate",
+        expiries,
+    );
 }
 
 /// Request latency by kind and frontend.

@@ -1,9 +1,18 @@
 //! Frames that manage and replicate tokens (protocol 4).
 
-use super::{ExtensionError, ExtensionKind, decode, encode};
-use crate::auth::{AccessReply, AccessRequest, TokenSync};
+use super::{ExtensionError, ExtensionKind, decode, decode_body, encode, encode_body};
+use crate::auth::{AccessReply, AccessRequest, SecurityReport, TokenSync, Validity};
 use crate::wire::{Frame, WireError};
 use bytes::BytesMut;
+use serde::Deserialize;
+
+/// The body of an access reply.
+#[derive(Deserialize)]
+struct ReplyBody {
+    reply: AccessReply,
+    #[serde(default)]
+    frontend_certificate: Option<Validity>,
+}
 
 /// Appends an access request to a send buffer. The reply echoes `id`.
 ///
@@ -26,7 +35,12 @@ pub fn decode_access_request(frame: &Frame) -> Result<AccessRequest, ExtensionEr
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_access_reply(id: u64, reply: &AccessReply, out: &mut BytesMut) -> Result<(), WireError> {
-    encode(ExtensionKind::AccessReply, id, reply, out)
+    match reply {
+        AccessReply::Report(SecurityReport { frontend_certificate: Some(validity), .. }) => {
+            encode_body(ExtensionKind::AccessReply, id, &(reply, validity), out)
+        }
+        _ => encode(ExtensionKind::AccessReply, id, reply, out),
+    }
 }
 
 /// Decodes an access reply.
@@ -34,7 +48,11 @@ pub fn encode_access_reply(id: u64, reply: &AccessReply, out: &mut BytesMut) -> 
 /// # Errors
 /// If the frame has another kind, or is oversized or malformed.
 pub fn decode_access_reply(frame: &Frame) -> Result<AccessReply, ExtensionError> {
-    decode(ExtensionKind::AccessReply, frame)
+    let ReplyBody { mut reply, frontend_certificate } = decode_body(ExtensionKind::AccessReply, frame)?;
+    if let AccessReply::Report(report) = &mut reply {
+        report.frontend_certificate = frontend_certificate;
+    }
+    Ok(reply)
 }
 
 /// Appends a replication message to a send buffer.

@@ -174,7 +174,11 @@ pub fn decode_admin_reply(frame: &Frame) -> Result<AdminReply, ExtensionError> {
 
 /// The value is the first element of an array, so that the body can gain fields like any other.
 pub(super) fn encode(kind: ExtensionKind, id: u64, value: &impl Serialize, out: &mut BytesMut) -> Result<(), WireError> {
-    write_numbered_frame(out, kind as u8, id, 0, |out| positional::write(out, &(value,)), &[])
+    encode_body(kind, id, &(value,), out)
+}
+
+fn encode_body(kind: ExtensionKind, id: u64, body: &impl Serialize, out: &mut BytesMut) -> Result<(), WireError> {
+    write_numbered_frame(out, kind as u8, id, 0, |out| positional::write(out, body), &[])
 }
 
 /// Like `decode`, for a client's operations, whose elements take far more memory decoded than encoded.
@@ -187,10 +191,14 @@ fn decode_bounded<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Re
 }
 
 pub(super) fn decode<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {
+    decode_body(kind, frame).map(|(value,)| value)
+}
+
+fn decode_body<T: DeserializeOwned>(kind: ExtensionKind, frame: &Frame) -> Result<T, ExtensionError> {
     let decoded = match frame.parts() {
         _ if frame.kind() != kind as u8 => Err(format!("it has kind {}", frame.kind())),
         (body, _) if body.len() > kind.body_bytes_max() => Err(format!("its body exceeds {} bytes", kind.body_bytes_max())),
-        (body, []) => positional::parse::<(T,)>(body).map(|(value,)| value),
+        (body, []) => positional::parse(body),
         _ => Err("unexpected payload".to_string()),
     };
     // Serde quotes unknown variant names in full.

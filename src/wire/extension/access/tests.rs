@@ -40,13 +40,30 @@ fn access_requests_and_replies_match_the_golden_file() {
         ca: Validity { not_before: 0, not_after: 3 },
     };
     let replies = [
-        AccessReply::Report(SecurityReport { tls: Some(tls), open_listeners: vec!["http".into()], tokens: 4 }),
+        AccessReply::Report(SecurityReport {
+            tls: Some(tls),
+            open_listeners: vec!["http".into()],
+            tokens: 4,
+            frontend_certificate: None,
+        }),
         AccessReply::Tokens(vec![record(Rights::Write), record(Rights::Admin)]),
         AccessReply::Changed { stored: vec!["a".into()], pending: vec!["b".into()] },
         AccessReply::NotFound,
         AccessReply::Refused("no".into()),
     ];
     assert_golden(ExtensionKind::AccessReply, &replies, |reply, out| encode_access_reply(7, reply, out), decode_access_reply);
+}
+
+#[test]
+fn the_frontend_certificate_is_a_trailing_field_that_older_clients_ignore() {
+    let report = |frontend_certificate| {
+        AccessReply::Report(SecurityReport { tls: None, open_listeners: Vec::new(), tokens: 0, frontend_certificate })
+    };
+    let (sent, mut out) = (report(Some(Validity { not_before: 1, not_after: 2 })), BytesMut::new());
+    encode_access_reply(7, &sent, &mut out).unwrap();
+    let frame = crate::wire::take_frame(&mut out, crate::limits::FRAME_BYTES_MAX).unwrap().unwrap();
+    assert_eq!(decode_access_reply(&frame).unwrap(), sent);
+    assert_eq!(decode::<AccessReply>(ExtensionKind::AccessReply, &frame).unwrap(), report(None));
 }
 
 #[test]
