@@ -18,6 +18,7 @@ mod form;
 mod r#gen;
 mod get;
 mod global;
+mod health;
 mod help;
 mod incr;
 mod indent;
@@ -92,6 +93,8 @@ enum AnyCommand {
     Token(token::Args),
     /// Make a CA and certificates for peers
     Tls(tls::Args),
+    /// Check that the peer on this machine responds; takes the options of `serve`
+    Health(health::Args),
 }
 
 /// The commands of the first release.
@@ -182,6 +185,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
         AnyCommand::Export(args) => return export::run(args, global).await,
         AnyCommand::Token(args) => return token::run(args, global).await,
         AnyCommand::Tls(args) => return tls::run(args, global),
+        AnyCommand::Health(args) => return health::run(args, matches, global).await,
     };
     match command {
         Command::Up(args) => up::run(args, global).await,

@@ -21,6 +21,9 @@ pub struct PeerOptions {
     /// Data directory; created if missing
     #[arg(long, env = "HENGE_DIR", value_name = "DIR", help_heading = "Storage")]
     pub dir: Option<PathBuf>,
+    /// Fallback for --dir, which the configuration file overrides; the shipped container image passes its volume
+    #[arg(long, env = "HENGE_DEFAULT_DIR", value_name = "DIR", help_heading = "Storage")]
+    pub default_dir: Option<PathBuf>,
     /// Listen address; non-loopback addresses require TLS or --secret-file [default: 127.0.0.1:7401]
     #[arg(long, env = "HENGE_LISTEN", value_name = "HOST:PORT", help_heading = "Network")]
     pub listen: Option<String>,
@@ -115,6 +118,9 @@ pub struct PeerOptions {
     /// Format of the log on stderr [default: text]
     #[arg(long, env = "HENGE_LOG_FORMAT", value_enum, help_heading = "Logging")]
     pub log: Option<LogFormat>,
+    /// Fallback for --log, which the configuration file overrides; the shipped systemd unit and container image pass json
+    #[arg(long, env = "HENGE_DEFAULT_LOG", value_name = "FORMAT", value_enum, help_heading = "Logging")]
+    pub default_log: Option<LogFormat>,
     /// Log level: error, warn, info, debug, or a `tracing` filter [default: info]
     #[arg(long, env = "HENGE_LOG", value_name = "FILTER", help_heading = "Logging")]
     pub log_filter: Option<String>,
@@ -230,8 +236,11 @@ impl EffectiveOptions {
         from_file: &PeerOptions,
         is_from_environment: impl Fn(&str) -> bool,
     ) -> Result<EffectiveOptions, Exit> {
+        let defaults = PeerOptions::defaults();
+        let dir = from_args.default_dir.clone().or_else(|| from_file.default_dir.clone());
+        let log = from_args.default_log.or(from_file.default_log).or(defaults.log);
+        let mut merged = PeerOptions { dir, log, ..defaults }.map()?;
         let (from_args, from_file) = (from_args.map()?, from_file.map()?);
-        let mut merged = PeerOptions::defaults().map()?;
         let mut sources = Vec::new();
         for (name, value) in &mut merged {
             let (from_args, from_file) = (&from_args[name], &from_file[name]);
