@@ -2,6 +2,10 @@
 #   head -c 32 /dev/urandom | base64 | sudo install -D -o 7401 -m 400 /dev/stdin /etc/henge/container.secret
 #   docker compose -f docs/deploy/compose.yaml up -d
 #   docker compose -f docs/deploy/compose.yaml exec henge-1 henge cluster status
+# The host reaches HTTP and the console at ports 7501 to 7503, and Redis at 7601 to 7603, with a token:
+#   token=$(docker compose -f docs/deploy/compose.yaml exec -T henge-1 henge token create app --rights write)
+#   curl --oauth2-bearer "$token" -X PUT -d hello 127.0.0.1:7501/kv/greeting
+#   REDISCLI_AUTH=$token redis-cli -p 7602 GET greeting
 # To grow, copy henge-3 and its volume. To shrink, run `henge cluster leave NAME --wait`, then delete the service and its volume.
 name: henge
 
@@ -15,31 +19,43 @@ x-environment: &environment
   HENGE_LISTEN: 0.0.0.0:7401
   HENGE_SECRET_FILE: /run/secrets/henge
   HENGE_JOIN: henge-1:7401,henge-2:7401,henge-3:7401
+  HENGE_HTTP: 0.0.0.0:7501
+  HENGE_RESP: 0.0.0.0:7601
+  # Unencrypted, so the ports are published on loopback only. Set up TLS (docs/security.md) before you publish them elsewhere.
+  HENGE_INSECURE: "true"
+  # Other containers, the host's other users and web pages can all reach these ports.
+  HENGE_REQUIRE_TOKEN: "true"
 
 services:
   henge-1:
     <<: *peer
     hostname: henge-1
     volumes: ["henge-1:/data"]
+    ports: ["127.0.0.1:7501:7501", "127.0.0.1:7601:7601"]
     environment:
       <<: *environment
       HENGE_ADVERTISE: henge-1:7401
+      HENGE_HTTP_ADVERTISE: 127.0.0.1:7501
       # Delete this once the cluster exists: after losing its volume, this peer would form a second one.
       HENGE_FOUND: "true"
   henge-2:
     <<: *peer
     hostname: henge-2
     volumes: ["henge-2:/data"]
+    ports: ["127.0.0.1:7502:7501", "127.0.0.1:7602:7601"]
     environment:
       <<: *environment
       HENGE_ADVERTISE: henge-2:7401
+      HENGE_HTTP_ADVERTISE: 127.0.0.1:7502
   henge-3:
     <<: *peer
     hostname: henge-3
     volumes: ["henge-3:/data"]
+    ports: ["127.0.0.1:7503:7501", "127.0.0.1:7603:7601"]
     environment:
       <<: *environment
       HENGE_ADVERTISE: henge-3:7401
+      HENGE_HTTP_ADVERTISE: 127.0.0.1:7503
 
 volumes:
   henge-1:

@@ -1,9 +1,16 @@
-# A StatefulSet of three peers. Build the Containerfile, push the image and set `image` below. Then:
+# A StatefulSet of three peers with TLS. Build the Containerfile, push the image and set `image` below.
+# Then, with your namespace in place of `default`:
 #   for file in secret token; do head -c 32 /dev/urandom | base64 > $file; done
 #   kubectl create secret generic henge --from-file=secret --from-file=token
+#   henge tls init 'henge,henge.default.svc,henge.default.svc.cluster.local,*.henge-peers.default.svc'
+#   kubectl create secret generic henge-tls --from-file=ca.crt=tls/ca.pem --from-file=tls.crt=tls/henge.pem --from-file=tls.key=tls/henge.key
 #   kubectl apply -f docs/deploy/kubernetes.yaml
 #   kubectl exec henge-0 -- henge form 127.0.0.1:7401
 # Forming is a manual step, so that a pod that has lost its volume never starts a second cluster. The other pods then join.
+# Clients need tls/ca.pem and the token. cert-manager can maintain henge-tls instead; peers reload it without a restart.
+# Upgrade, or change any other setting. No pod restarts until the script runs:
+#   kubectl apply -f docs/deploy/kubernetes.yaml && docs/deploy/rollout.sh
+# If the cluster runs without TLS, first roll out this file with HENGE_TLS_OPTIONAL and HENGE_INSECURE set to "true".
 # Grow:
 #   kubectl scale statefulset henge --replicas 5
 # Shrink, from the highest ordinal. A pod that has left fails to restart until it is scaled away:
@@ -52,7 +59,10 @@ spec:
   replicas: 3
   # Readiness needs a quorum, so after a full stop no pod would become ready alone.
   podManagementPolicy: Parallel
-  # Time for hints to reach a restarted pod before the next one stops.
+  # With Parallel, a RollingUpdate stops a pod although another is down, and ignores the disruption budget. rollout.sh obeys it.
+  # The null lets `kubectl apply` convert a StatefulSet that has had a RollingUpdate.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  # Time for hints to reach a restarted pod before rollout.sh stops the next one.
   minReadySeconds: 30
   selector:
     matchLabels: { app: henge }
@@ -64,7 +74,11 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
-      securityContext: { runAsNonRoot: true, fsGroup: 7401, fsGroupChangePolicy: OnRootMismatch }
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 7401
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -73,26 +87,30 @@ spec:
             matchLabels: { app: henge }
       containers:
         - name: henge
-          image: registry.example.org/henge:0.1.0
+          image: registry.example.org/henge:0.3.0
           env:
             - { name: HENGE_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            - { name: DOMAIN, value: "henge-peers.$(NAMESPACE).svc" }
             - { name: HENGE_LISTEN, value: "0.0.0.0:7401" }
-            - { name: HENGE_ADVERTISE, value: "$(HENGE_NAME).henge-peers.$(NAMESPACE).svc:7401" }
-            - { name: HENGE_JOIN, value: "henge-0.henge-peers:7401,henge-1.henge-peers:7401,henge-2.henge-peers:7401" }
+            - { name: HENGE_ADVERTISE, value: "$(HENGE_NAME).$(DOMAIN):7401" }
+            - { name: HENGE_JOIN, value: "henge-0.$(DOMAIN):7401,henge-1.$(DOMAIN):7401,henge-2.$(DOMAIN):7401" }
             - { name: HENGE_SECRET_FILE, value: /etc/henge/secret }
-            # The frontends require the token, but are not encrypted.
+            - { name: HENGE_TLS_CA, value: /etc/henge-tls/ca.crt }
+            - { name: HENGE_TLS_CERT, value: /etc/henge-tls/tls.crt }
+            - { name: HENGE_TLS_KEY, value: /etc/henge-tls/tls.key }
             - { name: HENGE_HTTP, value: "0.0.0.0:7501" }
             - { name: HENGE_RESP, value: "0.0.0.0:7601" }
             - { name: HENGE_CLIENT_TOKEN_FILE, value: /etc/henge/token }
-            - { name: HENGE_INSECURE, value: "true" }
           ports:
             - { name: native, containerPort: 7401 }
             - { name: http, containerPort: 7501 }
             - { name: resp, containerPort: 7601 }
-          startupProbe: { httpGet: { path: /healthz, port: http }, periodSeconds: 2, failureThreshold: 300 }
-          livenessProbe: { httpGet: { path: /healthz, port: http }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 2 }
+          startupProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, periodSeconds: 2, failureThreshold: 300 }
+          livenessProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, timeoutSeconds: 5, failureThreshold: 6 }
+          readinessProbe: { httpGet: { path: /readyz, port: http, scheme: HTTPS }, periodSeconds: 2 }
+          # The Service still sends new connections for a moment after a pod begins to terminate.
+          lifecycle: { preStop: { exec: { command: [sleep, "5"] } } }
           resources:
             requests: { cpu: 500m, memory: 1536Mi }
             limits: { memory: 1536Mi }
@@ -100,9 +118,13 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: credentials, mountPath: /etc/henge, readOnly: true }
+            # Without subPath, which would keep renewed files from the pod.
+            - { name: tls, mountPath: /etc/henge-tls, readOnly: true }
       volumes:
         - name: credentials
           secret: { secretName: henge }
+        - name: tls
+          secret: { secretName: henge-tls }
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,8 +1,10 @@
-//! The systemd unit and the Containerfile, as far as they can be tested without systemd or a container engine.
+//! The files in docs/deploy, as far as they can be tested without systemd or a container engine.
 
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Folder, assert_contains};
+use crate::harness::{Folder, assert_contains, tools};
 use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
 
 const UNIT: &str = include_str!("../../docs/deploy/henge.service");
 const CONTAINERFILE: &str = include_str!("../../docs/deploy/Containerfile");
@@ -16,12 +18,18 @@ async fn the_unit_names_peers_by_host_and_does_not_retry_a_bad_configuration() {
     let folder = Folder::new("deploy-unit");
     let start = async |extra: &str| {
         std::fs::write(folder.path().join("henge.toml"), format!("dir = 'henge'\nlisten = '127.0.0.1:0'\n{extra}")).unwrap();
-        let variable = setting(UNIT, "Environment=").unwrap().replace("%H", "host-1");
+        let variables = setting(UNIT, "Environment=").unwrap().replace("%H", "host-1");
         let line = setting(UNIT, "ExecStart=/usr/local/bin/henge ").unwrap().replace("/etc/henge/", "");
-        run(command("env").current_dir(folder.path()).args([&variable, PROGRAM]).args(line.split(' ')).arg("--stop-at-eof")).await
+        run(command("env")
+            .current_dir(folder.path())
+            .args(variables.split(' '))
+            .arg(PROGRAM)
+            .args(line.split(' '))
+            .arg("--stop-at-eof"))
+        .await
     };
     assert_contains(&start("").await.stderr, &[r#""name":"host-1""#]);
-    assert_contains(&start("name = 'chosen'").await.stderr, &[r#""name":"chosen""#]);
+    assert_contains(&start("name = 'chosen'\nlog = 'text'").await.stderr, &[" name=chosen "]);
     let code = start("unknown = 1").await.code.unwrap().to_string();
     assert!(setting(UNIT, "RestartPreventExitStatus=").unwrap().split(' ').any(|prevented| prevented == code));
     assert_eq!(setting(UNIT, "ExecStartPre="), None, "systemd retries its failures whatever the exit code");
@@ -37,6 +45,30 @@ async fn the_container_names_peers_by_host_and_its_user_owns_the_secret() {
     assert_contains(&output.stderr, &[&format!("name={:.64} ", run(command("uname").arg("-n")).await.stdout.trim())]);
     let uid = setting(CONTAINERFILE, "USER ").unwrap();
     assert_contains(CONTAINERFILE, &[&format!("--secret henge,uid={uid},"), &format!("install -D -o {uid} ")]);
+}
+
+/// The tests in `containers/` are written for pytest. All their addresses, mounts and processes stay within these namespaces.
+#[tokio::test]
+async fn the_settings_of_the_image_compose_and_kubernetes_run_as_plain_processes() {
+    /// Each of the many waits has its own, shorter timeout.
+    const TIMEOUT: Duration = Duration::from_secs(600);
+    let namespaces = ["--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
+    let network = ["sh", "-ec", "ip link add type bridge; ip link add type veth"];
+    if !tools::available("unshare", &[&namespaces[..], &network].concat())
+        || !tools::available("python3", &["-c", "import pytest, yaml"])
+        || !["curl", "hostname", "redis-cli", "strace"].iter().all(|program| tools::available(program, &["--version"]))
+        || !tools::available("openssl", &["version"])
+    {
+        return;
+    }
+    let folder = Folder::new("deploy-containers");
+    let path = format!("{}:{}", Path::new(PROGRAM).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let mut pytest = tokio::process::Command::from(command("unshare"));
+    pytest.args(namespaces).env("PATH", path).env("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1").env("no_proxy", "*");
+    pytest.args(["python3", "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/deployment/containers"]);
+    let running = pytest.arg("--basetemp").arg(folder.path().join("pytest")).stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(TIMEOUT, running).await.expect("pytest finishes").expect("pytest starts");
+    assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
 }
 
 #[tokio::test]

@@ -1,0 +1,141 @@
+"""Runs the image's commands as plain processes, each container in namespaces of its own.
+
+There is no image: programs come from PATH, and the directories in MOUNTS are replaced by private ones wherever a command or a
+variable names them. Addresses, ports and host names are used as they are written.
+"""
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+DEPLOY = Path(__file__).parents[3] / "docs/deploy"
+MOUNTS = re.compile(r"^/(?=data\b|etc/henge|run/secrets)")
+TIMEOUT_S = 60
+
+
+def run(*command: str | Path, **options) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False, **options)
+
+
+def output(*command: str | Path, **options) -> str:
+    return succeeded(run(*command, **options))
+
+
+def succeeded(result: subprocess.CompletedProcess[str]) -> str:
+    assert result.returncode == 0, result
+    return result.stdout.strip()
+
+
+def until(description: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {description}"
+        time.sleep(0.1)
+
+
+def documented(file: str, part: str) -> str:
+    """The first command in a file's comments that contains `part`."""
+    return next(line[4:] for line in (DEPLOY / file).read_text().splitlines() if line.startswith("#   ") and part in line)
+
+
+def instruction(name: str) -> str:
+    """The arguments of an instruction that the Containerfile has once."""
+    (arguments,) = re.findall(rf"^{name} (.*)", (DEPLOY / "Containerfile").read_text(), re.MULTILINE)
+    return arguments
+
+
+class Engine:
+    """A bridge with a name service. The test itself is the host."""
+
+    def __init__(self, directory: Path, subnet: int) -> None:
+        self.directory, self.subnet, self.bridge = directory, subnet, f"bridge{subnet}"
+        self.containers: list[Container] = []
+        self.hosts = directory / "hosts"
+        self.hosts.write_text("127.0.0.1 localhost\n")
+        output("mount", "--bind", self.hosts, "/etc/hosts")
+        output("ip", "link", "add", "name", self.bridge, "up", "type", "bridge")
+        output("ip", "address", "add", f"10.0.{subnet}.1/24", "dev", self.bridge)
+
+    def create(self, hostname: str, environment: dict[str, str], names: Sequence[str] = ()) -> "Container":
+        number = len(self.containers) + 2
+        container = Container(self.directory / hostname, f"10.0.{self.subnet}.{number}", environment)
+        link = f"veth{self.subnet}-{number}"
+        output("unshare", f"--net={container.network}", "true")
+        peer = ["peer", "name", "eth0", "netns", container.network]
+        output("ip", "link", "add", "name", link, "master", self.bridge, "up", "type", "veth", *peer)
+        script = f"link set lo up\nlink set eth0 up\naddress add {container.ip}/24 dev eth0\n"
+        output("nsenter", f"--net={container.network}", "ip", "-batch", "-", input=script)
+        with self.hosts.open("a") as hosts:
+            hosts.writelines(f"{container.ip} {name}\n" for name in names)
+        self.containers.append(container)
+        return container
+
+
+class Container:
+    def __init__(self, root: Path, ip: str, environment: dict[str, str]) -> None:
+        self.root, self.hostname, self.ip, self.network = root, root.name, ip, root / "network"
+        self.path(instruction("VOLUME")).mkdir(parents=True)
+        self.network.touch()
+        variables = dict(pair.split("=", 1) for pair in shlex.split(instruction("ENV"))) | environment
+        self.environment = {name: self.relocate(value) for name, value in variables.items()} | {"PATH": os.environ["PATH"]}
+        self.health_check = json.loads(instruction("HEALTHCHECK").partition(" CMD ")[2])
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def relocate(self, word: str) -> str:
+        return MOUNTS.sub(f"{self.root}/", word)
+
+    def path(self, inside: str) -> Path:
+        assert MOUNTS.match(inside), f"add {inside} to MOUNTS"
+        return Path(self.relocate(inside))
+
+    def write(self, inside: str, text: str) -> None:
+        self.path(inside).parent.mkdir(parents=True, exist_ok=True)
+        self.path(inside).write_text(text)
+
+    def start(self, arguments: Sequence[str] = (), init: Sequence[str] = ()) -> None:
+        """Runs the entry point as process 1, or below `init`."""
+        namespaces = ["nsenter", f"--net={self.network}", "unshare", "--uts", "--pid", "--fork", "--mount-proc"]
+        named = ["sh", "-c", 'hostname "$0" && exec "$@"', self.hostname]
+        command = [*init, *json.loads(instruction("ENTRYPOINT")), *(arguments or json.loads(instruction("CMD")))]
+        with (self.root / "log").open("w") as log:
+            self.process = subprocess.Popen(
+                [*namespaces, *named, *map(self.relocate, command)], env=self.environment, stderr=log, start_new_session=True
+            )
+        until(f"{self.hostname} to start", lambda: self.process.poll() is not None or re.search(r'[" ]ready[" ]', self.log()))
+        assert self.process.poll() is None, self.log()
+
+    def execute(self, *command: str) -> subprocess.CompletedProcess[str]:
+        namespaces = f"/proc/{self.process.pid}/ns"
+        enter = ["nsenter", f"--net={self.network}", f"--mount={namespaces}/mnt", f"--pid={namespaces}/pid_for_children"]
+        return run(*enter, *map(self.relocate, command), env=self.environment)
+
+    def check_health(self) -> int:
+        """The exit code of the image's health check."""
+        return self.execute(*self.health_check).returncode
+
+    def signal(self, number: int) -> None:
+        os.killpg(self.process.pid, number)
+
+    def stop(self) -> None:
+        self.signal(signal.Signals[instruction("STOPSIGNAL")])
+        assert self.process.wait(TIMEOUT_S) == 0
+
+    def kill(self) -> None:
+        if self.process and self.process.poll() is None:
+            self.signal(signal.SIGKILL)
+            self.process.wait()
+
+    def log(self) -> str:
+        return (self.root / "log").read_text() if self.process else ""
+
+    def has_links(self, count: int) -> bool:
+        """Whether `count` members are linked to each other, and no ring change is running."""
+        peers = [json.loads(line) for line in self.execute("henge", "status", "--json").stdout.splitlines()]
+        links = sum(link["up"] for peer in peers for link in peer.get("links", []))
+        return len(peers) == count and links == count * (count - 1) and not any(peer["ring_change"] for peer in peers)

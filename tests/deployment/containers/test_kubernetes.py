@@ -1,0 +1,132 @@
+"""The pods of kubernetes.yaml, set up as its comments describe, and rollout.sh."""
+
+import json
+import os
+import re
+from pathlib import Path
+
+import pytest
+import yaml
+from engine import DEPLOY, Container, Engine, documented, output, run, succeeded, until
+
+FILE = "kubernetes.yaml"
+NAMESPACE = "default"
+SPECS = {document["kind"]: document["spec"] for document in yaml.safe_load_all((DEPLOY / FILE).read_text())}
+SET = SPECS["StatefulSet"]
+POD = SET["template"]["spec"]
+(CONTAINER,) = POD["containers"]
+
+
+def environment(name: str) -> dict[str, str]:
+    fields, variables = {"metadata.name": name, "metadata.namespace": NAMESPACE}, {}
+    for variable in CONTAINER["env"]:
+        value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+        variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda reference: variables[reference[1]], value)
+    return variables
+
+
+def mount_secrets(pod: Container, directory: Path) -> None:
+    """Mounts or updates the secret volumes as the kubelet does: each file is a link into `..data`, a link that is swapped."""
+    names = {volume["name"]: volume["secret"]["secretName"] for volume in POD["volumes"]}
+    for mount in CONTAINER["volumeMounts"]:
+        if mount["name"] not in names:
+            continue
+        assert "subPath" not in mount
+        volume = pod.path(mount["mountPath"])
+        version = volume / f"..{os.urandom(4).hex()}"
+        version.mkdir(parents=True)
+        for key, source in re.findall(r"--from-file=(?:(\S+)=)?(\S+)", documented(FILE, f"secret generic {names[mount['name']]} ")):
+            (version / (key or source)).write_bytes((directory / source).read_bytes())
+            if not (link := volume / (key or source)).is_symlink():
+                link.symlink_to(f"..data/{link.name}")
+        (volume / "..next").symlink_to(version.name)
+        (volume / "..next").rename(volume / "..data")
+
+
+def passes(pod: Container, probe: str) -> bool:
+    """The kubelet dials the pod's IP address, and does not verify certificates."""
+    request = CONTAINER[probe]["httpGet"]
+    port = next(port["containerPort"] for port in CONTAINER["ports"] if port["name"] == request["port"])
+    return (
+        run("curl", "--fail", "--insecure", f"{request.get('scheme', 'HTTP')}://{pod.ip}:{port}{request['path']}").returncode == 0
+    )
+
+
+def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: Engine) -> None:
+    directory, service = engine.directory, f"henge.{NAMESPACE}.svc"
+    output("sh", "-ec", f"{documented(FILE, 'urandom')}\n{documented(FILE, 'tls init')}", cwd=directory)
+    for name in (f"henge-{ordinal}" for ordinal in range(SET["replicas"])):
+        pod = engine.create(name, environment(name), [f"{name}.{SET['serviceName']}.{NAMESPACE}.svc", service])
+        mount_secrets(pod, directory)
+        pod.start()
+        assert passes(pod, "startupProbe") and passes(pod, "livenessProbe") and not passes(pod, "readinessProbe")
+    pods = first, *others = engine.containers
+    succeeded(first.execute(*documented(FILE, "henge form").partition(" -- ")[2].split()))
+    until("ready pods", lambda: first.has_links(len(pods)) and all(passes(pod, "readinessProbe") for pod in pods))
+
+    ca, token = str(directory / "tls/ca.pem"), (directory / "token").read_text().strip()
+    output("curl", "--fail", "--cacert", ca, "--oauth2-bearer", token, "-X", "PUT", "-d", "v", f"https://{service}:7501/kv/k")
+    get = ["redis-cli", "--tls", "--cacert", ca, "-h", service, "-p", "7601", "GET", "k"]
+    assert "NOAUTH" in output(*get)
+    assert run("curl", "--fail", f"http://{service}:7501/healthz").returncode != 0
+
+    output("sh", "-c", f"{documented(FILE, 'tls init')} --renew", cwd=directory)
+    mount_secrets(first, directory)
+    pause = CONTAINER["lifecycle"]["preStop"]["exec"]["command"]
+    succeeded(first.execute(*pause))
+    # A peer drains for 2 s and flushes for up to 10 s.
+    assert int(pause[-1]) + 12 < POD["terminationGracePeriodSeconds"]
+    renewed = (directory / "tls/henge.pem").read_text()
+    until("the new certificate", lambda: renewed in output("openssl", "s_client", "-connect", f"{first.ip}:7501", input=""))
+
+    for pod in pods:
+        pod.stop()
+    first.start()
+    assert passes(first, "livenessProbe") and not passes(first, "readinessProbe")
+    assert SET["podManagementPolicy"] == "Parallel", "the controller would wait forever for the first pod to be ready"
+    for pod in others:
+        pod.start()
+    until("ready pods", lambda: all(passes(pod, "readinessProbe") for pod in pods))
+    assert output(*get, env=os.environ | {"REDISCLI_AUTH": token}) == "v"
+
+
+def test_only_evictions_replace_pods_and_the_budget_limits_them() -> None:
+    assert SET["updateStrategy"]["type"] == "OnDelete", "with Parallel, a RollingUpdate stops a pod while another is down"
+    budget = SPECS["PodDisruptionBudget"]
+    assert (budget["maxUnavailable"], budget["selector"]["matchLabels"]) == (1, SET["template"]["metadata"]["labels"])
+    assert POD["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+
+
+@pytest.mark.parametrize(
+    ("observed", "available", "outdated", "evicted"),
+    [
+        (2, 3, "henge-0,True, henge-1,True, henge-2,True,", ["henge-0"]),
+        (2, 2, "henge-0,True, henge-1,False, henge-2,True,", ["henge-1"]),
+        (2, 2, "henge-0,True, henge-2,True,", []),
+        (2, 3, "henge-0,True,2026-01-01T00:00:00Z henge-1,True,", []),
+        (2, "", "", []),
+        (1, 3, "", []),
+        (2, 3, "", None),
+    ],
+)
+def test_one_round_of_the_rollout(
+    tmp_path: Path, observed: int, available: int | str, outdated: str, evicted: list[str] | None
+) -> None:
+    """`evicted` is None if the rollout is complete. Otherwise the script goes to sleep, which ends it here."""
+    stubs = f"""
+        kubectl() {{
+            case "$*" in
+                "-n prod get statefulset henge "*) echo prod,2,{observed},new,3,{available} ;;
+                "-n prod get pods -l app=henge,controller-revision-hash!=new "*) echo {outdated} ;;
+                "-n prod create --raw /api/v1/namespaces/prod/pods/"*/eviction*) cat >> evictions; echo >> evictions ;;
+                *) exit 1 ;;
+            esac
+        }}
+        sleep() {{ exit 9; }}
+        export -f kubectl sleep
+        touch evictions
+        "$0" -n prod
+    """
+    result = run("bash", "-c", stubs, DEPLOY / "rollout.sh", cwd=tmp_path)
+    assert result.returncode == (0 if evicted is None else 9), result
+    assert [json.loads(line)["metadata"]["name"] for line in (tmp_path / "evictions").read_text().splitlines()] == (evicted or [])
