@@ -1,13 +1,16 @@
-//! A one-minute nemesis run against real processes, and its negative control. `cargo sim chaos` runs longer.
+//! One-minute nemesis runs against real processes, and a negative control. `cargo sim chaos` runs longer.
 
 #[path = "../../tests/harness/tools.rs"]
 mod tools;
 
 use super::CLUSTER_LOCK;
+use clap::ValueEnum;
+use sim::chaos::applications::{self, Workload};
 use sim::chaos::cluster::ClusterConfig;
 use sim::chaos::nemesis::faults::{KINDS, Kind};
 use sim::chaos::nemesis::{self, Network, Options};
 use sim::chaos::program::Program;
+use sim::chaos::ring;
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -58,6 +61,19 @@ async fn no_op_syncs_are_detected() {
     assert!(std::fs::metadata(dir).is_ok_and(|dir| dir.is_dir()), "the directory is kept for inspection: {dir}");
     std::fs::remove_dir_all(dir).expect("the directory is removable");
     assert_no_leaks();
+}
+
+#[tokio::test]
+async fn redis_and_http_applications_lose_nothing_across_restarts_and_cuts() {
+    let _guard = CLUSTER_LOCK.lock().await;
+    let program = Program::build().expect("cargo builds henge");
+    let options = ring::Options { changes: Vec::new(), partitions: 32, time: Duration::ZERO, seed: 1 };
+    let run = applications::run(&program, &options, &applications::FAULTS, Workload::value_variants(), |_| ());
+    let summary = run.expect("the faults are supported").await;
+    println!("{}\n{summary}", summary.last_round);
+    assert!(summary.violations.is_empty(), "{:#?}", summary.violations);
+    assert!(summary.rounds == 1 && summary.acked > 0 && summary.reads > 0, "the run is not vacuous");
+    assert!(applications::FAULTS.iter().all(|fault| summary.faults.contains_key(fault.name())), "{:?}", summary.faults);
 }
 
 /// Reports a fault that could not be injected. In CI a missing tool fails the test; missing privileges, which no installation

@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 /// Cluster configuration.
 #[derive(Clone, Copy, Debug)]
@@ -37,11 +38,21 @@ pub struct ClusterConfig {
     pub has_disks: bool,
     /// Runs each peer in its own network namespace. Needs host support.
     pub in_namespaces: bool,
+    /// Serves RESP and HTTP on each peer's loopback, which clients cannot reach if the peers are in namespaces.
+    pub has_frontends: bool,
 }
 
 impl Default for ClusterConfig {
     fn default() -> ClusterConfig {
-        ClusterConfig { peers: 5, replicas: 3, partitions: 32, sync: SyncMode::Always, has_disks: false, in_namespaces: false }
+        ClusterConfig {
+            peers: 5,
+            replicas: 3,
+            partitions: 32,
+            sync: SyncMode::Always,
+            has_disks: false,
+            in_namespaces: false,
+            has_frontends: false,
+        }
     }
 }
 
@@ -50,10 +61,17 @@ pub struct Cluster {
     // Declared first, so that the processes exit before their directory is removed.
     peers: Vec<Peer>,
     link_faults: LinkFaults,
-    sync: SyncMode,
+    config: ClusterConfig,
     disks: Option<Disks>,
     network: Option<Namespaces>,
     dir: TempDir,
+}
+
+/// The loopback ports of a peer's frontends.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Frontends {
+    pub resp: u16,
+    pub http: u16,
 }
 
 /// One peer, running or not.
@@ -61,6 +79,7 @@ struct Peer {
     name: String,
     /// Listen address of the process.
     listen: String,
+    frontends: watch::Sender<Frontends>,
     /// With network namespaces: the address and fault-free proxy used by the peer's local clients.
     client_proxy: Option<(String, Proxy)>,
     /// Address of the peer's proxy.
@@ -128,6 +147,7 @@ impl Cluster {
             peers.push(Peer {
                 name: name(index),
                 listen: String::new(),
+                frontends: watch::Sender::default(),
                 client_proxy: client_proxy.transpose()?,
                 data: parent_dir(index).join(name(index)),
                 advertised: advertised[index].clone(),
@@ -135,7 +155,7 @@ impl Cluster {
                 process: None,
             });
         }
-        let mut cluster = Cluster { peers, link_faults, sync: config.sync, disks, network, dir };
+        let mut cluster = Cluster { peers, link_faults, config, disks, network, dir };
         for index in 0..config.peers {
             cluster.start(program, index).await?;
         }
@@ -197,6 +217,11 @@ impl Cluster {
     /// The peer's address for local clients, bypassing fault injection.
     pub fn client_address(&self, index: usize) -> &str {
         self.peers[index].client_address()
+    }
+
+    /// The peer's frontends. They move if another process takes one of its ports during a restart.
+    pub(super) fn frontends(&self, index: usize) -> watch::Receiver<Frontends> {
+        self.peers[index].frontends.subscribe()
     }
 
     /// Number of peers.
@@ -286,7 +311,11 @@ impl Cluster {
             peer.listen = format!("127.0.0.1:{PEER_PORT}");
             client_proxy.set_upstream(&peer.listen);
         } else if peer.listen.is_empty() {
-            peer.listen = format!("127.0.0.1:{}", free_port().ok_or("no port is free")?);
+            let port = || free_port().ok_or("no port is free");
+            peer.listen = format!("127.0.0.1:{}", port()?);
+            if self.config.has_frontends {
+                peer.frontends.send_replace(Frontends { resp: port()?, http: port()? });
+            }
         }
         let trace = peer.data.with_extension("trace");
         // strace truncates the file only some time after it starts. Until then a stale trace would be mistaken for the new one.
@@ -298,7 +327,11 @@ impl Cluster {
         }
         let mut command = program.serve(index, (self.disks.as_ref(), self.network.as_ref()), &trace, launch);
         command.arg("--dir").arg(&peer.data).args(["--listen", &peer.listen, "--advertise", &peer.advertised, "--stop-at-eof"]);
-        command.args(["--sync", &sync_flag(self.sync)]);
+        command.args(["--sync", &sync_flag(self.config.sync)]);
+        if self.config.has_frontends {
+            let Frontends { resp, http } = *peer.frontends.borrow();
+            command.args(["--resp", &format!("127.0.0.1:{resp}"), "--http", &format!("127.0.0.1:{http}")]);
+        }
         let started = Process::start(command, &self.dir.path.join(format!("{}.log", peer.name)));
         peer.process = Some(started.map_err(|error| format!("cannot start {}: {error}", peer.name))?);
         Ok(())
@@ -374,6 +407,14 @@ impl Cluster {
     pub fn kill(&mut self, index: usize) {
         // Dropping the process kills and reaps it.
         self.peers[index].process = None;
+    }
+
+    /// Stops a peer with SIGTERM, and requires exit code 0.
+    pub(super) async fn terminate(&mut self, index: usize) -> Result<(), String> {
+        let Some(mut process) = self.peers[index].process.take() else { return Ok(()) };
+        process.signal(Signal::TERM);
+        let status = wait_until(&format!("{} to stop", name(index)), async || process.child.try_wait().ok().flatten()).await?;
+        if status.success() { Ok(()) } else { Err(format!("{} ended with {status} after SIGTERM", name(index))) }
     }
 
     /// Kills a peer and deletes its data directory.

@@ -13,10 +13,12 @@
 //! | `nemesis` | nemesis run: rounds of workload, faults, healing and checking |
 //! | `ring` | ring changes under faults |
 //! | `transactions` | transactions under faults and ring changes, checked for linearizability |
+//! | `applications` | typical uses of RESP and HTTP under faults and ring changes |
 //! | `soak` | sustained load with rolling restarts, checked for resource leaks |
 //! | `partition` | network partition scenario with writes on both sides |
 //! | `partition_plan` | partition shapes and per-key operations for `partition` |
 
+pub mod applications;
 pub mod capabilities;
 pub mod checker;
 pub mod cluster;

@@ -10,7 +10,7 @@ use sim::chaos::nemesis::{self, NETWORKS, Network, Summary};
 use sim::chaos::partition;
 use sim::chaos::partition_plan::Cut;
 use sim::chaos::program::Program;
-use sim::chaos::{ring, soak, transactions};
+use sim::chaos::{applications, ring, soak, transactions};
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,14 +20,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 #[derive(Args)]
 pub struct ChaosArguments {
     /// Scenario: storm (a nemesis run: rounds of mixed faults under client load), halves (two of five peers are partitioned away,
-    /// both sides keep serving, then the partition heals), ring (peers join and leave under faults and client load) or
-    /// transactions (faults, then ring changes, under transactions that must be linearizable; takes the options of ring)
-    #[arg(long, value_parser = ["storm", "halves", "ring", "transactions"], default_value = "storm")]
+    /// both sides keep serving, then the partition heals), ring (peers join and leave under faults and client load),
+    /// transactions (faults, then ring changes, under transactions that must be linearizable) or applications (likewise, under
+    /// typical uses of RESP and HTTP). The last two take the options of ring
+    #[arg(long, value_parser = ["storm", "halves", "ring", "transactions", "applications"], default_value = "storm")]
     scenario: String,
     /// storm, ring: duration
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
-    /// storm: kinds of faults [default: all that the machine allows]; transactions: the faults before the first ring change
+    /// storm: kinds of faults [default: all that the machine allows]; transactions, applications: the faults before the
+    /// first ring change
     #[arg(long, value_delimiter = ',', value_parser = Kind::named)]
     faults: Vec<Kind>,
     /// storm, ring: seed of the fault schedule [default: random]
@@ -60,6 +62,12 @@ pub struct ChaosArguments {
     /// ring: kinds of changes [default: all]
     #[arg(long, value_delimiter = ',')]
     changes: Vec<ring::Change>,
+    /// applications: workloads [default: all]
+    #[arg(long, value_delimiter = ',')]
+    workloads: Vec<applications::Workload>,
+    /// transactions, applications: make no ring changes
+    #[arg(long, conflicts_with = "changes")]
+    fixed_ring: bool,
     /// halves: kinds of cuts: halves, one-way, partial
     #[arg(long, value_delimiter = ',', value_parser = cut, default_value = "halves,one-way,partial")]
     cut: Vec<Cut>,
@@ -106,7 +114,7 @@ pub fn chaos(arguments: ChaosArguments) -> ExitCode {
         }
         match arguments.scenario.as_str() {
             "halves" => run_partition(&arguments, &program),
-            "ring" | "transactions" => run_ring_changes(&arguments, &program),
+            "ring" | "transactions" | "applications" => run_ring_changes(&arguments, &program),
             _ => run_nemesis(&arguments, program),
         }
     });
@@ -163,7 +171,11 @@ fn run_ring_changes(arguments: &ChaosArguments, program: &Program) -> Result<boo
         return Err(format!("the {} scenario cuts links in proxies only; omit --network", arguments.scenario));
     }
     let options = ring::Options {
-        changes: if arguments.changes.is_empty() { ring::Change::value_variants().to_vec() } else { arguments.changes.clone() },
+        changes: if arguments.fixed_ring {
+            Vec::new()
+        } else {
+            or_default(&arguments.changes, ring::Change::value_variants()).to_vec()
+        },
         partitions: arguments.partitions,
         time: Duration::from_secs_f64(arguments.minutes.max(0.0) * 60.0),
         seed: arguments.seed.unwrap_or_else(random_seed),
@@ -173,8 +185,17 @@ fn run_ring_changes(arguments: &ChaosArguments, program: &Program) -> Result<boo
     if arguments.scenario == "ring" {
         return run_and_report(arguments, ring::run(program, &options, on_round));
     }
-    let faults = if arguments.faults.is_empty() { &transactions::FAULTS[..] } else { &arguments.faults };
+    if arguments.scenario == "applications" {
+        let faults = or_default(&arguments.faults, &applications::FAULTS);
+        let workloads = or_default(&arguments.workloads, applications::Workload::value_variants());
+        return run_and_report(arguments, applications::run(program, &options, faults, workloads, on_round)?);
+    }
+    let faults = or_default(&arguments.faults, &transactions::FAULTS);
     run_and_report(arguments, transactions::run(program, &options, faults, on_round)?)
+}
+
+fn or_default<'a, T>(chosen: &'a [T], default: &'a [T]) -> &'a [T] {
+    if chosen.is_empty() { default } else { chosen }
 }
 
 fn run_nemesis(arguments: &ChaosArguments, program: Program) -> Result<bool, String> {
@@ -219,8 +240,8 @@ fn run_and_report(arguments: &ChaosArguments, run: impl Future<Output = Summary>
     match &arguments.control {
         None => Ok(summary.violations.is_empty()),
         Some(bug) => {
-            // This control tests the linearizability checker, so a crash or a timeout does not count.
-            let prefix = if arguments.scenario == "transactions" { "VIOLATED" } else { "" };
+            // This control tests the scenario's checkers, so a crash or a timeout does not count.
+            let prefix = if matches!(arguments.scenario.as_str(), "transactions" | "applications") { "VIOLATED" } else { "" };
             let is_found = summary.violations.iter().any(|line| line.starts_with(prefix));
             eprintln!("{}: {bug}", if is_found { "detected as expected" } else { "NOT FOUND" });
             Ok(is_found)

@@ -55,7 +55,7 @@ impl Stage {
     /// Parses the summary. A missing summary or an unexplained failure counts as a violation.
     fn parse_summary(&self, last: &str, succeeded: bool) -> LedgerEntry {
         let line = match self.name {
-            "chaos" => serde_json::from_str(last).map(from_chaos),
+            "chaos" | "applications" => serde_json::from_str(last).map(from_chaos),
             _ => serde_json::from_str::<LedgerEntry>(last),
         };
         match line {

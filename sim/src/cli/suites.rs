@@ -23,6 +23,8 @@ pub enum StageKind {
     Fuzz,
     /// Real processes.
     Chaos,
+    /// Real processes, through RESP and HTTP.
+    Applications,
 }
 
 impl StageKind {
@@ -35,15 +37,16 @@ impl StageKind {
             StageKind::Crash => 5,
             StageKind::Repeat => 5,
             StageKind::Fuzz => 10,
-            StageKind::Chaos => 25,
+            StageKind::Chaos => 15,
+            StageKind::Applications => 10,
         }
     }
 }
 
 /// Arguments of `night`.
 #[derive(Args)]
-#[command(after_help = "Time budget: 35 % fresh seeds, 20 % mutants (excluding their build), 25 % real processes, 10 % fuzzing, \
-                  5 % crash states, 5 % determinism. With --stages, the selected stages keep these proportions.")]
+#[command(after_help = "Time budget: 35 % fresh seeds, 20 % mutants (excluding their build), 15 % chaos, 10 % applications, \
+                  10 % fuzzing, 5 % crash states, 5 % determinism. With --stages, the selected stages keep these proportions.")]
 pub struct NightArguments {
     /// Time budget.
     #[arg(long, default_value_t = 60)]
@@ -80,6 +83,7 @@ pub fn night(arguments: &NightArguments) -> ExitCode {
 /// Builds a stage that takes about `seconds`.
 fn night_stage(kind: StageKind, first: u64, seconds: u64) -> Stage {
     let bound = seconds.to_string();
+    let (minutes, seed) = (seconds.div_ceil(60).to_string(), first.to_string());
     let range = |length: u64| format!("{first}..{}", first + length);
     let (name, arguments): (_, &[&str]) = match kind {
         StageKind::Regressions => ("regressions", &["regressions"]),
@@ -88,8 +92,11 @@ fn night_stage(kind: StageKind, first: u64, seconds: u64) -> Stage {
         StageKind::Mutants => ("mutants", &["mutants", "--seconds", &bound, "--first", &(first / 1_000).to_string()]),
         StageKind::Crash => ("crash", &["crash", "--seconds", &bound]),
         StageKind::Repeat => ("repeat", &["repeat", "--seeds", &range((seconds * REPEATS_PER_SECOND).clamp(20, 5_000))]),
-        StageKind::Fuzz => ("fuzz", &["fuzz", "--runs", "20000", "--seconds", &bound, "--seed", &first.to_string()]),
-        StageKind::Chaos => ("chaos", &["chaos", "--minutes", &seconds.div_ceil(60).to_string(), "--seed", &first.to_string()]),
+        StageKind::Fuzz => ("fuzz", &["fuzz", "--runs", "20000", "--seconds", &bound, "--seed", &seed]),
+        StageKind::Chaos => ("chaos", &["chaos", "--minutes", &minutes, "--seed", &seed]),
+        StageKind::Applications => {
+            ("applications", &["chaos", "--scenario", "applications", "--minutes", &minutes, "--seed", &seed])
+        }
     };
     Stage { name, arguments: arguments.iter().map(ToString::to_string).collect() }
 }

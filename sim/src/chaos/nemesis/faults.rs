@@ -12,6 +12,8 @@ use std::time::Duration;
 pub enum Kind {
     /// Kills a peer with SIGKILL and restarts it.
     Kill,
+    /// Stops a peer gracefully with SIGTERM and restarts it.
+    Term,
     /// Pauses a peer with SIGSTOP, then resumes it with SIGCONT.
     Pause,
     /// Kills a peer repeatedly during startup.
@@ -43,8 +45,9 @@ pub enum Kind {
 }
 
 /// All fault kinds, by name.
-pub const KINDS: [(&str, Kind); 15] = [
+pub const KINDS: [(&str, Kind); 16] = [
     ("kill", Kind::Kill),
+    ("term", Kind::Term),
     ("pause", Kind::Pause),
     ("restarts", Kind::Restarts),
     ("cuts", Kind::Cuts),
@@ -98,7 +101,7 @@ impl Kind {
 
     /// Why this fault is unavailable, or `None` if it can be used.
     fn unavailable_reason(self, capabilities: &Capabilities, sync: SyncMode, replicas: u8) -> Option<String> {
-        let crashes = !matches!(self, Kind::Pause | Kind::Cuts | Kind::Loss | Kind::Slow | Kind::Reset | Kind::Replay);
+        let crashes = !matches!(self, Kind::Term | Kind::Pause | Kind::Cuts | Kind::Loss | Kind::Slow | Kind::Reset | Kind::Replay);
         if sync != SyncMode::Always && crashes {
             return Some("requires --sync always: in other modes a crash may lose acknowledged writes".to_string());
         }
@@ -281,7 +284,7 @@ mod tests {
         assert_eq!(skipped.keys().copied().collect::<Vec<_>>(), ["clock", "fsync", "full", "loss", "power", "slow-disk"]);
         assert_eq!(kinds.len(), KINDS.len() - 6);
         let (kinds, _) = available(&all, &capabilities(), SyncMode::Never, 3);
-        assert_eq!(kinds, [Kind::Pause, Kind::Cuts, Kind::Slow, Kind::Reset, Kind::Replay]);
+        assert_eq!(kinds, [Kind::Term, Kind::Pause, Kind::Cuts, Kind::Slow, Kind::Reset, Kind::Replay]);
     }
 
     #[test]

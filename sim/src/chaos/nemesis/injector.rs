@@ -104,6 +104,10 @@ impl Injector<'_> {
                 }
                 self.start(peer).await
             }
+            Kind::Term => {
+                let downtime = Duration::from_millis(self.rng.log_uniform(10, 3_000));
+                self.restart_gracefully(peer, downtime).await
+            }
             Kind::Pause => self.pause(peer).await,
             Kind::Restarts => self.restarts(peer).await,
             Kind::Reset => {
@@ -126,6 +130,13 @@ impl Injector<'_> {
             // These have their own `Step` variants.
             Kind::Cuts | Kind::Slow => Ok(()),
         }
+    }
+
+    pub(in crate::chaos) async fn restart_gracefully(&mut self, peer: usize, downtime: Duration) -> Result<(), String> {
+        self.count(Kind::Term.name());
+        self.cluster.terminate(peer).await?;
+        sleep(downtime).await;
+        self.start(peer).await
     }
 
     async fn pause(&mut self, peer: usize) -> Result<(), String> {

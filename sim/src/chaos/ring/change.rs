@@ -3,7 +3,7 @@
 use super::operator::{Operator, Outcome};
 use super::{FOUNDERS, PEERS};
 use crate::chaos::cluster::name;
-use crate::chaos::nemesis::faults::Kind;
+use crate::chaos::nemesis::faults::{Kind, Step};
 use crate::chaos::nemesis::injector::Injector;
 use crate::chaos::program::Launch;
 use crate::chaos::wait_until;
@@ -50,14 +50,26 @@ impl Change {
         }
     }
 
-    /// Makes the change, appends its steps to `log`, and returns the members afterwards.
-    pub(in crate::chaos) async fn execute(self, injector: &mut Injector<'_>, log: &mut Vec<String>) -> Result<Vec<usize>, String> {
+    /// Makes the change under its own faults and `extra_faults`, appends its steps to `log`, and returns the members afterwards.
+    pub(in crate::chaos) async fn execute(
+        self,
+        injector: &mut Injector<'_>,
+        extra_faults: &[Kind],
+        log: &mut Vec<String>,
+    ) -> Result<Vec<usize>, String> {
         let mut members = injector.members();
         injector.rng.shuffle(&mut members);
         injector.count(self.name());
         let spares = (0..injector.cluster.len()).filter(|peer| !members.contains(peer)).collect();
-        let mut run =
-            Execution { operator: Operator::at(injector, members[0]), injector, members, spares, leavers: Vec::new(), log };
+        let mut run = Execution {
+            operator: Operator::at(injector, members[0]),
+            injector,
+            members,
+            spares,
+            leavers: Vec::new(),
+            extra_faults,
+            log,
+        };
         run.delay_links();
         match self {
             Change::Join => run.join().await,
@@ -82,6 +94,7 @@ struct Execution<'a, 'b> {
     members: Vec<usize>,
     spares: Vec<usize>,
     leavers: Vec<usize>,
+    extra_faults: &'a [Kind],
     log: &'a mut Vec<String>,
 }
 
@@ -193,12 +206,17 @@ impl Execution<'_, '_> {
 
     /// Injects each fault in a random phase, and waits for the end of the change.
     async fn finish_under(&mut self, faults: &[Kind]) -> Result<RingConfig, String> {
-        let mut schedule: Vec<(Phase, Kind)> = faults.iter().map(|kind| (*self.injector.rng.pick(&Phase::ALL), *kind)).collect();
+        let faults = faults.iter().chain(self.extra_faults);
+        let mut schedule: Vec<(Phase, Kind)> = faults.map(|kind| (*self.injector.rng.pick(&Phase::ALL), *kind)).collect();
         schedule.sort_by_key(|(phase, _)| *phase);
         for (phase, kind) in schedule {
-            // A leaver may be gone by the time that it would be replaced.
-            let mut victims: Vec<usize> =
-                self.members.iter().chain(self.leavers.iter().filter(|_| kind != Kind::Wipe)).copied().collect();
+            // A leaver may exit at any time, which only a kill and a cut allow for.
+            let mut victims: Vec<usize> = self
+                .members
+                .iter()
+                .chain(self.leavers.iter().filter(|_| matches!(kind, Kind::Kill | Kind::Cuts)))
+                .copied()
+                .collect();
             self.injector.rng.shuffle(&mut victims);
             victims.truncate(if kind == Kind::Cuts { self.injector.rng.between(1, 2) as usize } else { 1 });
             let names: Vec<String> = victims.iter().copied().map(name).collect();
@@ -207,7 +225,8 @@ impl Execution<'_, '_> {
             match kind {
                 Kind::Wipe => self.wipe(victims[0]).await?,
                 Kind::Cuts => self.partition(&victims, duration).await?,
-                _ => self.restart(victims[0], duration).await?,
+                Kind::Kill => self.restart(victims[0], duration).await?,
+                _ => self.injector.execute(&Step::Inject(kind, victims[0])).await?,
             }
         }
         self.operator.wait_for_end().await

@@ -50,6 +50,9 @@ pub struct Options {
 
 /// The workload and the checks of one cluster.
 pub(super) trait Scenario {
+    /// Whether the peers serve RESP and HTTP.
+    const HAS_FRONTENDS: bool = false;
+
     /// Makes one change under load and checks the result. An error has one violation per line.
     async fn run(&mut self, injector: &mut Injector<'_>, change: Change, summary: &mut Summary) -> Result<(), String>;
 }
@@ -90,7 +93,8 @@ async fn run_cluster<S: Scenario>(
     summary: &mut Summary,
     on_round: impl FnMut(&mut Summary),
 ) -> Result<(), String> {
-    let config = ClusterConfig { peers: PEERS, partitions: options.partitions, ..ClusterConfig::default() };
+    let config =
+        ClusterConfig { peers: PEERS, partitions: options.partitions, has_frontends: S::HAS_FRONTENDS, ..ClusterConfig::default() };
     let cluster = Cluster::form_first(program, config, FOUNDERS).await?;
     summary.clusters += 1;
     let capabilities = Capabilities::none();

@@ -46,7 +46,7 @@ impl Scenario for Rounds {
         let (started_at, is_done, mut log) = (Instant::now(), Cell::new(false), Vec::new());
         let running = self.workload.start(&keys, injector.rng.next_u64());
         let execute = async {
-            let members = change.execute(injector, &mut log).await;
+            let members = change.execute(injector, &[], &mut log).await;
             is_done.set(true);
             members
         };

@@ -55,7 +55,7 @@ impl Scenario for Transactions {
         injector.heal().await?;
         wait_for_convergence(injector).await?;
         let mut round = Round::start(injector).await?;
-        let result = match change.execute(injector, &mut round.log).await {
+        let result = match change.execute(injector, &[], &mut round.log).await {
             Ok(members) => ring::adopt_ring(injector, members[0]).await.map(drop),
             Err(error) => Err(error),
         };
