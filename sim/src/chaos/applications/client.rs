@@ -3,7 +3,7 @@
 use super::Shared;
 use super::outcome::{Call, Failure, Outcome};
 use crate::chaos::WAIT_TIMEOUT;
-use crate::chaos::cluster::Frontends;
+use crate::chaos::cluster::{Frontends, name};
 use crate::rng::SimRng;
 use bytes::{Buf, BytesMut};
 use std::io;
@@ -14,6 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+
+const REQUEST_BYTES_SHOWN: usize = 120;
 
 /// What all clients of a round share.
 pub(super) struct Environment {
@@ -79,6 +81,8 @@ pub(super) struct Client {
     pub rng: SimRng,
     environment: Arc<Environment>,
     tally: Arc<Shared<Tally>>,
+    /// The start of the latest request, for error messages.
+    last_request: String,
     /// By protocol.
     connections: [Option<Connection>; 2],
 }
@@ -93,7 +97,7 @@ pub(super) type Parsed<T> = Result<Option<(T, usize)>, Failure>;
 
 impl Client {
     pub fn new(index: usize, peer: usize, rng: SimRng, environment: Arc<Environment>, tally: Arc<Shared<Tally>>) -> Client {
-        Client { index, peer, rng, environment, tally, connections: [None, None] }
+        Client { index, peer, rng, environment, tally, last_request: String::new(), connections: [None, None] }
     }
 
     /// A positive number that is unique in the round, and above all earlier ones.
@@ -135,8 +139,8 @@ impl Client {
         self.connections = [None, None];
         let mut tally = self.tally.lock();
         if let Failure::Unexpected(reply) = &failure {
-            let (peer, seconds) = (crate::chaos::cluster::name(self.peer), self.environment.now().as_secs_f64());
-            tally.unexpected.push(format!("unexpected reply from {peer} at {seconds:.3} s: {reply}"));
+            let (peer, seconds) = (name(self.peer), self.environment.now().as_secs_f64());
+            tally.unexpected.push(format!("unexpected reply from {peer} at {seconds:.3} s to {:?}: {reply}", self.last_request));
         }
         tally.last_failure = Some(failure);
     }
@@ -155,6 +159,7 @@ impl Client {
         count: usize,
         parse: fn(&[u8]) -> Parsed<T>,
     ) -> Result<Vec<T>, Failure> {
+        self.last_request = String::from_utf8_lossy(&request[..request.len().min(REQUEST_BYTES_SHOWN)]).into_owned();
         let mut connection = match self.connections[protocol as usize].take() {
             Some(connection) => connection,
             None => self.connect(protocol).await.map_err(|error| Failure::NotDone(format!("cannot connect: {error}")))?,

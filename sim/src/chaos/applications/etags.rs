@@ -1,7 +1,7 @@
 //! Optimistic updates over HTTP: a plain GET, and then a PUT or PATCH with `If-Match`.
 
 use super::client::Client;
-use super::http::Response;
+use super::http::{LINEARIZABLE, Response};
 use super::outcome::Failure;
 use super::updates::{Change, History, Read, Update, Version};
 use super::{Application, Shared, Task};
@@ -55,7 +55,7 @@ impl ETags {
 
     async fn read(&self, client: &mut Client, cell: usize) -> Result<Version, Failure> {
         let sent = client.start().time;
-        let found = version(&client.get(&format!("{}{}?linearizable", self.root, self.cells[cell])).await?)?;
+        let found = version(&client.get(&format!("{}{}{LINEARIZABLE}", self.root, self.cells[cell])).await?)?;
         self.history.lock().reads.push(Read { peer: client.peer, sent, versions: [(cell, found)].into() });
         Ok(found)
     }

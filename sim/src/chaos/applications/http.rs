@@ -3,6 +3,8 @@
 use super::client::{Client, Parsed, Protocol};
 use super::outcome::Failure;
 
+/// The query of a linearizable read.
+pub(super) const LINEARIZABLE: &str = "?linearizable";
 const HEADERS_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -22,8 +24,15 @@ impl Response {
 impl Client {
     /// Requires status 200.
     pub async fn get(&mut self, target: &str) -> Result<Response, Failure> {
+        let start = self.start();
         let response = self.request("GET", target, &[], "").await;
-        self.end_read(response.and_then(|response| if response.status == 200 { Ok(response) } else { Err(response.failure()) }))
+        let may_be_stale = !target.ends_with(LINEARIZABLE) && !self.is_calm_since(start);
+        self.end_read(response.and_then(|response| match response.status {
+            200 => Ok(response),
+            // An owner that has missed a write can hold the versions before and after it as siblings.
+            300 if may_be_stale => Err(Failure::NotDone(response.body)),
+            _ => Err(response.failure()),
+        }))
     }
 
     pub async fn request(&mut self, method: &str, target: &str, headers: &[(&str, &str)], body: &str) -> Result<Response, Failure> {

@@ -246,7 +246,7 @@ impl Round {
 impl Instance {
     fn describe(&self) -> String {
         let owners: Vec<String> = self.placement.owners.iter().copied().map(name).collect();
-        format!("{} (first on {})", self.key, owners.join(", "))
+        format!("{} (owners {})", self.key, owners.join(", "))
     }
 
     fn violation(&self, what: &str) -> Violation {
