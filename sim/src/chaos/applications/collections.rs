@@ -211,6 +211,10 @@ impl Application for Collection {
         })
     }
 
+    fn is_costly(&self) -> bool {
+        true
+    }
+
     fn check<'a>(&'a self, client: &'a mut Client) -> Task<'a, Vec<String>> {
         Box::pin(async move {
             let last = self.read_all(client).await?;

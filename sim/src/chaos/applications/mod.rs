@@ -98,6 +98,11 @@ trait Application: Send + Sync {
     /// One iteration of a client's loop. A write is recorded whatever its outcome, and never repeated.
     fn step<'a>(&'a self, client: &'a mut Client) -> Task<'a, ()>;
 
+    /// True if its steps are so costly that on a slow machine they would starve the other applications of its partition.
+    fn is_costly(&self) -> bool {
+        false
+    }
+
     /// Reads the final state and returns the violations. The clients have stopped, and the cluster has converged.
     fn check<'a>(&'a self, client: &'a mut Client) -> Task<'a, Vec<String>>;
 

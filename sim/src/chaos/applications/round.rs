@@ -23,6 +23,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 const THINK_TIME_MS: (u64, u64) = (5, 200);
+/// A costly application's client also rests this many times as long as its step took.
+const COSTLY_REST_FACTOR: u32 = 2;
+const COSTLY_REST_MAX: Duration = Duration::from_secs(3);
 /// Keeps clients of unavailable peers from filling the history with failures.
 const BACKOFF: Duration = Duration::from_millis(200);
 /// The share of successful steps after which a roaming client moves.
@@ -63,7 +66,7 @@ impl Round {
         }
     }
 
-    /// Injects the faults in random order. Every application must resume after each.
+    /// Injects the faults in random order. Every workload must resume after each.
     pub async fn run_faults(&mut self, injector: &mut Injector<'_>, faults: &[Kind]) -> Result<(), String> {
         self.start(injector).await?;
         let (mut faults, mut members) = (faults.to_vec(), injector.members());
@@ -155,7 +158,7 @@ impl Round {
                 self.clients.spawn(run_client(instance.application.clone(), client, route, self.is_stopping.clone()));
             }
         }
-        self.wait_for_writes(self.roster.instances.iter(), 1).await
+        self.wait_for_workloads(injector).await
     }
 
     fn begin_fault(&self) -> Duration {
@@ -167,7 +170,7 @@ impl Round {
         wait_for_links(injector).await?;
         self.environment.set_calm(true);
         self.fault_time += self.environment.now() - began;
-        self.wait_for_writes(self.served(injector), 1).await
+        self.wait_for_workloads(injector).await
     }
 
     /// Cuts the first owner off from the other owners. It still gets requests from the non-owners, which also reach a majority.
@@ -189,12 +192,27 @@ impl Round {
         self.roster.instances.iter().filter(move |instance| instance.routes.iter().any(&is_served))
     }
 
+    /// Waits until each workload has another acknowledged write.
+    async fn wait_for_workloads(&self, injector: &Injector<'_>) -> Result<(), String> {
+        let mut workloads: BTreeMap<Workload, Vec<(&Instance, u64)>> = BTreeMap::new();
+        for instance in self.served(injector) {
+            workloads.entry(instance.workload).or_default().push((instance, instance.tally.lock().acknowledged));
+        }
+        for instances in workloads.values() {
+            let has_written = || instances.iter().any(|(instance, before)| instance.tally.lock().acknowledged > *before);
+            let result = wait_until("another acknowledged write", async || has_written().then_some(())).await;
+            result.map_err(|error| instances[0].0.explain(&error))?;
+        }
+        Ok(())
+    }
+
     /// Waits until each of these has `count` more acknowledged writes.
     async fn wait_for_writes(&self, instances: impl Iterator<Item = &Instance>, count: u64) -> Result<(), String> {
         wait_for_totals(instances.map(|instance| (instance, instance.tally.lock().acknowledged + count)).collect()).await
     }
 
     async fn check(&mut self, injector: &Injector<'_>, violations: &mut Vec<Violation>) -> Result<(), String> {
+        self.wait_for_writes(self.served(injector), 1).await?;
         wait_for_totals(self.served(injector).map(|instance| (instance, WRITES_MIN)).collect()).await?;
         self.is_stopping.store(true, Ordering::Relaxed);
         while let Some(ended) = self.clients.join_next().await {
@@ -260,7 +278,11 @@ impl Instance {
 
 async fn run_client(application: Arc<dyn Application>, mut client: Client, route: Route, is_stopping: Arc<AtomicBool>) {
     while !is_stopping.load(Ordering::Relaxed) {
+        let began = Instant::now();
         let result = application.step(&mut client).await;
+        if application.is_costly() {
+            sleep((began.elapsed() * COSTLY_REST_FACTOR).min(COSTLY_REST_MAX)).await;
+        }
         let moves = matches!(route, Route::Roaming) && (result.is_err() || client.rng.chance(ROAMING_SHARE));
         if let Err(failure) = result {
             client.recover(failure);
