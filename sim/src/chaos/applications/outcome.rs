@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// RESP error codes after which nothing was done.
-const NOT_DONE_CODES: [&str; 7] = ["UNAVAILABLE", "TRYAGAIN", "RETRY", "LOADING", "NOPERM", "OOM", "MISCONF"];
+const NOT_DONE_CODES: [&str; 5] = ["UNAVAILABLE", "RETRY", "NOPERM", "OOM", "MISCONF"];
 const UNKNOWN_CODE: &str = "UNKNOWN";
 /// HTTP statuses after which nothing was done, apart from those of a false condition.
 const NOT_DONE_STATUSES: [u16; 2] = [503, 507];
@@ -109,7 +109,7 @@ mod tests {
         assert!(matches!(Failure::of_resp("UNKNOWN timed out"), Failure::Unknown(_)));
         assert!(matches!(Failure::of_http(503, ""), Failure::NotDone(_)));
         assert!(matches!(Failure::of_http(504, ""), Failure::Unknown(_)));
-        for failure in [Failure::of_resp("ERR UNKNOWN"), Failure::of_resp("CLUSTERDOWN"), Failure::of_http(500, "")] {
+        for failure in [Failure::of_resp("ERR UNKNOWN"), Failure::of_resp("TRYAGAIN"), Failure::of_http(500, "")] {
             assert!(matches!(failure, Failure::Unexpected(_)), "{failure:?}");
         }
     }
