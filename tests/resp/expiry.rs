@@ -70,7 +70,14 @@ async fn a_key_expires_with_the_last_of_its_members() {
         assert_eq!(redis.call(&format!("PERSIST {key}")).await, if end > 0 { ":1" } else { ":0" });
         assert_eq!(expiry_of(&key, "").await, 0);
     }
-    for script in ["SET # v KEEPTTL", "SET # v XX KEEPTTL", "MULTI; SET # v KEEPTTL; EXEC", "MULTI; PERSIST #; EXEC"] {
+    for script in [
+        "SET # v KEEPTTL",
+        "SET # v XX KEEPTTL",
+        "MULTI; SET # v KEEPTTL; EXEC",
+        "MULTI; PERSIST #; EXEC",
+        "MULTI; HDEL # name; PERSIST #; EXEC",
+        "MULTI; HDEL # name; HSET # name b; HDEL # brief; EXEC",
+    ] {
         assert_replies(&mut redis, &[("HSET h name a", ":1")]).await;
         add_brief("h", false).await;
         last_reply(&mut redis, &script.replace('#', "h")).await;

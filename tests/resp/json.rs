@@ -1,7 +1,9 @@
 //! The JSON commands, which the differential test's Redis lacks.
 
 use super::{WRONG_TYPE, assert_replies, resp_cluster};
+use crate::harness::{bytes, json, put};
 use crate::resp_client::Redis;
+use henge::message::Put;
 
 #[tokio::test]
 async fn json_commands_read_and_change_paths_of_documents() {
@@ -75,6 +77,15 @@ async fn json_commands_read_and_change_paths_of_documents() {
         ],
     )
     .await;
+    // Deleting the last member must not uncover an older sibling.
+    let client = cluster.client().await;
+    let context = client.put(put("siblings", bytes(b"first"))).await.unwrap().context;
+    for body in [bytes(b"older"), json(&serde_json::json!({"a": 1, "b": 2}))] {
+        client.put(Put { context: context.clone(), ..put("siblings", body) }).await.unwrap();
+    }
+    let script =
+        [("JSON.DEL siblings $.a", ":1"), ("GET siblings", r#"{"b":2}"#), ("JSON.DEL siblings $.b", ":1"), ("GET siblings", "nil")];
+    assert_replies(&mut redis, &script).await;
     for (command, message) in [
         ("JSON.GET d $..a", "only simple paths"),
         ("JSON.GET d INDENT x", "formatting"),

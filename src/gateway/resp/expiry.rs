@@ -8,7 +8,9 @@ use super::request::{current_sample, error, get, sample, transact};
 use super::response::Response;
 use super::strings::parse_integer;
 use crate::limits::TTL_MS_MAX;
-use crate::message::{Condition, Expire, Expiry, FailureKind, Found, KeyOperation, Mutation, Reply, Request, TTL_ABSOLUTE};
+use crate::message::{
+    Condition, Expire, Expiry, FailureKind, Found, KeyOperation, Mutation, Reply, Request, TTL_ABSOLUTE, ValueType,
+};
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -170,16 +172,20 @@ pub(super) fn persist(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let Some(found) = current_sample(&frontend, &args[1], &[]).await? else { return Ok(Response::Integer(0)) };
         let expires = found.expiry_ms != 0;
-        // A sample omits members only if they all have the same expiry.
-        let must_clear = expires || (found.dots.len() > 1 && may_expire_in_part(&frontend, &args[1]).await?);
+        let must_clear = expires || may_expire_in_part(&frontend, &args[1], &found).await?;
         let is_cleared = must_clear && expire_at(&frontend, &args[1], 0).await?;
         Ok(Response::Integer((expires && is_cleared).into()))
     })
 }
 
-/// False if no member of a set or document has an expiry. The copy that a MULTI block runs on does not show that.
-async fn may_expire_in_part(frontend: &Frontend, key: &Bytes) -> Result<bool, Response> {
-    Ok(get(frontend, key).await?.is_some_and(|found| found.expiry_ms != 0 || (frontend.stage.is_some() && found.dots.len() > 1)))
+/// False if no member of a permanent key has an expiry of its own.
+async fn may_expire_in_part(frontend: &Frontend, key: &Bytes, sample: &Found) -> Result<bool, Response> {
+    if frontend.stage.is_some() {
+        // The copy that a MULTI block runs on does not show that.
+        return Ok(sample.value.as_ref().is_some_and(|value| ValueType::of(value) != ValueType::String));
+    }
+    // A sample omits members only if they all have the same expiry.
+    Ok(sample.dots.len() > 1 && get(frontend, key).await?.is_some_and(|found| found.expiry_ms != 0))
 }
 
 /// `TTL key`.

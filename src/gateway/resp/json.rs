@@ -6,14 +6,14 @@ use super::frontend::Frontend;
 use super::json_path::JsonPath;
 use super::objects::contended;
 use super::queue::CommandFuture;
-use super::request::{get_path, sample, wrong_type};
+use super::request::{get_path, sample, sample_path, wrong_type};
 use super::response::Response;
 use super::session::{CommandResult, syntax_error};
 use super::shape::{Attempt, Shape};
 use super::strings::response_too_large;
 use crate::limits::{RESP_RESPONSE_BYTES_MAX, RESP_SWAP_ATTEMPTS_MAX};
-use crate::message::{Body, Condition, Expiry, KeyOperation, Mutation, Value, ValueType};
-use crate::vclock::{Path, bytes_text, element_member, element_name, leaves_from_json};
+use crate::message::{Body, Condition, ETag, Expiry, KeyOperation, Mutation, Value, ValueType};
+use crate::vclock::{Path, bytes_text, leaves_from_json};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -163,12 +163,12 @@ pub(super) fn del(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
             [key, path] => (key, parse_path(path)?.path),
             _ => return Err(wrong_arity("json.del")),
         };
-        let (mut shape, mut empties_array) = (Shape::Object, false);
+        let (mut shape, mut rest) = (Shape::Object, Rest::OnlyMembers);
         for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
-            match shape.transact(&frontend, key, deletion(key, &path, shape, empties_array)).await? {
+            match shape.transact(&frontend, key, deletion(key, &path, shape, rest)).await? {
                 Attempt::Applied => return Ok(Response::Integer(1)),
                 Attempt::Unmet(0) | Attempt::OtherShape(Shape::Missing) => return Ok(Response::Integer(0)),
-                Attempt::Unmet(_) => empties_array = !empties_array,
+                Attempt::Unmet(_) => rest = if rest == Rest::Empty { Rest::NotEmpty } else { Rest::Empty },
                 Attempt::OtherShape(actual) => shape = actual,
             }
         }
@@ -176,21 +176,29 @@ pub(super) fn del(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
     })
 }
 
-/// The operations that delete a path. For an element of a root array, a second one checks `empties_array`.
-fn deletion(key: &Bytes, path: &Path, shape: Shape, empties_array: bool) -> Vec<KeyOperation> {
-    const EMPTY: Bytes = Bytes::from_static(b"[]");
+/// The root of a document after one of its members or elements is deleted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rest {
+    /// There is no version at the root itself, as an empty object would be. Testing that does not read the whole document.
+    OnlyMembers,
+    Empty,
+    NotEmpty,
+}
+
+/// The operations that delete a path. If that may empty the root, a second one checks the assumed `rest`.
+fn deletion(key: &Bytes, path: &Path, shape: Shape, rest: Rest) -> Vec<KeyOperation> {
     let root = KeyOperation::new(key.clone());
-    let target = root.clone().at(path.to_text()).when(Condition::Present);
-    let delete = target.clone().then(Mutation::Delete(path.to_text()));
-    let Some(name) = path.segments().next().filter(|_| path.depth() == 1) else { return vec![delete] };
-    let member = element_member(&name);
-    match shape {
-        // Unlike the delete of a path, the removal of a member leaves no empty object.
-        Shape::Object if element_name(&member) == name => {
-            vec![target.then(Mutation::Elements(String::new(), Vec::new(), vec![member], Expiry::Never))]
-        }
-        Shape::Leaf if empties_array => vec![delete, root.when(Condition::Equals(EMPTY)).then(Mutation::Delete(String::new()))],
-        Shape::Leaf => vec![delete, root.when(Condition::Differs(EMPTY))],
-        _ => vec![delete],
+    let delete = root.clone().at(path.to_text()).when(Condition::Present).then(Mutation::Delete(path.to_text()));
+    if path.depth() != 1 {
+        return vec![delete];
     }
+    let empty = Bytes::from_static(if shape == Shape::Object { b"{}" } else { b"[]" });
+    let check = match rest {
+        Rest::OnlyMembers if shape == Shape::Object => {
+            root.at(sample_path(&[])).when(Condition::Matches(vec![ETag::of(&[], false)]))
+        }
+        Rest::Empty => root.when(Condition::Equals(empty)).then(Mutation::Delete(String::new())),
+        Rest::OnlyMembers | Rest::NotEmpty => root.when(Condition::Differs(empty)),
+    };
+    vec![delete, check]
 }

@@ -8,7 +8,7 @@ use crate::message::{
     Condition, Expiry, Failure, FailureKind, KeyOperation, Missing, Mutation, PatchBody, Reply, Request, TTL_ABSOLUTE, Transaction,
     TransactionReply,
 };
-use crate::vclock::Selection;
+use crate::vclock::{Path, Selection};
 use bytes::Bytes;
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -78,16 +78,41 @@ impl Stage {
     }
 
     /// Evaluates a transaction. Only its mutations are recorded: the commit has conditions of its own.
-    pub(in crate::gateway::resp) fn transact(&self, transaction: Transaction) -> TransactionReply {
+    pub(in crate::gateway::resp) fn transact(&self, mut transaction: Transaction) -> TransactionReply {
         let mut writes = self.writes.borrow_mut();
         if writes.len() > TRANSACTION_OPERATIONS_MAX {
             return Err(self.refuse(format!("it has more than {TRANSACTION_OPERATIONS_MAX} writes")));
+        }
+        for operation in &mut transaction.operations {
+            if writes.iter().any(|(key, mutation)| *key == operation.key && removes_members(mutation)) {
+                self.pin_expiry(operation);
+            }
         }
         let outcome = self.copy.borrow_mut().run(&transaction)?;
         if outcome.succeeded() {
             writes.extend(transaction.operations.into_iter().filter_map(|operation| Some((operation.key, operation.mutation?))));
         }
         Ok(outcome)
+    }
+
+    /// Replaces "keep" with the expiry that the block sees. Once the block has removed the longest-lived member, the real key expires
+    /// with the next one, but its copy does not.
+    fn pin_expiry(&self, operation: &mut KeyOperation) {
+        use Mutation::{Elements, Merge, Put, Set};
+        if let Some(Put(_, expiry) | Set(.., expiry) | Merge(_, expiry) | Elements(.., expiry)) = &mut operation.mutation
+            && *expiry == Expiry::Keep
+            && let Some(Reply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT)
+        {
+            *expiry = if found.expiry_ms == 0 { Expiry::Never } else { clamp(Expiry::At(found.expiry_ms)) };
+        }
+    }
+}
+
+fn removes_members(mutation: &Mutation) -> bool {
+    match mutation {
+        Mutation::Delete(path) => !path.is_empty(),
+        Mutation::Elements(_, _, remove, _) => !remove.is_empty(),
+        _ => false,
     }
 }
 
