@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 88] = [
+    const QUICK: [&str; 92] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
