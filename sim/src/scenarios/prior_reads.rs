@@ -21,7 +21,8 @@ fn call(world: &mut World, peer: usize, call: Call) -> Response {
     let slot = response.clone();
     world.call(900, peer, &call, DEADLINE_MS, move |_, end| *slot.borrow_mut() = Some(end));
     world.wait_until("the scripted call ends", |_| response.borrow().is_some());
-    response.take().expect("a call ends by its timeout")
+    // A violation ends the run.
+    response.take().unwrap_or(Response::Lost)
 }
 
 fn merge(world: &mut World, peer: usize, json: &'static str, ttl_ms: u64) -> Reply {
