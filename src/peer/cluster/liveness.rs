@@ -199,7 +199,7 @@ impl Cluster {
     }
 
     /// True if the member has had no link since this peer started, and gossip has no doubt about it.
-    pub fn awaits_first_link(&self, member: MemberId) -> bool {
+    pub fn expects_first_link(&self, member: MemberId) -> bool {
         let is_alive = self.gossip.view().state(member).is_none_or(|(state, _)| state == MemberState::Alive);
         member != self.me && !self.generations.contains_key(&member) && is_alive
     }

@@ -343,7 +343,7 @@ fn check_read_quorum(cx: &Cx<'_>, partition: PartitionId, r: usize) -> Result<()
 #[cold]
 fn check_first_links(cx: &Cx<'_>, owners: &[MemberId], needed: usize) -> Result<(), Rejection> {
     mutant!(SloppyAtStartup, return Ok(()));
-    let expected = owners.iter().filter(|owner| cx.cluster.is_live(**owner) || cx.cluster.awaits_first_link(**owner));
+    let expected = owners.iter().filter(|owner| cx.cluster.is_live(**owner) || cx.cluster.expects_first_link(**owner));
     if cx.stats.uptime_ms(cx.now) >= STARTUP_LINKS_MS || expected.count() < needed {
         return Ok(());
     }
