@@ -1,7 +1,7 @@
 //! RFC 9110 sections 8, 9 and 13, and input that could be misread.
 
-use super::{JSON, Response, http_cluster};
-use crate::harness::{assert_contains, process, tools};
+use super::{Endpoint, JSON, Response, http_cluster};
+use crate::harness::{Cluster, Folder, Peer, assert_contains, free_ports, process, tools};
 use henge::limits::BATCH_RESPONSE_BYTES_MAX;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -152,8 +152,11 @@ async fn the_batch_response_limit_counts_escapes() {
 
 #[tokio::test]
 async fn a_long_context_does_not_overflow_the_headers_of_stock_clients() {
-    let (cluster, endpoints) = http_cluster("http-long-context").await;
-    let (one, path) = (&endpoints[0], "/doc/wide?deadline=60000");
+    // One peer, because a patch of this size keeps an unoptimised one busy for seconds.
+    let (folder, path) = (Folder::new("http-long-context"), "/doc/wide?deadline=60000");
+    let (mut peer, one) = (Peer::new(folder.path(), "peer"), Endpoint(format!("127.0.0.1:{}", free_ports(1))));
+    peer.arguments = vec!["--http".into(), one.0.clone()];
+    let cluster = Cluster::from_peers(vec![peer], folder).await;
     // Patching every second field fragments the context.
     let fields = |step| Value::from_iter((0..16_000).step_by(step).map(|n| (format!("f{n}"), json!(step)))).to_string();
     one.send_json("PUT", path, &fields(1)).await.assert_status(201, "");

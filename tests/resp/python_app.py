@@ -50,7 +50,7 @@ def pipelines(client: redis.Redis) -> None:
     replies = client.pipeline().hset("hash", mapping=fields).set("other", 1).hgetall("hash").execute()
     assert replies == [2, True, fields] and dict(client.hscan_iter("hash", count=1)) == fields
     assert client.json().set("doc", "$", {"tags": ["a"]}) and client.json().get("doc", "$.tags[0]") == ["a"]
-    assert client.json().delete("doc", "$.tags") == 1 and client.json().get("doc") == {}
+    assert client.json().delete("doc", "$.tags") == 1 and client.json().get("doc") is None
 
 
 def watches(client: redis.Redis) -> None:
