@@ -114,7 +114,7 @@ mod tests {
     fn a_block_did_nothing_only_if_its_replies_show_that() {
         assert_eq!(result(["+OK", "+QUEUED", "*1\r\n:1"]), Ok(Some(vec![Reply::Integer(1)])));
         assert_eq!(result(["+OK", "+QUEUED", "*-1"]), Ok(None));
-        assert!(matches!(result(["+OK", "-LOADING x", "-EXECABORT x"]), Err(Failure::NotDone(_))));
+        assert!(matches!(result(["+OK", "-RETRY x", "-EXECABORT x"]), Err(Failure::NotDone(_))));
         assert!(matches!(result(["+OK", "+QUEUED", "-UNKNOWN x"]), Err(Failure::Unknown(_))));
         assert!(matches!(result(["+OK", "+QUEUED", "*1\r\n-UNAVAILABLE x"]), Err(Failure::Unexpected(_))));
         assert!(matches!(result(["-UNAVAILABLE x", "+OK", "-ERR EXEC without MULTI"]), Err(Failure::Unexpected(_))));
