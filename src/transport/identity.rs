@@ -29,7 +29,7 @@ pub(super) struct Identity {
     flags: Flags,
 }
 
-/// What the HTTP and RESP listeners present.
+/// The certificate and TLS configuration of the HTTP and RESP listeners.
 #[derive(Clone)]
 pub(crate) struct FrontendCertificate {
     pub(crate) config: Arc<ServerConfig>,

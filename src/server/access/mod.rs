@@ -86,7 +86,7 @@ impl Access {
         }
     }
 
-    /// What the HTTP and RESP listeners present. `None` if they have no TLS.
+    /// The certificate of the HTTP and RESP listeners. `None` if they have no TLS.
     pub(crate) fn frontend_certificate(&self) -> Option<FrontendCertificate> {
         self.frontend_tls.as_ref().map(FrontendTls::certificate).or_else(|| self.tls.as_ref().map(ServerTls::frontend_certificate))
     }

@@ -1,4 +1,4 @@
-//! What tests/fixtures/release-0.2.0/generate.py wrote.
+//! The expected contents of the fixture, as written by tests/fixtures/release-0.2.0/generate.py.
 
 use crate::harness::conflict;
 use henge::message::{Found, Members, Typed, Value};

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 const REQUEST_BYTES_SHOWN: usize = 120;
 
-/// What all clients of a round share.
+/// State shared by all clients of a round.
 pub(super) struct Environment {
     /// By peer.
     pub frontends: Vec<watch::Receiver<Frontends>>,

@@ -1,4 +1,4 @@
-//! What a reply implies about a write, according to the error tables of docs/redis.md and docs/http.md.
+//! Classifies the outcome of a write by its reply, following the error tables of docs/redis.md and docs/http.md.
 
 use crate::chaos::cluster::name;
 use std::fmt;
