@@ -12,6 +12,12 @@
 //!
 //! Start with [`connect()`] and [`Db`]. Concurrent writes to a key are kept as [`Siblings`], which [`Db::update`] resolves.
 //! [`Db::compare_and_swap`] and other conditional writes prevent them. [`client`] and [`message`] expose the full protocol.
+//!
+//! The default features add the server and the `henge` command. With `default-features = false` only the client is built, with TLS.
+
+// The modules that the client shares with the server have private items that only the server or the command uses. A full build
+// still reports those that nothing uses.
+#![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
 
 // Modules are declared in layer order. Each may import only earlier ones, which `tests/layers.rs` enforces. `vclock` through
 // `peer` form the sans-I/O core, with no clock, socket, thread, file, async or randomness of its own. See `ARCHITECTURE.md`.
@@ -24,7 +30,9 @@ pub mod limits;
 #[cfg_attr(doc, doc(hidden))]
 pub mod broken;
 
+#[cfg(feature = "server")]
 mod key_map;
+#[cfg(feature = "server")]
 mod prefetch;
 
 #[cfg_attr(doc, doc(hidden))]
@@ -44,27 +52,34 @@ pub mod message;
 #[cfg_attr(doc, doc(hidden))]
 pub mod consensus;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod storage;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod gossip;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod coordinator;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod hinted_handoff;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod anti_entropy;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod peer;
 
 #[cfg_attr(doc, doc(hidden))]
 pub mod object;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod backup;
 
@@ -79,12 +94,15 @@ pub mod transport;
 
 pub mod client;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod server;
 
+#[cfg(feature = "server")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod gateway;
 
+#[cfg(feature = "cli")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod cli;
 

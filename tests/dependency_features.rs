@@ -1,6 +1,7 @@
 //! Cargo unifies features, so those that henge enables also apply to the programs that depend on it.
 
 use crate::harness::process::{command, run};
+use std::collections::BTreeSet;
 
 /// Features that change what existing code does, or stop it from compiling. A trailing `*` matches any ending.
 const FORBIDDEN: &[(&str, &[&str])] = &[
@@ -20,14 +21,27 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ("zstd-sys", &["pkg-config"]),
 ];
 
-/// The forbidden features that henge enables for a dependent, as `crate/feature`.
-async fn forbidden_features(flags: &[&str]) -> Vec<String> {
+/// The most crates that a program compiles for the client alone, including henge, procedural macros and build dependencies.
+const CLIENT_CRATES_MAX: usize = 90;
+
+/// The distinct lines of `cargo tree`, as `crate version|features`.
+async fn tree(flags: &[&str]) -> BTreeSet<String> {
     let mut cargo = command(env!("CARGO"));
-    cargo.args(["tree", "--frozen", "--package", "henge", "--edges", "normal", "--prefix", "none", "--format", "{p}|{f}|"]);
+    cargo.args(["tree", "--frozen", "--prefix", "none", "--format", "{p}|{f}"]);
     let tree = run(cargo.args(flags).current_dir(env!("CARGO_MANIFEST_DIR"))).await;
     assert_eq!(tree.code, Some(0), "{tree:?}");
-    let mut found = std::collections::BTreeSet::new();
-    for line in tree.stdout.lines() {
+    tree.stdout.lines().filter(|line| !line.is_empty()).map(|line| line.trim_end_matches(" (*)").to_string()).collect()
+}
+
+/// The crates of a tree, as `crate version`. One crate has two lines if a build script uses it with other features.
+fn crates(tree: &BTreeSet<String>) -> BTreeSet<&str> {
+    tree.iter().map(|line| line.split('|').next().unwrap()).collect()
+}
+
+/// The forbidden features that henge enables for a dependent, as `crate/feature`.
+async fn forbidden_features(flags: &[&str]) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    for line in tree(&[&["--package", "henge", "--edges", "normal"], flags].concat()).await {
         let Some((name, patterns)) = FORBIDDEN.iter().find(|(name, _)| line.split(' ').next() == Some(name)) else { continue };
         for feature in line.split('|').nth(1).unwrap().split(',') {
             let matches =
@@ -44,6 +58,15 @@ async fn forbidden_features(flags: &[&str]) -> Vec<String> {
 async fn features_that_change_a_program_are_opt_in() {
     assert_eq!(forbidden_features(&[]).await, [""; 0]);
     assert_eq!(forbidden_features(&["--all-features"]).await, ["serde_json/arbitrary_precision"]);
+}
+
+#[tokio::test]
+async fn the_client_alone_needs_few_crates() {
+    let client = tree(&["--package", "henge", "--edges", "normal,build", "--no-default-features"]).await;
+    let client = crates(&client);
+    assert!(client.len() <= CLIENT_CRATES_MAX, "the client needs {} crates: {client:#?}", client.len());
+    let full = tree(&["--package", "henge", "--edges", "normal,build"]).await;
+    assert!(crates(&full).len() > CLIENT_CRATES_MAX, "the limit would not notice the server");
 }
 
 /// Also fails if a test dependency enables `arbitrary_precision`, which would hide rounding from the other tests.

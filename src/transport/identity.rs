@@ -49,6 +49,7 @@ impl Identity {
     }
 
     /// For HTTP and RESP: also TLS 1.2. It requests no certificate, which would make a browser prompt for one.
+    #[cfg(feature = "server")]
     pub(super) fn for_frontends(&self) -> Result<FrontendCertificate, TlsError> {
         let validities = self.chain.iter().filter_map(|certificate| pem::validity(certificate));
         let unreadable = || TlsError::new(format!("{} has an unreadable validity period", self.flags.certificate));

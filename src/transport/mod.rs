@@ -7,24 +7,30 @@
 mod client_tls;
 mod error;
 mod establish;
+#[cfg(feature = "server")]
 mod frontend_tls;
 mod identity;
 mod linger;
 mod pem;
+#[cfg(feature = "server")]
 mod pem_files;
+#[cfg(feature = "server")]
 mod server_tls;
 mod session;
 mod socket;
 pub(crate) mod tcp;
+#[cfg(feature = "cli")]
 #[cfg(test)]
 mod tests;
 
 pub use client_tls::ClientTls;
 pub use error::TlsError;
 pub(crate) use establish::{accept, connect, host_of};
+#[cfg(feature = "server")]
 pub use frontend_tls::FrontendTls;
 pub(crate) use identity::FrontendCertificate;
 pub use linger::linger;
 pub(crate) use pem::{certificates, read_pem};
+#[cfg(feature = "server")]
 pub use server_tls::{ServerTls, TlsFiles};
 pub(crate) use socket::{Reader, Socket, Writer};

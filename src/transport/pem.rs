@@ -1,6 +1,7 @@
 //! Certificates and keys in PEM form.
 
 use super::TlsError;
+#[cfg(feature = "server")]
 use crate::auth::Validity;
 use crate::limits::PEM_FILE_BYTES_MAX;
 use rustls::RootCertStore;
@@ -9,6 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+#[cfg(feature = "server")]
 use x509_parser::parse_x509_certificate;
 
 /// Reads a PEM file.
@@ -42,12 +44,14 @@ pub(super) fn roots(authorities: &[CertificateDer<'static>]) -> Result<RootCertS
 }
 
 /// The validity period of a DER certificate.
+#[cfg(feature = "server")]
 pub(super) fn validity(certificate: &[u8]) -> Option<Validity> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     Some(Validity { not_before: parsed.validity().not_before.timestamp(), not_after: parsed.validity().not_after.timestamp() })
 }
 
 /// True if the DER certificate `authority` has the name that `certificate` gives as its issuer.
+#[cfg(feature = "server")]
 pub(super) fn is_issuer(authority: &[u8], certificate: &[u8]) -> bool {
     matches!(
         (parse_x509_certificate(authority), parse_x509_certificate(certificate)),
