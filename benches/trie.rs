@@ -13,6 +13,9 @@ const PARTITIONS: usize = 256;
 const STRUCTURES: [&str; 3] = ["trie", "BTreeMap", "hashbrown"];
 const SHAPES: [&str; 2] = ["random", "user"];
 
+/// With hashbrown's default hasher. Enabling that feature instead would make the tests compile henge a second time.
+type HashMap = hashbrown::HashMap<Box<[u8]>, Slot, foldhash::fast::RandomState>;
+
 /// An index under test.
 trait Index: Default {
     fn insert(&mut self, key: &[u8], slot: Slot);
@@ -44,12 +47,12 @@ impl Index for BTreeMap<Box<[u8]>, Slot> {
     }
 }
 
-impl Index for hashbrown::HashMap<Box<[u8]>, Slot> {
+impl Index for HashMap {
     fn insert(&mut self, key: &[u8], slot: Slot) {
-        hashbrown::HashMap::insert(self, key.into(), slot);
+        HashMap::insert(self, key.into(), slot);
     }
     fn get(&self, key: &[u8]) -> Option<Slot> {
-        hashbrown::HashMap::get(self, key).copied()
+        HashMap::get(self, key).copied()
     }
 }
 
@@ -192,7 +195,7 @@ fn main() {
         return match arguments[1].as_str() {
             "trie" => measure::<Trie>(shape, count),
             "BTreeMap" => measure::<BTreeMap<Box<[u8]>, Slot>>(shape, count),
-            _ => measure::<hashbrown::HashMap<Box<[u8]>, Slot>>(shape, count),
+            _ => measure::<HashMap>(shape, count),
         };
     }
     let (count, rounds) = (number(0, 1_000_000).max(2), number(1, 3).max(1));

@@ -69,6 +69,14 @@ async fn the_client_alone_needs_few_crates() {
     assert!(crates(&full).len() > CLIENT_CRATES_MAX, "the limit would not notice the server");
 }
 
+/// The simulator's process tests run `cargo build`, which compiles henge again unless its dependencies are those of `cargo test`.
+#[tokio::test]
+async fn test_dependencies_enable_no_features_in_the_others() {
+    let built = tree(&["--workspace", "--edges", "normal,build"]).await;
+    let tested = tree(&["--workspace", "--edges", "normal,build,dev"]).await;
+    assert_eq!(built.difference(&tested).collect::<Vec<_>>(), [""; 0]);
+}
+
 /// Also fails if a test dependency enables `arbitrary_precision`, which would hide rounding from the other tests.
 #[cfg(not(feature = "arbitrary_precision"))]
 #[tokio::test]
