@@ -6,41 +6,66 @@
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
 
+#[path = "../../ops/redis/atomic.rs"]
 mod atomic;
 mod buffer;
+#[path = "../../ops/redis/command.rs"]
 mod command;
 mod connection;
+#[path = "../../ops/redis/counters.rs"]
 mod counters;
+#[path = "../../ops/redis/cursors.rs"]
 mod cursors;
+#[path = "../../ops/redis/expiry.rs"]
 mod expiry;
+#[path = "../../ops/redis/feature.rs"]
 mod feature;
 pub mod framing;
 mod frontend;
 #[doc(hidden)]
+#[path = "../../ops/redis/glob.rs"]
 pub mod glob;
+#[path = "../../ops/redis/hashes.rs"]
 mod hashes;
 mod inline;
 mod input;
+#[path = "../../ops/redis/json.rs"]
 mod json;
 #[doc(hidden)]
+#[path = "../../ops/redis/json_path.rs"]
 pub mod json_path;
+#[path = "../../ops/redis/keys.rs"]
 mod keys;
+#[path = "../../ops/redis/member_scan.rs"]
 mod member_scan;
+#[path = "../../ops/redis/multi/mod.rs"]
 mod multi;
+#[path = "../../ops/redis/objects.rs"]
 mod objects;
+#[path = "../../ops/redis/queue.rs"]
 mod queue;
+#[path = "../../ops/redis/request.rs"]
 mod request;
+#[path = "../../ops/redis/response.rs"]
 mod response;
+#[path = "../../ops/redis/scan.rs"]
 mod scan;
 mod server_info;
 mod session;
+#[path = "../../ops/redis/sets.rs"]
 mod sets;
+#[path = "../../ops/redis/shape.rs"]
 mod shape;
 mod streamed;
+#[path = "../../ops/redis/string_options.rs"]
 mod string_options;
+#[path = "../../ops/redis/strings.rs"]
 mod strings;
+#[path = "../../ops/redis/table.rs"]
 mod table;
+#[path = "../../ops/redis/text.rs"]
 mod text;
+#[path = "../../ops/redis/unsupported.rs"]
 mod unsupported;
 
 use super::Token;
