@@ -86,6 +86,9 @@ pub mod backup;
 #[cfg_attr(doc, doc(hidden))]
 pub mod auth;
 
+mod ops;
+mod system;
+
 #[cfg_attr(doc, doc(hidden))]
 pub mod wire;
 
@@ -105,6 +108,10 @@ pub mod gateway;
 #[cfg(feature = "cli")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod cli;
+
+#[cfg(feature = "server")]
+#[cfg_attr(doc, doc(hidden))]
+pub mod unstable;
 
 // No `Result` alias: it would shadow the prelude's in programs that import `henge::*`.
 #[doc(no_inline)]

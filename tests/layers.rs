@@ -38,11 +38,15 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("object", &["ring", "message"]),
     ("backup", &["vclock", "ring", "message", "storage"]),
     ("auth", &["membership", "message"]),
+    ("ops", &["vclock", "ring", "message", "coordinator", "object", "auth"]),
     ("wire", &["vclock", "ring", "membership", "message", "consensus", "object", "auth"]),
     ("transport", &["auth"]),
-    ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "object", "auth", "wire", "transport"]),
-    ("server", &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "object", "auth", "wire", "transport"]),
-    ("gateway", &["vclock", "ring", "membership", "message", "coordinator", "object", "auth", "transport", "server"]),
+    ("client", &["hedging", "vclock", "ring", "membership", "message", "consensus", "object", "auth", "ops", "wire", "transport"]),
+    (
+        "server",
+        &["vclock", "ring", "membership", "message", "consensus", "storage", "peer", "object", "auth", "ops", "wire", "transport"],
+    ),
+    ("gateway", &["vclock", "ring", "membership", "message", "object", "auth", "ops", "transport", "server"]),
     (
         "cli",
         &[
@@ -61,6 +65,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "object",
             "backup",
             "auth",
+            "ops",
             "wire",
             "transport",
             "client",
@@ -107,7 +112,8 @@ fn every_module_imports_only_what_its_layer_allows() {
 #[test]
 fn the_table_holds_every_module_in_order() {
     let lib = fs::read_to_string("src/lib.rs").expect("a readable source file");
-    let modules: Vec<&str> = lib.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')).collect();
+    let declared = lib.lines().filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';'));
+    let modules: Vec<&str> = declared.filter(|name| !["key_map", "prefetch", "system", "unstable"].contains(name)).collect();
     assert_eq!(modules, LAYERS.iter().map(|layer| layer.0).collect::<Vec<_>>());
 }
 
@@ -142,6 +148,15 @@ fn core_modules_forbid_io_and_async() {
             for word in ["async fn", ".await", "tokio::", "std::thread", "std::net", "std::fs", "allow(clippy::disallowed"] {
                 assert!(!text.contains(word), "{} has `{word}`", file.display());
             }
+        }
+    }
+}
+
+#[test]
+fn operations_are_deterministic() {
+    for (file, code) in production_sources(Path::new("src/ops")) {
+        for word in ["tokio::", "rand::", "crate::system", "Instant", "SystemTime", "HashMap", "HashSet"] {
+            assert!(!code.contains(word), "{} has `{word}`; use the backend's `Runtime`, or an ordered map", file.display());
         }
     }
 }

@@ -28,6 +28,7 @@ mod mailbox;
 mod metrics;
 pub(crate) mod names;
 mod objects;
+mod ops_backend;
 mod pending_outputs;
 mod preflight;
 mod reader;
@@ -47,7 +48,6 @@ pub(crate) use clock::wall_ms;
 #[allow(deprecated)]
 pub use compat::{Door, Seat};
 pub use config::{Config, Replacement, ServeError, ServeOptions};
-pub(crate) use local_client::PendingReply;
 pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
 pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Stored, UploadError, limit_unsent};
 pub use preflight::{check, check_with};

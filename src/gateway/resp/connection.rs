@@ -5,16 +5,15 @@
 //! blocked, the connection reads ahead within the buffer budget. If that is not enough, it rejects the rest of the pipeline.
 
 use super::buffer::ChunkedBuffer;
-use super::command::{self, Step};
+use super::encoding::Protocol;
 use super::framing::{Bounds, Frame};
 use super::frontend::{Shared, add};
 use super::input::Input;
-use super::queue::Queue;
-use super::response::{Protocol, Response};
 use super::session::Session;
 use super::streamed::StreamedReply;
 use crate::limits;
 use crate::message::Failure;
+use crate::ops::redis::{self, Args, Connection as _, Queue, Response, Step};
 use crate::server::{limit_unsent, linger};
 use crate::transport::Socket;
 use std::collections::BTreeSet;
@@ -38,7 +37,7 @@ struct Connection {
     socket: Socket,
     session: Session,
     input: Input,
-    queue: Queue,
+    queue: Queue<Protocol>,
     /// The reply that follows `out` and precedes those in `queue`.
     streamed: StreamedReply,
     out: ChunkedBuffer,
@@ -126,12 +125,12 @@ impl Connection {
             let reads = wants_input && if has_capacity { self.may_read() } else { self.shared.has_spare_budget() };
             let lacks_memory = wants_input && !reads;
             let deadline = self.deadline(lacks_memory);
-            let (is_streaming, frontend) = (self.streamed.is_active(), self.session.latest_frontend().clone());
+            let (is_streaming, client) = (self.streamed.is_active(), self.session.commands.backend());
             let event = tokio::select! {
                 biased;
                 () = poll_fn(|context| poll_response(&mut self.queue, can_buffer && !is_streaming, context)),
                     if !self.queue.is_empty() => Event::Completed,
-                result = poll_fn(|context| self.streamed.poll(&frontend, &mut self.out, context)),
+                result = poll_fn(|context| self.streamed.poll(client, &shared.stats, &mut self.out, context)),
                     if can_buffer && is_streaming => Event::Streamed(result),
                 ready = self.socket.reader.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.socket.writer.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
@@ -179,7 +178,7 @@ impl Connection {
             self.renew_at = None;
             return;
         }
-        let (objects, now) = (self.session.latest_frontend().client.objects(), Instant::now());
+        let (objects, now) = (self.session.local_client().objects(), Instant::now());
         if self.renew_at.take_if(|due| *due <= now).is_some() {
             let ids: BTreeSet<_> = self.queue.responses().chain(self.streamed.waiting()).flat_map(Response::objects).collect();
             ids.into_iter().for_each(|id| objects.renew(id));
@@ -241,26 +240,25 @@ impl Connection {
     fn dispatch(&mut self, frame: Frame) {
         add(&self.shared.stats.commands, 1);
         match (frame, &mut self.rejected) {
-            (Frame::Command(args, _), _) if command::is_http(&args) => {
+            (Frame::Command(args, _), _) if is_http(&args) => {
                 self.shared.warn_of_http(&self.session.info.address);
                 self.closing = true;
             }
             (frame, Some(rejected)) => {
                 *rejected += 1;
                 // The session must still see where a transaction starts and ends.
-                let command = if let Frame::Command(args, _) = frame { command::find(&args[0]) } else { None };
-                self.session.multi.skip(command.map_or("", |command| command.name));
+                self.session.commands.multi.skip(if let Frame::Command(args, _) = &frame { &args[0] } else { b"" });
             }
             (Frame::Oversized(limit), None) => {
-                self.session.multi.abort();
+                self.session.commands.multi.abort();
                 self.queue.push_response(Response::error(format!("ERR {limit}")), self.session.protocol)
             }
-            (Frame::Command(args, bytes), None) => match command::dispatch(&mut self.session, args) {
-                Step::Response(response, protocol) => self.queue.push_response(response, protocol),
+            (Frame::Command(args, bytes), None) => match redis::dispatch(&mut self.session, args) {
+                Step::Response(response) => self.queue.push_response(response, self.session.protocol),
                 Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),
                 Step::Block(future, access, held) => self.queue.push(future, access, self.session.protocol, bytes + held),
-                Step::Close(response, protocol) => {
-                    self.queue.push_response(response, protocol);
+                Step::Close(response) => {
+                    self.queue.push_response(response, self.session.protocol);
                     self.closing = true;
                 }
             },
@@ -281,7 +279,7 @@ impl Connection {
         let id = self.session.info.id;
         // Rejected commands add nothing to the pending replies. A MULTI block is freed only by further input.
         let buffered_bytes =
-            if self.rejected.is_some() { self.input.len() } else { self.buffered_bytes - self.session.multi.bytes() };
+            if self.rejected.is_some() { self.input.len() } else { self.buffered_bytes - self.session.commands.multi.bytes() };
         if self.shared.buffered_bytes() <= self.shared.budget() || buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
             self.shared.release_overdraft(id);
             return true;
@@ -349,7 +347,8 @@ impl Connection {
 
     /// Updates this connection's charge against the shared buffer budget.
     fn update_budget(&mut self) {
-        let now = self.input.len() + self.queue.bytes() + self.streamed.bytes() + self.out.len() + self.session.multi.bytes();
+        let now =
+            self.input.len() + self.queue.bytes() + self.streamed.bytes() + self.out.len() + self.session.commands.multi.bytes();
         self.shared.update_buffered(self.buffered_bytes, now);
         self.buffered_bytes = now;
     }
@@ -382,13 +381,18 @@ impl Drop for Connection {
     }
 }
 
+/// True for a line of an HTTP request. A web page can make a browser send one here, with commands in its body.
+fn is_http(args: &Args) -> bool {
+    args[0].eq_ignore_ascii_case(b"POST") || args[0].get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"Host:"))
+}
+
 fn has_expired(since: Option<Instant>, ms: u64) -> bool {
     since.is_some_and(|since| since.elapsed() >= Duration::from_millis(ms))
 }
 
 /// Polls the queued commands. Ready only if a response is available and the output buffer can take it; otherwise the connection
 /// loop would spin and starve every other task on this thread.
-fn poll_response(queue: &mut Queue, can_buffer: bool, context: &mut Context<'_>) -> Poll<()> {
+fn poll_response(queue: &mut Queue<Protocol>, can_buffer: bool, context: &mut Context<'_>) -> Poll<()> {
     match queue.poll(context) {
         Poll::Ready(()) if can_buffer => Poll::Ready(()),
         _ => Poll::Pending,

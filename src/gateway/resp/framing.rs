@@ -5,15 +5,13 @@
 
 use super::inline;
 use crate::limits;
-use bytes::{Buf, Bytes, BytesMut};
+pub use crate::ops::redis::Args;
+use bytes::{Buf, BytesMut};
 use smallvec::SmallVec;
 use std::ops::Range;
 
 #[allow(deprecated)]
 pub use crate::gateway::compat::Words;
-
-/// A command's arguments, starting with its name.
-pub type Args = SmallVec<[Bytes; 4]>;
 
 /// Size limits for one command.
 #[derive(Clone, Copy, Debug)]
@@ -300,6 +298,7 @@ fn length(bytes: &[u8], error: &FramingError) -> Result<Option<(i64, usize)>, Fr
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
     use proptest::prelude::*;
     use proptest::test_runner::{Config, TestRng, TestRunner};
 

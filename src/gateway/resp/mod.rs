@@ -1,79 +1,31 @@
 //! The Redis frontend (RESP 2 and 3). docs/redis.md lists the supported commands and how they differ from Redis.
 //!
-//! [`framing`] parses commands, `command` dispatches them, `queue` orders a connection's commands by key dependencies, and
-//! `response` encodes responses.
+//! [`framing`] parses commands, `crate::ops::redis` runs them, and `encoding` encodes their responses. The commands that concern the
+//! connection or the server are in `session` and `server_info`.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
 
-#[path = "../../ops/redis/atomic.rs"]
-mod atomic;
+mod backend;
 mod buffer;
-#[path = "../../ops/redis/command.rs"]
-mod command;
 mod connection;
-#[path = "../../ops/redis/counters.rs"]
-mod counters;
-#[path = "../../ops/redis/cursors.rs"]
-mod cursors;
-#[path = "../../ops/redis/expiry.rs"]
-mod expiry;
-#[path = "../../ops/redis/feature.rs"]
-mod feature;
+mod encoding;
 pub mod framing;
 mod frontend;
-#[doc(hidden)]
-#[path = "../../ops/redis/glob.rs"]
-pub mod glob;
-#[path = "../../ops/redis/hashes.rs"]
-mod hashes;
 mod inline;
 mod input;
-#[path = "../../ops/redis/json.rs"]
-mod json;
-#[doc(hidden)]
-#[path = "../../ops/redis/json_path.rs"]
-pub mod json_path;
-#[path = "../../ops/redis/keys.rs"]
-mod keys;
-#[path = "../../ops/redis/member_scan.rs"]
-mod member_scan;
-#[path = "../../ops/redis/multi/mod.rs"]
-mod multi;
-#[path = "../../ops/redis/objects.rs"]
-mod objects;
-#[path = "../../ops/redis/queue.rs"]
-mod queue;
-#[path = "../../ops/redis/request.rs"]
-mod request;
-#[path = "../../ops/redis/response.rs"]
-mod response;
-#[path = "../../ops/redis/scan.rs"]
-mod scan;
 mod server_info;
 mod session;
-#[path = "../../ops/redis/sets.rs"]
-mod sets;
-#[path = "../../ops/redis/shape.rs"]
-mod shape;
 mod streamed;
-#[path = "../../ops/redis/string_options.rs"]
-mod string_options;
-#[path = "../../ops/redis/strings.rs"]
-mod strings;
-#[path = "../../ops/redis/table.rs"]
-mod table;
-#[path = "../../ops/redis/text.rs"]
-mod text;
-#[path = "../../ops/redis/unsupported.rs"]
-mod unsupported;
 
 use super::Token;
 use super::accept::{Refusals, accept_loop};
 use super::authenticator::Authenticator;
 use crate::limits::RESP_REQUESTS_MAX;
+pub use crate::ops::redis::{Feature, ParseFeatureError};
+#[doc(hidden)]
+pub use crate::ops::redis::{glob, json_path};
 use crate::server::{Gateway, LocalClient};
-pub use feature::{Feature, ParseFeatureError};
 use frontend::Shared;
 use tokio::net::TcpListener;
 

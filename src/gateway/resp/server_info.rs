@@ -1,19 +1,20 @@
 //! Server information commands, which clients often send on connect: INFO, COMMAND, CONFIG, TIME.
 
-use super::command::{self, Command};
-use super::framing::Args;
-use super::frontend::{Frontend, wall_ms};
-use super::glob::{Pattern, PatternTooLong};
-use super::queue::CommandFuture;
-use super::response::Response;
-use super::session::{CommandResult, REDIS_VERSION, Session, syntax_error};
+use super::frontend::Shared;
+use super::session::REDIS_VERSION;
 use crate::limits;
 use crate::message::{Reply, Request};
+use crate::ops::redis::glob::{Pattern, PatternTooLong};
+use crate::ops::redis::{self, Args, CommandResult, Response, syntax_error};
+use crate::server::LocalClient;
+use crate::system::wall_ms;
 use bytes::Bytes;
 use std::rc::Rc;
 
+type Command = redis::Command<LocalClient>;
+
 /// `PING [text]`.
-pub(super) fn ping(_: &mut Session, args: &Args) -> CommandResult {
+pub(super) fn ping(args: &Args) -> CommandResult {
     match &args[1..] {
         [] => Ok(Response::Simple("PONG")),
         [text] => Ok(Response::Bulk(text.clone())),
@@ -21,103 +22,95 @@ pub(super) fn ping(_: &mut Session, args: &Args) -> CommandResult {
     }
 }
 
-/// `ECHO text`.
-pub(super) fn echo(_: &mut Session, args: &Args) -> CommandResult {
-    Ok(Response::Bulk(args[1].clone()))
-}
-
 /// `TIME`.
-pub(super) fn time(_: &mut Session, _: &Args) -> CommandResult {
+pub(super) fn time() -> Response {
     let ms = wall_ms();
-    Ok(Response::Array([ms / 1_000, ms % 1_000 * 1_000].map(|number| Response::Bulk(number.to_string().into())).into()))
+    Response::Array([ms / 1_000, ms % 1_000 * 1_000].map(|number| Response::Bulk(number.to_string().into())).into())
 }
 
 /// `INFO [section …]`.
-pub(super) fn info(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let (Reply::Status(status), Some(usage)) = (frontend.call(Request::Status).await, frontend.client.usage().await) else {
-            return Err(Response::error("UNAVAILABLE this peer is stopping; try another peer"));
-        };
-        let member = &status.member;
-        let (_, port) = frontend.shared.address.rsplit_once(':').unwrap_or_default();
-        let stats = &frontend.shared.stats;
-        let wanted: Vec<Vec<u8>> = args[1..].iter().map(|arg| arg.to_ascii_lowercase()).collect();
-        let mut out = String::new();
-        let mut section = |name: &str, lines: &[(&str, String)]| {
-            let all =
-                wanted.is_empty() || wanted.iter().any(|wanted| [&b"all"[..], b"default", b"everything"].contains(&&wanted[..]));
-            if all || wanted.iter().any(|wanted| name.to_ascii_lowercase().as_bytes() == &wanted[..]) {
-                let separator = if out.is_empty() { "" } else { "\r\n" };
-                out.push_str(&format!("{separator}# {name}\r\n"));
-                lines.iter().for_each(|(name, value)| out.push_str(&format!("{name}:{value}\r\n")));
-            }
-        };
-        section(
-            "Server",
-            &[
-                ("redis_version", REDIS_VERSION.into()),
-                ("redis_mode", "standalone".into()),
-                ("arch_bits", usize::BITS.to_string()),
-                ("henge_version", member.version.clone()),
-                ("henge_member", member.member.to_string()),
-                ("henge_name", member.name.replace(char::is_control, " ")),
-                ("process_id", std::process::id().to_string()),
-                ("tcp_port", port.into()),
-                ("uptime_in_seconds", (member.uptime_ms / 1_000).to_string()),
-            ],
-        );
-        section(
-            "Clients",
-            &[
-                ("connected_clients", frontend.shared.clients.borrow().len().to_string()),
-                ("maxclients", frontend.shared.connections_max.to_string()),
-                ("scan_cursors", frontend.shared.cursors.borrow().len().to_string()),
-            ],
-        );
-        section(
-            "Memory",
-            &[
-                ("used_memory", usage.resident_bytes.to_string()),
-                ("used_memory_human", format!("{:.2}M", usage.resident_bytes as f64 / f64::from(1 << 20))),
-                ("used_memory_rss", usage.resident_bytes.to_string()),
-                ("maxmemory", member.memory_bytes_max.to_string()),
-                ("maxmemory_policy", "noeviction".into()),
-                ("used_memory_buffers", frontend.shared.buffered_bytes().to_string()),
-                ("used_memory_keys", member.trie_bytes.to_string()),
-            ],
-        );
-        section("Persistence", &[("loading", "0".into()), ("log_bytes", member.log_bytes.to_string())]);
-        section(
-            "Stats",
-            &[
-                ("total_connections_received", stats.connections.get().to_string()),
-                ("total_commands_processed", stats.commands.get().to_string()),
-                ("total_error_replies", stats.errors.get().to_string()),
-                ("conflicts_resolved", stats.resolved.get().to_string()),
-                ("conflicts_hidden_siblings", stats.hidden.get().to_string()),
-            ],
-        );
-        section("Replication", &[("role", "master".into()), ("connected_slaves", "0".into())]);
-        section("Cluster", &[("cluster_enabled", "0".into())]);
-        section("Keyspace", &[("db0", format!("keys={},expires={},avg_ttl=0", usage.keys, usage.expiring_keys))]);
-        Ok(Response::Text(out))
-    })
+pub(super) async fn info(client: LocalClient, shared: Rc<Shared>, args: Args) -> CommandResult {
+    let (Reply::Status(status), Some(usage)) = (client.call(Request::Status).await, client.usage().await) else {
+        return Err(Response::error("UNAVAILABLE this peer is stopping; try another peer"));
+    };
+    let member = &status.member;
+    let (_, port) = shared.address.rsplit_once(':').unwrap_or_default();
+    let stats = &shared.stats;
+    let wanted: Vec<Vec<u8>> = args[1..].iter().map(|arg| arg.to_ascii_lowercase()).collect();
+    let mut out = String::new();
+    let mut section = |name: &str, lines: &[(&str, String)]| {
+        let all = wanted.is_empty() || wanted.iter().any(|wanted| [&b"all"[..], b"default", b"everything"].contains(&&wanted[..]));
+        if all || wanted.iter().any(|wanted| name.to_ascii_lowercase().as_bytes() == &wanted[..]) {
+            let separator = if out.is_empty() { "" } else { "\r\n" };
+            out.push_str(&format!("{separator}# {name}\r\n"));
+            lines.iter().for_each(|(name, value)| out.push_str(&format!("{name}:{value}\r\n")));
+        }
+    };
+    section(
+        "Server",
+        &[
+            ("redis_version", REDIS_VERSION.into()),
+            ("redis_mode", "standalone".into()),
+            ("arch_bits", usize::BITS.to_string()),
+            ("henge_version", member.version.clone()),
+            ("henge_member", member.member.to_string()),
+            ("henge_name", member.name.replace(char::is_control, " ")),
+            ("process_id", std::process::id().to_string()),
+            ("tcp_port", port.into()),
+            ("uptime_in_seconds", (member.uptime_ms / 1_000).to_string()),
+        ],
+    );
+    section(
+        "Clients",
+        &[
+            ("connected_clients", shared.clients.borrow().len().to_string()),
+            ("maxclients", shared.connections_max.to_string()),
+            ("scan_cursors", shared.commands.cursors.borrow().len().to_string()),
+        ],
+    );
+    section(
+        "Memory",
+        &[
+            ("used_memory", usage.resident_bytes.to_string()),
+            ("used_memory_human", format!("{:.2}M", usage.resident_bytes as f64 / f64::from(1 << 20))),
+            ("used_memory_rss", usage.resident_bytes.to_string()),
+            ("maxmemory", member.memory_bytes_max.to_string()),
+            ("maxmemory_policy", "noeviction".into()),
+            ("used_memory_buffers", shared.buffered_bytes().to_string()),
+            ("used_memory_keys", member.trie_bytes.to_string()),
+        ],
+    );
+    section("Persistence", &[("loading", "0".into()), ("log_bytes", member.log_bytes.to_string())]);
+    section(
+        "Stats",
+        &[
+            ("total_connections_received", stats.connections.get().to_string()),
+            ("total_commands_processed", stats.commands.get().to_string()),
+            ("total_error_replies", stats.errors.get().to_string()),
+            ("conflicts_resolved", shared.commands.resolved.get().to_string()),
+            ("conflicts_hidden_siblings", shared.commands.hidden.get().to_string()),
+        ],
+    );
+    section("Replication", &[("role", "master".into()), ("connected_slaves", "0".into())]);
+    section("Cluster", &[("cluster_enabled", "0".into())]);
+    section("Keyspace", &[("db0", format!("keys={},expires={},avg_ttl=0", usage.keys, usage.expiring_keys))]);
+    Ok(Response::Text(out))
 }
 
 /// `CONFIG GET pattern …`.
-pub(super) fn config(session: &mut Session, args: &Args) -> CommandResult {
+pub(super) fn config(shared: &Shared, args: &Args) -> CommandResult {
     let [_, subcommand, patterns @ ..] = &args[..] else { return Err(syntax_error()) };
     if !subcommand.eq_ignore_ascii_case(b"GET") || patterns.is_empty() {
         return Err(Response::error("ERR only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
     }
     let options: [(&'static str, String); 11] = [
         ("appendonly", "yes".into()),
-        ("bind", session.shared().address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
+        ("bind", shared.address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
         ("databases", "1".into()),
-        ("maxclients", session.shared().connections_max.to_string()),
+        ("maxclients", shared.connections_max.to_string()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),
-        ("port", session.shared().address.rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default()),
+        ("port", shared.address.rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default()),
         ("proto-max-bulk-len", limits::RESP_COMMAND_BYTES_MAX.to_string()),
         ("save", String::new()),
         ("slave-read-only", "no".into()),
@@ -134,16 +127,16 @@ pub(super) fn config(session: &mut Session, args: &Args) -> CommandResult {
 }
 
 /// `COMMAND [COUNT | LIST | INFO [name …] | DOCS [name …]]`.
-pub(super) fn commands(_: &mut Session, args: &Args) -> CommandResult {
-    let Some(subcommand) = args.get(1) else { return Ok(Response::Array(command::supported().map(command_info).collect())) };
+pub(super) fn commands(args: &Args) -> CommandResult {
+    let Some(subcommand) = args.get(1) else { return Ok(Response::Array(Command::supported().map(command_info).collect())) };
     match (&subcommand.to_ascii_uppercase()[..], &args[2..]) {
-        (b"COUNT", []) => Ok(Response::count(command::supported().count())),
+        (b"COUNT", []) => Ok(Response::count(Command::supported().count())),
         (b"LIST", filter) => list_commands(filter),
-        (b"INFO", []) => Ok(Response::Array(command::supported().map(command_info).collect())),
+        (b"INFO", []) => Ok(Response::Array(Command::supported().map(command_info).collect())),
         (b"INFO", names) => {
             Ok(Response::Array(names.iter().map(|name| find_supported(name).map_or(Response::Null, command_info)).collect()))
         }
-        (b"DOCS", []) => Ok(Response::Map(command::supported().map(command_docs).collect())),
+        (b"DOCS", []) => Ok(Response::Map(Command::supported().map(command_docs).collect())),
         (b"DOCS", names) => Ok(Response::Map(names.iter().filter_map(|name| find_supported(name)).map(command_docs).collect())),
         _ => Err(Response::error(format!(
             "ERR unknown subcommand '{}'. Try COMMAND COUNT, LIST, INFO, DOCS",
@@ -165,12 +158,12 @@ fn list_commands(filter: &[Bytes]) -> CommandResult {
         _ => return Err(syntax_error()),
     };
     let pattern = Pattern::new(&pattern)?;
-    let names = command::supported().map(|command| command.name).filter(|name| pattern.matches(name.as_bytes()));
+    let names = Command::supported().map(|command| command.name).filter(|name| pattern.matches(name.as_bytes()));
     Ok(Response::Array(names.map(Response::bulk).collect()))
 }
 
 fn find_supported(name: &Bytes) -> Option<&'static Command> {
-    command::find(name).filter(|command| command.is_supported())
+    Command::find(name).filter(|command| command.is_supported())
 }
 
 /// Describes a command in Redis 7 format, without categories, tips or key specifications.

@@ -1,11 +1,10 @@
 //! Connection state (client details, protocol version, authentication) and its commands, such as HELLO, AUTH and CLIENT.
 
-use super::framing::Args;
-use super::frontend::{Frontend, Shared};
-use super::multi::Multi;
-use super::response::{Protocol, Response};
-use super::strings::parse_integer;
+use super::encoding::Protocol;
+use super::frontend::Shared;
+use super::server_info;
 use crate::auth::{Action, Token};
+use crate::ops::redis::{self, Args, CommandResult, Connection, KeyAccess, Local, Response, Step, parse_integer, syntax_error};
 use crate::server::LocalClient;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -35,13 +34,13 @@ pub(super) struct ClientInfo {
 
 /// The state of one connection.
 pub(super) struct Session {
-    frontend: Rc<Frontend>,
+    shared: Rc<Shared>,
+    pub(super) commands: redis::Session<LocalClient>,
     /// Completes if the connection must close because its token was revoked.
     pub(super) expulsion: Pin<Box<dyn Future<Output = ()>>>,
     pub(super) info: Rc<ClientInfo>,
     pub(super) protocol: Protocol,
     is_authenticated: bool,
-    pub(super) multi: Multi,
     /// The time of the connect or last RESET.
     since: Instant,
 }
@@ -49,8 +48,46 @@ pub(super) struct Session {
 /// Maximum bytes in a client name, library name or library version, which are retained for CLIENT LIST.
 const NAME_BYTES_MAX: usize = 256;
 
-/// A success or error response.
-pub(super) type CommandResult = Result<Response, Response>;
+impl Connection for Session {
+    type Backend = LocalClient;
+
+    fn session(&mut self) -> &mut redis::Session<LocalClient> {
+        &mut self.commands
+    }
+
+    fn is_authenticated(&self) -> bool {
+        self.is_authenticated
+    }
+
+    fn has_spare_budget(&self) -> bool {
+        self.shared.has_spare_budget()
+    }
+
+    fn record_command(&self, name: &'static str) {
+        self.info.last_command.set(name);
+    }
+
+    fn run(&mut self, command: Local, args: Args) -> Step {
+        let result = match command {
+            Local::Auth => self.auth(&args),
+            Local::Client => self.client(&args),
+            Local::Command => server_info::commands(&args),
+            Local::Config => server_info::config(&self.shared, &args),
+            Local::Echo => Ok(Response::Bulk(args[1].clone())),
+            Local::Hello => self.hello(&args),
+            Local::Info => {
+                let info = server_info::info(self.local_client().clone(), self.shared.clone(), args);
+                return Step::Async(Box::pin(info), KeyAccess::Nothing);
+            }
+            Local::Ping => server_info::ping(&args),
+            Local::Quit => return Step::Close(Response::OK),
+            Local::Reset => self.reset(),
+            Local::Select => select(&args),
+            Local::Time => Ok(server_info::time()),
+        };
+        Step::Response(result.unwrap_or_else(|error| error))
+    }
+}
 
 impl Session {
     pub(super) fn new(shared: &Rc<Shared>, address: SocketAddr, stream: &TcpStream) -> Session {
@@ -70,30 +107,21 @@ impl Session {
         });
         shared.clients.borrow_mut().insert(info.id, info.clone());
         let mut session = Session {
-            frontend: Frontend::new(shared.authenticator.unrestricted().clone(), shared.clone()),
+            shared: shared.clone(),
+            commands: redis::Session::new(shared.authenticator.unrestricted().clone(), shared.commands.clone()),
             expulsion: Box::pin(std::future::pending()),
             info,
             protocol: Protocol::Two,
             is_authenticated: false,
-            multi: Multi::default(),
             since: now,
         };
         session.act_as(shared.authenticator.anonymous());
         session
     }
 
-    pub(super) fn shared(&self) -> &Shared {
-        &self.frontend.shared
-    }
-
     /// Has the rights of the latest authentication. No command may use it unless [`Session::is_authenticated`].
-    pub(super) fn latest_frontend(&self) -> &Rc<Frontend> {
-        &self.frontend
-    }
-
-    /// True if the client has authenticated or no token is required.
-    pub(super) fn is_authenticated(&self) -> bool {
-        self.is_authenticated
+    pub(super) fn local_client(&self) -> &LocalClient {
+        self.commands.backend()
     }
 
     /// Takes the rights of `client`. `None` ends the authentication; the replies of earlier commands are still sent.
@@ -102,7 +130,7 @@ impl Session {
         *self.info.user.borrow_mut() = client.as_ref().map_or("", |client| client.principal().name()).to_string();
         if let Some(client) = client {
             self.expulsion = Box::pin(client.principal().clone().expelled());
-            self.frontend = Frontend::new(client, self.frontend.shared.clone());
+            self.commands.set_backend(client);
         }
     }
 
@@ -111,21 +139,16 @@ impl Session {
         (!self.is_authenticated()).then_some(self.since)
     }
 
-    /// Records the latest command for CLIENT LIST.
-    pub(super) fn record_command(&self, command: &'static str) {
-        self.info.last_command.set(command);
-    }
-
     /// Called for each batch of commands.
     pub(super) fn record_activity(&self) {
         self.info.last_at.set(Instant::now());
     }
 
     /// `AUTH [user] password`.
-    pub(super) fn auth(&mut self, args: &Args) -> CommandResult {
+    fn auth(&mut self, args: &Args) -> CommandResult {
         let [_, credentials @ ..] = &args[..] else { return Err(syntax_error()) };
         match credentials {
-            [password] if !self.shared().authenticator.requires_token() && !Token::is_generated(password) => {
+            [password] if !self.shared.authenticator.requires_token() && !Token::is_generated(password) => {
                 return Err(Response::error(
                     "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
                 ));
@@ -139,7 +162,7 @@ impl Session {
 
     fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Result<(), Response> {
         let is_user = |client: &LocalClient| user == b"default" || user == client.principal().name().as_bytes();
-        let Some(client) = self.shared().authenticator.authenticate(password).ok().filter(is_user) else {
+        let Some(client) = self.shared.authenticator.authenticate(password).ok().filter(is_user) else {
             tracing::debug!(address = %self.info.address, "RESP authentication failed: invalid token");
             return Err(Response::error(
                 "WRONGPASS invalid username-password pair or user is disabled: the password is a token that has not been revoked, \
@@ -151,7 +174,7 @@ impl Session {
     }
 
     /// `HELLO [version [AUTH user password] [SETNAME name]]`.
-    pub(super) fn hello(&mut self, args: &Args) -> CommandResult {
+    fn hello(&mut self, args: &Args) -> CommandResult {
         let mut rest = &args[1..];
         let mut protocol = self.protocol;
         if let [version, tail @ ..] = rest {
@@ -207,26 +230,18 @@ impl Session {
     }
 
     /// `RESET`: restores the initial connection state.
-    pub(super) fn reset(&mut self, _: &Args) -> CommandResult {
+    fn reset(&mut self) -> CommandResult {
         self.set_protocol(Protocol::Two);
-        self.act_as(self.shared().authenticator.anonymous());
-        self.multi = Multi::default();
+        self.act_as(self.shared.authenticator.anonymous());
+        self.commands.multi = Default::default();
         self.since = Instant::now();
         self.info.name.borrow_mut().clear();
         Ok(Response::Simple("RESET"))
     }
 
-    /// `SELECT 0`.
-    pub(super) fn select(&mut self, args: &Args) -> CommandResult {
-        match parse_integer(&args[1])? {
-            0 => Ok(Response::OK),
-            _ => Err(Response::error("ERR DB index is out of range: there is one database, 0; prefix your keys instead")),
-        }
-    }
-
     /// `CLIENT LIST [TYPE type | ID id …]`.
     fn list_clients(&self, filter: &[Bytes]) -> CommandResult {
-        let clients = self.shared().clients.borrow();
+        let clients = self.shared.clients.borrow();
         let ids: BTreeSet<i64> = match filter {
             [] => clients.keys().copied().collect(),
             [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => match &kind.to_ascii_lowercase()[..] {
@@ -242,13 +257,13 @@ impl Session {
             _ => return Err(syntax_error()),
         };
         // Other applications' addresses and client names are for admins only.
-        let is_admin = self.frontend.client.principal().may(Action::Admin);
+        let is_admin = self.local_client().principal().may(Action::Admin);
         let is_visible = |client: &&Rc<ClientInfo>| is_admin || client.user == self.info.user;
         Ok(Response::Text(ids.iter().filter_map(|id| clients.get(id)).filter(is_visible).map(|client| client.line()).collect()))
     }
 
     /// `CLIENT …`.
-    pub(super) fn client(&mut self, args: &Args) -> CommandResult {
+    fn client(&mut self, args: &Args) -> CommandResult {
         let info = &self.info;
         let subcommand = args[1].to_ascii_uppercase();
         match (&subcommand[..], &args[2..]) {
@@ -292,7 +307,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.shared().clients.borrow_mut().remove(&self.info.id);
+        self.shared.clients.borrow_mut().remove(&self.info.id);
     }
 }
 
@@ -331,7 +346,10 @@ fn checked_name(name: &[u8]) -> Result<String, Response> {
     }
 }
 
-/// Redis's error for invalid or conflicting options.
-pub(super) fn syntax_error() -> Response {
-    Response::error("ERR syntax error")
+/// `SELECT 0`.
+fn select(args: &Args) -> CommandResult {
+    match parse_integer(&args[1])? {
+        0 => Ok(Response::OK),
+        _ => Err(Response::error("ERR DB index is out of range: there is one database, 0; prefix your keys instead")),
+    }
 }

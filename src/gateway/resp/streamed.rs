@@ -2,10 +2,11 @@
 //! pipeline hold nothing but manifests.
 
 use super::buffer::ChunkedBuffer;
-use super::frontend::{Frontend, add};
-use super::response::{Protocol, Response, put_length};
+use super::encoding::{Protocol, put_length};
+use super::frontend::{Stats, add};
 use crate::message::Failure;
-use crate::server::ObjectStream;
+use crate::ops::redis::Response;
+use crate::server::{LocalClient, ObjectStream};
 use std::task::{Context, Poll, ready};
 
 /// The unencoded rest of one reply. The default is none.
@@ -62,12 +63,13 @@ impl StreamedReply {
     /// Encodes one more piece or element. After a failure the reply cannot be completed.
     pub(super) fn poll(
         &mut self,
-        frontend: &Frontend,
+        client: &LocalClient,
+        stats: &Stats,
         out: &mut ChunkedBuffer,
         context: &mut Context<'_>,
     ) -> Poll<Result<(), Failure>> {
         match &mut self.current {
-            None => self.start_element(frontend, out),
+            None => self.start_element(client, out),
             Some(bulk) => match (ready!(bulk.data.poll_next(context)).transpose(), bulk.header.take()) {
                 (Ok(piece), header) => {
                     if let Some(length) = header {
@@ -79,7 +81,7 @@ impl StreamedReply {
                     }
                 }
                 (Err(failure), Some(_)) => {
-                    add(&frontend.shared.stats.errors, 1);
+                    add(&stats.errors, 1);
                     out.append(|chunk| unreadable(failure).write(self.protocol, chunk));
                     self.current = None;
                 }
@@ -93,13 +95,13 @@ impl StreamedReply {
         Poll::Ready(Ok(()))
     }
 
-    fn start_element(&mut self, frontend: &Frontend, out: &mut ChunkedBuffer) {
+    fn start_element(&mut self, client: &LocalClient, out: &mut ChunkedBuffer) {
         let Some(element) = self.elements.pop() else { return };
         self.bytes -= element.bytes();
         match element {
             Response::Object(manifest, range) => {
                 let header = Some((range.end - range.start) as usize);
-                self.current = Some(Bulk { data: frontend.client.objects().download(*manifest, range), header });
+                self.current = Some(Bulk { data: client.objects().download(*manifest, range), header });
             }
             array if array.has_object() => self.expand(array, out),
             other => out.append(|chunk| other.write(self.protocol, chunk)),

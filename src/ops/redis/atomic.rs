@@ -1,14 +1,12 @@
 //! String commands that read and write atomically, such as SET NX and APPEND. Each takes effect in one transaction.
 
-use super::command::wrong_arity;
+use super::backend::RedisBackend;
+use super::command::Args;
+use super::database::Database;
 use super::expiry::clamp;
-use super::framing::Args;
-use super::frontend::Frontend;
 use super::objects::{self, execute};
 use super::queue::CommandFuture;
-use super::request::{get, transact};
-use super::response::Response;
-use super::session::CommandResult;
+use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::{GetexOptions, SetOptions};
 use super::strings::distinct_pairs;
 use super::text::{TEXT_BYTES_MAX, get_text, text_reply};
@@ -22,7 +20,7 @@ use std::rc::Rc;
 const DELETE: Mutation = Mutation::Delete(String::new());
 
 fn put(value: &Bytes, expiry: Expiry) -> Mutation {
-    Mutation::Put(Body::Bytes(value.clone()), clamp(expiry))
+    Mutation::Put(Body::Bytes(value.clone()), expiry)
 }
 
 fn create(key: &Bytes, value: &Bytes) -> KeyOperation {
@@ -35,32 +33,33 @@ fn on_string(key: &Bytes) -> KeyOperation {
 }
 
 /// Replies with the previous string, whether or not the operation's other conditions held.
-async fn exchange(frontend: &Frontend, mut operation: KeyOperation) -> CommandResult {
+async fn exchange(db: &Database<impl RedisBackend>, mut operation: KeyOperation) -> CommandResult {
     // A value that is too large to return must not be changed.
     operation.conditions.insert(0, Condition::NoObjectAbove(TEXT_BYTES_MAX));
-    text_reply(execute(frontend, operation.returning_value()).await?.check_type()?.previous)
+    text_reply(execute(db, operation.returning_value()).await?.check_type()?.previous)
 }
 
 /// SET with a condition, `GET` or a large value.
-pub(super) async fn set(frontend: &Frontend, key: &Bytes, value: &Bytes, options: SetOptions) -> CommandResult {
+pub(super) async fn set(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, options: SetOptions) -> CommandResult {
     let SetOptions { condition, returns_previous, expiry } = options;
     let reads_value = returns_previous || matches!(condition, Some(Condition::Equals(_) | Condition::Differs(_)));
-    let mut operation = if reads_value { on_string(key) } else { KeyOperation::new(key.clone()) }.then(put(value, expiry));
+    let mut operation =
+        if reads_value { on_string(key) } else { KeyOperation::new(key.clone()) }.then(put(value, clamp(expiry, db.wall_ms())));
     operation.conditions.extend(condition);
     if returns_previous {
-        return exchange(frontend, operation).await;
+        return exchange(db, operation).await;
     }
-    let outcome = execute(frontend, operation).await?.check_type()?;
+    let outcome = execute(db, operation).await?.check_type()?;
     Ok(if outcome.failed.is_none() { Response::OK } else { Response::Null })
 }
 
 /// `SETNX key value`.
-pub(super) fn setnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { Ok(execute(&frontend, create(&args[1], &args[2])).await?.flag()) })
+pub(super) fn setnx(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { Ok(execute(&db, create(&args[1], &args[2])).await?.flag()) })
 }
 
 /// `MSETNX key value …`. Keys that share a partition only by chance are refused too, so that the result is the same on any cluster.
-pub(super) fn msetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn msetnx(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let pairs = distinct_pairs(&args[1..], "msetnx")?;
         let tag = routing_key(&args[1]);
@@ -73,66 +72,66 @@ pub(super) fn msetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
                     "ERR a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or MSET"
                 )));
             }
-            return Ok(execute(&frontend, create(key, value)).await?.flag());
+            return Ok(execute(&db, create(key, value)).await?.flag());
         }
         let transaction = Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value)));
-        let outcome = frontend.transact(transaction).await?;
+        let outcome = db.transact(transaction).await?;
         Ok(Response::Integer(outcome.succeeded().into()))
     })
 }
 
 /// `GETSET key value`.
-pub(super) fn getset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { exchange(&frontend, on_string(&args[1]).then(put(&args[2], Expiry::Never))).await })
+pub(super) fn getset(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { exchange(&db, on_string(&args[1]).then(put(&args[2], Expiry::Never))).await })
 }
 
 /// `GETDEL key`.
-pub(super) fn getdel(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { exchange(&frontend, on_string(&args[1]).then(DELETE)).await })
+pub(super) fn getdel(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { exchange(&db, on_string(&args[1]).then(DELETE)).await })
 }
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`. Without options it is a plain read.
-pub(super) fn getex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn getex(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         match GetexOptions::parse(&args[2..])?.expiry {
-            None => text_reply(get(&frontend, &args[1]).await?),
-            Some(Ok(expiry)) => exchange(&frontend, on_string(&args[1]).then(Mutation::Expire(clamp(expiry)))).await,
-            Some(Err(invalid)) => get_text(&frontend, &args[1]).await?.map_or(Ok(Response::Null), |_| Err(invalid)),
+            None => text_reply(db.get(&args[1]).await?),
+            Some(Ok(expiry)) => exchange(&db, on_string(&args[1]).then(Mutation::Expire(clamp(expiry, db.wall_ms())))).await,
+            Some(Err(invalid)) => get_text(&db, &args[1]).await?.map_or(Ok(Response::Null), |_| Err(invalid)),
         }
     })
 }
 
 /// `APPEND key value`.
-pub(super) fn append(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn append(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let operation = on_string(&args[1]).then(Mutation::Append(args[2].clone()));
-        match transact(&frontend, operation).await {
-            Err(failure) if failure.kind == FailureKind::TooLarge => Box::pin(objects::append(&frontend, &args[1], &args[2])).await,
+        match db.apply(operation).await {
+            Err(failure) if failure.kind == FailureKind::TooLarge => Box::pin(objects::append(&db, &args[1], &args[2])).await,
             outcome => outcome?.check_type()?.number(),
         }
     })
 }
 
 /// Valkey's `DELIFEQ key value`.
-pub(super) fn delifeq(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn delifeq(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let operation = on_string(&args[1]).when(Condition::Equals(args[2].clone())).then(DELETE);
-        Ok(execute(&frontend, operation).await?.check_type()?.flag())
+        Ok(execute(&db, operation).await?.check_type()?.flag())
     })
 }
 
 /// `DELEX key [IFEQ value | IFNE value]`.
-pub(super) fn delex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn delex(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         match &args[1..] {
-            [key] => Ok(execute(&frontend, KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.flag()),
-            [key, option, value] => compare_and_delete(&frontend, key, option, value).await,
+            [key] => Ok(execute(&db, KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.flag()),
+            [key, option, value] => compare_and_delete(&db, key, option, value).await,
             _ => Err(wrong_arity("delex")),
         }
     })
 }
 
-async fn compare_and_delete(frontend: &Frontend, key: &Bytes, option: &[u8], value: &Bytes) -> CommandResult {
+async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, option: &[u8], value: &Bytes) -> CommandResult {
     let lookup = on_string(key).when(Condition::Present);
     let operation = match &option.to_ascii_uppercase()[..] {
         b"IFEQ" => lookup.when(Condition::Equals(value.clone())).then(DELETE),
@@ -142,7 +141,7 @@ async fn compare_and_delete(frontend: &Frontend, key: &Bytes, option: &[u8], val
         _ => lookup,
     };
     let is_unknown = operation.mutation.is_none();
-    let outcome = execute(frontend, operation).await?;
+    let outcome = execute(db, operation).await?;
     match outcome.failed {
         Some(Condition::NotASet) => Err(Response::error("ERR Key should be of string type if conditions are specified")),
         None if is_unknown => Err(Response::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")),

@@ -5,68 +5,68 @@
 //!
 //! A number that was written as a string stays a string, and each increment is a transaction.
 
-use super::framing::Args;
-use super::frontend::Frontend;
+use super::backend::RedisBackend;
+use super::command::Args;
+use super::database::Database;
 use super::hashes::is_hash;
 use super::queue::CommandFuture;
-use super::request::{get, transact, write, wrong_type};
-use super::response::Response;
-use super::session::CommandResult;
+use super::response::{CommandResult, Response, wrong_type};
 use super::strings::parse_integer;
-use crate::message::{Condition, KeyOperation, Mutation, Request, Update, Value};
+use crate::message::{Condition, Expiry, KeyOperation, Mutation, Value};
+use crate::ops::Change;
 use crate::vclock::counter_add;
 use bytes::Bytes;
 use std::rc::Rc;
 
 /// `INCR key`.
-pub(super) fn incr(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { add(&frontend, &args[1], 1).await })
+pub(super) fn incr(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { add(&db, &args[1], 1).await })
 }
 
 /// `DECR key`.
-pub(super) fn decr(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { add(&frontend, &args[1], -1).await })
+pub(super) fn decr(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { add(&db, &args[1], -1).await })
 }
 
 /// `INCRBY key amount`.
-pub(super) fn incrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { add(&frontend, &args[1], parse_integer(&args[2])?).await })
+pub(super) fn incrby(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { add(&db, &args[1], parse_integer(&args[2])?).await })
 }
 
 /// `DECRBY key amount`.
-pub(super) fn decrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn decrby(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let amount = parse_integer(&args[2])?.checked_neg().ok_or_else(|| Response::error("ERR decrement would overflow"))?;
-        add(&frontend, &args[1], amount).await
+        add(&db, &args[1], amount).await
     })
 }
 
-async fn add(frontend: &Frontend, key: &Bytes, amount: i64) -> CommandResult {
-    let before = match get(frontend, key).await?.map(|found| found.value) {
+async fn add(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> CommandResult {
+    let before = match db.get(key).await?.map(|found| found.value) {
         Some(Some(value)) if is_hash(&value) => return Err(wrong_type()),
         // Boxed, so that the future for a counter stays small.
         Some(Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_))) => {
-            return Box::pin(add_to_string(frontend, key, amount)).await;
+            return Box::pin(add_to_string(db, key, amount)).await;
         }
         current => sum(current)?,
     };
-    add_to_counter(frontend, key, before, amount).await
+    add_to_counter(db, key, before, amount).await
 }
 
-async fn add_to_string(frontend: &Frontend, key: &Bytes, amount: i64) -> CommandResult {
+async fn add_to_string(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> CommandResult {
     // If the string is gone by now, other clients may be incrementing a counter. A new string would conflict with it.
     let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
     let operation = KeyOperation { conditions, ..KeyOperation::new(key.clone()) };
-    let outcome = transact(frontend, operation.then(Mutation::Add(amount)).returning_value()).await?;
+    let outcome = db.apply(operation.then(Mutation::Add(amount)).returning_value()).await?;
     match outcome.failed {
         None => outcome.number(),
-        Some(_) => add_to_counter(frontend, key, sum(outcome.previous.map(|found| found.value))?, amount).await,
+        Some(_) => add_to_counter(db, key, sum(outcome.previous.map(|found| found.value))?, amount).await,
     }
 }
 
-async fn add_to_counter(frontend: &Frontend, key: &Bytes, before: i128, amount: i64) -> CommandResult {
+async fn add_to_counter(db: &Database<impl RedisBackend>, key: &Bytes, before: i128, amount: i64) -> CommandResult {
     let after = counter_add(before, amount).ok_or_else(overflow)?;
-    write(frontend, Request::Update(Update::increment(key.clone(), "", amount))).await?;
+    db.write(key, Change::Increment { path: String::new(), amount }, Expiry::Never).await?;
     // A counter on its way back into range does not fit a RESP integer yet.
     Ok(i64::try_from(after).map_or_else(|_| Response::Bulk(after.to_string().into()), Response::Integer))
 }

@@ -11,7 +11,7 @@ pub(super) type Cursor = u64;
 const CURSOR_MAX: Cursor = (1 << 53) - 1;
 
 /// An LRU table of scan positions. Each scan keeps its last two cursors, so that a page can be retried.
-pub(super) struct Cursors {
+pub(crate) struct Cursors {
     /// The last cursor issued. It starts at random, so cursors of other peers and earlier runs are almost surely unknown here.
     last: Cursor,
     positions: LruCache<Cursor, ScanPosition>,
@@ -57,7 +57,7 @@ impl Cursors {
         self.positions.demote(&cursor);
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.positions.len()
     }
 }

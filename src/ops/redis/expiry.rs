@@ -1,16 +1,15 @@
 //! Key expiry: SET's time options and the EXPIRE and TTL commands.
 
-use super::framing::Args;
-use super::frontend::{Frontend, wall_ms};
+use super::backend::RedisBackend;
+use super::command::Args;
+use super::database::{Database, Mode};
 use super::keys::remove;
 use super::queue::CommandFuture;
-use super::request::{current_sample, error, get, sample, transact};
 use super::response::Response;
 use super::strings::parse_integer;
 use crate::limits::TTL_MS_MAX;
-use crate::message::{
-    Condition, Expire, Expiry, FailureKind, Found, KeyOperation, Mutation, Reply, Request, TTL_ABSOLUTE, ValueType,
-};
+use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, ValueType};
+use crate::ops::{Change, Written};
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -18,7 +17,8 @@ use std::rc::Rc;
 pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
     let time = u64::try_from(parse_integer(time)?).ok().filter(|time| *time > 0);
     let factor = if unit.starts_with(b"P") { 1 } else { 1_000 };
-    let ms = time.and_then(|time| time.checked_mul(factor)).filter(|ms| *ms < TTL_ABSOLUTE).ok_or_else(|| invalid(command))?;
+    let ms =
+        time.and_then(|time| time.checked_mul(factor)).filter(|ms| i64::try_from(*ms).is_ok()).ok_or_else(|| invalid(command))?;
     match unit.ends_with(b"AT") {
         true => Ok(Expiry::At(ms)),
         false if ms <= TTL_MS_MAX => Ok(Expiry::After(ms)),
@@ -26,10 +26,10 @@ pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Ex
     }
 }
 
-/// Limits an absolute time to the longest TTL, as [`write_with_expiry`] does for a plain write.
-pub(super) fn clamp(expiry: Expiry) -> Expiry {
+/// Limits an absolute time to the longest TTL, as [`Database::write_until`] does for a plain write.
+pub(super) fn clamp(expiry: Expiry, now_ms: u64) -> Expiry {
     match expiry {
-        Expiry::At(at) if remaining_ms(at) == TTL_MS_MAX => Expiry::After(TTL_MS_MAX),
+        Expiry::At(at) if remaining_ms(at, now_ms) == TTL_MS_MAX => Expiry::After(TTL_MS_MAX),
         other => other,
     }
 }
@@ -38,61 +38,43 @@ fn invalid(command: &str) -> Response {
     Response::error(format!("ERR invalid expire time in '{command}' command"))
 }
 
-/// The expiry that a write to this [`sample`] keeps (Unix milliseconds; 0: never). A stale replica may have an expiry that has since
-/// been extended or cleared, and the write would then be lost.
-pub(super) fn kept_expiry(sample: Option<&Found>) -> Result<u64, Response> {
-    let Some(found) = sample.filter(|found| found.expiry_ms != 0) else { return Ok(0) };
+/// The expiry that a write to this sample keeps. A stale replica may have an expiry that has since been extended or cleared, and the
+/// write would then be lost.
+pub(super) fn kept_expiry(sample: Option<&Found>) -> Result<Expiry, Response> {
+    let Some(found) = sample.filter(|found| found.expiry_ms != 0) else { return Ok(Expiry::Never) };
     found.require_owners()?;
-    Ok(found.expiry_ms)
+    Ok(Expiry::At(found.expiry_ms))
 }
 
-/// Performs a write that expires exactly at `expiry_ms` (Unix milliseconds; 0: never). `request` builds it from a `ttl_ms`.
-pub(super) async fn write_with_expiry(
-    frontend: &Frontend,
-    expiry_ms: u64,
-    request: impl Fn(u64) -> Request,
-) -> Result<(), Response> {
-    let mut reply = frontend.call(request(if expiry_ms == 0 { 0 } else { TTL_ABSOLUTE | expiry_ms })).await;
-    // The coordinator predates absolute times, or the time exceeds the limit. Nothing was written, so retry with the nearest
-    // relative TTL.
-    if expiry_ms != 0 && matches!(&reply, Reply::Failed(failure) if failure.kind == FailureKind::BadRequest) {
-        reply = frontend.call(request(remaining_ms(expiry_ms))).await;
-    }
-    match reply {
-        Reply::Written(_) => Ok(()),
-        other => Err(error(other)),
-    }
-}
-
-/// Converts an expiry time to a TTL in milliseconds. A past time gives 1, because 0 means no expiry.
-fn remaining_ms(expiry_ms: u64) -> u64 {
-    if expiry_ms == 0 { 0 } else { expiry_ms.saturating_sub(wall_ms()).clamp(1, TTL_MS_MAX) }
+/// Converts an expiry time to a valid TTL in milliseconds. A past time gives the shortest.
+pub(super) fn remaining_ms(expiry_ms: u64, now_ms: u64) -> u64 {
+    expiry_ms.saturating_sub(now_ms).clamp(1, TTL_MS_MAX)
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`.
-pub(super) fn expire(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    set(frontend, args, 1_000, true, "expire")
+pub(super) fn expire(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    set(db, args, 1_000, true, "expire")
 }
 
 /// `PEXPIRE key milliseconds [NX | XX | GT | LT]`.
-pub(super) fn pexpire(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    set(frontend, args, 1, true, "pexpire")
+pub(super) fn pexpire(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    set(db, args, 1, true, "pexpire")
 }
 
 /// `EXPIREAT key seconds [NX | XX | GT | LT]`.
-pub(super) fn expireat(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    set(frontend, args, 1_000, false, "expireat")
+pub(super) fn expireat(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    set(db, args, 1_000, false, "expireat")
 }
 
 /// `PEXPIREAT key milliseconds [NX | XX | GT | LT]`.
-pub(super) fn pexpireat(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    set(frontend, args, 1, false, "pexpireat")
+pub(super) fn pexpireat(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    set(db, args, 1, false, "pexpireat")
 }
 
-fn set(frontend: Rc<Frontend>, args: Args, factor: i64, from_now: bool, command: &'static str) -> CommandFuture {
+fn set(db: Rc<Database<impl RedisBackend>>, args: Args, factor: i64, from_now: bool, command: &'static str) -> CommandFuture {
     Box::pin(async move {
         let options = ExpireOptions::parse(&args[3..])?;
-        let base_ms = if from_now { i64::try_from(wall_ms()).unwrap_or(i64::MAX) } else { 0 };
+        let base_ms = if from_now { i64::try_from(db.wall_ms()).unwrap_or(i64::MAX) } else { 0 };
         let at = parse_integer(&args[2])?
             .checked_mul(factor)
             .and_then(|time| time.checked_add(base_ms))
@@ -104,13 +86,13 @@ fn set(frontend: Rc<Frontend>, args: Args, factor: i64, from_now: bool, command:
                 false => Expiry::At(at.unsigned_abs()),
             };
             let operation = KeyOperation { conditions: options.conditions(expiry), ..KeyOperation::new(args[1].clone()) };
-            return Ok(transact(&frontend, operation.then(Mutation::Expire(expiry))).await?.flag());
+            return Ok(db.apply(operation.then(Mutation::Expire(expiry))).await?.flag());
         }
         // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
         let existed = if at <= base_ms {
-            remove(&frontend, &args[1]).await?
+            remove(&db, &args[1]).await?
         } else {
-            expire_at(&frontend, &args[1], at.unsigned_abs()).await?
+            set_expiry(&db, &args[1], Expiry::At(at.unsigned_abs())).await?
         };
         Ok(Response::Integer(existed.into()))
     })
@@ -158,54 +140,50 @@ impl ExpireOptions {
     }
 }
 
-/// Sets a key's expiry (Unix milliseconds; 0: never). Returns true if the key exists.
-async fn expire_at(frontend: &Frontend, key: &Bytes, expiry_ms: u64) -> Result<bool, Response> {
-    match frontend.call(Request::Expire(Expire::of(key.clone(), expiry_ms))).await {
-        Reply::Written(_) => Ok(true),
-        Reply::Missing(_) => Ok(false),
-        other => Err(error(other)),
-    }
+/// Returns true if the key exists.
+async fn set_expiry(db: &Database<impl RedisBackend>, key: &Bytes, expiry: Expiry) -> Result<bool, Response> {
+    Ok(!matches!(db.write(key, Change::Expire, expiry).await?, Written::Missing))
 }
 
 /// `PERSIST key`: returns 1 if the key had an expiry. Afterwards none of its members has one.
-pub(super) fn persist(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn persist(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let Some(found) = current_sample(&frontend, &args[1], &[]).await? else { return Ok(Response::Integer(0)) };
+        let Some(found) = db.current_sample(&args[1], &[]).await? else { return Ok(Response::Integer(0)) };
         let expires = found.expiry_ms != 0;
-        let must_clear = expires || may_expire_in_part(&frontend, &args[1], &found).await?;
-        let is_cleared = must_clear && expire_at(&frontend, &args[1], 0).await?;
+        let must_clear = expires || may_expire_in_part(&db, &args[1], &found).await?;
+        let is_cleared = must_clear && set_expiry(&db, &args[1], Expiry::Never).await?;
         Ok(Response::Integer((expires && is_cleared).into()))
     })
 }
 
 /// False if no member of a permanent key has an expiry of its own.
-async fn may_expire_in_part(frontend: &Frontend, key: &Bytes, sample: &Found) -> Result<bool, Response> {
-    if frontend.stage.is_some() {
+async fn may_expire_in_part(db: &Database<impl RedisBackend>, key: &Bytes, sample: &Found) -> Result<bool, Response> {
+    if matches!(db.mode, Mode::Staged(_)) {
         // The copy that a MULTI block runs on does not show that.
         return Ok(sample.value.as_ref().is_some_and(|value| ValueType::of(value) != ValueType::String));
     }
     // A sample omits members only if they all have the same expiry.
-    Ok(sample.dots.len() > 1 && get(frontend, key).await?.is_some_and(|found| found.expiry_ms != 0))
+    Ok(sample.dots.len() > 1 && db.get(key).await?.is_some_and(|found| found.expiry_ms != 0))
 }
 
 /// `TTL key`.
-pub(super) fn ttl(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    report_expiry(frontend, args, |expiry_ms| to_seconds(expiry_ms.saturating_sub(wall_ms())))
+pub(super) fn ttl(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    report_expiry(db, args, |expiry_ms, now_ms| to_seconds(expiry_ms.saturating_sub(now_ms)))
 }
 
 /// `PTTL key`.
-pub(super) fn pttl(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    report_expiry(frontend, args, |expiry_ms| expiry_ms.saturating_sub(wall_ms()))
+pub(super) fn pttl(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    report_expiry(db, args, u64::saturating_sub)
 }
 
 /// `EXPIRETIME key`.
-pub(super) fn expiretime(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    report_expiry(frontend, args, to_seconds)
+pub(super) fn expiretime(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    report_expiry(db, args, |expiry_ms, _| to_seconds(expiry_ms))
 }
 
 /// `PEXPIRETIME key`.
-pub(super) fn pexpiretime(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    report_expiry(frontend, args, |expiry_ms| expiry_ms)
+pub(super) fn pexpiretime(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    report_expiry(db, args, |expiry_ms, _| expiry_ms)
 }
 
 /// The nearest whole number of seconds.
@@ -213,13 +191,13 @@ fn to_seconds(ms: u64) -> u64 {
     ms.saturating_add(500) / 1_000
 }
 
-/// Reports a key's expiry converted by `convert`, or -2 if the key is missing and -1 if it has no expiry.
-fn report_expiry(frontend: Rc<Frontend>, args: Args, convert: fn(u64) -> u64) -> CommandFuture {
+/// Reports a key's expiry as a function of that time and the current one, or -2 if the key is missing and -1 if it has no expiry.
+fn report_expiry(db: Rc<Database<impl RedisBackend>>, args: Args, convert: fn(u64, u64) -> u64) -> CommandFuture {
     Box::pin(async move {
-        Ok(Response::Integer(match sample(&frontend, &args[1], &[]).await?.map(|found| found.expiry_ms) {
+        Ok(Response::Integer(match db.sample(&args[1], &[]).await?.map(|found| found.expiry_ms) {
             None => -2,
             Some(0) => -1,
-            Some(expiry_ms) => i64::try_from(convert(expiry_ms)).unwrap_or(i64::MAX),
+            Some(expiry_ms) => i64::try_from(convert(expiry_ms, db.wall_ms())).unwrap_or(i64::MAX),
         }))
     })
 }
@@ -239,9 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn remaining_ttl_is_clamped_and_zero_means_no_expiry() {
-        assert_eq!((remaining_ms(0), remaining_ms(1), remaining_ms(u64::MAX)), (0, 1, TTL_MS_MAX));
-        let remaining = remaining_ms(wall_ms() + 10_000);
-        assert!(remaining <= 10_000 && remaining > 1, "{remaining}");
+    fn remaining_ttl_is_clamped() {
+        assert_eq!([1, 5_000, 15_000, u64::MAX].map(|at_ms| remaining_ms(at_ms, 5_000)), [1, 1, 10_000, TTL_MS_MAX]);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::response::Response;
 use crate::limits::{KEY_BYTES_MAX, RESP_PATTERN_BYTES_MAX};
+use crate::ops::Runtime;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use std::ops::RangeInclusive;
@@ -90,7 +91,7 @@ impl Pattern {
     }
 
     /// The items whose names match. Lets other clients run in between.
-    pub(super) async fn filter<T>(&self, items: Vec<T>, name: fn(&T) -> &Bytes) -> Vec<T> {
+    pub(super) async fn filter<T>(&self, runtime: &impl Runtime, items: Vec<T>, name: fn(&T) -> &Bytes) -> Vec<T> {
         let (mut matching, mut steps) = (Vec::new(), 0);
         for item in items {
             steps += name(&item).len() * self.words();
@@ -99,7 +100,7 @@ impl Pattern {
             }
             if steps >= STEPS_PER_YIELD {
                 steps = 0;
-                tokio::task::yield_now().await;
+                runtime.yield_now().await;
             }
         }
         matching
@@ -216,7 +217,8 @@ mod tests {
     #[test]
     fn a_costly_filter_yields() {
         let pattern = Pattern::new(format!("*{}b", "a".repeat(4_000)).as_bytes()).unwrap();
-        let mut filter = std::pin::pin!(pattern.filter(vec![Bytes::from("a".repeat(4_096)); 10], |key| key));
+        let mut filter =
+            std::pin::pin!(pattern.filter(&crate::system::SystemRuntime, vec![Bytes::from("a".repeat(4_096)); 10], |key| key));
         assert!(filter.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }
 

@@ -2,20 +2,19 @@
 //!
 //! Names and values that are not UTF-8 are escaped like set members. A member that is not a string reads as its JSON text.
 
-use super::command::wrong_arity;
-use super::expiry::{kept_expiry, write_with_expiry};
-use super::framing::Args;
-use super::frontend::Frontend;
+use super::backend::RedisBackend;
+use super::command::Args;
+use super::database::{Database, contended, swap_attempts};
+use super::expiry::kept_expiry;
 use super::member_scan;
-use super::objects::contended;
 use super::queue::CommandFuture;
-use super::request::{current_sample, get, sample, transact, unexpected_reply, write, wrong_type};
-use super::response::Response;
+use super::response::{Response, wrong_arity, wrong_type};
 use super::scan::parse_cursor;
 use super::shape::{Attempt, Shape};
 use super::strings::{bounded, parse_integer};
-use crate::limits::{PATH_BYTES_MAX, RESP_SWAP_ATTEMPTS_MAX};
-use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, PatchBody, Request, Update, Value, ValueType};
+use crate::limits::PATH_BYTES_MAX;
+use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, Value, ValueType};
+use crate::ops::{Change, unexpected_reply};
 use crate::vclock::{Path, element_member, element_name};
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -40,13 +39,13 @@ impl Hash {
         Ok(Hash { fields })
     }
 
-    async fn whole(frontend: &Frontend, key: &Bytes) -> Result<Hash, Response> {
-        Hash::of(get(frontend, key).await?)
+    async fn whole(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Hash, Response> {
+        Hash::of(db.get(key).await?)
     }
 
     /// May omit the fields that are not named.
-    async fn part(frontend: &Frontend, key: &Bytes, names: &[Bytes]) -> Result<Hash, Response> {
-        Hash::of(sample(frontend, key, names).await?)
+    async fn part(db: &Database<impl RedisBackend>, key: &Bytes, names: &[Bytes]) -> Result<Hash, Response> {
+        Hash::of(db.sample(key, names).await?)
     }
 
     fn reply(&self, name: &Bytes) -> Response {
@@ -78,16 +77,16 @@ fn to_json(value: &[u8]) -> serde_json::Value {
 }
 
 /// `HSET key field value …`: returns the number of new fields.
-pub(super) fn hset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { set_fields(&frontend, &args, "hset").await.map(Response::count) })
+pub(super) fn hset(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { set_fields(&db, &args, "hset").await.map(Response::count) })
 }
 
 /// `HMSET key field value …`.
-pub(super) fn hmset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { set_fields(&frontend, &args, "hmset").await.map(|_| Response::OK) })
+pub(super) fn hmset(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { set_fields(&db, &args, "hmset").await.map(|_| Response::OK) })
 }
 
-async fn set_fields(frontend: &Frontend, args: &Args, command: &str) -> Result<usize, Response> {
+async fn set_fields(db: &Database<impl RedisBackend>, args: &Args, command: &str) -> Result<usize, Response> {
     let (key, pairs) = (&args[1], &args[2..]);
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_arity(command));
@@ -95,24 +94,22 @@ async fn set_fields(frontend: &Frontend, args: &Args, command: &str) -> Result<u
     let fields: BTreeMap<&Bytes, &Bytes> = pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect();
     let names: Vec<Bytes> = fields.keys().copied().cloned().collect();
     names.iter().try_for_each(|name| field_path(name).map(drop))?;
-    let found = sample(frontend, key, &names).await?;
-    let (expiry_ms, hash) = (kept_expiry(found.as_ref())?, Hash::of(found)?);
+    let found = db.sample(key, &names).await?;
+    let (expiry, hash) = (kept_expiry(found.as_ref())?, Hash::of(found)?);
     let patch: serde_json::Value = fields.into_iter().map(|(name, value)| (element_name(name), to_json(value))).collect();
-    let json = Bytes::from(patch.to_string());
-    let update = |ttl_ms| Request::Update(Update { ttl_ms, ..Update::of(key.clone(), PatchBody::Merge { json: json.clone() }) });
-    write_with_expiry(frontend, expiry_ms, update).await?;
+    db.write_until(key, Change::Merge(patch.to_string().into()), expiry).await?;
     Ok(names.iter().filter(|name| !hash.fields.contains_key(*name)).count())
 }
 
 /// `HSETNX key field value`.
-pub(super) fn hsetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn hsetnx(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let path = field_path(&args[2])?;
         let set = Mutation::Set(path.clone(), to_json(&args[3]).to_string().into(), Expiry::Keep);
         let create = KeyOperation::new(args[1].clone()).at(path).when(Condition::Absent).then(set);
-        let mut shape = Shape::Object;
-        for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
-            match shape.transact(&frontend, &args[1], vec![create.clone()]).await? {
+        let (mut shape, mut attempts) = (Shape::Object, swap_attempts());
+        while attempts.next(db.runtime()).await {
+            match shape.transact(&db, &args[1], vec![create.clone()]).await? {
                 Attempt::Applied => return Ok(Response::Integer(1)),
                 Attempt::Unmet(_) => return Ok(Response::Integer(0)),
                 Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
@@ -124,98 +121,99 @@ pub(super) fn hsetnx(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 }
 
 /// `HINCRBY key field amount`.
-pub(super) fn hincrby(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn hincrby(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let (key, amount, path) = (&args[1], parse_integer(&args[3])?, field_path(&args[2])?);
-        let hash = Hash::part(&frontend, key, &args[2..3]).await?;
+        let hash = Hash::part(&db, key, &args[2..3]).await?;
         let operation = KeyOperation::new(key.clone()).at(path.clone()).when(Condition::NotACounter);
-        let outcome = transact(&frontend, operation.then(Mutation::AddToField(path.clone(), amount))).await?;
+        let outcome = db.apply(operation.then(Mutation::AddToField(path.clone(), amount))).await?;
         if outcome.failed.is_none() {
             return outcome.number();
         }
         // Another frontend has made the field a counter. A string would conflict with its further increments.
         let before = hash.fields.get(&args[2]).map_or(Ok(0), |digits| parse_integer(digits))?;
-        write(&frontend, Request::Update(Update::increment(key.clone(), &path, amount))).await?;
+        db.write(key, Change::Increment { path, amount }, Expiry::Never).await?;
         Ok(Response::Integer(before.checked_add(amount).ok_or_else(unexpected_reply)?))
     })
 }
 
 /// `HDEL key field …`: returns the number of fields removed.
-pub(super) fn hdel(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn hdel(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let hash = Hash::of(current_sample(&frontend, &args[1], &args[2..]).await?)?;
+        let hash = Hash::of(db.current_sample(&args[1], &args[2..]).await?)?;
         let names: BTreeSet<Bytes> = args[2..].iter().filter(|name| hash.fields.contains_key(*name)).cloned().collect();
         let count = names.len();
         if count > 0 {
             // Unlike the delete of a path, this leaves no empty object, so the key disappears with its last field.
-            write(&frontend, Request::Update(Update::elements(args[1].clone(), "", Vec::new(), names.into_iter().collect())))
-                .await?;
+            let change = Change::Elements { path: String::new(), add: Vec::new(), remove: names.into_iter().collect() };
+            db.write(&args[1], change, Expiry::Never).await?;
         }
         Ok(Response::count(count))
     })
 }
 
 /// Replies with a function of the value of one field.
-fn read_field(frontend: Rc<Frontend>, args: Args, reply: fn(Option<Bytes>) -> Response) -> CommandFuture {
-    Box::pin(async move { Ok(reply(Hash::part(&frontend, &args[1], &args[2..]).await?.fields.remove(&args[2]))) })
+fn read_field(db: Rc<Database<impl RedisBackend>>, args: Args, reply: fn(Option<Bytes>) -> Response) -> CommandFuture {
+    Box::pin(async move { Ok(reply(Hash::part(&db, &args[1], &args[2..]).await?.fields.remove(&args[2]))) })
 }
 
 /// `HGET key field`.
-pub(super) fn hget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    read_field(frontend, args, |value| value.map_or(Response::Null, Response::Bulk))
+pub(super) fn hget(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    read_field(db, args, |value| value.map_or(Response::Null, Response::Bulk))
 }
 
 /// `HEXISTS key field`.
-pub(super) fn hexists(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    read_field(frontend, args, |value| Response::Integer(value.is_some().into()))
+pub(super) fn hexists(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    read_field(db, args, |value| Response::Integer(value.is_some().into()))
 }
 
 /// `HSTRLEN key field`.
-pub(super) fn hstrlen(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    read_field(frontend, args, |value| Response::count(value.map_or(0, |value| value.len())))
+pub(super) fn hstrlen(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    read_field(db, args, |value| Response::count(value.map_or(0, |value| value.len())))
 }
 
 /// `HMGET key field …`.
-pub(super) fn hmget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn hmget(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let hash = Hash::part(&frontend, &args[1], &args[2..]).await?;
+        let hash = Hash::part(&db, &args[1], &args[2..]).await?;
         // A field may be named any number of times.
         bounded(Response::Array(args[2..].iter().map(|name| hash.reply(name)).collect()))
     })
 }
 
 /// Replies with a function of all fields.
-fn read_all(frontend: Rc<Frontend>, args: Args, reply: fn(BTreeMap<Bytes, Bytes>) -> Response) -> CommandFuture {
-    Box::pin(async move { Ok(reply(Hash::whole(&frontend, &args[1]).await?.fields)) })
+fn read_all(db: Rc<Database<impl RedisBackend>>, args: Args, reply: fn(BTreeMap<Bytes, Bytes>) -> Response) -> CommandFuture {
+    Box::pin(async move { Ok(reply(Hash::whole(&db, &args[1]).await?.fields)) })
 }
 
 /// `HGETALL key`.
-pub(super) fn hgetall(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    read_all(frontend, args, |fields| {
+pub(super) fn hgetall(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    read_all(db, args, |fields| {
         Response::Map(fields.into_iter().map(|(name, value)| (Response::Bulk(name), Response::Bulk(value))).collect())
     })
 }
 
 /// `HKEYS key`.
-pub(super) fn hkeys(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    read_all(frontend, args, |fields| Response::Array(fields.into_keys().map(Response::Bulk).collect()))
+pub(super) fn hkeys(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    read_all(db, args, |fields| Response::Array(fields.into_keys().map(Response::Bulk).collect()))
 }
 
 /// `HVALS key`.
-pub(super) fn hvals(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    read_all(frontend, args, |fields| Response::Array(fields.into_values().map(Response::Bulk).collect()))
+pub(super) fn hvals(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    read_all(db, args, |fields| Response::Array(fields.into_values().map(Response::Bulk).collect()))
 }
 
 /// `HLEN key`.
-pub(super) fn hlen(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    read_all(frontend, args, |fields| Response::count(fields.len()))
+pub(super) fn hlen(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    read_all(db, args, |fields| Response::count(fields.len()))
 }
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
-pub(super) fn hscan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn hscan(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let cursor = parse_cursor(&args[2])?;
-        let fields = Hash::whole(&frontend, &args[1]).await?.fields;
-        member_scan::page(fields.into_iter().map(|(name, value)| (name, Some(value))).collect(), cursor, &args[3..]).await
+        let fields = Hash::whole(&db, &args[1]).await?.fields;
+        member_scan::page(db.runtime(), fields.into_iter().map(|(name, value)| (name, Some(value))).collect(), cursor, &args[3..])
+            .await
     })
 }

@@ -1,18 +1,16 @@
 //! JSON.GET, JSON.SET and JSON.DEL on documents, with the replies of RedisJSON. Each write is one transaction.
 
-use super::command::wrong_arity;
-use super::framing::Args;
-use super::frontend::Frontend;
+use super::backend::RedisBackend;
+use super::command::Args;
+use super::database::{Database, contended, swap_attempts};
 use super::json_path::JsonPath;
-use super::objects::contended;
 use super::queue::CommandFuture;
-use super::request::{get_path, sample, sample_path, wrong_type};
-use super::response::Response;
-use super::session::{CommandResult, syntax_error};
+use super::response::{CommandResult, Response, syntax_error, wrong_arity, wrong_type};
 use super::shape::{Attempt, Shape};
 use super::strings::response_too_large;
-use crate::limits::{RESP_RESPONSE_BYTES_MAX, RESP_SWAP_ATTEMPTS_MAX};
+use crate::limits::RESP_RESPONSE_BYTES_MAX;
 use crate::message::{Body, Condition, ETag, Expiry, KeyOperation, Mutation, Value, ValueType};
+use crate::ops::Part;
 use crate::vclock::{Path, bytes_text, leaves_from_json};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -23,8 +21,8 @@ fn parse_path(text: &[u8]) -> Result<JsonPath, Response> {
 }
 
 /// The JSON text at a path of a document.
-async fn read(frontend: &Frontend, key: &Bytes, path: &Path) -> Result<Option<String>, Response> {
-    Ok(match get_path(frontend, key, path.to_text()).await?.and_then(|found| found.value) {
+async fn read(db: &Database<impl RedisBackend>, key: &Bytes, path: &Path) -> Result<Option<String>, Response> {
+    Ok(match db.read(key, Part::Path(path.to_text())).await?.and_then(|found| found.value) {
         None => None,
         Some(Value::Json(json) | Value::Counter(json)) => Some(String::from_utf8_lossy(&json).into_owned()),
         Some(Value::Set(members)) => {
@@ -35,7 +33,7 @@ async fn read(frontend: &Frontend, key: &Bytes, path: &Path) -> Result<Option<St
 }
 
 /// `JSON.GET key [NOESCAPE] [path …]`. Several paths give an object with a member for each.
-pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn get(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let mut paths = BTreeMap::new();
         for arg in &args[2..] {
@@ -50,13 +48,13 @@ pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
         if paths.is_empty() {
             paths.insert(".".into(), parse_path(b".")?);
         }
-        if Shape::of(sample(&frontend, &args[1], &[]).await?.as_ref())? == Shape::Missing {
+        if Shape::of(db.sample(&args[1], &[]).await?.as_ref())? == Shape::Missing {
             return Ok(Response::Null);
         }
         let is_legacy = paths.values().all(|path| path.is_legacy);
         let (mut members, mut bytes) = (Vec::new(), 0);
         for (text, JsonPath { path, .. }) in &paths {
-            let json = match read(&frontend, &args[1], path).await? {
+            let json = match read(&db, &args[1], path).await? {
                 json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
                 Some(json) => json,
                 None if path.is_root() => return Ok(Response::Null),
@@ -76,7 +74,7 @@ pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 }
 
 /// `JSON.SET key path json [NX | XX]`. The key keeps its expiry.
-pub(super) fn set(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn set(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let (key, path, json) = (&args[1], parse_path(&args[2])?.path, args[3].clone());
         let (may_create, may_replace) = match &args[4..] {
@@ -88,12 +86,12 @@ pub(super) fn set(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
         // Invalid JSON is an error even if nothing would be written.
         leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
         let is_element = JsonPath::ends_with_index(&args[2]);
-        SetCommand { frontend: &frontend, key, path, is_element, json, may_create, may_replace }.run().await
+        SetCommand { db: &db, key, path, is_element, json, may_create, may_replace }.run().await
     })
 }
 
-struct SetCommand<'a> {
-    frontend: &'a Frontend,
+struct SetCommand<'a, B> {
+    db: &'a Database<B>,
     key: &'a Bytes,
     path: Path,
     /// True if the path ends with an array index, which must exist.
@@ -103,10 +101,10 @@ struct SetCommand<'a> {
     may_replace: bool,
 }
 
-impl SetCommand<'_> {
+impl<B: RedisBackend> SetCommand<'_, B> {
     async fn run(&self) -> CommandResult {
-        let mut shape = Shape::Object;
-        for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
+        let (mut shape, mut attempts) = (Shape::Object, swap_attempts());
+        while attempts.next(self.db.runtime()).await {
             let attempt = match (shape, self.path.parent()) {
                 (Shape::Missing, _) if !self.may_create => return Ok(Response::Null),
                 (Shape::Missing, Some(_)) => return Err(Response::error("ERR new objects must be created at the root")),
@@ -124,12 +122,12 @@ impl SetCommand<'_> {
 
     async fn set_root(&self, shape: Shape) -> Result<Attempt, Response> {
         let put = self.write(Mutation::Put(Body::Json(self.json.clone()), Expiry::Keep));
-        shape.transact(self.frontend, self.key, vec![put]).await
+        shape.transact(self.db, self.key, vec![put]).await
     }
 
     /// Replaces the value at the path, or else adds it to its parent, which must be an object.
     async fn set_below(&self, shape: Shape, parent: &Path) -> Result<Attempt, Response> {
-        let transact = |operations| shape.transact(self.frontend, self.key, operations);
+        let transact = |operations| shape.transact(self.db, self.key, operations);
         let set = self.write(Mutation::Set(self.path.to_text(), self.json.clone(), Expiry::Keep));
         let has_parent = parent.is_root() && shape == Shape::Object;
         if has_parent && self.may_create && !self.is_element {
@@ -143,7 +141,7 @@ impl SetCommand<'_> {
             return Ok(attempt);
         }
         if self.is_element {
-            let exists = !self.may_replace && read(self.frontend, self.key, &self.path).await?.is_some();
+            let exists = !self.may_replace && read(self.db, self.key, &self.path).await?.is_some();
             return if exists { Ok(attempt) } else { Err(Response::error("ERR array index out of range")) };
         }
         transact(vec![KeyOperation::new(self.key.clone()).at(parent.to_text()).when(Condition::HasType(ValueType::Map)), set]).await
@@ -156,16 +154,16 @@ impl SetCommand<'_> {
 }
 
 /// `JSON.DEL key [path]`: returns 1 if there was a value. Deleting the last member or element of the root deletes the key.
-pub(super) fn del(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn del(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let (key, path) = match &args[1..] {
             [key] => (key, Path::ROOT),
             [key, path] => (key, parse_path(path)?.path),
             _ => return Err(wrong_arity("json.del")),
         };
-        let (mut shape, mut rest) = (Shape::Object, Rest::OnlyMembers);
-        for _ in 0..RESP_SWAP_ATTEMPTS_MAX {
-            match shape.transact(&frontend, key, deletion(key, &path, shape, rest)).await? {
+        let (mut shape, mut rest, mut attempts) = (Shape::Object, Rest::OnlyMembers, swap_attempts());
+        while attempts.next(db.runtime()).await {
+            match shape.transact(&db, key, deletion(key, &path, shape, rest)).await? {
                 Attempt::Applied => return Ok(Response::Integer(1)),
                 Attempt::Unmet(0) | Attempt::OtherShape(Shape::Missing) => return Ok(Response::Integer(0)),
                 Attempt::Unmet(_) => rest = if rest == Rest::Empty { Rest::NotEmpty } else { Rest::Empty },
@@ -194,9 +192,7 @@ fn deletion(key: &Bytes, path: &Path, shape: Shape, rest: Rest) -> Vec<KeyOperat
     }
     let empty = Bytes::from_static(if shape == Shape::Object { b"{}" } else { b"[]" });
     let check = match rest {
-        Rest::OnlyMembers if shape == Shape::Object => {
-            root.at(sample_path(&[])).when(Condition::Matches(vec![ETag::of(&[], false)]))
-        }
+        Rest::OnlyMembers if shape == Shape::Object => Part::SUMMARY.of(key).when(Condition::Matches(vec![ETag::of(&[], false)])),
         Rest::Empty => root.when(Condition::Equals(empty)).then(Mutation::Delete(String::new())),
         Rest::OnlyMembers | Rest::NotEmpty => root.when(Condition::Differs(empty)),
     };

@@ -4,10 +4,10 @@
 //! and stays correct while members are added and removed.
 
 use super::glob::Pattern;
-use super::response::Response;
+use super::response::{CommandResult, Response, syntax_error};
 use super::scan::{COUNT_DEFAULT, parse_count};
-use super::session::{CommandResult, syntax_error};
 use crate::limits::RESP_MEMBER_PAGES_MAX;
+use crate::ops::Runtime;
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
@@ -17,7 +17,12 @@ fn position(member: &[u8]) -> u64 {
 }
 
 /// The reply for one page. The members of a hash have values.
-pub(super) async fn page(members: Vec<(Bytes, Option<Bytes>)>, cursor: u64, options: &[Bytes]) -> CommandResult {
+pub(super) async fn page(
+    runtime: &impl Runtime,
+    members: Vec<(Bytes, Option<Bytes>)>,
+    cursor: u64,
+    options: &[Bytes],
+) -> CommandResult {
     let (mut pattern, mut count, mut wants_values) = (None, COUNT_DEFAULT, true);
     // Redis ignores the options if the key is missing.
     let mut options = if members.is_empty() { &[] } else { options };
@@ -35,7 +40,7 @@ pub(super) async fn page(members: Vec<(Bytes, Option<Bytes>)>, cursor: u64, opti
     let last = if ahead.len() > count { *ahead.select_nth_unstable(count - 1).1 } else { u64::MAX };
     let mut wanted: Vec<_> = members.into_iter().filter(|(name, _)| (cursor..=last).contains(&position(name))).collect();
     if let Some(pattern) = pattern {
-        wanted = pattern.filter(wanted, |(name, _)| name).await;
+        wanted = pattern.filter(runtime, wanted, |(name, _)| name).await;
     }
     let items =
         wanted.into_iter().flat_map(|(name, value)| [Some(name), value.filter(|_| wants_values)]).flatten().map(Response::Bulk);

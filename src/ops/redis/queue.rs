@@ -3,8 +3,7 @@
 //! A command waits for earlier commands that share a key with it, if either one writes. A command on many keys is a barrier for all
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
 
-use super::response::{Protocol, Response};
-use super::session::CommandResult;
+use super::response::{CommandResult, Response};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -12,11 +11,11 @@ use std::task::{Context, Poll};
 use twox_hash::XxHash3_64;
 
 /// A command's future. It does nothing until polled.
-pub(super) type CommandFuture = Pin<Box<dyn Future<Output = CommandResult>>>;
+pub type CommandFuture = Pin<Box<dyn Future<Output = CommandResult>>>;
 
 /// The keys that a command accesses.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum KeyAccess {
+pub enum KeyAccess {
     /// No stored data.
     Nothing,
     /// Specific keys.
@@ -34,7 +33,7 @@ pub(super) enum KeyAccess {
 const KEYS_MAX: usize = 32;
 
 impl KeyAccess {
-    pub(super) fn keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, writes: bool) -> KeyAccess {
+    pub(crate) fn keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, writes: bool) -> KeyAccess {
         if keys.len() > KEYS_MAX {
             return KeyAccess::All;
         }
@@ -65,10 +64,10 @@ impl KeyAccess {
     }
 }
 
-struct Slot {
+struct Slot<T> {
     access: KeyAccess,
     state: State,
-    protocol: Protocol,
+    tag: T,
     bytes: usize,
 }
 
@@ -79,16 +78,16 @@ enum State {
     Done(Response),
 }
 
-impl Slot {
+impl<T> Slot<T> {
     fn blocks(&self, access: &KeyAccess) -> bool {
         !matches!(self.state, State::Done(_)) && self.access.conflicts_with(access)
     }
 }
 
-/// In-flight commands, oldest first.
+/// In-flight commands, oldest first. Each has a tag, which is returned with its response.
 #[derive(Default)]
-pub(super) struct Queue {
-    slots: VecDeque<Slot>,
+pub struct Queue<T> {
+    slots: VecDeque<Slot<T>>,
     weight: usize,
     waiting: usize,
     /// The number of commands that may write. Without any, a read need not be compared with the others.
@@ -101,56 +100,56 @@ pub(super) struct Queue {
     response_bytes_estimate: usize,
 }
 
-impl Queue {
+impl<T> Queue<T> {
     /// The number of keys in queued commands, including completed ones. A command without keys counts as one.
-    pub(super) fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         self.weight
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn has_objects(&self) -> bool {
+    pub(crate) fn has_objects(&self) -> bool {
         self.with_objects > 0
     }
 
     /// The responses of completed commands.
-    pub(super) fn responses(&self) -> impl Iterator<Item = &Response> {
+    pub(crate) fn responses(&self) -> impl Iterator<Item = &Response> {
         self.slots.iter().filter_map(|slot| if let State::Done(response) = &slot.state { Some(response) } else { None })
     }
 
     /// Projected memory use in bytes, based on recent response sizes.
-    pub(super) fn projected_bytes(&self) -> usize {
+    pub(crate) fn projected_bytes(&self) -> usize {
         self.bytes + self.slots.len() * self.response_bytes_estimate
     }
 
     /// Queues an immediate response.
-    pub(super) fn push_response(&mut self, response: Response, protocol: Protocol) {
+    pub fn push_response(&mut self, response: Response, tag: T) {
         let bytes = response.bytes();
         self.bytes += bytes;
         self.with_objects += usize::from(response.has_object());
         self.weight += KeyAccess::Nothing.weight();
-        self.slots.push_back(Slot { access: KeyAccess::Nothing, state: State::Done(response), protocol, bytes });
+        self.slots.push_back(Slot { access: KeyAccess::Nothing, state: State::Done(response), tag, bytes });
     }
 
     /// Queues a command of size `bytes`. It starts on the first poll at which no earlier command blocks it.
-    pub(super) fn push(&mut self, future: CommandFuture, access: KeyAccess, protocol: Protocol, bytes: usize) {
+    pub fn push(&mut self, future: CommandFuture, access: KeyAccess, tag: T, bytes: usize) {
         self.writers += usize::from(access.may_write());
         let waits = self.writers > 0 && self.slots.iter().any(|slot| slot.blocks(&access));
         let state = if waits { State::Waiting(future) } else { State::Running(future) };
         self.waiting += usize::from(waits);
         self.bytes += bytes;
         self.weight += access.weight();
-        self.slots.push_back(Slot { access, state, protocol, bytes });
+        self.slots.push_back(Slot { access, state, tag, bytes });
     }
 
     /// Removes and returns the oldest command's response, if it is ready.
-    pub(super) fn take(&mut self) -> Option<(Response, Protocol)> {
+    pub fn take(&mut self) -> Option<(Response, T)> {
         if !self.slots.front().is_some_and(|slot| matches!(slot.state, State::Done(_))) {
             return None;
         }
@@ -160,11 +159,11 @@ impl Queue {
         self.writers -= usize::from(slot.access.may_write());
         let State::Done(response) = slot.state else { return None };
         self.with_objects -= usize::from(response.has_object());
-        Some((response, slot.protocol))
+        Some((response, slot.tag))
     }
 
     /// Polls the running commands. Ready when the oldest has completed.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while self.poll_each(context) && self.start_unblocked() {}
         match self.slots.front() {
             Some(Slot { state: State::Done(_), .. }) => Poll::Ready(()),
@@ -224,7 +223,7 @@ mod tests {
     /// A test harness whose commands start when polled and finish on demand.
     #[derive(Default)]
     struct Harness {
-        queue: Queue,
+        queue: Queue<()>,
         started: Rc<RefCell<Vec<i64>>>,
         ends: Vec<Option<oneshot::Sender<()>>>,
     }
@@ -239,7 +238,7 @@ mod tests {
                 let _ = completed.await;
                 Ok(Response::Integer(number))
             };
-            self.queue.push(Box::pin(future), access, Protocol::Two, 10);
+            self.queue.push(Box::pin(future), access, (), 10);
         }
 
         fn keys(&mut self, keys: &[&str], writes: bool) {

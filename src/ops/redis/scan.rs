@@ -1,32 +1,32 @@
 //! SCAN, KEYS, DBSIZE and FLUSHDB. They list keys in order from a read quorum of each partition.
 
-use super::framing::Args;
-use super::frontend::Frontend;
+use super::backend::RedisBackend;
+use super::command::Args;
+use super::concurrent::for_each_concurrent;
+use super::database::Database;
 use super::glob::Pattern;
 use super::keys::{remove, type_name};
 use super::queue::CommandFuture;
-use super::request::{error, for_each_concurrent};
-use super::response::Response;
-use super::session::syntax_error;
+use super::response::{Response, syntax_error};
 use super::strings::{Failures, parse_integer, response_too_large};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{List, Listed, Quorum, Reply, Request};
+use crate::message::{Failure, Reply, Request};
+use crate::ops::{Page, Runtime, Scan, unexpected};
 use bytes::Bytes;
 use std::rc::Rc;
 
 /// Default SCAN page size. Every page queries all partitions, so small pages are inefficient.
 pub(super) const COUNT_DEFAULT: usize = 100;
 
-/// SCAN options.
-struct Scan {
+struct ScanOptions {
     pattern: Option<Pattern>,
     count: usize,
     kind: Option<Vec<u8>>,
 }
 
-impl Scan {
-    fn parse(mut options: &[Bytes]) -> Result<Scan, Response> {
-        let mut scan = Scan { pattern: None, count: COUNT_DEFAULT, kind: None };
+impl ScanOptions {
+    fn parse(mut options: &[Bytes]) -> Result<ScanOptions, Response> {
+        let mut scan = ScanOptions { pattern: None, count: COUNT_DEFAULT, kind: None };
         while let [option, value, rest @ ..] = options {
             options = rest;
             match &option.to_ascii_uppercase()[..] {
@@ -43,9 +43,13 @@ impl Scan {
         self.pattern.as_ref().map(|pattern| Bytes::copy_from_slice(pattern.literal_prefix())).unwrap_or_default()
     }
 
-    async fn filter(&self, keys: Vec<Bytes>) -> Vec<Bytes> {
+    fn scan_after(&self, after: Bytes) -> Scan {
+        Scan { after, page_keys: self.count as u32, ..Scan::of(self.prefix()) }
+    }
+
+    async fn filter(&self, runtime: &impl Runtime, keys: Vec<Bytes>) -> Vec<Bytes> {
         match &self.pattern {
-            Some(pattern) => pattern.filter(keys, |key| key).await,
+            Some(pattern) => pattern.filter(runtime, keys, |key| key).await,
             None => keys,
         }
     }
@@ -63,29 +67,29 @@ pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Response> {
 }
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
-pub(super) fn scan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn scan(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let cursor = parse_cursor(&args[1])?;
-        let scan = Scan::parse(&args[2..])?;
+        let scan = ScanOptions::parse(&args[2..])?;
         let after = match cursor {
             0 => Bytes::new(),
-            _ => frontend.shared.cursors.borrow_mut().resume_key(cursor).ok_or_else(|| {
+            _ => db.shared.cursors.borrow_mut().resume_key(cursor).ok_or_else(|| {
                 Response::error(
                     "ERR invalid cursor: it has expired, predates a restart or belongs to another peer; restart the scan at 0 \
                      and stay on one peer",
                 )
             })?,
         };
-        let page = fetch_page(&frontend, scan.prefix(), after, scan.count).await?;
-        let next = if page.more {
-            frontend.shared.cursors.borrow_mut().advance(cursor, page.resume_after)
+        let page = fetch_page(&db, &scan.scan_after(after)).await?;
+        let next = if let Some(next) = page.next {
+            db.shared.cursors.borrow_mut().advance(cursor, next.after)
         } else {
-            frontend.shared.cursors.borrow_mut().finish(cursor);
+            db.shared.cursors.borrow_mut().finish(cursor);
             0
         };
-        let mut keys = scan.filter(page.keys).await;
+        let mut keys = scan.filter(db.runtime(), page.keys).await;
         if let Some(kind) = &scan.kind {
-            keys = filter_by_type(&frontend, keys, kind).await?;
+            keys = filter_by_type(&db, keys, kind).await?;
         }
         let keys = keys.into_iter().map(Response::Bulk).collect();
         Ok(Response::Array(vec![Response::Bulk(next.to_string().into()), Response::Array(keys)]))
@@ -93,9 +97,9 @@ pub(super) fn scan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 }
 
 /// Filters keys by value type.
-async fn filter_by_type(frontend: &Frontend, keys: Vec<Bytes>, kind: &[u8]) -> Result<Vec<Bytes>, Response> {
+async fn filter_by_type(db: &Database<impl RedisBackend>, keys: Vec<Bytes>, kind: &[u8]) -> Result<Vec<Bytes>, Response> {
     let (mut selected, mut failure) = (vec![false; keys.len()], None);
-    for_each_concurrent(keys.iter().map(|key| type_name(frontend, key)), |number, found| {
+    for_each_concurrent(keys.iter().map(|key| type_name(db, key)), |number, found| {
         match found {
             Ok(found) => selected[number] = found.as_bytes() == kind,
             Err(error) => failure = Some(error),
@@ -111,13 +115,13 @@ async fn filter_by_type(frontend: &Frontend, keys: Vec<Bytes>, kind: &[u8]) -> R
 }
 
 /// `KEYS pattern`.
-pub(super) fn keys(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn keys(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let scan = Scan { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
-        let (mut keys, mut bytes, mut after) = (Vec::new(), 0, Bytes::new());
-        loop {
-            let page = fetch_page(&frontend, scan.prefix(), after, scan.count).await?;
-            for key in scan.filter(page.keys).await {
+        let scan = ScanOptions { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
+        let (mut keys, mut bytes, mut rest) = (Vec::new(), 0, Some(scan.scan_after(Bytes::new())));
+        while let Some(position) = rest {
+            let page = fetch_page(&db, &position).await?;
+            for key in scan.filter(db.runtime(), page.keys).await {
                 // Include the per-element memory overhead.
                 bytes += key.len() + size_of::<Response>();
                 keys.push(Response::Bulk(key));
@@ -125,61 +129,54 @@ pub(super) fn keys(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
             if bytes > RESP_RESPONSE_BYTES_MAX {
                 return Err(response_too_large("use SCAN"));
             }
-            if !page.more {
-                return Ok(Response::Array(keys));
-            }
-            after = page.resume_after;
+            rest = page.next;
         }
+        Ok(Response::Array(keys))
     })
 }
 
 /// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that estimates from this peer's key count.
-pub(super) fn dbsize(frontend: Rc<Frontend>, _: Args) -> CommandFuture {
+pub(super) fn dbsize(db: Rc<Database<impl RedisBackend>>, _: Args) -> CommandFuture {
     Box::pin(async move {
-        let (mut count, mut after) = (0, Bytes::new());
+        let (mut count, mut scan) = (0, Scan::of(Bytes::new()));
         while count <= RESP_COUNTED_KEYS_MAX {
-            let page = fetch_page(&frontend, Bytes::new(), after, SCAN_PAGE_KEYS_MAX).await?;
+            let page = fetch_page(&db, &scan).await?;
             count += page.keys.len();
-            if !page.more {
-                return Ok(Response::count(count));
-            }
-            after = page.resume_after;
+            let Some(next) = page.next else { return Ok(Response::count(count)) };
+            scan = next;
         }
-        let status = match frontend.call(Request::Status).await {
+        let status = match db.backend.call(Request::Status).await {
             Reply::Status(status) => status.member,
-            other => return Err(error(other)),
+            other => return Err(unexpected(other).into()),
         };
-        let partitions = match frontend.call(Request::Ring).await {
+        let partitions = match db.backend.call(Request::Ring).await {
             Reply::Ring(ring) => ring.owners.len(),
-            other => return Err(error(other)),
+            other => return Err(unexpected(other).into()),
         };
         Ok(Response::count(count.max(estimate(status.keys, status.partitions, partitions))))
     })
 }
 
 /// `FLUSHDB [ASYNC | SYNC]` and `FLUSHALL`: deletes the keys that a scan finds. It replies when done, also with ASYNC.
-pub(super) fn flush(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn flush(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         match &args[1..] {
             [] => {}
             [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
             _ => return Err(syntax_error()),
         }
-        tracing::info!(by = frontend.client.principal().name(), "deleting all keys for a Redis client");
-        let (mut after, mut failures) = (Bytes::new(), Failures::default());
+        tracing::info!(by = db.backend.user(), "deleting all keys for a Redis client");
+        let (mut scan, mut failures) = (Scan::of(Bytes::new()), Failures::default());
         loop {
-            let page = match fetch_page(&frontend, Bytes::new(), after.clone(), SCAN_PAGE_KEYS_MAX).await {
-                Err(Response::Error(error)) if !after.is_empty() => {
+            let page = match fetch_page(&db, &scan).await {
+                Err(Response::Error(error)) if !scan.after.is_empty() => {
                     return Err(Response::error(format!("UNKNOWN the flush stopped halfway, so repeat it: {error}")));
                 }
                 page => page?,
             };
-            for_each_concurrent(page.keys.iter().map(|key| remove(&frontend, key)), |_, done| failures.record(done.map(drop)))
-                .await;
-            if !failures.is_empty() || !page.more {
-                return failures.outcome(Response::OK);
-            }
-            after = page.resume_after;
+            for_each_concurrent(page.keys.iter().map(|key| remove(&db, key)), |_, done| failures.record(done.map(drop))).await;
+            let Some(next) = page.next.filter(|_| failures.is_empty()) else { return failures.outcome(Response::OK) };
+            scan = next;
         }
     })
 }
@@ -190,20 +187,16 @@ fn estimate(keys: u64, own_partitions: u32, partitions: usize) -> usize {
     usize::try_from(all).unwrap_or(usize::MAX)
 }
 
-async fn fetch_page(frontend: &Frontend, prefix: Bytes, after: Bytes, keys: usize) -> Result<Listed, Response> {
-    let limit = u32::try_from(keys).expect("a page is bounded");
-    match frontend.call(Request::List(List { prefix, after, limit, r: Quorum::Default, deadline_ms: 0 })).await {
-        Reply::Listed(listed) => Ok(listed),
-        other => Err(error(other)),
-    }
+async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
+    Ok(scan.page(&db.backend).await.map_err(Failure::from)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Scan, Response> {
-        Scan::parse(&text.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect::<Vec<_>>())
+    fn parse(text: &str) -> Result<ScanOptions, Response> {
+        ScanOptions::parse(&text.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect::<Vec<_>>())
     }
 
     #[test]

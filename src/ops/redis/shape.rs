@@ -3,10 +3,11 @@
 //! A type check in a prior read could be stale, and the write would then replace a value of another type. So the command assumes a
 //! shape and makes it a condition of its transaction. If that is false, the transaction reports the actual shape.
 
-use super::frontend::Frontend;
-use super::request::{sample_path, unexpected_reply, wrong_type};
-use super::response::Response;
+use super::backend::RedisBackend;
+use super::database::Database;
+use super::response::{Response, wrong_type};
 use crate::message::{Condition, Found, KeyOperation, Transaction, Value, ValueType};
+use crate::ops::{Part, unexpected_reply};
 use bytes::Bytes;
 
 /// The root of a document.
@@ -41,7 +42,7 @@ impl Shape {
     /// Runs the operations as one transaction, if the key has this shape.
     pub(super) async fn transact(
         self,
-        frontend: &Frontend,
+        db: &Database<impl RedisBackend>,
         key: &Bytes,
         operations: Vec<KeyOperation>,
     ) -> Result<Attempt, Response> {
@@ -51,9 +52,9 @@ impl Shape {
             Shape::Leaf => vec![Condition::HasType(ValueType::String), Condition::NotACounter],
         };
         // A condition on the root would read all of a large document.
-        let sample = KeyOperation::new(key.clone()).at(sample_path(&[])).returning_value();
+        let sample = Part::SUMMARY.of(key).returning_value();
         let guard = KeyOperation { conditions, last_writer_wins: true, ..sample };
-        let outcome = frontend.transact(Transaction::new([guard].into_iter().chain(operations))).await?;
+        let outcome = db.transact(Transaction::new([guard].into_iter().chain(operations))).await?;
         match &outcome.results[..] {
             _ if outcome.succeeded() => Ok(Attempt::Applied),
             [] => Err(unexpected_reply().into()),

@@ -1,8 +1,7 @@
 //! The options of SET and GETEX. As in Redis, an option may be repeated, and only its last argument counts.
 
 use super::expiry::parse_expiry;
-use super::response::Response;
-use super::session::syntax_error;
+use super::response::{Response, syntax_error};
 use super::unsupported;
 use crate::message::{Condition, Expiry};
 use bytes::Bytes;

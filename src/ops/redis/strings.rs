@@ -1,40 +1,39 @@
 //! String commands, such as GET and SET.
 
 use super::atomic;
-use super::command::wrong_arity;
+use super::backend::RedisBackend;
+use super::command::Args;
+use super::concurrent::for_each_concurrent;
+use super::database::Database;
 use super::expiry::{self, parse_expiry};
-use super::framing::Args;
-use super::frontend::Frontend;
 use super::keys::check_key;
 use super::queue::CommandFuture;
-use super::request::{self, for_each_concurrent, write};
-use super::response::Response;
-use super::session::CommandResult;
+use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::SetOptions;
 use super::text::{Text, get_text, text_reply};
 use crate::limits;
-use crate::message::{Body, Expiry, Found, Put, Quorum, Request, Value};
+use crate::message::{Body, Expiry, Found, Value};
+use crate::ops::Change;
 use bytes::Bytes;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
 /// `GET key`.
-pub(super) fn get(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { text_reply(request::get(&frontend, &args[1]).await?) })
+pub(super) fn get(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { text_reply(db.get(&args[1]).await?) })
 }
 
 /// `MGET key …`. Non-string values are returned as null, as in Redis.
-pub(super) fn mget(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn mget(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
-        let submit = |key: &Bytes| frontend.watches_on(key).is_none().then(|| frontend.call(request::read_request(key)));
-        let mut reads = args[1..].iter().map(|key| (key, submit(key)));
+        let mut reads = args[1..].iter().map(|key| (key, db.start_get(key)));
         let mut window: VecDeque<_> = reads.by_ref().take(limits::RESP_CONCURRENT_KEYS).collect();
         let (mut values, mut bytes) = (Vec::with_capacity(args.len() - 1), 0);
         while let Some((key, read)) = window.pop_front() {
             let found = match read {
-                Some(read) => request::found(&frontend, read.await)?,
-                None => request::get(&frontend, key).await?,
+                Some(read) => db.finish_get(read.await)?,
+                None => db.get(key).await?,
             };
             // A set is returned as null, but it has been read.
             if let Some(Found { value: Some(Value::Set(members)), .. }) = &found {
@@ -71,41 +70,41 @@ pub(super) fn bounded(response: Response) -> CommandResult {
 }
 
 /// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
-pub(super) fn set(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn set(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         match SetOptions::parse(&args[3..])? {
             SetOptions { condition: None, returns_previous: false, expiry } => {
-                put(&frontend, &args[1], &args[2], expiry).await.map(|()| Response::OK)
+                put(&db, &args[1], &args[2], expiry).await.map(|()| Response::OK)
             }
             // Boxed, so that the future of a plain SET stays small.
-            options => Box::pin(atomic::set(&frontend, &args[1], &args[2], options)).await,
+            options => Box::pin(atomic::set(&db, &args[1], &args[2], options)).await,
         }
     })
 }
 
 /// `SETEX key seconds value`.
-pub(super) fn setex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    set_with_ttl(frontend, args, b"EX", "setex")
+pub(super) fn setex(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    set_with_ttl(db, args, b"EX", "setex")
 }
 
 /// `PSETEX key milliseconds value`.
-pub(super) fn psetex(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    set_with_ttl(frontend, args, b"PX", "psetex")
+pub(super) fn psetex(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    set_with_ttl(db, args, b"PX", "psetex")
 }
 
-fn set_with_ttl(frontend: Rc<Frontend>, args: Args, unit: &'static [u8], command: &'static str) -> CommandFuture {
+fn set_with_ttl(db: Rc<Database<impl RedisBackend>>, args: Args, unit: &'static [u8], command: &'static str) -> CommandFuture {
     Box::pin(async move {
         let expiry = parse_expiry(unit, &args[2], command)?;
-        put(&frontend, &args[1], &args[3], expiry).await.map(|()| Response::OK)
+        put(&db, &args[1], &args[3], expiry).await.map(|()| Response::OK)
     })
 }
 
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
-pub(super) fn mset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn mset(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let last = distinct_pairs(&args[1..], "mset")?;
         let mut failures = Failures::default();
-        for_each_concurrent(last.into_iter().map(|(key, value)| put(&frontend, key, value, Expiry::Never)), |_, done| {
+        for_each_concurrent(last.into_iter().map(|(key, value)| put(&db, key, value, Expiry::Never)), |_, done| {
             failures.record(done)
         })
         .await;
@@ -114,7 +113,7 @@ pub(super) fn mset(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
 }
 
 /// Validates alternating keys and values, and keeps the last value of each key.
-pub(super) fn distinct_pairs<'a>(pairs: &'a [Bytes], command: &str) -> Result<HashMap<&'a Bytes, &'a Bytes>, Response> {
+pub(super) fn distinct_pairs<'a>(pairs: &'a [Bytes], command: &str) -> Result<BTreeMap<&'a Bytes, &'a Bytes>, Response> {
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_arity(command));
     }
@@ -162,43 +161,30 @@ impl Failures {
 }
 
 /// Writes a value, superseding the key's current contents.
-async fn put(frontend: &Frontend, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
+async fn put(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
     if value.len() > limits::VALUE_BYTES_MAX {
         let options = SetOptions { condition: None, returns_previous: false, expiry };
-        return Box::pin(atomic::set(frontend, key, value, options)).await.map(drop);
+        return Box::pin(atomic::set(db, key, value, options)).await.map(drop);
     }
-    let request = |ttl_ms| {
-        Request::Put(Put {
-            key: key.clone(),
-            body: Body::Bytes(value.clone()),
-            context: Bytes::new(),
-            w: Quorum::Default,
-            deadline_ms: 0,
-            retry: None,
-            strict: false,
-            ttl_ms,
-            wants_context: false,
-        })
+    let change = || Change::Put(Body::Bytes(value.clone()));
+    let expiry = match expiry {
+        Expiry::Never | Expiry::After(_) => return Ok(db.write(key, change(), expiry).await.map(drop)?),
+        Expiry::At(_) => expiry,
+        Expiry::Keep => expiry::kept_expiry(Box::pin(db.sample(key, &[])).await?.as_ref())?,
     };
-    let expiry_ms = match expiry {
-        Expiry::After(ms) => return write(frontend, request(ms)).await.map(drop),
-        Expiry::Never => return write(frontend, request(0)).await.map(drop),
-        Expiry::At(at) => at,
-        Expiry::Keep => expiry::kept_expiry(Box::pin(request::sample(frontend, key, &[])).await?.as_ref())?,
-    };
-    Box::pin(expiry::write_with_expiry(frontend, expiry_ms, request)).await
+    Ok(Box::pin(db.write_until(key, change(), expiry)).await?)
 }
 
 /// `STRLEN key`.
-pub(super) fn strlen(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
-    Box::pin(async move { Ok(Response::Integer(get_text(&frontend, &args[1]).await?.map_or(0, |text| text.len() as i64))) })
+pub(super) fn strlen(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+    Box::pin(async move { Ok(Response::Integer(get_text(&db, &args[1]).await?.map_or(0, |text| text.len() as i64))) })
 }
 
 /// `GETRANGE key start end`, and `SUBSTR`, its old name.
-pub(super) fn getrange(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+pub(super) fn getrange(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
     Box::pin(async move {
         let (start, end) = (parse_integer(&args[2])?, parse_integer(&args[3])?);
-        let text = get_text(&frontend, &args[1]).await?.unwrap_or_default();
+        let text = get_text(&db, &args[1]).await?.unwrap_or_default();
         let wanted = range(text.len(), start, end);
         text.reply_with(wanted)
     })
@@ -220,7 +206,7 @@ fn range(length: u64, start: i64, end: i64) -> Range<u64> {
 }
 
 /// An integer in the only spelling that Redis accepts: no plus, no leading zeros, no `-0`.
-pub(super) fn parse_integer(arg: &[u8]) -> Result<i64, Response> {
+pub(crate) fn parse_integer(arg: &[u8]) -> Result<i64, Response> {
     let is_canonical = matches!(arg, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     let number = std::str::from_utf8(arg).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
     number.ok_or_else(|| Response::error("ERR value is not an integer or out of range"))

@@ -1,9 +1,8 @@
 //! A stored value as a Redis string.
 
-use super::frontend::Frontend;
-use super::request::{get, wrong_type};
-use super::response::Response;
-use super::session::CommandResult;
+use super::backend::RedisBackend;
+use super::database::Database;
+use super::response::{CommandResult, Response, wrong_type};
 use crate::limits::RESP_COMMAND_BYTES_MAX;
 use crate::message::{Found, Manifest, Value};
 use crate::prefetch::prefetch_bytes;
@@ -78,8 +77,8 @@ impl Text {
 }
 
 /// Reads a key as a string; `None` if it is missing.
-pub(super) async fn get_text(frontend: &Frontend, key: &Bytes) -> Result<Option<Text>, Response> {
-    get(frontend, key).await?.map(Text::of).transpose()
+pub(super) async fn get_text(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Option<Text>, Response> {
+    db.get(key).await?.map(Text::of).transpose()
 }
 
 /// The reply of GET for the result of a read.

@@ -11,12 +11,14 @@
 
 use super::{Item, Replies, Stage};
 use crate::coordinator::DryRun;
-use crate::gateway::resp::command::Handler;
-use crate::gateway::resp::frontend::{Frontend, wall_ms};
-use crate::gateway::resp::request::{sample_path, whole_sample_path};
-use crate::gateway::resp::response::Response;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
+use crate::ops::attempts::{Attempts, Backoff};
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::command::Handler;
+use crate::ops::redis::database::{Database, Mode, sample_of, whole_sample};
+use crate::ops::redis::response::Response;
+use crate::ops::{Part, Runtime};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -45,43 +47,41 @@ struct Staged {
 }
 
 /// An operation that reports a key's tag and expiry, with siblings resolved as in other commands.
-pub(super) fn operation(key: &Bytes) -> KeyOperation {
-    KeyOperation { last_writer_wins: true, ..KeyOperation::new(key.clone()).at(whole_sample_path()) }
+pub(super) fn operation(key: &Bytes, sample: &Part) -> KeyOperation {
+    KeyOperation { last_writer_wins: true, ..sample.of(key) }
 }
 
 /// Returns the reply of EXEC. `keys` includes the `watched` ones.
-pub(super) async fn run(
-    frontend: &Frontend,
-    items: &[Item],
+pub(super) async fn run<B: RedisBackend>(
+    db: &Database<B>,
+    items: &[Item<B>],
     keys: &BTreeSet<Bytes>,
     watched: &BTreeMap<&Bytes, Option<ETag>>,
 ) -> Result<Response, NotRun> {
     let mut may_guard_types = watched.is_empty() && items.iter().all(depends_only_on_types);
-    let sample = (keys.len() == 1 && watched.is_empty()).then(|| sample_of(items)).flatten().unwrap_or_else(whole_sample_path);
-    for attempt in 0..RESP_EXEC_ATTEMPTS_MAX {
-        let snapshot = read(frontend, keys, &sample).await?;
+    let sample = (keys.len() == 1 && watched.is_empty()).then(|| named_members(items)).flatten().unwrap_or_else(whole_sample);
+    let mut attempts = Attempts::new(RESP_EXEC_ATTEMPTS_MAX, Backoff::UpTo(Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX)));
+    while attempts.next(db.runtime()).await {
+        let snapshot = read(db, keys, &sample).await?;
         if watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag) {
             return Ok(Response::NullArray);
         }
-        let Staged { replies, writes } = stage(frontend, items, &snapshot).await?;
+        let Staged { replies, writes } = stage(db, items, &snapshot).await?;
         if writes.is_empty() {
             return Ok(Response::Array(replies));
         }
         // A command that failed on this value might write another.
         let guards_types = may_guard_types && !replies.iter().any(|reply| matches!(reply, Response::Error(_)));
-        match commit(frontend, &snapshot, &sample, writes, guards_types).await {
+        match commit(db, &snapshot, &sample, writes, guards_types).await {
             Ok(Some(found)) if found.iter().all(|(key, now)| now.previous_etag == snapshot[key].previous_etag) => {
                 return Ok(Response::Array(replies));
             }
             Ok(Some(found)) => {
                 let lost =
                     |_| NotRun::Failed(Response::error("UNKNOWN the block ran, but its keys are too large to compute its replies"));
-                return Ok(Response::Array(stage(frontend, items, &found).await.map_err(lost)?.replies));
+                return Ok(Response::Array(stage(db, items, &found).await.map_err(lost)?.replies));
             }
-            Ok(None) => {
-                let pause_ms = rand::random_range(0..=RESP_EXEC_PAUSE_MS_MAX.min(1 << attempt));
-                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            }
+            Ok(None) => {}
             // One command may have failed on a newer value, which must not fail the others.
             Err(failure) if guards_types && matches!(failure.kind, FailureKind::BadRequest | FailureKind::TooLarge) => {
                 may_guard_types = false;
@@ -95,7 +95,7 @@ pub(super) async fn run(
 }
 
 /// True if, unless the command fails, its writes and the types that they leave are the same for all values of one type.
-fn depends_only_on_types(item: &Item) -> bool {
+fn depends_only_on_types(item: &Item<impl RedisBackend>) -> bool {
     let Item::Pending(command, _, args) = item else { return true };
     let reads_value =
         |option: &Bytes| ["GET", "IFEQ", "IFNE", "KEEPTTL"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
@@ -110,7 +110,7 @@ fn depends_only_on_types(item: &Item) -> bool {
 
 /// The sample on which the replies and writes of a block depend, if there is one. Commands of two types also depend on whether the
 /// first removes the last member.
-fn sample_of(items: &[Item]) -> Option<String> {
+fn named_members(items: &[Item<impl RedisBackend>]) -> Option<Part> {
     let (mut members, mut group) = (Vec::new(), None);
     for item in items {
         let Item::Pending(command, _, args) = item else { continue };
@@ -124,22 +124,24 @@ fn sample_of(items: &[Item]) -> Option<String> {
             return None;
         }
     }
-    Some(sample_path(&members))
+    Some(sample_of(&members))
 }
 
-async fn read(frontend: &Frontend, keys: &BTreeSet<Bytes>, sample: &str) -> Result<Snapshot, Failure> {
+async fn read(db: &Database<impl RedisBackend>, keys: &BTreeSet<Bytes>, sample: &Part) -> Result<Snapshot, Failure> {
     if keys.is_empty() {
         return Ok(Snapshot::new());
     }
-    let operations = keys.iter().map(|key| operation(key).at(sample).returning_value());
-    let outcome = frontend.transact(Transaction::new(operations)).await?;
+    let operations = keys.iter().map(|key| operation(key, sample).returning_value());
+    let outcome = db.transact(Transaction::new(operations)).await?;
     Ok(keys.iter().cloned().zip(outcome.results).collect())
 }
 
-async fn stage(frontend: &Frontend, items: &[Item], snapshot: &Snapshot) -> Result<Staged, NotRun> {
+async fn stage<B: RedisBackend>(db: &Database<B>, items: &[Item<B>], snapshot: &Snapshot) -> Result<Staged, NotRun> {
     let values = snapshot.iter().map(|(key, result)| (key, result.previous.as_ref()));
-    let stage = Rc::new(Stage::new(DryRun::new(values, wall_ms()).map_err(|failure| NotRun::TooLarge(failure.message))?));
-    let staged = Rc::new(Frontend { stage: Some(stage.clone()), ..frontend.clone() });
+    let wall_ms = db.wall_ms();
+    let copy = DryRun::new(values, wall_ms).map_err(|failure| NotRun::TooLarge(failure.message))?;
+    let stage = Rc::new(Stage::new(copy, wall_ms));
+    let staged = db.in_mode(Mode::Staged(stage.clone()));
     let mut replies = Replies::default();
     for item in items {
         stage.begin_command();
@@ -151,31 +153,30 @@ async fn stage(frontend: &Frontend, items: &[Item], snapshot: &Snapshot) -> Resu
             return Err(NotRun::TooLarge(reason.clone()));
         }
         // Staged commands never wait, so nothing else would share the thread.
-        tokio::task::yield_now().await;
+        db.runtime().yield_now().await;
     }
     Ok(Staged { replies: replies.items, writes: stage.take_writes() })
 }
 
 /// Returns the keys as they were just before the write, with values only if it `guards_types`. `None` if a condition was false.
 async fn commit(
-    frontend: &Frontend,
+    db: &Database<impl RedisBackend>,
     snapshot: &Snapshot,
-    sample: &str,
+    sample: &Part,
     writes: Vec<(Bytes, Mutation)>,
     guards_types: bool,
 ) -> Result<Option<Snapshot>, Failure> {
     // An operation on the root would read the whole key.
-    let path = sample_path(&[]);
     let mut operations: Vec<KeyOperation> =
-        writes.into_iter().map(|(key, mutation)| operation(&key).at(&path).then(mutation)).collect();
+        writes.into_iter().map(|(key, mutation)| operation(&key, &Part::SUMMARY).then(mutation)).collect();
     let mut guarded = Vec::new();
     for (key, read) in snapshot {
         let first = operations.iter().position(|operation| operation.key == *key).unwrap_or_else(|| {
-            operations.push(operation(key));
+            operations.push(operation(key, sample));
             operations.len() - 1
         });
         let guard = &mut operations[first];
-        (guard.wants_value, guard.path) = (guards_types, sample.to_string());
+        (guard.wants_value, guard.path) = (guards_types, sample.to_wire());
         let has_type = read.previous.as_ref().and_then(|found| found.value.as_ref()).map(ValueType::of).map(Condition::HasType);
         // The tag of a sample does not cover the type.
         guard.conditions = match read.previous_etag {
@@ -185,7 +186,7 @@ async fn commit(
         };
         guarded.push((key, first));
     }
-    let mut outcome = frontend.transact(Transaction::new(operations)).await?;
+    let mut outcome = db.transact(Transaction::new(operations)).await?;
     let succeeded = outcome.succeeded();
     let found = guarded.into_iter().map(|(key, first)| (key.clone(), std::mem::take(&mut outcome.results[first])));
     Ok(succeeded.then(|| found.collect()))

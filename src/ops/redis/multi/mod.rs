@@ -8,15 +8,14 @@ mod batch;
 mod stage;
 mod watch;
 
-use super::command::{self, Command, Handler, Step};
+use super::backend::RedisBackend;
+use super::command::{Args, Command, Handler, Run};
+use super::database::{Database, Mode, whole_sample};
+use super::dispatch::{self, Connection, Step};
 use super::feature::Feature;
-use super::framing::Args;
-use super::frontend::{Frontend, Shared};
 use super::keys::check_key;
-use super::queue::KeyAccess;
-use super::request::AsyncHandler;
-use super::response::Response;
-use super::session::{CommandResult, Session};
+use super::queue::{CommandFuture, KeyAccess};
+use super::response::{CommandResult, Response};
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
 use crate::message::Transaction;
 use crate::ring::routing_key;
@@ -31,10 +30,19 @@ pub(super) use watch::Watches;
 /// Approximate memory of a queued argument or a watch, besides its data.
 const OVERHEAD_BYTES: usize = 128;
 
+/// The commands that control a block.
+#[derive(Clone, Copy)]
+pub(super) enum Control {
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+    Unwatch,
+}
+
 /// A connection's transaction state.
-#[derive(Default)]
-pub(super) struct Multi {
-    block: Block,
+pub(crate) struct Multi<B: 'static> {
+    block: Block<B>,
     block_bytes: usize,
     watches: Rc<Watches>,
     watch_bytes: usize,
@@ -42,44 +50,45 @@ pub(super) struct Multi {
     lacks_watch: bool,
 }
 
-#[derive(Default)]
-enum Block {
-    #[default]
+enum Block<B: 'static> {
     Closed,
-    Open(Vec<(&'static Command, Args)>),
+    Open(Vec<(&'static Command<B>, Args)>),
     /// A command was refused, so EXEC will fail.
     Aborted,
 }
 
 /// A command of a block that EXEC has started.
-enum Item {
-    /// It concerns the connection, and has run.
+enum Item<B: 'static> {
+    /// It concerns the connection or the server, and has run.
     Done(Response),
-    Pending(&'static Command, AsyncHandler, Args),
+    Pending(&'static Command<B>, Run<B>, Args),
 }
 
-impl Multi {
+impl<B> Default for Multi<B> {
+    fn default() -> Multi<B> {
+        Multi { block: Block::Closed, block_bytes: 0, watches: Rc::default(), watch_bytes: 0, lacks_watch: false }
+    }
+}
+
+impl<B: RedisBackend> Multi<B> {
     /// True between MULTI and EXEC.
     pub(super) fn is_open(&self) -> bool {
         !matches!(self.block, Block::Closed)
     }
 
     /// The memory of the block and the watches.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.block_bytes + self.watch_bytes
     }
 
-    /// The frontend for a command outside a block.
+    /// The database for a command outside a block.
     #[inline]
-    pub(super) fn attach_watches(&self, frontend: &Rc<Frontend>) -> Rc<Frontend> {
-        if self.watches.0.is_empty() {
-            return frontend.clone();
-        }
-        Rc::new(Frontend { watches: Some(self.watches.clone()), ..Frontend::clone(frontend) })
+    pub(super) fn attach_watches(&self, db: &Rc<Database<B>>) -> Rc<Database<B>> {
+        if self.watches.0.is_empty() { db.clone() } else { db.in_mode(Mode::Watching(self.watches.clone())) }
     }
 
     /// Makes the open block fail, if there is one.
-    pub(super) fn abort(&mut self) {
+    pub(crate) fn abort(&mut self) {
         if self.is_open() {
             (self.block, self.block_bytes) = (Block::Aborted, 0);
         }
@@ -98,8 +107,8 @@ impl Multi {
     }
 
     /// Records a command that was dropped from a pipeline. The rest of its block must not run, neither in it nor outside.
-    pub(super) fn skip(&mut self, command: &str) {
-        match command {
+    pub(crate) fn skip(&mut self, name: &[u8]) {
+        match Command::<B>::find(name).map_or("", |command| command.name) {
             "multi" => (self.block, self.block_bytes) = (Block::Aborted, 0),
             "exec" | "discard" => *self = Multi::default(),
             "watch" if !self.is_open() => self.lacks_watch = true,
@@ -108,12 +117,12 @@ impl Multi {
     }
 
     /// Checks that the state may grow by `bytes`.
-    fn admit(&self, shared: &Shared, bytes: usize) -> Result<(), Response> {
+    fn admit(&self, has_spare_budget: bool, bytes: usize) -> Result<(), Response> {
         match self.bytes() + bytes {
             total if total > RESP_BLOCK_BYTES_MAX => {
                 Err(Response::error(format!("ERR a MULTI block must be at most {RESP_BLOCK_BYTES_MAX} bytes: send smaller ones")))
             }
-            total if total > PARTIAL_FRAME_BYTES_EXEMPT && !shared.has_spare_budget() => Err(Response::error(
+            total if total > PARTIAL_FRAME_BYTES_EXEMPT && !has_spare_budget => Err(Response::error(
                 "RETRY the transaction exceeds this peer's client buffers: send smaller ones or raise --memory",
             )),
             _ => Ok(()),
@@ -121,7 +130,7 @@ impl Multi {
     }
 
     /// Returns those of the keys that were not watched yet.
-    fn add_watches(&mut self, shared: &Shared, keys: &[Bytes]) -> Result<Watches, Response> {
+    fn add_watches(&mut self, has_spare_budget: bool, keys: &[Bytes]) -> Result<Watches, Response> {
         keys.iter().try_for_each(|key| check_key(key))?;
         if !share_tag(keys.iter().chain(self.watches.0.keys().next())) {
             return Err(Response::error(
@@ -134,7 +143,7 @@ impl Multi {
             return Err(Response::error(format!("ERR at most {RESP_WATCHED_KEYS_MAX} keys can be watched")));
         }
         let bytes = memory(new.keys());
-        self.admit(shared, bytes)?;
+        self.admit(has_spare_budget, bytes)?;
         self.watch_bytes += bytes;
         Rc::make_mut(&mut self.watches).0.extend(new.clone());
         Ok(Watches(new))
@@ -151,62 +160,52 @@ fn share_tag<'a>(keys: impl Iterator<Item = &'a Bytes>) -> bool {
     tags.next().is_none_or(|first| tags.all(|tag| tag == first))
 }
 
-fn ok(session: &Session) -> Result<Step, Response> {
-    Ok(Step::Response(Response::OK, session.protocol))
-}
-
 /// Adds an admitted command to the open block.
-pub(super) fn enqueue(session: &mut Session, command: &'static Command, args: &Args) -> Response {
-    let bytes = memory(args.iter());
-    let admitted = match command.handler {
-        Handler::NoAuth(_) => Err(Response::error("ERR Command not allowed inside a transaction")),
-        _ => session.multi.admit(session.shared(), bytes),
-    };
-    if let Err(error) = admitted {
-        return session.multi.refuse(command.name, error);
+pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Command<C::Backend>, args: &Args) -> Response {
+    let (bytes, has_spare_budget) = (memory(args.iter()), connection.has_spare_budget());
+    let multi = &mut connection.session().multi;
+    if !command.needs_authentication() {
+        return multi.refuse(command.name, Response::error("ERR Command not allowed inside a transaction"));
     }
-    if let Block::Open(commands) = &mut session.multi.block {
+    if let Err(error) = multi.admit(has_spare_budget, bytes) {
+        return multi.refuse(command.name, error);
+    }
+    if let Block::Open(commands) = &mut multi.block {
         // A slice would keep its whole input buffer alive.
         commands.push((command, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
-        session.multi.block_bytes += bytes;
+        multi.block_bytes += bytes;
     }
     Response::Simple("QUEUED")
 }
 
-/// `MULTI`.
-pub(super) fn multi(session: &mut Session, _: &Args) -> Result<Step, Response> {
-    if session.multi.is_open() {
-        return Err(Response::error("ERR MULTI calls can not be nested"));
+/// Runs a command that controls a block.
+pub(super) fn control(connection: &mut impl Connection, command: Control, args: &Args) -> Result<Step, Response> {
+    let multi = &mut connection.session().multi;
+    match (command, multi.is_open()) {
+        (Control::Multi, false) => multi.block = Block::Open(Vec::new()),
+        (Control::Multi, true) => return Err(Response::error("ERR MULTI calls can not be nested")),
+        (Control::Exec, true) => return exec(connection),
+        (Control::Exec, false) => return Err(Response::error("ERR EXEC without MULTI")),
+        (Control::Discard, true) | (Control::Unwatch, _) => *multi = Multi::default(),
+        (Control::Discard, false) => return Err(Response::error("ERR DISCARD without MULTI")),
+        (Control::Watch, false) => return watch(connection, &args[1..]),
+        (Control::Watch, true) => return Err(Response::error("ERR WATCH inside MULTI is not allowed")),
     }
-    session.multi.block = Block::Open(Vec::new());
-    ok(session)
-}
-
-/// `DISCARD`.
-pub(super) fn discard(session: &mut Session, args: &Args) -> Result<Step, Response> {
-    if session.multi.is_open() { unwatch(session, args) } else { Err(Response::error("ERR DISCARD without MULTI")) }
-}
-
-/// `UNWATCH`.
-pub(super) fn unwatch(session: &mut Session, _: &Args) -> Result<Step, Response> {
-    session.multi = Multi::default();
-    ok(session)
+    Ok(Step::Response(Response::OK))
 }
 
 /// `WATCH key …`: a linearizable read of the keys' tags.
-pub(super) fn watch(session: &mut Session, args: &Args) -> Result<Step, Response> {
-    if session.multi.is_open() {
-        return Err(Response::error("ERR WATCH inside MULTI is not allowed"));
-    }
-    let frontend = session.latest_frontend().clone();
-    let Watches(new) = session.multi.add_watches(&frontend.shared, &args[1..]).inspect_err(|_| session.multi.lacks_watch = true)?;
+fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Response> {
+    let has_spare_budget = connection.has_spare_budget();
+    let session = connection.session();
+    let Watches(new) = session.multi.add_watches(has_spare_budget, keys).inspect_err(|_| session.multi.lacks_watch = true)?;
     if new.is_empty() {
-        return ok(session);
+        return Ok(Step::Response(Response::OK));
     }
     // Ordered like a write: a pipelined GET that overtook it could return a value older than the tag.
-    let access = KeyAccess::keys(new.keys().map(|key| &key[..]), true);
+    let (db, access) = (session.db.clone(), KeyAccess::keys(new.keys().map(|key| &key[..]), true));
     let read = async move {
-        let outcome = frontend.transact(Transaction::new(new.keys().map(atomic::operation))).await?;
+        let outcome = db.transact(Transaction::new(new.keys().map(|key| atomic::operation(key, &whole_sample())))).await?;
         new.values().zip(outcome.results).for_each(|(watch, result)| watch.set(Watch::Seen(result.previous_etag)));
         Ok(Response::OK)
     };
@@ -214,11 +213,9 @@ pub(super) fn watch(session: &mut Session, args: &Args) -> Result<Step, Response
 }
 
 /// `EXEC`.
-pub(super) fn exec(session: &mut Session, _: &Args) -> Result<Step, Response> {
-    if !session.multi.is_open() {
-        return Err(Response::error("ERR EXEC without MULTI"));
-    }
-    let bytes = session.multi.bytes();
+fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
+    let session = connection.session();
+    let (db, bytes) = (session.db.clone(), session.multi.bytes());
     let Multi { block, watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
     let Block::Open(commands) = block else {
         return Err(Response::error("EXECABORT Transaction discarded because of previous errors."));
@@ -230,42 +227,57 @@ pub(super) fn exec(session: &mut Session, _: &Args) -> Result<Step, Response> {
     let keys: BTreeSet<Bytes> = named.map(Bytes::copy_from_slice).chain(watches.0.keys().cloned()).collect();
     let scans = commands.iter().any(|(command, _)| matches!(command.handler, Handler::Scan(_) | Handler::Flush(_)));
     let is_one_group = !scans && share_tag(keys.iter());
-    let frontend = session.latest_frontend().clone();
-    if !is_one_group && !may_batch(&frontend, &watches) {
+    if !is_one_group && !may_batch(&db, &watches) {
         return Err(Response::error(format!(
             "CROSSSLOT Keys in request don't hash to the same slot: a transaction is atomic only on one key or one {{hash tag}}. \
              {BATCH_ADVICE}"
         )));
     }
     let access = if scans { KeyAccess::All } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
-    let items = commands.into_iter().map(|(command, args)| start(session, command, args)).collect();
-    Ok(Step::Block(Box::pin(run(frontend, items, is_one_group.then_some(keys), watches)), access, bytes))
+    let items = commands.into_iter().map(|(command, args)| start(connection, command, args)).collect();
+    Ok(Step::Block(Box::pin(run(db, items, is_one_group.then_some(keys), watches)), access, bytes))
 }
 
 const BATCH_ADVICE: &str = "With --resp-allow batch-multi, a peer runs such a block as a non-atomic batch, unless it uses WATCH";
 
-fn may_batch(frontend: &Frontend, watches: &Watches) -> bool {
-    watches.0.is_empty() && frontend.shared.allowed.contains(&Feature::BatchMulti)
+fn may_batch(db: &Database<impl RedisBackend>, watches: &Watches) -> bool {
+    watches.0.is_empty() && db.shared.allowed.contains(&Feature::BatchMulti)
 }
 
 fn failed_watch() -> Response {
     Response::error("EXECABORT Transaction discarded because a WATCH failed: watch the keys again")
 }
 
-fn start(session: &mut Session, command: &'static Command, args: Args) -> Item {
-    match command.handler {
-        Handler::Read(run) | Handler::Write(run) | Handler::Peer(run) | Handler::Scan(run) | Handler::Flush(run) => {
-            Item::Pending(command, run, args)
-        }
-        _ => match command::start(session, command, args) {
-            Step::Response(response, _) => Item::Done(response),
-            _ => unreachable!("other queued commands reply at once"),
-        },
+/// A command of a block, or the future of one that concerns the server.
+enum Started<B: 'static> {
+    Item(Item<B>),
+    Local(CommandFuture),
+}
+
+fn start<C: Connection>(connection: &mut C, command: &'static Command<C::Backend>, args: Args) -> Started<C::Backend> {
+    if let Handler::Read(run) | Handler::Write(run) | Handler::Scan(run) | Handler::Flush(run) = command.handler {
+        return Started::Item(Item::Pending(command, run, args));
+    }
+    match dispatch::start(connection, command, args) {
+        Step::Response(response) | Step::Close(response) => Started::Item(Item::Done(response)),
+        Step::Async(future, _) | Step::Block(future, ..) => Started::Local(future),
     }
 }
 
 /// `group` holds the keys, if they share a hash tag.
-async fn run(frontend: Rc<Frontend>, items: Vec<Item>, group: Option<BTreeSet<Bytes>>, watches: Rc<Watches>) -> CommandResult {
+async fn run<B: RedisBackend>(
+    db: Rc<Database<B>>,
+    started: Vec<Started<B>>,
+    group: Option<BTreeSet<Bytes>>,
+    watches: Rc<Watches>,
+) -> CommandResult {
+    let mut items = Vec::with_capacity(started.len());
+    for command in started {
+        items.push(match command {
+            Started::Item(item) => item,
+            Started::Local(future) => Item::Done(future.await.unwrap_or_else(|error| error)),
+        });
+    }
     if let Some(keys) = group {
         let mut tags = BTreeMap::new();
         for (key, watch) in &watches.0 {
@@ -275,10 +287,10 @@ async fn run(frontend: Rc<Frontend>, items: Vec<Item>, group: Option<BTreeSet<By
                 Watch::Seen(tag) => tags.insert(key, tag),
             };
         }
-        match atomic::run(&frontend, &items, &keys, &tags).await {
+        match atomic::run(&db, &items, &keys, &tags).await {
             Ok(response) => return Ok(response),
             Err(NotRun::Failed(error)) => return Err(error),
-            Err(NotRun::TooLarge(_)) if may_batch(&frontend, &watches) => {}
+            Err(NotRun::TooLarge(_)) if may_batch(&db, &watches) => {}
             Err(NotRun::TooLarge(reason)) => {
                 return Err(Response::error(format!(
                     "EXECABORT Transaction discarded as too large for one write: {reason}. {BATCH_ADVICE}"
@@ -286,7 +298,7 @@ async fn run(frontend: Rc<Frontend>, items: Vec<Item>, group: Option<BTreeSet<By
             }
         }
     }
-    Ok(batch::run(&frontend, items).await)
+    Ok(batch::run(&db, items).await)
 }
 
 /// The replies of a block, up to the size limit.

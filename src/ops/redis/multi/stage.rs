@@ -1,32 +1,33 @@
-//! Stands in for the peer while the commands of a block run on a copy of their keys, and records their writes.
+//! Replaces the backend while the commands of a block run on a copy of their keys, and records their writes.
 
 use crate::coordinator::DryRun;
-use crate::gateway::resp::expiry::clamp;
-use crate::gateway::resp::request::unexpected_reply;
 use crate::limits::{RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, KeyOperation, Missing, Mutation, PatchBody, Reply, Request, TTL_ABSOLUTE, Transaction,
-    TransactionReply,
+    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, Reply, Transaction, TransactionReply,
 };
-use crate::vclock::{Path, Selection};
+use crate::ops::redis::expiry::clamp;
+use crate::ops::{Change, Lookup, Part, Write, Written, unexpected_reply};
+use crate::vclock::Path;
 use bytes::Bytes;
 use std::cell::{Cell, OnceCell, RefCell};
 
 /// Reading a member costs about as much as copying this many bytes.
 const MEMBER_BYTES: usize = 64;
 
-pub(in crate::gateway::resp) struct Stage {
+pub(in crate::ops::redis) struct Stage {
     copy: RefCell<DryRun>,
     writes: RefCell<Vec<(Bytes, Mutation)>>,
     /// Why the block cannot be one transaction.
     refusal: OnceCell<String>,
     /// The cost of the current command's reads.
     read_bytes: Cell<usize>,
+    /// The local time at which the attempt began, in Unix milliseconds.
+    wall_ms: u64,
 }
 
 impl Stage {
-    pub(super) fn new(copy: DryRun) -> Stage {
-        Stage { copy: RefCell::new(copy), writes: RefCell::default(), refusal: OnceCell::new(), read_bytes: Cell::new(0) }
+    pub(super) fn new(copy: DryRun, wall_ms: u64) -> Stage {
+        Stage { copy: RefCell::new(copy), writes: RefCell::default(), refusal: OnceCell::new(), read_bytes: Cell::new(0), wall_ms }
     }
 
     pub(super) fn begin_command(&self) {
@@ -42,43 +43,39 @@ impl Stage {
     }
 
     /// Gives up on the block, and returns a failure for the current command.
-    pub(in crate::gateway::resp) fn refuse(&self, reason: String) -> Failure {
+    pub(in crate::ops::redis) fn refuse(&self, reason: String) -> Failure {
         Failure::new(FailureKind::Unavailable, self.refusal.get_or_init(|| reason).clone())
     }
 
-    /// Serves a request on a key. `None` for any other request.
-    pub(in crate::gateway::resp) fn call(&self, request: &Request) -> Option<Reply> {
-        let (key, mutation) = match request {
-            Request::Get(get) => return Some(self.read(&get.key, &get.path).unwrap_or_else(Reply::Failed)),
-            Request::Put(put) => (&put.key, Mutation::Put(put.body.clone(), expiry_of(put.ttl_ms))),
-            Request::Remove(remove) => (&remove.key, Mutation::Delete(remove.path.clone())),
-            Request::Update(update) => (&update.key, mutation_of(update.patch.clone())),
-            Request::Expire(expire) if expire.expiry_ms == 0 => (&expire.key, Mutation::Expire(Expiry::Never)),
-            Request::Expire(expire) => (&expire.key, Mutation::Expire(Expiry::At(expire.expiry_ms))),
-            _ => return None,
+    /// Reads the copy, of which a sample omits nothing.
+    pub(in crate::ops::redis) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, Failure> {
+        let path = match part {
+            Part::Path(path) => Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?,
+            Part::Whole | Part::Sample(_) => Path::ROOT,
         };
-        Some(self.write(key, mutation).unwrap_or_else(Reply::Failed))
-    }
-
-    fn read(&self, key: &Bytes, path: &str) -> Result<Reply, Failure> {
-        let (path, _) = Selection::parse_path(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
         if self.read_bytes.get() > RESP_STAGED_READ_BYTES_MAX {
             return Err(self.refuse(format!("one command reads more than {RESP_STAGED_READ_BYTES_MAX} bytes of values")));
         }
         let size = self.copy.borrow().size(key);
         self.read_bytes.set(self.read_bytes.get() + size.bytes + size.leaves * MEMBER_BYTES);
-        self.copy.borrow().read(key, &path).ok_or_else(unexpected_reply)
+        Ok(Lookup::of(self.copy.borrow().read(key, &path).ok_or_else(unexpected_reply)?)?.into_found())
     }
 
-    fn write(&self, key: &Bytes, mutation: Mutation) -> Result<Reply, Failure> {
-        let mut operation = KeyOperation::new(key.clone());
-        operation.conditions.extend(matches!(mutation, Mutation::Expire(_)).then_some(Condition::Present));
-        let receipt = self.transact(Transaction::new([operation.then(mutation)]))?.results.pop().and_then(|result| result.receipt);
-        Ok(receipt.map_or(Reply::Missing(Missing { context: Bytes::new(), answered: 0 }), Reply::Written))
+    /// Applies an unconditional write to the copy.
+    pub(in crate::ops::redis) fn write(&self, Write { key, change, options }: Write) -> Result<Written, Failure> {
+        let operation = KeyOperation::new(key);
+        let operation = match change {
+            Change::Expire => operation.when(Condition::Present).then(Mutation::Expire(options.expiry)),
+            Change::Put(body) => operation.then(Mutation::Put(body, clamp(options.expiry, self.wall_ms))),
+            // Every command that updates a value keeps its expiry.
+            update => operation.then(update.into_mutation(Expiry::Keep)),
+        };
+        let receipt = self.transact(Transaction::new([operation]))?.results.pop().and_then(|result| result.receipt);
+        Ok(receipt.map_or(Written::Missing, Written::Plain))
     }
 
     /// Evaluates a transaction. Only its mutations are recorded: the commit has conditions of its own.
-    pub(in crate::gateway::resp) fn transact(&self, mut transaction: Transaction) -> TransactionReply {
+    pub(in crate::ops::redis) fn transact(&self, mut transaction: Transaction) -> TransactionReply {
         let mut writes = self.writes.borrow_mut();
         if writes.len() > TRANSACTION_OPERATIONS_MAX {
             return Err(self.refuse(format!("it has more than {TRANSACTION_OPERATIONS_MAX} writes")));
@@ -103,7 +100,7 @@ impl Stage {
             && *expiry == Expiry::Keep
             && let Some(Reply::Found(found)) = self.copy.borrow().read(&operation.key, &Path::ROOT)
         {
-            *expiry = if found.expiry_ms == 0 { Expiry::Never } else { clamp(Expiry::At(found.expiry_ms)) };
+            *expiry = if found.expiry_ms == 0 { Expiry::Never } else { clamp(Expiry::At(found.expiry_ms), self.wall_ms) };
         }
     }
 }
@@ -113,20 +110,5 @@ fn removes_members(mutation: &Mutation) -> bool {
         Mutation::Delete(path) => !path.is_empty(),
         Mutation::Elements(_, _, remove, _) => !remove.is_empty(),
         _ => false,
-    }
-}
-
-fn expiry_of(ttl_ms: u64) -> Expiry {
-    if ttl_ms & TTL_ABSOLUTE == 0 { Expiry::from_ttl(ttl_ms) } else { clamp(Expiry::At(ttl_ms & !TTL_ABSOLUTE)) }
-}
-
-/// Every command that updates a value keeps its expiry.
-fn mutation_of(patch: PatchBody) -> Mutation {
-    match patch {
-        PatchBody::Set { path, json } => Mutation::Set(path, json, Expiry::Keep),
-        PatchBody::Merge { json } => Mutation::Merge(json, Expiry::Keep),
-        PatchBody::Increment { path, amount } if path.is_empty() => Mutation::Add(amount),
-        PatchBody::Increment { path, amount } => Mutation::AddToField(path, amount),
-        PatchBody::Elements { path, add, remove } => Mutation::Elements(path, add, remove, Expiry::Keep),
     }
 }

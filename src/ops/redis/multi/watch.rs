@@ -4,9 +4,7 @@
 //! same state, which a plain read need not. So they run as transactions too: a linearizable read between two equal tags returns the
 //! state that the tags identify.
 
-use super::atomic::operation;
-use crate::gateway::resp::frontend::Frontend;
-use crate::message::{ETag, Missing, Reply, Transaction};
+use crate::message::ETag;
 use crate::ring::routing_key;
 use bytes::Bytes;
 use std::cell::Cell;
@@ -15,7 +13,7 @@ use std::rc::Rc;
 
 /// Watched keys, which share a hash tag. Clones share the state of each key.
 #[derive(Clone, Default)]
-pub(in crate::gateway::resp) struct Watches(pub(super) BTreeMap<Bytes, Rc<Cell<Watch>>>);
+pub(in crate::ops::redis) struct Watches(pub(super) BTreeMap<Bytes, Rc<Cell<Watch>>>);
 
 /// The state of one watched key.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -31,20 +29,14 @@ pub(super) enum Watch {
 
 impl Watches {
     /// True if the key has the hash tag of the watched ones. A watch on one key commonly guards others that are written with it.
-    pub(in crate::gateway::resp) fn shares_tag_with(&self, key: &[u8]) -> bool {
+    pub(in crate::ops::redis) fn shares_tag_with(&self, key: &[u8]) -> bool {
         self.0.keys().next().is_some_and(|watched| routing_key(watched) == routing_key(key))
     }
 
-    /// Reads a path as a transaction.
-    pub(in crate::gateway::resp) async fn read(&self, frontend: &Frontend, key: &Bytes, path: String) -> Reply {
-        let found = match frontend.transact(Transaction::new([operation(key).at(path).returning_value()])).await {
-            Ok(mut outcome) => outcome.results.pop().and_then(|result| result.previous),
-            Err(failure) => return Reply::Failed(failure),
-        };
-        let Some(found) = found else { return Reply::Missing(Missing { context: Bytes::new(), answered: 0 }) };
+    /// Records that a linearizable read has found the key.
+    pub(in crate::ops::redis) fn on_found(&self, key: &[u8]) {
         if let Some(watch) = self.0.get(key).filter(|watch| watch.get() == Watch::Seen(None)) {
             watch.set(Watch::Created);
         }
-        Reply::Found(found)
     }
 }

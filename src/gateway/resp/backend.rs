@@ -1,0 +1,54 @@
+//! Runs Redis commands on the local peer.
+
+use crate::auth::Action;
+use crate::message::{Failure, Manifest};
+use crate::object::{Publication, Published};
+use crate::ops::redis::{RedisBackend, Uploaded};
+use crate::server::{LocalClient, Source, Stored};
+use bytes::Bytes;
+use std::io;
+
+impl RedisBackend for LocalClient {
+    #[inline]
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
+        self.principal().authorize(action)
+    }
+
+    fn user(&self) -> &str {
+        self.principal().name()
+    }
+
+    async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, Failure> {
+        let (objects, length) = (self.objects(), prefix.as_ref().map_or(0, |object| object.length) + data.len() as u64);
+        let source = Joined(prefix.map(|object| objects.source(object)), data);
+        Ok(match objects.upload(publication, Some(length), source).await? {
+            Stored::Small(bytes, _) => Uploaded::Small(bytes),
+            Stored::Object(Published { outcome, .. }) | Stored::ConditionFailed(outcome) => Uploaded::Object(outcome),
+        })
+    }
+
+    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
+        let whole = 0..object.length;
+        let mut data = self.objects().download(object, whole);
+        while data.next().await.transpose()?.is_some_and(|piece| visit(&piece)) {}
+        Ok(())
+    }
+}
+
+/// An optional source that can be read past its end, followed by data in memory.
+struct Joined<S>(Option<S>, Bytes);
+
+impl<S: Source> Source for Joined<S> {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        if let Some(prefix) = &mut self.0
+            && let Some(piece) = prefix.next().await?
+        {
+            return Ok(Some(piece));
+        }
+        self.1.next().await
+    }
+
+    fn piece_bytes_max(&self) -> usize {
+        self.0.as_ref().map_or(self.1.piece_bytes_max(), S::piece_bytes_max)
+    }
+}

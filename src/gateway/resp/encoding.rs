@@ -1,0 +1,134 @@
+//! The encoding of responses in RESP 2 and RESP 3.
+
+use crate::ops::redis::Response;
+use bytes::{BufMut, BytesMut};
+
+/// A connection's protocol version: 2 until the client sends `HELLO 3`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Protocol {
+    /// RESP 2.
+    #[default]
+    Two,
+    /// RESP 3.
+    Three,
+}
+
+impl Response {
+    /// Encodes the response in the given protocol version.
+    pub(super) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
+        match self {
+            Response::Simple(text) => put_line(out, b'+', text.as_bytes()),
+            Response::Error(text) => put_error(out, text),
+            Response::Integer(number) => put_number(out, b':', *number),
+            Response::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
+            Response::Object(..) => unreachable!("objects are streamed"),
+            Response::Text(text) if protocol == Protocol::Three => put_bulk(out, b'=', b"txt:", text.as_bytes()),
+            Response::Text(text) => put_bulk(out, b'$', b"", text.as_bytes()),
+            Response::Null | Response::NullArray if protocol == Protocol::Three => out.put_slice(b"_\r\n"),
+            Response::Null => out.put_slice(b"$-1\r\n"),
+            Response::NullArray => out.put_slice(b"*-1\r\n"),
+            Response::Array(items) => put_items(out, b'*', items, protocol),
+            Response::Set(items) => put_items(out, if protocol == Protocol::Three { b'~' } else { b'*' }, items, protocol),
+            Response::Map(pairs) => {
+                match protocol {
+                    Protocol::Three => put_length(out, b'%', pairs.len()),
+                    Protocol::Two => put_length(out, b'*', 2 * pairs.len()),
+                }
+                for (name, value) in pairs {
+                    name.write(protocol, out);
+                    value.write(protocol, out);
+                }
+            }
+        }
+    }
+}
+
+fn put_items(out: &mut BytesMut, type_byte: u8, items: &[Response], protocol: Protocol) {
+    put_length(out, type_byte, items.len());
+    items.iter().for_each(|item| item.write(protocol, out));
+}
+
+fn put_line(out: &mut BytesMut, type_byte: u8, text: &[u8]) {
+    out.put_u8(type_byte);
+    out.put_slice(text);
+    out.put_slice(b"\r\n");
+}
+
+/// Replaces control characters: text after a line break would be parsed as another response.
+fn put_error(out: &mut BytesMut, text: &str) {
+    out.put_u8(b'-');
+    out.extend(text.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }));
+    out.put_slice(b"\r\n");
+}
+
+fn put_bulk(out: &mut BytesMut, type_byte: u8, prefix: &[u8], bytes: &[u8]) {
+    out.reserve(prefix.len() + bytes.len() + 32);
+    put_length(out, type_byte, prefix.len() + bytes.len());
+    out.put_slice(prefix);
+    out.put_slice(bytes);
+    out.put_slice(b"\r\n");
+}
+
+pub(super) fn put_length(out: &mut BytesMut, type_byte: u8, length: usize) {
+    put_number(out, type_byte, i64::try_from(length).expect("an in-memory length fits in i64"));
+}
+
+fn put_number(out: &mut BytesMut, type_byte: u8, number: i64) {
+    // 19 digits and a sign.
+    let mut text = [0; 20];
+    let mut start = text.len();
+    let mut rest = number.unsigned_abs();
+    loop {
+        start -= 1;
+        text[start] = b'0' + (rest % 10) as u8;
+        rest /= 10;
+        if rest == 0 {
+            break;
+        }
+    }
+    if number < 0 {
+        start -= 1;
+        text[start] = b'-';
+    }
+    put_line(out, type_byte, &text[start..]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encode(response: &Response, protocol: Protocol) -> String {
+        let mut out = BytesMut::new();
+        response.write(protocol, &mut out);
+        String::from_utf8(out.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn every_response_type_encodes_in_resp2_and_resp3() {
+        let pair = vec![(Response::bulk("a"), Response::Integer(1))];
+        for (response, two, three) in [
+            (Response::OK, "+OK\r\n", "+OK\r\n"),
+            (Response::error("ERR no\r\n+OK"), "-ERR no  +OK\r\n", "-ERR no  +OK\r\n"),
+            (Response::bulk("h\r\n"), "$3\r\nh\r\n\r\n", "$3\r\nh\r\n\r\n"),
+            (Response::bulk(""), "$0\r\n\r\n", "$0\r\n\r\n"),
+            (Response::Null, "$-1\r\n", "_\r\n"),
+            (Response::NullArray, "*-1\r\n", "_\r\n"),
+            (Response::Text("a".into()), "$1\r\na\r\n", "=5\r\ntxt:a\r\n"),
+            (Response::Array(vec![Response::Null, Response::count(2)]), "*2\r\n$-1\r\n:2\r\n", "*2\r\n_\r\n:2\r\n"),
+            (Response::Array(vec![]), "*0\r\n", "*0\r\n"),
+            (Response::Set(vec![Response::bulk("a")]), "*1\r\n$1\r\na\r\n", "~1\r\n$1\r\na\r\n"),
+            (Response::Map(pair), "*2\r\n$1\r\na\r\n:1\r\n", "%1\r\n$1\r\na\r\n:1\r\n"),
+        ] {
+            assert_eq!(encode(&response, Protocol::Two), two);
+            assert_eq!(encode(&response, Protocol::Three), three);
+        }
+    }
+
+    #[test]
+    fn integers_encode_exactly() {
+        let tens = (0..19).map(|exponent| 10_i64.pow(exponent)).flat_map(|ten| [ten - 1, ten, ten + 1]);
+        for number in tens.flat_map(|number| [number, -number]).chain([0, i64::MIN, i64::MAX]) {
+            assert_eq!(encode(&Response::Integer(number), Protocol::Two), format!(":{number}\r\n"));
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The interface between the operations and whatever runs them.
+
+use crate::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
+use std::time::Duration;
+
+/// Access to a cluster. Large objects appear as their manifests.
+pub trait Backend {
+    /// Sends a request to a coordinator.
+    fn call(&self, request: Request) -> impl Future<Output = Reply>;
+
+    /// Runs a transaction.
+    fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
+
+    /// The source of time and randomness.
+    fn runtime(&self) -> &impl Runtime;
+}
+
+/// Time, scheduling and randomness.
+pub trait Runtime {
+    /// The local wall clock, in Unix milliseconds.
+    fn wall_ms(&self) -> u64;
+
+    /// The time since an arbitrary, fixed start.
+    fn monotonic(&self) -> Duration;
+
+    /// Waits for this long.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
+
+    /// Lets other tasks run.
+    fn yield_now(&self) -> impl Future<Output = ()>;
+
+    /// A uniform random number from 0 to 1.
+    fn random_fraction(&self) -> f64;
+}
+
+/// The failure in a reply that is not of the expected kind.
+pub(crate) fn unexpected(reply: Reply) -> Failure {
+    match reply {
+        Reply::Failed(failure) => failure,
+        _ => unexpected_reply(),
+    }
+}
+
+/// A remote coordinator may send any kind of reply.
+pub(crate) fn unexpected_reply() -> Failure {
+    Failure::new(FailureKind::Unknown, "unexpected response type; check that clients and peers run the same version")
+}
+
+/// The failure of an operation that was not sent.
+pub(crate) fn invalid(reason: &str) -> Failure {
+    Failure::new(FailureKind::BadRequest, format!("{reason}; nothing was done"))
+}

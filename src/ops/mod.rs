@@ -1,0 +1,22 @@
+//! The operations that every frontend offers: reads, writes, scans, compare-and-swap and the Redis commands.
+//!
+//! Frontends parse their input into these, and print the results. This module alone turns them into requests and transactions, so
+//! it holds the data semantics, the retries and the paging. It is `async` but has no I/O, clock or randomness except through a
+//! [`Backend`], so a peer, the TCP client and the simulator run the same code.
+
+#![forbid(clippy::disallowed_methods)]
+
+mod attempts;
+mod backend;
+mod read;
+#[cfg(feature = "server")]
+pub mod redis;
+mod scan;
+mod write;
+
+pub use backend::{Backend, Runtime};
+pub(crate) use backend::{invalid, unexpected, unexpected_reply};
+pub use read::Lookup;
+pub(crate) use read::{Consistency, Part, Read};
+pub(crate) use scan::{Page, Scan, ScanError};
+pub(crate) use write::{Change, Guard, Verdict, Write, WriteOptions, Written};

@@ -1,0 +1,146 @@
+//! Reads of one key.
+
+use super::{Backend, invalid, unexpected, unexpected_reply};
+use crate::message::{Failure, FailureKind, Found, Get, KeyOperation, Missing, Quorum, Reply, Request, Transaction};
+use crate::vclock::{Path, Selection};
+use bytes::Bytes;
+
+/// A read of one key. The default is a majority read of the whole value.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Read {
+    pub(crate) key: Bytes,
+    pub(crate) part: Part,
+    pub(crate) r: Quorum,
+    pub(crate) consistency: Consistency,
+    /// A signed context that the result must reflect; empty for none.
+    pub(crate) session: Bytes,
+    pub(crate) last_writer_wins: bool,
+    /// 0 for the default.
+    pub(crate) deadline_ms: u32,
+    pub(crate) wants_context: bool,
+}
+
+/// The part of a value that is read or tested.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Part {
+    #[default]
+    Whole,
+    /// The subtree at a dotted path; the whole value if that is empty.
+    Path(String),
+    /// The whole value, except that it may omit what is not at or below these paths. It has the key's type, and the time at which
+    /// all of the key has expired. It has no context.
+    Sample(Vec<Path>),
+}
+
+/// The guarantee of a read, weakest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum Consistency {
+    /// Fallback nodes may complete the quorum, and the value may then be stale.
+    #[default]
+    Sloppy,
+    /// Fails unless R owners respond.
+    Strict,
+    /// Ordered with the key's conditional writes. It takes no quorum or session, and a missing value has no context.
+    Linearizable,
+}
+
+/// The result of a successful read.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Lookup {
+    /// The key or path has a value.
+    Found(Found),
+    /// The key or path does not exist, according to R complete owners (owners with no unrepaired data loss).
+    Missing(Missing),
+}
+
+impl Read {
+    pub(crate) fn of(key: Bytes) -> Read {
+        Read { key, ..Read::default() }
+    }
+
+    /// Sets R as a user asked for it. Whoever asks for all replicas means the owners.
+    pub(crate) fn set_quorum(&mut self, r: Quorum) {
+        self.r = r;
+        if r == Quorum::All {
+            self.require(Consistency::Strict);
+        }
+    }
+
+    /// Raises the guarantee, unless it is stronger already.
+    pub(crate) fn require(&mut self, consistency: Consistency) {
+        self.consistency = self.consistency.max(consistency);
+    }
+
+    pub(crate) async fn send(&self, backend: &impl Backend) -> Result<Lookup, Failure> {
+        let mut part = &self.part;
+        loop {
+            let result = match self.consistency {
+                // Boxed, so that it does not enlarge the future of every plain read.
+                Consistency::Linearizable => Box::pin(self.transact(part, backend)).await,
+                _ => Lookup::of(backend.call(self.request(part)).await),
+            };
+            match result {
+                // The coordinator predates samples.
+                Err(failure) if failure.kind == FailureKind::BadRequest && matches!(part, Part::Sample(_)) => part = &Part::Whole,
+                Ok(Lookup::Found(found)) if self.consistency == Consistency::Strict => {
+                    return found.require_owners().map(|()| Lookup::Found(found));
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// The plain request for this part of the key.
+    #[inline]
+    pub(super) fn request(&self, part: &Part) -> Request {
+        let Read { r, last_writer_wins, deadline_ms, wants_context, .. } = *self;
+        let (key, session) = (self.key.clone(), self.session.clone());
+        Request::Get(Get { key, path: part.to_wire(), r, session, last_writer_wins, deadline_ms, wants_context })
+    }
+
+    async fn transact(&self, part: &Part, backend: &impl Backend) -> Result<Lookup, Failure> {
+        if self.r != Quorum::Default || !self.session.is_empty() {
+            return Err(invalid("a linearizable read takes no quorum or session"));
+        }
+        let operation = KeyOperation { last_writer_wins: self.last_writer_wins, ..part.of(&self.key).returning_value() };
+        let mut outcome = backend.transact(Transaction { operations: vec![operation], deadline_ms: self.deadline_ms }).await?;
+        let found = outcome.results.pop().ok_or_else(unexpected_reply)?.previous;
+        Ok(found.map_or(Lookup::Missing(Missing { context: Bytes::new(), answered: 0 }), Lookup::Found))
+    }
+}
+
+impl Part {
+    /// A sample that shows only the key's type and expiry.
+    pub(super) const SUMMARY: Part = Part::Sample(Vec::new());
+
+    /// A step of a transaction that tests and returns this part of a key.
+    pub(super) fn of(&self, key: &Bytes) -> KeyOperation {
+        KeyOperation::new(key.clone()).at(self.to_wire())
+    }
+
+    /// The protocol has one text field for paths and samples.
+    #[inline]
+    pub(super) fn to_wire(&self) -> String {
+        match self {
+            Part::Whole => String::new(),
+            Part::Path(path) => path.clone(),
+            Part::Sample(paths) => Selection::sample_path(paths),
+        }
+    }
+}
+
+impl Lookup {
+    #[inline]
+    pub(crate) fn of(reply: Reply) -> Result<Lookup, Failure> {
+        match reply {
+            Reply::Found(found) => Ok(Lookup::Found(found)),
+            Reply::Missing(missing) => Ok(Lookup::Missing(missing)),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn into_found(self) -> Option<Found> {
+        if let Lookup::Found(found) = self { Some(found) } else { None }
+    }
+}

@@ -1,0 +1,248 @@
+//! A command's access to the keys. Every read resolves siblings by last-writer-wins.
+
+use super::backend::RedisBackend;
+use super::cursors::Cursors;
+use super::expiry::remaining_ms;
+use super::feature::Feature;
+use super::multi::{Stage, Watches};
+use super::response::{CommandResult, Response, wrong_type};
+use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
+use crate::message::{
+    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Reply, Transaction, TransactionOutcome, TransactionReply,
+};
+use crate::ops::attempts::{Attempts, Backoff};
+use crate::ops::{Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
+use crate::vclock::{Path, element_name};
+use bytes::Bytes;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+/// Members of more bytes than this are looked up in the whole value, so that the request stays far below the frame size limit.
+const SAMPLE_BYTES_MAX: usize = 64 << 10;
+
+/// The state that all connections to one listener share.
+pub struct Shared {
+    pub(super) allowed: Vec<Feature>,
+    pub(crate) cursors: RefCell<Cursors>,
+    /// Reads resolved by last-writer-wins.
+    pub(crate) resolved: Cell<u64>,
+    /// Siblings hidden by those reads.
+    pub(crate) hidden: Cell<u64>,
+}
+
+impl Shared {
+    /// `random` makes the cursors of SCAN distinct from those of other peers.
+    pub fn new(allowed: Vec<Feature>, random: u64) -> Shared {
+        Shared { allowed, cursors: RefCell::new(Cursors::new(random)), resolved: Cell::new(0), hidden: Cell::new(0) }
+    }
+}
+
+/// The keys as one command sees them. It keeps the rights that it started with across a later `AUTH`.
+#[derive(Clone)]
+pub(crate) struct Database<B> {
+    pub(super) backend: B,
+    pub(super) shared: Rc<Shared>,
+    pub(super) mode: Mode,
+}
+
+/// Where a command's reads and writes go.
+#[derive(Clone)]
+pub(super) enum Mode {
+    /// To the backend.
+    Direct,
+    /// The same, but reads of the keys that EXEC could write are ordered with these watches.
+    Watching(Rc<Watches>),
+    /// To a copy of the keys, while EXEC prepares its write.
+    Staged(Rc<Stage>),
+}
+
+impl<B: RedisBackend> Database<B> {
+    pub(super) fn in_mode(&self, mode: Mode) -> Rc<Database<B>> {
+        Rc::new(Database { backend: self.backend.clone(), shared: self.shared.clone(), mode })
+    }
+
+    pub(super) fn runtime(&self) -> &impl Runtime {
+        self.backend.runtime()
+    }
+
+    /// The local Unix time in milliseconds.
+    pub(super) fn wall_ms(&self) -> u64 {
+        self.runtime().wall_ms()
+    }
+
+    /// Reads a part of a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.
+    pub(super) async fn read(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Response> {
+        let found = match &self.mode {
+            // Boxed, so that the future of a plain read stays small.
+            Mode::Watching(watches) if watches.shares_tag_with(key) => Box::pin(self.read_watched(watches, key, part)).await?,
+            _ => self.peek(key, part).await?,
+        };
+        self.record_hidden(found.as_ref());
+        Ok(found)
+    }
+
+    async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
+        let read = Read { part, consistency: Consistency::Linearizable, ..read_of(key) };
+        Ok(read.send(&self.backend).await?.into_found().inspect(|_| watches.on_found(key)))
+    }
+
+    /// A read whose value the client does not see. It is not ordered with watches, and counts no siblings.
+    pub(super) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
+        match &self.mode {
+            Mode::Staged(stage) => stage.read(key, &part),
+            _ => Ok(Read { part, ..read_of(key) }.send(&self.backend).await?.into_found()),
+        }
+    }
+
+    /// Reads a whole key.
+    pub(super) fn get(&self, key: &Bytes) -> impl Future<Output = Result<Option<Found>, Response>> {
+        self.read(key, Part::Whole)
+    }
+
+    /// Starts a [`Database::get`] early, if that is a single request, so that several overlap without a task for each.
+    pub(super) fn start_get(&self, key: &Bytes) -> Option<impl Future<Output = Reply> + use<'_, B>> {
+        let is_plain = match &self.mode {
+            Mode::Direct => true,
+            Mode::Watching(watches) => !watches.shares_tag_with(key),
+            Mode::Staged(_) => false,
+        };
+        is_plain.then(|| self.backend.call(read_of(key).request(&Part::Whole)))
+    }
+
+    /// Interprets the reply to [`Database::start_get`].
+    pub(super) fn finish_get(&self, reply: Reply) -> Result<Option<Found>, Response> {
+        let found = Lookup::of(reply)?.into_found();
+        self.record_hidden(found.as_ref());
+        Ok(found)
+    }
+
+    /// Like [`Database::get`], but a large set or document may lack members other than these. Only this read reports the key's
+    /// expiry.
+    pub(super) fn sample(&self, key: &Bytes, members: &[Bytes]) -> impl Future<Output = Result<Option<Found>, Response>> {
+        self.read(key, sample_of(members))
+    }
+
+    /// A sample for a command that would skip its write on a stale value, and yet report success.
+    pub(super) async fn current_sample(&self, key: &Bytes, members: &[Bytes]) -> Result<Option<Found>, Response> {
+        let found = self.sample(key, members).await?;
+        found.iter().try_for_each(Found::require_owners)?;
+        Ok(found)
+    }
+
+    /// Starts an unconditional write at once, so that the future need not hold it. Requires: `expiry` is not [`Expiry::Keep`].
+    #[inline]
+    pub(super) fn write(&self, key: &Bytes, change: Change, expiry: Expiry) -> impl Future<Output = Result<Written, Failure>> {
+        enum Started<F> {
+            Sent(F),
+            Staged(Box<Result<Written, Failure>>),
+        }
+        let write = Write { key: key.clone(), change, options: WriteOptions { expiry, ..WriteOptions::default() } };
+        let started = match &self.mode {
+            Mode::Staged(stage) => Started::Staged(Box::new(stage.write(write))),
+            _ => Started::Sent(self.backend.call(write.into_request())),
+        };
+        async move {
+            match started {
+                Started::Sent(reply) => Written::of(reply.await),
+                Started::Staged(written) => *written,
+            }
+        }
+    }
+
+    /// Like [`Database::write`], for an expiry that may be an absolute time.
+    pub(super) async fn write_until(&self, key: &Bytes, change: Change, expiry: Expiry) -> Result<(), Failure> {
+        let Expiry::At(at_ms) = expiry else { return self.write(key, change, expiry).await.map(drop) };
+        match self.write(key, change.clone(), expiry).await.map(drop) {
+            // The coordinator predates absolute times, or the time exceeds the limit. Nothing was written, so retry with the
+            // nearest relative TTL.
+            Err(failure) if failure.kind == FailureKind::BadRequest => {
+                self.write(key, change, Expiry::After(remaining_ms(at_ms, self.wall_ms()))).await.map(drop)
+            }
+            result => result,
+        }
+    }
+
+    pub(super) async fn transact(&self, transaction: Transaction) -> TransactionReply {
+        match &self.mode {
+            Mode::Staged(stage) => stage.transact(transaction),
+            _ => self.backend.transact(transaction).await,
+        }
+    }
+
+    /// Runs one operation as a transaction.
+    pub(super) async fn apply(&self, operation: KeyOperation) -> Result<Outcome, Failure> {
+        let conditions = operation.conditions.clone();
+        let transaction = Transaction::new([KeyOperation { last_writer_wins: true, ..operation }]);
+        self.interpret(&conditions, self.transact(transaction).await?)
+    }
+
+    /// Interprets the outcome of one operation with these conditions.
+    pub(super) fn interpret(&self, conditions: &[Condition], mut outcome: TransactionOutcome) -> Result<Outcome, Failure> {
+        let result = outcome.results.pop().ok_or_else(unexpected_reply)?;
+        let failed = outcome.failed_condition.map(|index| conditions.get(index as usize).cloned().ok_or_else(unexpected_reply));
+        self.record_hidden(result.previous.as_ref());
+        Ok(Outcome { failed: failed.transpose()?, previous: result.previous, number: result.number })
+    }
+
+    #[inline]
+    fn record_hidden(&self, found: Option<&Found>) {
+        if let Some(Found { hidden: hidden @ 1.., .. }) = found {
+            self.shared.resolved.update(|count| count.saturating_add(1));
+            self.shared.hidden.update(|count| count.saturating_add(u64::from(*hidden)));
+        }
+    }
+}
+
+#[inline]
+fn read_of(key: &Bytes) -> Read {
+    Read { last_writer_wins: true, ..Read::of(key.clone()) }
+}
+
+/// The sample of these members, or of all if they are too many.
+pub(super) fn sample_of(members: &[Bytes]) -> Part {
+    if members.iter().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
+        return whole_sample();
+    }
+    // A name that makes no path is in no value.
+    Part::Sample(members.iter().filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect())
+}
+
+/// The sample of every member.
+pub(super) fn whole_sample() -> Part {
+    Part::Sample(vec![Path::ROOT])
+}
+
+/// The attempts of a command that writes only if the value is as it read it. After the last, it fails with [`contended`].
+pub(super) fn swap_attempts() -> Attempts {
+    Attempts::new(RESP_SWAP_ATTEMPTS_MAX as u32, Backoff::None)
+}
+
+pub(super) fn contended() -> Response {
+    Response::error(format!("RETRY other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written"))
+}
+
+/// The result of a transaction on one key.
+pub(super) struct Outcome {
+    /// The first false condition. Nothing was written then.
+    pub(super) failed: Option<Condition>,
+    /// The previous value, if there was one and it was requested.
+    pub(super) previous: Option<Found>,
+    pub(super) number: Option<i64>,
+}
+
+impl Outcome {
+    /// Turns a false [`Condition::NotASet`] into Redis's type error.
+    pub(super) fn check_type(self) -> Result<Outcome, Response> {
+        if self.failed == Some(Condition::NotASet) { Err(wrong_type()) } else { Ok(self) }
+    }
+
+    /// The reply 1 if the mutation was applied, otherwise 0.
+    pub(super) fn flag(&self) -> Response {
+        Response::Integer(self.failed.is_none().into())
+    }
+
+    /// The reply with the new length or sum.
+    pub(super) fn number(&self) -> CommandResult {
+        Ok(Response::Integer(self.number.ok_or_else(unexpected_reply)?))
+    }
+}

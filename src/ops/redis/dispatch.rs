@@ -1,0 +1,133 @@
+//! Checks a connection's commands, and starts or queues them.
+
+use super::backend::RedisBackend;
+use super::command::{Args, Command, Handler, Local};
+use super::database::{Database, Mode, Shared};
+use super::feature::Feature;
+use super::multi::{self, Multi};
+use super::queue::{CommandFuture, KeyAccess};
+use super::response::{Response, wrong_arity};
+use super::unsupported;
+use crate::limits::VALUE_BYTES_MAX;
+use bytes::Bytes;
+use std::rc::Rc;
+
+/// A client, as the frontend that serves it knows it.
+pub trait Connection {
+    /// Its access to the cluster.
+    type Backend: RedisBackend;
+
+    /// The state that its commands keep.
+    fn session(&mut self) -> &mut Session<Self::Backend>;
+
+    /// True if the client has authenticated or no token is required.
+    fn is_authenticated(&self) -> bool;
+
+    /// True if it may buffer more commands that cannot run yet.
+    fn has_spare_budget(&self) -> bool;
+
+    /// Records the name of its latest command.
+    fn record_command(&self, name: &'static str);
+
+    /// Runs a command that concerns the connection or the server.
+    fn run(&mut self, command: Local, args: Args) -> Step;
+}
+
+/// A connection's rights, watches and open block.
+pub struct Session<B: RedisBackend> {
+    pub(super) db: Rc<Database<B>>,
+    pub(crate) multi: Multi<B>,
+}
+
+/// The result of dispatching a command.
+pub enum Step {
+    /// An immediate response.
+    Response(Response),
+    /// Asynchronous work to queue.
+    Async(CommandFuture, KeyAccess),
+    /// The same for a MULTI block, with the memory that its commands take (bytes).
+    Block(CommandFuture, KeyAccess, usize),
+    /// A final response, after which the connection closes.
+    Close(Response),
+}
+
+impl<B: RedisBackend> Session<B> {
+    /// The state of a new connection.
+    pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
+        Session { db: Rc::new(Database { backend, shared, mode: Mode::Direct }), multi: Multi::default() }
+    }
+
+    /// The backend of new commands.
+    pub(crate) fn backend(&self) -> &B {
+        &self.db.backend
+    }
+
+    /// Gives later commands other rights.
+    pub(crate) fn set_backend(&mut self, backend: B) {
+        self.db = Rc::new(Database { backend, shared: self.db.shared.clone(), mode: Mode::Direct });
+    }
+}
+
+/// Dispatches a command. `args` must not be empty.
+pub fn dispatch<C: Connection>(connection: &mut C, args: Args) -> Step {
+    let found = Command::find(&args[0]);
+    match admit(connection, found, &args) {
+        Ok(command) if connection.session().multi.is_open() && command.is_queued() => {
+            Step::Response(multi::enqueue(connection, command, &args))
+        }
+        Ok(command) => start(connection, command, args),
+        Err(error) => Step::Response(connection.session().multi.refuse(found.map_or("", |command| command.name), error)),
+    }
+}
+
+/// The checks that a command must pass to be run, or to be queued after MULTI.
+fn admit<C: Connection>(
+    connection: &mut C,
+    found: Option<&'static Command<C::Backend>>,
+    args: &Args,
+) -> Result<&'static Command<C::Backend>, Response> {
+    if !connection.is_authenticated() && found.is_none_or(Command::needs_authentication) {
+        return Err(Response::error("NOAUTH Authentication required."));
+    }
+    let command = found.ok_or_else(|| unknown(args))?;
+    connection.record_command(command.name);
+    let count = i64::try_from(args.len()).unwrap_or(i64::MAX);
+    if (command.arity >= 0 && count != command.arity) || count < -command.arity {
+        return Err(wrong_arity(command.name));
+    }
+    // Other arguments, such as patterns, are processed without yielding.
+    if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && command.group() != "string" {
+        return Err(Response::error(format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", command.name)));
+    }
+    let db = &connection.session().db;
+    command.authorize(db, args)?;
+    match command.handler {
+        Handler::Unsupported(reason) => Err(Response::error(reason)),
+        Handler::Flush(_) if !db.shared.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
+        _ => Ok(command),
+    }
+}
+
+/// Runs an admitted command, or creates its future.
+pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Backend>, args: Args) -> Step {
+    match command.handler {
+        Handler::Local(local) => connection.run(local, args),
+        Handler::Transaction(control) => multi::control(connection, control, &args).unwrap_or_else(Step::Response),
+        Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) => {
+            let (Session { db, multi }, access) = (connection.session(), command.access(&args));
+            Step::Async(run(multi.attach_watches(db), args), access)
+        }
+        Handler::Unsupported(reason) => Step::Response(Response::error(reason)),
+    }
+}
+
+fn unknown(args: &Args) -> Response {
+    /// Maximum bytes echoed per argument.
+    const ECHO_BYTES_MAX: usize = 64;
+    let escape = |arg: &Bytes| arg[..arg.len().min(ECHO_BYTES_MAX)].escape_ascii().to_string();
+    let mut arguments = String::new();
+    for arg in args[1..].iter().take(3) {
+        arguments.push_str(&format!("'{}' ", escape(arg)));
+    }
+    Response::error(format!("ERR unknown command '{}', with args beginning with: {arguments}", escape(&args[0])))
+}

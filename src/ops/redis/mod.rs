@@ -1,0 +1,44 @@
+//! The Redis commands, from their arguments to their responses. `docs/redis.md` lists them, and how they differ from Redis.
+//!
+//! [`dispatch`] runs a command for a [`Connection`], and a [`Queue`] orders a connection's commands by their keys. The handlers
+//! reach the keys only through a `Database`, so the same ones run directly, under a WATCH and inside a MULTI block.
+
+mod atomic;
+mod backend;
+mod command;
+mod concurrent;
+mod counters;
+mod cursors;
+mod database;
+mod dispatch;
+mod expiry;
+mod feature;
+pub mod glob;
+mod hashes;
+mod json;
+pub mod json_path;
+mod keys;
+mod member_scan;
+mod multi;
+mod objects;
+mod queue;
+mod response;
+mod scan;
+mod sets;
+mod shape;
+mod string_options;
+mod strings;
+mod table;
+mod text;
+mod unsupported;
+
+pub use backend::{RedisBackend, Uploaded};
+pub(crate) use command::Command;
+pub use command::{Args, Local};
+pub use database::Shared;
+pub use dispatch::{Connection, Session, Step, dispatch};
+pub use feature::{Feature, ParseFeatureError};
+pub use queue::{CommandFuture, KeyAccess, Queue};
+pub(crate) use response::syntax_error;
+pub use response::{CommandResult, Response};
+pub(crate) use strings::parse_integer;

@@ -1,0 +1,65 @@
+//! Lists keys in order, page by page.
+
+use super::{Backend, unexpected};
+use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::message::{Failure, FailureKind, List, Quorum, Reply, Request};
+use bytes::Bytes;
+
+/// The position of a scan. It is not a snapshot, but it lists every key that exists throughout.
+#[derive(Clone, Debug)]
+pub(crate) struct Scan {
+    pub(crate) prefix: Bytes,
+    /// Exclusive; empty to start at the first key.
+    pub(crate) after: Bytes,
+    pub(crate) page_keys: u32,
+    pub(crate) r: Quorum,
+    /// The timeout of each page; 0 for the default.
+    pub(crate) deadline_ms: u32,
+}
+
+/// An empty page need not be the last.
+#[derive(Debug)]
+pub(crate) struct Page {
+    pub(crate) keys: Vec<Bytes>,
+    /// The rest of the scan, if any.
+    pub(crate) next: Option<Scan>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScanError {
+    #[error(transparent)]
+    Failed(Failure),
+    /// Following the cursor would never end.
+    #[error("the scan cursor did not advance")]
+    Stalled,
+}
+
+impl Scan {
+    /// A majority scan with the largest pages.
+    pub(crate) fn of(prefix: Bytes) -> Scan {
+        Scan { prefix, after: Bytes::new(), page_keys: SCAN_PAGE_KEYS_MAX as u32, r: Quorum::Default, deadline_ms: 0 }
+    }
+
+    /// Fetches the page at this position. It may be repeated after a failure.
+    pub(crate) async fn page(&self, backend: &impl Backend) -> Result<Page, ScanError> {
+        let Scan { prefix, after, page_keys: limit, r, deadline_ms } = self.clone();
+        match backend.call(Request::List(List { prefix, after, limit, r, deadline_ms })).await {
+            Reply::Listed(listed) if listed.more && listed.resume_after <= self.after => Err(ScanError::Stalled),
+            Reply::Listed(listed) => {
+                Ok(Page { keys: listed.keys, next: listed.more.then(|| Scan { after: listed.resume_after, ..self.clone() }) })
+            }
+            other => Err(ScanError::Failed(unexpected(other))),
+        }
+    }
+}
+
+impl From<ScanError> for Failure {
+    fn from(error: ScanError) -> Failure {
+        match error {
+            ScanError::Failed(failure) => failure,
+            ScanError::Stalled => {
+                Failure::new(FailureKind::BadRequest, format!("{error}; check that both sides run the same version"))
+            }
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Writes of one key, and the choice between a plain write and a transaction.
+
+use super::{Backend, invalid, unexpected, unexpected_reply};
+use crate::message::{
+    Body, Condition, ETag, Expire, Expiry, Failure, KeyOperation, Mutation, PatchBody, Put, Quorum, Receipt, Remove, Reply,
+    Request, TTL_ABSOLUTE, Transaction, TransactionOutcome, Update,
+};
+use bytes::Bytes;
+
+/// A write of one key.
+#[derive(Clone, Debug)]
+pub(crate) struct Write {
+    pub(crate) key: Bytes,
+    pub(crate) change: Change,
+    pub(crate) options: WriteOptions,
+}
+
+/// The effect of a write. Paths are dotted, and empty for the whole key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Change {
+    /// Replaces the whole value.
+    Put(Body),
+    /// Replaces the subtree at a path below the root.
+    Set {
+        path: String,
+        json: Bytes,
+    },
+    /// Applies an RFC 7396 merge patch to the whole document.
+    Merge(Bytes),
+    Delete {
+        path: String,
+    },
+    /// Adds to a counter. Concurrent increments all count.
+    Increment {
+        path: String,
+        amount: i64,
+    },
+    /// Adds and removes members of a set. A member of both lists is added.
+    Elements {
+        path: String,
+        add: Vec<Bytes>,
+        remove: Vec<Bytes>,
+    },
+    /// Only gives the key, if it exists, the expiry of the write.
+    Expire,
+}
+
+/// The default is an unconditional write to a majority that supersedes the stored versions and never expires.
+#[derive(Clone, Debug)]
+pub(crate) struct WriteOptions {
+    /// When the written values expire.
+    pub(crate) expiry: Expiry,
+    pub(crate) guard: Guard,
+    /// The signed context whose versions are superseded; empty for all. Of guarded writes, only a put uses it.
+    pub(crate) context: Bytes,
+    /// Ignored by a guarded write, which needs a majority of the owners.
+    pub(crate) w: Quorum,
+    /// Only owners count towards W.
+    pub(crate) strict: bool,
+    /// 0 for the default.
+    pub(crate) deadline_ms: u32,
+    /// Whether the receipt of a plain put has a context. Other receipts always do.
+    pub(crate) wants_context: bool,
+}
+
+/// The tests and reads that a write performs atomically with its change. The default has none.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Guard {
+    /// The path that is tested, and whose tags and previous value are reported. If it is empty, a lone [`Condition::Absent`] tests
+    /// the path of the change.
+    pub(crate) path: String,
+    pub(crate) conditions: Vec<Condition>,
+    pub(crate) wants_value: bool,
+    /// Whether that value's conflicts are resolved by last-writer-wins.
+    pub(crate) last_writer_wins: bool,
+}
+
+/// The reply to a write.
+#[derive(Debug)]
+pub(crate) enum Written {
+    /// A plain write reached its quorum.
+    Plain(Receipt),
+    /// A plain [`Change::Expire`] found no key.
+    Missing,
+    /// A transaction was evaluated. Its first result is that of the guard, and its last that of the change.
+    Transacted(TransactionOutcome),
+}
+
+/// The outcome of a write, whichever way it took. Tags are those at the guard's path; a plain write reports none.
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    Applied {
+        /// Absent if the change was not needed, or the reply to the publication of an object was lost.
+        receipt: Option<Box<Receipt>>,
+        previous_etag: Option<ETag>,
+        etag: Option<ETag>,
+        /// 0 unless a transaction wrote.
+        fencing_token: u64,
+    },
+    /// The condition with this index was false. Nothing was written.
+    ConditionFailed { index: usize, current: Option<ETag> },
+}
+
+impl Default for WriteOptions {
+    #[inline]
+    fn default() -> WriteOptions {
+        WriteOptions {
+            expiry: Expiry::Never,
+            guard: Guard::default(),
+            context: Bytes::new(),
+            w: Quorum::Default,
+            strict: false,
+            deadline_ms: 0,
+            wants_context: false,
+        }
+    }
+}
+
+impl Guard {
+    /// A guard on the whole key.
+    pub(crate) fn of(conditions: impl IntoIterator<Item = Condition>) -> Guard {
+        Guard { conditions: conditions.into_iter().collect(), ..Guard::default() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.conditions.is_empty() && !self.wants_value
+    }
+
+    /// The step of a transaction that runs the guard.
+    pub(crate) fn into_operation(self, key: Bytes) -> KeyOperation {
+        let Guard { path, conditions, wants_value, last_writer_wins } = self;
+        KeyOperation { key, path, conditions, mutation: None, wants_value, last_writer_wins }
+    }
+}
+
+impl Write {
+    /// Uses a plain write if one can express this, since that needs no majority of owners. Otherwise runs a transaction.
+    pub(crate) async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
+        if self.is_plain() {
+            return Written::of(backend.call(self.into_request()).await);
+        }
+        // Boxed, so that it does not enlarge the future of every plain write.
+        Ok(Written::Transacted(Box::pin(backend.transact(self.into_transaction()?)).await?))
+    }
+
+    fn is_plain(&self) -> bool {
+        let has_plain_expiry = match self.options.expiry {
+            Expiry::Never => true,
+            Expiry::After(_) if self.change == Change::Expire => false,
+            Expiry::After(ms) | Expiry::At(ms) => (1..TTL_ABSOLUTE).contains(&ms),
+            Expiry::Keep => false,
+        };
+        has_plain_expiry && self.options.guard.is_empty()
+    }
+
+    /// Requires: a plain request can express the write.
+    #[inline]
+    pub(crate) fn into_request(self) -> Request {
+        debug_assert!(self.is_plain());
+        let Write { key, change, options: WriteOptions { expiry, context, w, strict, deadline_ms, wants_context, .. } } = self;
+        // The protocol has one number for an expiry: 0 is never, and the top bit marks an absolute time.
+        let (ttl_ms, retry) = match expiry {
+            Expiry::Never | Expiry::Keep => (0, None),
+            Expiry::After(ms) => (ms, None),
+            Expiry::At(ms) => (ms | TTL_ABSOLUTE, None),
+        };
+        let patch = match change {
+            Change::Put(body) => {
+                return Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context });
+            }
+            Change::Delete { path } => return Request::Remove(Remove { key, path, context, w, deadline_ms, retry, strict }),
+            Change::Expire => {
+                return Request::Expire(Expire { key, expiry_ms: ttl_ms & !TTL_ABSOLUTE, context, w, deadline_ms, retry, strict });
+            }
+            Change::Set { path, json } => PatchBody::Set { path, json },
+            Change::Merge(json) => PatchBody::Merge { json },
+            Change::Increment { path, amount } => PatchBody::Increment { path, amount },
+            Change::Elements { path, add, remove } => PatchBody::Elements { path, add, remove },
+        };
+        Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
+    }
+
+    fn into_transaction(self) -> Result<Transaction, Failure> {
+        let Write { key, change, options: WriteOptions { expiry, guard, context, deadline_ms, .. } } = self;
+        let mutation = match change {
+            Change::Increment { .. } | Change::Elements { .. } => {
+                return Err(invalid("updates of counters and sets cannot be conditional"));
+            }
+            Change::Put(body) if !context.is_empty() => Mutation::PutWithContext(body, expiry, context),
+            change => change.into_mutation(expiry),
+        };
+        let guard = guard.into_operation(key.clone());
+        let operations = match &mutation {
+            Mutation::Set(path, ..) | Mutation::Delete(path)
+                if !path.is_empty() && guard.path.is_empty() && guard.conditions == [Condition::Absent] =>
+            {
+                let whole = KeyOperation::new(key);
+                vec![whole.clone(), guard.at(path), whole.then(mutation)]
+            }
+            _ => vec![guard.then(mutation)],
+        };
+        Ok(Transaction { operations, deadline_ms })
+    }
+}
+
+impl Change {
+    pub(crate) const DELETE_KEY: Change = Change::Delete { path: String::new() };
+
+    /// The same change in a transaction. There, an increment keeps the expiry and leaves digits instead of a counter.
+    pub(super) fn into_mutation(self, expiry: Expiry) -> Mutation {
+        match self {
+            Change::Put(body) => Mutation::Put(body, expiry),
+            Change::Set { path, json } => Mutation::Set(path, json, expiry),
+            Change::Merge(json) => Mutation::Merge(json, expiry),
+            Change::Delete { path } => Mutation::Delete(path),
+            Change::Increment { path, amount } if path.is_empty() => Mutation::Add(amount),
+            Change::Increment { path, amount } => Mutation::AddToField(path, amount),
+            Change::Elements { path, add, remove } => Mutation::Elements(path, add, remove, expiry),
+            Change::Expire => Mutation::Expire(expiry),
+        }
+    }
+}
+
+impl Written {
+    #[inline]
+    pub(super) fn of(reply: Reply) -> Result<Written, Failure> {
+        match reply {
+            Reply::Written(receipt) => Ok(Written::Plain(receipt)),
+            Reply::Missing(_) => Ok(Written::Missing),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// The receipt of a write that has no guard, and is not a [`Change::Expire`].
+    #[inline]
+    pub(crate) fn into_receipt(self) -> Result<Receipt, Failure> {
+        match self {
+            Written::Plain(receipt) => Some(receipt),
+            Written::Missing => None,
+            Written::Transacted(mut outcome) => outcome.results.pop().and_then(|result| result.receipt),
+        }
+        .ok_or_else(unexpected_reply)
+    }
+
+    pub(crate) fn into_verdict(self) -> Result<Verdict, Failure> {
+        let plain = |receipt| Verdict::Applied { receipt, previous_etag: None, etag: None, fencing_token: 0 };
+        match self {
+            Written::Plain(receipt) => Ok(plain(Some(Box::new(receipt)))),
+            Written::Missing => Ok(plain(None)),
+            Written::Transacted(outcome) => Verdict::of(outcome),
+        }
+    }
+}
+
+impl Verdict {
+    /// Interprets a guarded write, or the publication of an object.
+    pub(crate) fn of(outcome: TransactionOutcome) -> Result<Verdict, Failure> {
+        let TransactionOutcome { mut results, failed_condition, fencing_token } = outcome;
+        let previous_etag = results.first().and_then(|guard| guard.previous_etag);
+        let last = results.pop().ok_or_else(unexpected_reply)?;
+        Ok(match failed_condition {
+            Some(index) => Verdict::ConditionFailed { index: index as usize, current: previous_etag },
+            None => Verdict::Applied { receipt: last.receipt.map(Box::new), previous_etag, etag: last.etag, fencing_token },
+        })
+    }
+}

@@ -1,0 +1,36 @@
+//! The time and randomness of the operating system, for the operations of a real client or peer.
+
+use crate::ops::Runtime;
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::time::Instant;
+
+pub(crate) struct SystemRuntime;
+
+impl Runtime for SystemRuntime {
+    fn wall_ms(&self) -> u64 {
+        wall_ms()
+    }
+
+    fn monotonic(&self) -> Duration {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        START.elapsed()
+    }
+
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> {
+        tokio::time::sleep(duration)
+    }
+
+    fn yield_now(&self) -> impl Future<Output = ()> {
+        tokio::task::yield_now()
+    }
+
+    fn random_fraction(&self) -> f64 {
+        rand::random()
+    }
+}
+
+/// Unix time in milliseconds; 0 if the clock is set before 1970.
+pub(crate) fn wall_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
