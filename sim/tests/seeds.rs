@@ -1,4 +1,4 @@
-//! A small set of simulator seeds. `.ci/run` runs 500.
+//! A small set of simulator seeds. `.ci/run` runs a thousand.
 
 use sim::plan::EnvBug;
 use sim::runner::batch::run_seeds;

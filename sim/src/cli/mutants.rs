@@ -80,7 +80,7 @@ mod enabled {
     use std::time::Instant;
 
     /// Seeds that must pass with no mutant enabled.
-    const CLEAN_SEEDS: u64 = 50;
+    const CLEAN_SEEDS: u64 = 200;
     /// Seeds per directed run.
     const DIRECTED_SEEDS: u64 = 3;
     /// Exit code after a panic on the main thread.
