@@ -2,17 +2,17 @@
 # Compares load, backup and restore of the same generated documents, each on three local peers. The targets: a backup is at least as
 # fast as the load, a restore at least 0.8 times as fast, time grows linearly with the keys, and no command exceeds 200 MiB.
 #
-# Usage: benches/backup.sh [HENGE [KEYS...]], by default target/release/henge 500000 5000000. Needs GNU time.
+# Usage: benches/backup.sh [HENGE [KEYS...]], by default target/dist/henge 500000 5000000. Needs GNU time.
 # Settings by environment: DIR (for the data; a temporary directory), BASE_PORT (7680), MEMORY (per peer; 2GiB), SYNC (always).
 set -euo pipefail
 # shellcheck source=/dev/null
 source "$(dirname "$0")/cluster.sh"
 
-henge=${1:-target/release/henge}
+henge=${1:-target/dist/henge}
 counts=("${@:2}")
 ((${#counts[@]} > 0)) || counts=(500000 5000000)
 base=${BASE_PORT:-7680}
-[[ -x $henge ]] || { echo "$henge does not exist; run cargo build --release" >&2; exit 2; }
+[[ -x $henge ]] || { echo "$henge does not exist; run cargo build --profile dist" >&2; exit 2; }
 
 work=$(mktemp -d ${DIR:+-p "$DIR"})
 up=

@@ -4,13 +4,13 @@
 # counts as done when two copies have it. The cells of the three stores take turns, so that whatever else the machine does meets
 # all of them; each is repeated, and the median is shown.
 #
-# Needs: a built `target/release/henge` (or HENGE=…), redis-server, python3. Starts all of it on loopback and stops all of it at the end.
+# Needs: a built `target/dist/henge` (or HENGE=…), redis-server, python3. Starts all of it on loopback and stops all of it at the end.
 # Settings by environment: SECONDS_EACH (5), REPEATS (3), CONNECTIONS (64), PIPELINES ("1 16"), BASE_PORT (7600), KEYS (100000).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source benches/cluster.sh
 
-henge=${HENGE:-target/release/henge}
+henge=${HENGE:-target/dist/henge}
 seconds=${SECONDS_EACH:-5}
 repeats=${REPEATS:-3}
 connections=${CONNECTIONS:-64}
@@ -18,7 +18,7 @@ pipelines=${PIPELINES:-1 16}
 base=${BASE_PORT:-7600}
 keys=${KEYS:-100000}
 
-[ -x "$henge" ] || { echo "$henge is not there; cargo build --release makes it" >&2; exit 2; }
+[ -x "$henge" ] || { echo "$henge is not there; cargo build --profile dist makes it" >&2; exit 2; }
 command -v redis-server >/dev/null || { echo "redis-server is not there; apt-get install redis-server" >&2; exit 2; }
 
 work=$(mktemp -d)

@@ -2,14 +2,14 @@
 # Runs stock redis-benchmark against one of three peers (N=3, R=W=2, --sync always), and against a Valkey or Redis primary with two
 # replicas and `appendfsync always`. The stores take turns, and each cell is the median of its runs.
 #
-# Needs target/release/henge (or HENGE=...), redis-benchmark, redis-cli, and valkey-server or redis-server (or SERVER=...).
+# Needs target/dist/henge (or HENGE=...), redis-benchmark, redis-cli, and valkey-server or redis-server (or SERVER=...).
 # Settings by environment: REQUESTS (500000), REPEATS (6), BASE_PORT (7700). Everything listens on loopback.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=/dev/null
 source benches/cluster.sh
 
-henge=${HENGE:-target/release/henge}
+henge=${HENGE:-target/dist/henge}
 server=${SERVER:-$(command -v valkey-server || command -v redis-server)}
 requests=${REQUESTS:-500000}
 base=${BASE_PORT:-7700}

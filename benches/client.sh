@@ -2,14 +2,14 @@
 # Compares the Rust client with bare connections, at three peers with --sync always and 1,024 requests in flight. The setups take
 # turns, and each cell is the median of its runs.
 #
-# Needs target/release/henge (or HENGE=...) and jq.
+# Needs target/dist/henge (or HENGE=...) and jq.
 # Settings by environment: SECONDS_EACH (3), REPEATS (5), BASE_PORT (7700). Everything listens on loopback.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=/dev/null
 source benches/cluster.sh
 
-henge=${HENGE:-target/release/henge}
+henge=${HENGE:-target/dist/henge}
 base=${BASE_PORT:-7700}
 work=$(mktemp -d)
 trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT

@@ -3,17 +3,17 @@
 # 64 connections for gets, 8 for puts, which would else be sent again before they are acknowledged; pipelines of 16, values of 100 bytes.
 # Usage: benches/instructions.sh [put|get]
 #
-# Needs: a built `target/release/henge` (or HENGE=…), valgrind, python3. Settings by environment: SECONDS_EACH (30; the peers are some hundred times
+# Needs: a built `target/dist/henge` (or HENGE=…), valgrind, python3. Settings by environment: SECONDS_EACH (30; the peers are some hundred times
 # slower than usual), BASE_PORT (7800), LEAST (functions with a smaller share of it all are not shown, in percent: 3).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source benches/cluster.sh
 
-henge=${HENGE:-target/release/henge}
+henge=${HENGE:-target/dist/henge}
 what=${1:-put}
 base=${BASE_PORT:-7800}
 if [ "$what" = get ]; then connections=64; else connections=8; fi
-[ -x "$henge" ] || { echo "$henge is not there; cargo build --release makes it" >&2; exit 2; }
+[ -x "$henge" ] || { echo "$henge is not there; cargo build --profile dist makes it" >&2; exit 2; }
 command -v valgrind >/dev/null || { echo "valgrind is not there; apt-get install valgrind" >&2; exit 2; }
 
 work=$(mktemp -d)

@@ -21,7 +21,7 @@ bolt=$(tool llvm-bolt)
 
 base=${BASE_PORT:-7900}
 out=$PWD/target/profiled
-built=$out/release/henge
+built=$out/dist/henge
 work=$(mktemp -d)
 up=
 # Only what was started here, by its id. A peer writes down where it has been when it stops.
@@ -46,11 +46,11 @@ work_with() { # a henge that writes down where it goes
 
 quietly() { "$@" 2>"$work/log" || { cat "$work/log" >&2; exit 3; }; }
 
-RUSTFLAGS="-Cprofile-generate=$work/ways" cargo build --release --bin henge --target-dir "$out"
+RUSTFLAGS="-Cprofile-generate=$work/ways" cargo build --profile dist --bin henge --target-dir "$out"
 work_with "$built"
 "$profdata" merge -o "$out/henge.profdata" "$work/ways"
 # BOLT needs to know what refers to what.
-RUSTFLAGS="-Cprofile-use=$out/henge.profdata ${bolt:+-Clink-arg=-Wl,--emit-relocs}" cargo build --release --bin henge --target-dir "$out"
+RUSTFLAGS="-Cprofile-use=$out/henge.profdata ${bolt:+-Clink-arg=-Wl,--emit-relocs}" cargo build --profile dist --bin henge --target-dir "$out"
 
 if [ -n "$bolt" ]; then
     mkdir "$work/blocks"

@@ -2,14 +2,14 @@
 # The cost of TLS and tokens: two clusters of three peers, one of them with `up --tls`, under `henge bench` and redis-benchmark at
 # pipeline 16 with 100-byte values. The clusters take turns, and each cell is the median of its runs.
 #
-# Needs target/release/henge (or HENGE=...), redis-benchmark with TLS, and jq.
+# Needs target/dist/henge (or HENGE=...), redis-benchmark with TLS, and jq.
 # Settings by environment: SECONDS_EACH (3), REQUESTS (500000), REPEATS (6), BASE_PORT (7700). Everything listens on loopback.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=/dev/null
 source benches/cluster.sh
 
-henge=${HENGE:-target/release/henge}
+henge=${HENGE:-target/dist/henge}
 base=${BASE_PORT:-7700}
 work=$(mktemp -d)
 trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT

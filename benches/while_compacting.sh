@@ -6,20 +6,20 @@
 # Before each measurement there is a calm time of a few writes: a virtual machine may stand still now and then for some seconds after much has come to its disk, and
 # that is not what is to be measured. The writes keep the store from giving back what it is to give back later.
 #
-# Needs: a built `target/release/henge` (or HENGE=…), curl, python3. Settings by environment: RATE (4000 puts a second), SECONDS_EACH (12; with a second to
+# Needs: a built `target/dist/henge` (or HENGE=…), curl, python3. Settings by environment: RATE (4000 puts a second), SECONDS_EACH (12; with a second to
 # warm up that must stay below those 256 MiB), CALM (20 seconds), PAIRS (5), BASE_PORT (7600), KEYS (1000000).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source benches/cluster.sh
 
-henge=${HENGE:-target/release/henge}
+henge=${HENGE:-target/dist/henge}
 rate=${RATE:-4000}
 seconds=${SECONDS_EACH:-12}
 calm=${CALM:-20}
 pairs=${PAIRS:-5}
 base=${BASE_PORT:-7600}
 keys=${KEYS:-1000000}
-[ -x "$henge" ] || { echo "$henge is not there; cargo build --release makes it" >&2; exit 2; }
+[ -x "$henge" ] || { echo "$henge is not there; cargo build --profile dist makes it" >&2; exit 2; }
 
 work=$(mktemp -d)
 pids=()

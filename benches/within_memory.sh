@@ -2,19 +2,19 @@
 # Does a loaded peer keep to its `--memory`? Three peers with 384 MiB each are given 1,500,000 keys with values of 1,000 bytes, far more than fits, and are
 # then written to and read from, steadily and in bursts, with values of changing sizes. Every five seconds the resident size of each is looked at.
 #
-# Needs: a built `target/release/henge` (or HENGE=…), python3, 20 GB of disk. Settings by environment: MINUTES (60), RATE (2000 requests a second), DIR
+# Needs: a built `target/dist/henge` (or HENGE=…), python3, 20 GB of disk. Settings by environment: MINUTES (60), RATE (2000 requests a second), DIR
 # (where the data lies; a temporary folder), BASE_PORT (7660).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source benches/cluster.sh
 
-henge=${HENGE:-target/release/henge}
+henge=${HENGE:-target/dist/henge}
 minutes=${MINUTES:-60}
 rate=${RATE:-2000}
 base=${BASE_PORT:-7660}
 memory=384
 keys=1500000
-[ -x "$henge" ] || { echo "$henge is not there; cargo build --release makes it" >&2; exit 2; }
+[ -x "$henge" ] || { echo "$henge is not there; cargo build --profile dist makes it" >&2; exit 2; }
 
 work=$(mktemp -d ${DIR:+-p "$DIR"})
 pids=()

@@ -77,6 +77,16 @@ async fn test_dependencies_enable_no_features_in_the_others() {
     assert_eq!(built.difference(&tested).collect::<Vec<_>>(), [""; 0]);
 }
 
+#[test]
+fn the_dist_profile_optimizes_every_dependency() {
+    let manifest: toml::Table = toml::from_str(include_str!("../Cargo.toml")).unwrap();
+    let exceptions = |profile: &str| manifest["profile"][profile]["package"].as_table().unwrap();
+    for (name, _) in exceptions("release").iter().filter(|(_, settings)| settings.get("opt-level").is_some()) {
+        let level = exceptions("dist").get(name).and_then(|settings| settings.get("opt-level")?.as_integer());
+        assert_eq!(level, Some(3), "dist inherits the opt-level of {name} from release");
+    }
+}
+
 /// Also fails if a test dependency enables `arbitrary_precision`, which would hide rounding from the other tests.
 #[cfg(not(feature = "arbitrary_precision"))]
 #[tokio::test]

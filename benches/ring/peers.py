@@ -40,9 +40,9 @@ def from_environment(variable: str) -> Path | None:
     return Path(path).resolve()
 
 
-def build(*target: str, source: Path = ROOT) -> Path:
-    """Builds one cargo target in release mode, and returns its executable."""
-    command = ["cargo", "build", "--release", "--locked", "--message-format", "json-render-diagnostics", *target]
+def build(*target: str, source: Path = ROOT, profile: str = "dist") -> Path:
+    """Builds one cargo target, and returns its executable."""
+    command = ["cargo", "build", "--profile", profile, "--locked", "--message-format", "json-render-diagnostics", *target]
     output = subprocess.check_output(command, cwd=source, text=True)
     return [Path(path) for line in output.splitlines() if (path := json.loads(line).get("executable"))][-1]
 

@@ -36,7 +36,8 @@ def build_old(commit: str) -> Path:
     source = ROOT / "target" / f"henge-{commit}"
     source.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-x"], input=subprocess.check_output(["git", "archive", commit], cwd=ROOT), cwd=source, check=True)
-    return build("--bin", "henge", "--target-dir", str(source / "target"), source=source)
+    # Releases before 0.3.0 have no dist profile.
+    return build("--bin", "henge", "--target-dir", str(source / "target"), source=source, profile="release")
 
 
 class Shell:
