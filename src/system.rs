@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
-pub(crate) struct SystemRuntime;
+pub struct SystemRuntime;
 
 impl Runtime for SystemRuntime {
     fn wall_ms(&self) -> u64 {

@@ -162,6 +162,20 @@ fn operations_are_deterministic() {
 }
 
 #[test]
+fn frontends_leave_requests_on_keys_to_the_operations() {
+    let frontends = ["src/gateway", "src/cli", "src/client/db"].map(Path::new).into_iter().flat_map(production_sources);
+    let streams = production_sources(Path::new("src/server")).into_iter().filter(|(file, _)| file.ends_with("streams.rs"));
+    // The load generator reuses the encoded form of its two operations.
+    for (file, code) in frontends.chain(streams).filter(|(file, _)| !file.starts_with("src/cli/bench")) {
+        let requests = ["Put", "Get", "Remove", "Update", "Expire", "List"].map(|kind| format!("Request::{kind}("));
+        let calls = ["put", "get", "remove", "update", "expire", "list"].map(|method| format!("client.{method}("));
+        for word in requests.iter().chain(&calls).map(String::as_str).chain(["TTL_ABSOLUTE", "sample_path"]) {
+            assert!(!code.contains(word), "{} has `{word}`; use `crate::ops`", file.display());
+        }
+    }
+}
+
+#[test]
 fn every_test_file_belongs_to_a_test_binary() {
     for (dir, binaries) in [("tests", &["main"][..]), ("sim/tests", &["simulator", "processes"])] {
         let text = |name: &&str| fs::read_to_string(format!("{dir}/{name}.rs")).expect("a readable source file");

@@ -7,7 +7,6 @@ use crate::server::refusal;
 use crate::storage::{CheckReport, OpenOptions, check, repair};
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 /// The flags of `henge check`.
 #[derive(clap::Args, Clone, Debug)]
@@ -38,7 +37,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
             print(&args.dir, &report)?;
         }
         refusal::discard_if_stale(&disk).map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))?;
-        let wall_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
+        let wall_ms = crate::system::wall_ms();
         repair(&disk, &OpenOptions::new(wall_ms, rand::random()))
             .map_err(|error| Exit::new(Exit::REFUSED, format!("cannot repair the data directory: {error}")))?
     };

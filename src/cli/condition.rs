@@ -3,9 +3,8 @@
 use super::request_flags::WriteFlags;
 use super::{Exit, output, receipt};
 use crate::client::Client;
-use crate::client::conditional::Verdict;
-use crate::message::{Condition, ETag, Mutation};
-use bytes::Bytes;
+use crate::message::{Condition, ETag, Receipt};
+use crate::ops::{Change, Guard, Verdict, Write, Written};
 use serde_json::json;
 
 /// The flags that make a write conditional. A command that has them also has [`WriteFlags`].
@@ -23,35 +22,35 @@ pub(super) struct ConditionFlags {
 }
 
 impl ConditionFlags {
-    pub(super) fn is_set(&self) -> bool {
-        self.if_absent || self.if_match.is_some()
+    pub(super) fn guard(&self) -> Guard {
+        Guard::of(self.if_match.map(|etag| Condition::Matches(vec![etag])).or(self.if_absent.then_some(Condition::Absent)))
     }
 
-    pub(super) fn condition(&self) -> Condition {
-        self.if_match.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag]))
-    }
-
-    /// Sends the write and prints its receipt. `action` is the command's verb in the past tense.
+    /// Sends the write under these conditions, and prints its receipt, which it returns if there were none. `action` is the
+    /// command's verb in the past tense.
     pub(super) async fn write(
         &self,
         action: &str,
-        key: Bytes,
-        mutation: Mutation,
+        mut write: Write,
         flags: &WriteFlags,
         client: &Client,
         json: bool,
-    ) -> Result<(), Exit> {
-        let name = output::key_text(&key);
-        let target = match &mutation {
-            Mutation::Set(path, ..) | Mutation::Delete(path) if !path.is_empty() => format!("path {path} of {name}"),
+    ) -> Result<Option<Receipt>, Exit> {
+        let (key, name) = (write.key.clone(), output::key_text(&write.key));
+        let target = match &write.change {
+            Change::Set { path, .. } | Change::Delete { path } if !path.is_empty() => format!("path {path} of {name}"),
             _ => name,
         };
-        let verdict = client.write_if(key.clone(), self.condition(), mutation, flags.deadline_ms()).await?;
+        write.options.guard = self.guard();
+        let verdict = match write.send(client).await? {
+            Written::Plain(receipt) => return receipt::show(action, &key, &receipt, flags, client, json).map(|()| Some(receipt)),
+            written => written.into_verdict()?,
+        };
         if json {
             output::print_line(verdict_json(&key, &verdict, client))?;
         }
         self.check(&key, &target, &verdict)?;
-        if json { Ok(()) } else { self.show(action, &key, &target, verdict, flags, client) }
+        if json { Ok(None) } else { self.show(action, &key, &target, verdict, flags, client).map(|()| None) }
     }
 
     /// Exit code 7 if the condition was false. `target` names the key or its path.
@@ -59,8 +58,8 @@ impl ConditionFlags {
         let name = output::key_text(key);
         match verdict {
             Verdict::ConditionFailed { .. } if self.if_absent => Err(failed(&format!("{target} already exists"))),
-            Verdict::ConditionFailed { current: Some(etag) } => Err(failed(&format!("{name} has ETag {etag}"))),
-            Verdict::ConditionFailed { current: None } => Err(failed(&format!("{name} does not exist"))),
+            Verdict::ConditionFailed { current: Some(etag), .. } => Err(failed(&format!("{name} has ETag {etag}"))),
+            Verdict::ConditionFailed { current: None, .. } => Err(failed(&format!("{name} does not exist"))),
             Verdict::Applied { .. } => Ok(()),
         }
     }
@@ -75,7 +74,7 @@ impl ConditionFlags {
         flags: &WriteFlags,
         client: &Client,
     ) -> Result<(), Exit> {
-        let Verdict::Applied { etag, fencing_token, receipt } = verdict else { return Ok(()) };
+        let Verdict::Applied { etag, fencing_token, receipt, .. } = verdict else { return Ok(()) };
         let report: fn(String) = if flags.verbose { output::eprint_line } else { output::eprint_if_terminal };
         if let Some(receipt) = receipt.filter(|_| fencing_token != 0) {
             receipt::show(action, key, &receipt, flags, client, false)?;
@@ -95,8 +94,8 @@ pub(super) fn failed(reason: &str) -> Exit {
 /// The usual receipt, if there is one, with `applied`, `etag` and `fencing_token`.
 pub(super) fn verdict_json(key: &[u8], verdict: &Verdict, client: &Client) -> serde_json::Value {
     let (etag, fencing_token, receipt) = match verdict {
-        Verdict::Applied { etag, fencing_token, receipt } => (etag, Some(fencing_token), receipt.as_ref()),
-        Verdict::ConditionFailed { current } => (current, None, None),
+        Verdict::Applied { etag, fencing_token, receipt, .. } => (etag, Some(fencing_token), receipt.as_ref()),
+        Verdict::ConditionFailed { current, .. } => (current, None, None),
     };
     let mut fields =
         receipt.map_or_else(|| json!({ "key": output::key_text(key) }), |receipt| receipt::to_json(key, receipt, client));

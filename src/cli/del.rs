@@ -4,9 +4,9 @@ use super::condition::ConditionFlags;
 use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
 use super::request_flags::WriteFlags;
-use super::{Exit, GlobalArgs, output, receipt};
+use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
-use crate::message::{Mutation, Remove};
+use crate::ops::{Change, Write};
 
 /// The flags of `henge del`.
 #[derive(clap::Args, Clone, Debug)]
@@ -30,8 +30,8 @@ pub struct Args {
 
 /// Connects and deletes.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    let remove = request(&args)?;
-    write(remove, &args, &global.connect().await?, global.json).await
+    let delete = request(&args)?;
+    write(delete, &args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
@@ -39,16 +39,11 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     write(request(&args)?, &args, client, json).await
 }
 
-async fn write(remove: Remove, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+async fn write(delete: Write, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
         dotted_key::check(&args.key, Access::Existing, client).await?;
     }
-    let key = remove.key.clone();
-    if args.condition.is_set() {
-        let mutation = Mutation::Delete(remove.path);
-        return args.condition.write("deleted", key, mutation, &args.flags, client, json).await;
-    }
-    let receipt = client.remove(remove).await?;
+    let Some(receipt) = args.condition.write("deleted", delete, &args.flags, client, json).await? else { return Ok(()) };
     // `del a b` removes two keys in Redis.
     if let Some(path) = args.path.as_ref().filter(|path| !path.is_empty() && receipt.covered.is_empty()) {
         output::eprint_line(format!(
@@ -56,11 +51,10 @@ async fn write(remove: Remove, args: &Args, client: &Client, json: bool) -> Resu
             args.key
         ));
     }
-    receipt::show("deleted", &key, &receipt, &args.flags, client, json)
+    Ok(())
 }
 
-fn request(args: &Args) -> Result<Remove, Exit> {
+fn request(args: &Args) -> Result<Write, Exit> {
     let KeyPath { key, path } = KeyPath::parse(&args.key, args.path.as_deref())?;
-    let (context, w, deadline_ms) = (args.flags.context()?, args.flags.w, args.flags.deadline_ms());
-    Ok(Remove { key, path, context, w, deadline_ms, retry: None, strict: args.flags.strict })
+    Ok(Write { key, change: Change::Delete { path }, options: args.flags.options(None)? })
 }

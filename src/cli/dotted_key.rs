@@ -3,8 +3,9 @@
 
 use super::key_path::{KeyPath, parse_key};
 use super::{Exit, output};
-use crate::client::{Client, Read};
-use crate::message::{Failure, Get, Quorum};
+use crate::client::Client;
+use crate::message::Failure;
+use crate::ops::{Lookup, Part, Read};
 
 /// How long one lookup may delay the command that it guards.
 const LOOKUP_DEADLINE_MS: u32 = 2_000;
@@ -87,25 +88,12 @@ fn alternative_parses(argument: &str, parsed: &KeyPath) -> Vec<KeyPath> {
 }
 
 async fn exists(key: &[u8], path: &str, client: &Client) -> Result<bool, Failure> {
-    Ok(matches!(look_up(key, path, client).await?.0, Read::Found(_)))
+    Ok(matches!(lookup_of(key, path).send_or_stale(client).await?.0, Lookup::Found(_)))
 }
 
-/// Reads from a majority, or else from one owner: the guarded command may need no majority. The flag is true in that case, in which
-/// the result may be stale and has a context.
-pub(super) async fn look_up(key: &[u8], path: &str, client: &Client) -> Result<(Read, bool), Failure> {
-    let get = |r| Get {
-        key: key.to_vec().into(),
-        path: path.to_owned(),
-        r,
-        session: Default::default(),
-        last_writer_wins: false,
-        deadline_ms: LOOKUP_DEADLINE_MS,
-        wants_context: r != Quorum::Default,
-    };
-    match client.look_up(get(Quorum::Default), false).await.and_then(|read| read.require_owners_if(true)) {
-        Ok(read) => Ok((read, false)),
-        Err(_) => Ok((client.look_up(get(Quorum::Exactly(1)), false).await?, true)),
-    }
+/// The read of a check that precedes a command.
+pub(super) fn lookup_of(key: &[u8], path: &str) -> Read {
+    Read { part: Part::Path(path.to_owned()), deadline_ms: LOOKUP_DEADLINE_MS, ..Read::of(key.to_vec().into()) }
 }
 
 fn describe(target: &KeyPath) -> String {

@@ -4,9 +4,10 @@ use super::key_path::parse_key;
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
 use crate::client::Client;
-use crate::message::Expire;
+use crate::message::Expiry;
+use crate::ops::{Change, Write, WriteOptions, Written};
+use crate::system::wall_ms;
 use bytes::Bytes;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The flags of `henge expire`.
 #[derive(clap::Args, Clone, Debug)]
@@ -48,27 +49,21 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 async fn send(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let flags = &args.flags;
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-    let expire = Expire {
-        context: flags.context()?,
-        w: flags.w,
-        deadline_ms: flags.deadline_ms(),
-        strict: flags.strict,
-        ..Expire::of(key.clone(), args.ttl.0.map_or(0, |ms| now_ms + ms))
-    };
-    match client.expire(expire).await? {
-        Some(receipt) => {
-            let action = if args.ttl.0.is_none() { "cleared the TTL of" } else { "set the TTL of" };
-            receipt::show(action, &key, &receipt, flags, client, json)
-        }
-        None if json => {
+    let options =
+        WriteOptions { expiry: args.ttl.0.map_or(Expiry::Never, |ms| Expiry::At(wall_ms() + ms)), ..flags.options(None)? };
+    match (Write { key: key.clone(), change: Change::Expire, options }).send(client).await? {
+        Written::Missing if json => {
             output::print_line(serde_json::json!({ "key": output::key_text(&key), "found": false }))?;
             Err(Exit::silent(Exit::NOT_FOUND))
         }
-        None => {
+        Written::Missing => {
             let hint =
                 if key.contains(&b'.') { " (expire takes a whole key; `patch --ttl` sets the expiry of a path)" } else { "" };
             Err(Exit::new(Exit::NOT_FOUND, format!("{} not found{hint}", output::key_text(&key))))
+        }
+        written => {
+            let action = if args.ttl.0.is_none() { "cleared the TTL of" } else { "set the TTL of" };
+            receipt::show(action, &key, &written.into_receipt()?, flags, client, json)
         }
     }
 }

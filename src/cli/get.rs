@@ -5,9 +5,10 @@ use super::layout::plural;
 use super::output_file::{OutputFile, STDOUT};
 use super::request_flags::ReadFlags;
 use super::{Exit, GlobalArgs, output, transfer};
-use crate::client::{Client, Read};
+use crate::client::Client;
 use crate::gateway::json::{ConflictJson, ValueJson};
-use crate::message::{Conflict, ETag, Found, Get, Manifest, Missing, Value};
+use crate::message::{Conflict, ETag, Found, Manifest, Missing, Value};
+use crate::ops::{Consistency, Lookup, Part, Read};
 use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
@@ -52,7 +53,7 @@ pub(super) struct ReadCommand<'a> {
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let command = command(&args)?;
     // Validate the context before connecting.
-    command.flags.context()?;
+    command.flags.read_of(Bytes::new())?;
     read(command, &global.connect().await?, global.json).await
 }
 
@@ -78,24 +79,18 @@ pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) 
     if command.output.as_deref() == Some(Path::new(STDOUT)) && (json || command.etag) {
         return Err(Exit::new(Exit::USAGE, "--output - would mix the value with the output of --json or --etag; name a file"));
     }
-    let flags = command.flags;
-    let get = Get {
-        key: command.key.clone(),
-        path: command.path.clone(),
-        r: flags.r,
-        session: flags.context()?,
-        last_writer_wins: flags.lww,
-        deadline_ms: flags.deadline_ms(),
-        wants_context: true,
-    };
-    match client.look_up(get, command.linearizable).await?.require_owners_if(flags.is_strict())? {
-        Read::Found(found) => {
+    let mut read = Read { part: Part::Path(command.path.clone()), ..command.flags.read_of(command.key.clone())? };
+    if command.linearizable {
+        read.require(Consistency::Linearizable);
+    }
+    match read.send(client).await? {
+        Lookup::Found(found) => {
             if let Some(value) = found.value.as_ref().filter(|_| found.conflicts.is_empty()) {
                 deliver(&command, value, client, json).await?;
             }
             show_found(&command, &found, json)
         }
-        Read::Missing(missing) => show_missing(&command, &missing, json),
+        Lookup::Missing(missing) => show_missing(&command, &missing, json),
     }
 }
 

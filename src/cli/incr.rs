@@ -4,9 +4,10 @@ use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, GlobalArgs, output, receipt};
-use crate::client::{Client, Read};
+use crate::client::Client;
 use crate::gateway::json::ValueJson;
-use crate::message::{Get, Quorum, Receipt, Update};
+use crate::message::Receipt;
+use crate::ops::{Change, Lookup, Part, Read, Write};
 use crate::vclock::SignedContext;
 use serde_json::json;
 
@@ -49,38 +50,24 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let flags = &args.flags;
-    let update = Update {
-        context: flags.context()?,
-        w: flags.w,
-        deadline_ms: flags.deadline_ms(),
-        strict: flags.strict,
-        ttl_ms: args.ttl.unwrap_or(0),
-        ..Update::increment(target.key.clone(), &target.path, args.amount)
-    };
+    let (change, options) = (Change::Increment { path: target.path.clone(), amount: args.amount }, flags.options(args.ttl)?);
+    let deadline_ms = options.deadline_ms;
     if args.path.is_none() {
         dotted_key::check(&args.key, Access::Increment, client).await?;
     }
-    let receipt = client.update(update).await?;
+    let receipt = Write { key: target.key.clone(), change, options }.send(client).await?.into_receipt()?;
     if !json {
         receipt::show("incremented", &target.key, &receipt, flags, client, false)?;
     }
-    show_counter(&target, &receipt, flags, client, json).await
+    show_counter(&target, &receipt, deadline_ms, client, json).await
 }
 
 /// Reads and prints the counter. The increment has been applied even if this read fails.
-async fn show_counter(target: &KeyPath, receipt: &Receipt, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
-    let get = Get {
-        key: target.key.clone(),
-        path: target.path.clone(),
-        r: Quorum::Default,
-        session: receipt.context.clone(),
-        last_writer_wins: false,
-        deadline_ms: flags.deadline_ms(),
-        wants_context: false,
-    };
-    let value = match client.get(get).await {
-        Ok(Read::Found(found)) => found.value,
-        Ok(Read::Missing(_)) => None,
+async fn show_counter(target: &KeyPath, receipt: &Receipt, deadline_ms: u32, client: &Client, json: bool) -> Result<(), Exit> {
+    let (part, session) = (Part::Path(target.path.clone()), receipt.context.clone());
+    let read = Read { part, session, deadline_ms, ..Read::of(target.key.clone()) };
+    let value = match read.send(client).await.and_then(Lookup::without_objects) {
+        Ok(lookup) => lookup.into_found().and_then(|found| found.value),
         Err(failure) => {
             let message = format!("the increment was applied, but reading the counter failed: {}", failure.message);
             return Err(Exit { message: Some(message), ..failure.into() });

@@ -11,13 +11,14 @@ use super::load_input::{self, Record};
 use super::request_flags::parse_quorum;
 use super::{Exit, GlobalArgs};
 use crate::message::Quorum;
+use crate::system::wall_ms;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use source::Source;
 use std::future::Future;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use verify::Verify;
 use write::Load;
 
@@ -123,7 +124,7 @@ fn progress_bar(bytes: Option<u64>) -> ProgressBar {
 
 /// Writing an expired record would delete whatever the key holds now.
 fn is_expired(record: &Record) -> bool {
-    record.expiry_ms != 0 && UNIX_EPOCH.elapsed().is_ok_and(|now| now >= Duration::from_millis(record.expiry_ms))
+    record.expiry_ms != 0 && wall_ms() >= record.expiry_ms
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -5,10 +5,9 @@ use super::dotted_key::{self, Access};
 use super::input_value::{argument_json, strict_json};
 use super::key_path::{KeyPath, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
-use super::{Exit, GlobalArgs, output, receipt};
-use crate::client::conditional::patch_mutation;
-use crate::client::{Client, Read};
-use crate::message::{Found, Missing, PatchBody, Update, Value};
+use super::{Exit, GlobalArgs, output};
+use crate::client::Client;
+use crate::ops::{Change, Write, patch};
 use crate::vclock::Path;
 use bytes::Bytes;
 
@@ -52,55 +51,41 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     write(request(&args)?, &args, client, json).await
 }
 
-async fn write(mut update: Update, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
-    let key = update.key.clone();
+async fn write(mut update: Write, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     match args.rest.len() {
         0 => dotted_key::warn_if_path(&args.key, client).await,
         1 => dotted_key::check(&args.key, Access::Set, client).await?,
         _ => {}
     }
-    if update.context.is_empty() {
-        update.context = refuse_bytes(&key, client).await?;
+    if update.options.context.is_empty() {
+        let context = patch::document_context(client, dotted_key::lookup_of(&update.key, "")).await?;
+        update.options.context = context.ok_or_else(|| holds_bytes(&update.key))?;
     }
-    if args.condition.is_set() {
-        let mutation = patch_mutation(update.patch, update.ttl_ms)?;
-        return args.condition.write("patched", key, mutation, &args.flags, client, json).await;
-    }
-    let receipt = client.update(update).await?;
-    receipt::show("patched", &key, &receipt, &args.flags, client, json)
+    args.condition.write("patched", update, &args.flags, client, json).await.map(drop)
 }
 
 /// A patch would replace opaque bytes whole, even JSON text that `put --file` or a Redis client has stored.
-///
-/// If the check may have been stale, returns its context. Bytes that it did not see then survive the patch as a sibling.
-async fn refuse_bytes(key: &[u8], client: &Client) -> Result<Bytes, Exit> {
-    match dotted_key::look_up(key, "", client).await? {
-        (Read::Found(found), _) if matches!(found.value, Some(Value::Bytes(_) | Value::Typed(_))) => {
-            let message = format!(
-                "{} holds bytes, not a document, and a patch would discard them; nothing was written. Store JSON as a document with \
-                 `put --type application/json`, or delete the key first",
-                output::key_text(key)
-            );
-            Err(Exit::new(Exit::REFUSED, message))
-        }
-        (Read::Found(Found { context, .. }) | Read::Missing(Missing { context, .. }), true) => Ok(context),
-        (_, false) => Ok(Bytes::new()),
-    }
+fn holds_bytes(key: &[u8]) -> Exit {
+    let message = format!(
+        "{} holds bytes, not a document, and a patch would discard them; nothing was written. Store JSON as a document with \
+         `put --type application/json`, or delete the key first",
+        output::key_text(key)
+    );
+    Exit::new(Exit::REFUSED, message)
 }
 
-fn request(args: &Args) -> Result<Update, Exit> {
-    let (key, patch) = match (&args.merge, args.rest.as_slice()) {
-        (Some(json), _) => (parse_key(&args.key)?, PatchBody::Merge { json: strict_json(json)? }),
+fn request(args: &Args) -> Result<Write, Exit> {
+    let (key, change) = match (&args.merge, args.rest.as_slice()) {
+        (Some(json), _) => (parse_key(&args.key)?, Change::Merge(strict_json(json)?)),
         (None, [value]) => set(KeyPath::parse_with_path(&args.key, None)?, value)?,
         (None, [path, value]) => set(KeyPath::parse_with_path(&args.key, Some(path))?, value)?,
         (None, _) => return Err(Exit::new(Exit::USAGE, "a patch needs a value, or --merge JSON; see henge patch --help")),
     };
-    let (context, w, deadline_ms) = (args.flags.context()?, args.flags.w, args.flags.deadline_ms());
-    Ok(Update { key, patch, context, w, deadline_ms, retry: None, strict: args.flags.strict, ttl_ms: args.ttl.unwrap_or(0) })
+    Ok(Write { key, change, options: args.flags.options(args.ttl)? })
 }
 
-fn set(target: KeyPath, value: &str) -> Result<(Bytes, PatchBody), Exit> {
+fn set(target: KeyPath, value: &str) -> Result<(Bytes, Change), Exit> {
     // `KeyPath::parse` has already validated the path.
     let at = Path::parse(&target.path).map_err(|error| Exit::new(Exit::USAGE, error.to_string()))?;
-    Ok((target.key, PatchBody::Set { path: target.path, json: argument_json(value, &at)? }))
+    Ok((target.key, Change::Set { path: target.path, json: argument_json(value, &at)? }))
 }

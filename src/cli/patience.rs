@@ -1,14 +1,14 @@
-//! Retries for long-running commands, which must outlast a peer's restart or a ring change.
+//! The retries of long-running commands, with warnings while a failure lasts.
 
 use super::output;
-use crate::message::{Failure, FailureKind};
+use crate::message::Failure;
+use crate::ops::Retry;
+use crate::system::SystemRuntime;
 use indicatif::ProgressBar;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Failures that last this long are reported, at most this often.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -23,8 +23,7 @@ pub(super) struct Patience {
 /// The retries of one request.
 pub(super) struct Backoff<'a> {
     patience: &'a Patience,
-    first_failure: Option<Instant>,
-    pause: Duration,
+    retry: Retry,
 }
 
 impl Patience {
@@ -35,7 +34,7 @@ impl Patience {
     }
 
     pub(super) fn backoff(&self) -> Backoff<'_> {
-        Backoff { patience: self, first_failure: None, pause: PAUSE_MIN }
+        Backoff { patience: self, retry: Retry::for_up_to(self.limit) }
     }
 
     /// Repeats an idempotent request until it succeeds, or [`Backoff::after`] fails.
@@ -61,16 +60,9 @@ impl Patience {
 impl Backoff<'_> {
     /// Pauses before the next attempt. Returns the failure if it is permanent, or has lasted too long.
     pub(super) async fn after(&mut self, failure: Failure) -> Result<(), Failure> {
-        use FailureKind::{NotFormed, Overloaded, Storage, Unavailable, Unknown};
-        let failing = self.first_failure.get_or_insert_with(Instant::now).elapsed();
-        if !matches!(failure.kind, Unavailable | Unknown | Overloaded | NotFormed | Storage) || failing >= self.patience.limit {
-            return Err(failure);
-        }
-        if failing >= WARNING_INTERVAL {
+        if self.retry.after(&SystemRuntime, failure.clone()).await? >= WARNING_INTERVAL {
             self.patience.warn(&failure);
         }
-        sleep(self.pause).await;
-        self.pause = (2 * self.pause).min(PAUSE_MAX);
         Ok(())
     }
 }

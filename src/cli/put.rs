@@ -5,12 +5,12 @@ use super::input_file::InputFile;
 use super::input_value::{argument_json, looks_like_json, piped_body};
 use super::key_path::parse_key;
 use super::request_flags::{WriteFlags, parse_ttl};
-use super::{Exit, GlobalArgs, dotted_key, output, receipt, transfer};
+use super::{Exit, GlobalArgs, dotted_key, output, transfer};
 use crate::client::Client;
-use crate::client::conditional::Verdict;
-use crate::client::upload::{Sent, Upload};
+use crate::client::upload::Sent;
 use crate::gateway::json::checksum_text;
-use crate::message::{Body, Expiry, Mutation, Put, Quorum};
+use crate::message::{Body, Quorum};
+use crate::ops::{Upload, Verdict, WriteOptions};
 use crate::vclock::Path;
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -70,17 +70,10 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 
 async fn write((upload, contents): (Upload, Contents), args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     dotted_key::warn_if_path(&output::key_text(&upload.key), client).await;
-    let body = match contents {
-        Contents::Small(body) => body,
-        Contents::Large(input) => return write_large(upload, *input, args, client, json).await,
-    };
-    let (Upload { key, context, ttl_ms, .. }, flags) = (upload, &args.flags);
-    if args.condition.is_set() {
-        return args.condition.write("put", key, Mutation::Put(body, Expiry::from_ttl(ttl_ms)), flags, client, json).await;
+    match contents {
+        Contents::Small(body) => args.condition.write("put", upload.into_write(body), &args.flags, client, json).await.map(drop),
+        Contents::Large(input) => write_large(upload, *input, args, client, json).await,
     }
-    let (w, deadline_ms, strict) = (flags.w, flags.deadline_ms(), flags.strict);
-    let put = Put { key: key.clone(), body, context, w, deadline_ms, retry: None, strict, ttl_ms, wants_context: true };
-    receipt::show("put", &key, &client.put(put).await?, flags, client, json)
 }
 
 async fn write_large(upload: Upload, input: InputFile, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
@@ -113,10 +106,8 @@ fn request(args: &Args) -> Result<(Upload, Contents), Exit> {
     let mut upload = Upload {
         key: parse_key(key.ok_or_else(|| Exit::new(Exit::USAGE, "the file has no name that can be a key; give a KEY"))?)?,
         content_type: content_type(args).unwrap_or_default().into(),
-        context: args.flags.context()?,
-        ttl_ms: args.ttl.unwrap_or(0),
-        condition: args.condition.is_set().then(|| args.condition.condition()),
-        ..Upload::default()
+        length: None,
+        options: WriteOptions { guard: args.condition.guard(), ..args.flags.options(args.ttl)? },
     };
     let input = match (&args.file, args.value.as_deref().unwrap_or_default()) {
         (Some(file), _) => InputFile::open(file)?,

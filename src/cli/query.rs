@@ -31,7 +31,7 @@ pub struct Args {
 
 /// Connects and reads.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
-    command(&args)?.flags.context()?;
+    command(&args)?.flags.read_of(Default::default())?;
     run_with_client(args, &global.connect().await?, global.json).await
 }
 

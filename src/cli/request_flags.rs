@@ -2,7 +2,8 @@
 
 use super::Exit;
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
-use crate::message::Quorum;
+use crate::message::{Expiry, Quorum};
+use crate::ops::{Consistency, Read, WriteOptions};
 use crate::vclock::SignedContext;
 use bytes::Bytes;
 
@@ -43,7 +44,7 @@ pub(super) struct WriteFlags {
     pub(super) print_context: bool,
     /// Use a strict quorum: count only the key's owners, never fallback nodes
     #[arg(long, help_heading = "Request")]
-    pub(super) strict: bool,
+    strict: bool,
     /// List the acknowledging replicas and their sync modes
     #[arg(short, long, help_heading = "Output")]
     pub(super) verbose: bool,
@@ -53,30 +54,28 @@ pub(super) struct WriteFlags {
 }
 
 impl ReadFlags {
-    pub(super) fn is_strict(&self) -> bool {
-        self.strict || self.r == Quorum::All
-    }
-
-    /// Decodes `--context`; empty if absent. Exit code 2 if it is malformed.
-    pub(super) fn context(&self) -> Result<Bytes, Exit> {
-        read_context(self.context.as_deref())
-    }
-
-    /// Milliseconds; 0 for the default.
-    pub(super) fn deadline_ms(&self) -> u32 {
-        self.deadline.unwrap_or(0)
+    /// A read of a whole key. Exit code 2 if `--context` is malformed.
+    pub(super) fn read_of(&self, key: Bytes) -> Result<Read, Exit> {
+        let (session, deadline_ms) = (read_context(self.context.as_deref())?, self.deadline.unwrap_or(0));
+        let consistency = if self.strict { Consistency::Strict } else { Consistency::Sloppy };
+        let mut read = Read { session, consistency, last_writer_wins: self.lww, deadline_ms, wants_context: true, ..Read::of(key) };
+        read.set_quorum(self.r);
+        Ok(read)
     }
 }
 
 impl WriteFlags {
-    /// Decodes `--context`; empty if absent. Exit code 2 if it is malformed.
-    pub(super) fn context(&self) -> Result<Bytes, Exit> {
-        read_context(self.context.as_deref())
-    }
-
-    /// Milliseconds; 0 for the default.
-    pub(super) fn deadline_ms(&self) -> u32 {
-        self.deadline.unwrap_or(0)
+    /// The options of an unconditional write. Exit code 2 if `--context` is malformed.
+    pub(super) fn options(&self, ttl_ms: Option<u64>) -> Result<WriteOptions, Exit> {
+        Ok(WriteOptions {
+            expiry: ttl_ms.map_or(Expiry::Never, Expiry::After),
+            context: read_context(self.context.as_deref())?,
+            w: self.w,
+            strict: self.strict,
+            deadline_ms: self.deadline.unwrap_or(0),
+            wants_context: true,
+            ..WriteOptions::default()
+        })
     }
 }
 

@@ -15,6 +15,7 @@ use super::{Exit, GlobalArgs};
 use crate::backup::{ReadError, Reader, Record, check_blocks};
 use crate::client::Client;
 use crate::message::{Failure, FailureKind, RestoreMode, Restored};
+use crate::ops::snapshot;
 use bytes::Bytes;
 use input::{Batch, Input, Item};
 use serde_json::json;
@@ -136,7 +137,7 @@ impl Target {
     async fn restore_batch(self, batch: Batch) -> Result<BatchDone, Failure> {
         let (mut pending, mut results, started) = (vec![&batch[..]], Vec::new(), Instant::now());
         while let Some(keys) = pending.pop() {
-            match (self.patience.retry(|| self.client.restore(keys, self.mode, BATCH_DEADLINE_MS)).await, keys) {
+            match (self.patience.retry(|| snapshot::restore(&self.client, keys, self.mode, BATCH_DEADLINE_MS)).await, keys) {
                 (Ok(restored), _) => results.extend(keys.iter().zip(restored).map(|((key, _), result)| (key.clone(), Ok(result)))),
                 (Err(failure), _) if !is_rejection(&failure) => return Err(failure),
                 (Err(failure), [(key, _)]) => results.push((key.clone(), Err(failure))),

@@ -2,9 +2,10 @@
 
 use super::request_flags::ReadFlags;
 use super::{Exit, GlobalArgs, output};
-use crate::client::{Client, Read};
+use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Get, List, Manifest, Value};
+use crate::message::{Failure, Manifest, Value};
+use crate::ops::{Lookup, Read, Scan};
 use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
@@ -38,33 +39,20 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    let session = args.flags.context()?;
-    let mut remaining = args.limit.unwrap_or(u64::MAX);
-    let mut after = Bytes::from(args.after.clone());
-    while remaining > 0 {
-        let list = List {
-            prefix: Bytes::from(args.prefix.clone()),
-            after: after.clone(),
-            limit: remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32,
-            r: args.flags.r,
-            deadline_ms: args.flags.deadline_ms(),
-        };
-        let page = client.list(list).await?;
+    let (read, mut remaining) = (args.flags.read_of(Bytes::new())?, args.limit.unwrap_or(u64::MAX));
+    let (after, r, deadline_ms) = (args.after.clone().into(), read.r, read.deadline_ms);
+    let mut rest = Some(Scan { after, r, deadline_ms, ..Scan::of(args.prefix.clone().into()) });
+    while let Some(scan) = rest.filter(|_| remaining > 0) {
+        let scan = Scan { page_keys: remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32, ..scan };
+        let page = scan.page(client).await.map_err(Failure::from)?;
         remaining = remaining.saturating_sub(page.keys.len() as u64);
-        show_page(&args, page.keys, session.clone(), client, json).await?;
-        if !page.more {
-            break;
-        }
-        if page.resume_after <= after {
-            let message = "the scan cursor did not advance; check that both sides run the same version";
-            return Err(Exit::new(Exit::REFUSED, message));
-        }
-        after = page.resume_after;
+        show_page(&args, page.keys, &read, client, json).await?;
+        rest = page.next;
     }
     Ok(())
 }
 
-async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Client, json: bool) -> Result<(), Exit> {
+async fn show_page(args: &Args, keys: Vec<Bytes>, read: &Read, client: &Client, json: bool) -> Result<(), Exit> {
     let mut out = Vec::new();
     if !args.values {
         for key in keys {
@@ -81,9 +69,8 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Clien
         let tasks: Vec<_> = chunk
             .iter()
             .map(|key| {
-                let (client, get) = (client.clone(), get(args, key.clone(), session.clone()));
-                let is_strict = args.flags.is_strict();
-                tokio::spawn(async move { client.look_up(get, false).await?.require_owners_if(is_strict) })
+                let (client, read) = (client.clone(), Read { key: key.clone(), ..read.clone() });
+                tokio::spawn(async move { read.send(&client).await })
             })
             .collect();
         for (key, response) in chunk.iter().zip(tasks) {
@@ -99,14 +86,9 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Clien
 /// Maximum concurrent value reads.
 const CONCURRENT_READS: usize = 32;
 
-fn get(args: &Args, key: Bytes, session: Bytes) -> Get {
-    let (r, deadline_ms) = (args.flags.r, args.flags.deadline_ms());
-    Get { key, path: String::new(), r, session, last_writer_wins: args.flags.lww, deadline_ms, wants_context: true }
-}
-
 /// Appends the line for one key. Skips keys deleted since the page was listed.
-fn show_value(key: &[u8], response: Read, out: &mut Vec<u8>, json: bool) {
-    let Read::Found(found) = response else { return };
+fn show_value(key: &[u8], response: Lookup, out: &mut Vec<u8>, json: bool) {
+    let Lookup::Found(found) = response else { return };
     if json {
         let summary = json!({ "key": output::key_text(key), "context": SignedContext::to_text(&found.context) });
         out.extend(super::get::with_values(&summary, &found).bytes());

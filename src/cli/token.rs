@@ -6,7 +6,7 @@ use super::{Exit, GlobalArgs, output};
 use crate::auth::{AccessReply, AccessRequest, Grant, Rights, Token, TokenRecord};
 use crate::client::{Admin, ClientError, Connector};
 use crate::gateway::json::KeyJson;
-use crate::server::wall_ms;
+use crate::system::wall_ms;
 use bytes::Bytes;
 use serde_json::json;
 use std::ffi::OsString;

@@ -5,8 +5,9 @@ use super::input_file::{InputFile, unreadable};
 use super::output_file::{OutputFile, STDOUT};
 use crate::client::Client;
 use crate::client::download::Download;
-use crate::client::upload::{Sent, Upload, UploadError};
+use crate::client::upload::{Sent, UploadError};
 use crate::message::Manifest;
+use crate::ops::Upload;
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::io;
@@ -15,7 +16,7 @@ use std::path::Path;
 pub(super) async fn upload(client: &Client, upload: &Upload, input: InputFile) -> Result<Sent, Exit> {
     let name = input.name.clone();
     let mut source = input.into_reader(progress_bar(upload.length)).map_err(|error| unreadable(&name, &error))?;
-    client.upload(upload, &mut source).await.map_err(|error| match error {
+    client.upload(upload, None, &mut source).await.map_err(|error| match error {
         UploadError::Source(error) => unreadable(&name, &error),
         UploadError::Request(failure) => failure.into(),
     })

@@ -5,9 +5,9 @@ use super::key_path::parse_key;
 use super::layout::plural;
 use super::request_flags::{parse_deadline, parse_ttl};
 use super::{Exit, GlobalArgs, condition, dotted_key, output};
-use crate::client::conditional::{SWAP_ATTEMPTS, Swap, Verdict};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Expiry, Found, Value};
+use crate::ops::{SWAP_ATTEMPTS, Swap, Verdict};
 use crate::vclock::{Path, leaves_from_json};
 use bytes::Bytes;
 use std::ffi::OsString;
@@ -56,17 +56,15 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let (client, json) = (&global.connect().await?, global.json);
     let default =
         args.default.as_ref().map(|text| argument_json(text, &Path::ROOT)).transpose()?.map(|json| trimmed(&json)).map(Value::Json);
-    let mut swap = Swap::new(client, key);
-    swap.expiry = if args.persist { Expiry::Never } else { args.ttl.map_or(Expiry::Keep, Expiry::After) };
-    (swap.last_writer_wins, swap.attempts_max, swap.deadline_ms) = (args.lww, args.attempts, args.deadline.unwrap_or(0));
+    let expiry = if args.persist { Expiry::Never } else { args.ttl.map_or(Expiry::Keep, Expiry::After) };
+    let swap =
+        Swap { key, expiry, last_writer_wins: args.lww, attempts_max: args.attempts, deadline_ms: args.deadline.unwrap_or(0) };
     dotted_key::warn_if_path(&args.key, client).await;
-    let (value, verdict) = loop {
-        let observed = swap.read().await?;
-        let (value, body) = transform(current(&args.key, observed.found.as_ref(), default.as_ref())?, &args.command).await?;
-        if let Some(verdict) = swap.write(observed, body).await? {
-            break (value, verdict);
-        }
+    let (args, default) = (&args, default.as_ref());
+    let change = |found: Option<Found>| async move {
+        transform(current(&args.key, found.as_ref(), default)?, &args.command).await.map(Some)
     };
+    let Some((value, verdict)) = swap.run(client, change).await? else { return Ok(()) };
     if json {
         output::print_line(condition::verdict_json(&swap.key, &verdict, client))?;
     }

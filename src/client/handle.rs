@@ -6,13 +6,14 @@ use super::manifests::refuse_objects;
 use super::request::{failed, is_write, key, resolve_deadline, retry_mut, set_first_attempt};
 use super::ring::RingCache;
 use super::routing::{Routed, Target, append_reason};
-use super::{ClientError, Connector, Options};
+use super::{ClientError, Connector, Options, Read};
 use crate::hedging::Budget;
 use crate::limits;
 use crate::message::{
-    Attempt, Description, Failure, FailureKind, Form, Found, Get, List, Listed, Missing, Put, Receipt, Remove, Reply, Request,
-    Retry, RingTable, Status, Update,
+    Attempt, Description, Failure, FailureKind, Form, Get, List, Listed, Put, Receipt, Remove, Reply, Request, Retry, RingTable,
+    Status, Update,
 };
+use crate::ops::unexpected;
 use crate::ring::Change;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,15 +29,6 @@ use tokio::time::{Instant, sleep};
 #[derive(Clone)]
 pub struct Client {
     pub(super) inner: Arc<Inner>,
-}
-
-/// The result of a successful read.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Read {
-    /// The key or path has a value.
-    Found(Found),
-    /// The key or path does not exist, according to R complete owners (owners with no unrepaired data loss).
-    Missing(Missing),
 }
 
 pub(super) struct Inner {
@@ -135,7 +127,7 @@ impl Client {
 
     /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn get(&self, get: Get) -> Result<Read, Failure> {
-        self.look_up(get, false).await?.without_objects()
+        Read::of(self.request(Request::Get(get)).await)
     }
 
     /// Lists a page of keys. Fails as described for [`Client::request`].
@@ -389,17 +381,5 @@ fn status(reply: Reply) -> Result<Status, Failure> {
     match reply {
         Reply::Status(status) => Ok(*status),
         other => Err(unexpected(other)),
-    }
-}
-
-/// Extracts the failure from a response. A response of the wrong kind becomes `Unknown`.
-pub(super) fn unexpected(reply: Reply) -> Failure {
-    match reply {
-        Reply::Failed(failure) => failure,
-        _ => Failure {
-            kind: FailureKind::Unknown,
-            message: "unexpected response type; check that both sides run the same version".into(),
-            retry_after_ms: 0,
-        },
     }
 }

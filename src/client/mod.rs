@@ -6,7 +6,6 @@
 
 mod admin;
 mod channel;
-pub(crate) mod conditional;
 mod connection;
 mod connector;
 pub(crate) mod db;
@@ -17,11 +16,11 @@ mod error;
 mod handle;
 mod hedge;
 mod manifests;
+mod ops_backend;
 mod options;
 mod request;
 mod ring;
 mod routing;
-pub(crate) mod snapshot;
 mod stream;
 #[cfg(test)]
 mod testing;
@@ -32,10 +31,11 @@ mod updates;
 pub(crate) mod upload;
 
 pub use crate::auth::{Token, TokenError};
+pub use crate::ops::Lookup as Read;
 pub use crate::transport::{ClientTls, TlsError};
 pub use admin::Admin;
 pub use connection::Connection;
 pub use connector::Connector;
 pub use error::ClientError;
-pub use handle::{Client, Read};
+pub use handle::Client;
 pub use options::Options;

@@ -1,7 +1,8 @@
 //! Convenience methods for counters, sets and expiry.
 
-use super::handle::{Client, unexpected};
+use super::Client;
 use crate::message::{Expire, Failure, Receipt, Reply, Request, Update};
+use crate::ops::unexpected;
 use bytes::Bytes;
 
 impl Client {

@@ -1,13 +1,13 @@
 //! Uploads of large objects. The source can be read only once, so failover ends when a peer accepts the upload.
 
-use super::conditional::{Verdict, invalid};
 use super::handle::{Client, Outcome, RESPONSE_GRACE};
 use super::routing::{Routed, Target};
 use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, unexpected_frame, within};
 use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_IDLE_MS};
-use crate::message::{Body, Condition, Expiry, Failure, FailureKind, Mutation, PROTOCOL_SNAPSHOTS};
+use crate::message::{Failure, FailureKind, Mutation, PROTOCOL_SNAPSHOTS};
+use crate::object::Publication;
+use crate::ops::{Upload, Verdict};
 use crate::wire::{StreamReply, StreamRequest, UploadRequest};
-use bytes::Bytes;
 use std::hash::Hasher;
 use std::io;
 use std::time::Duration;
@@ -17,21 +17,6 @@ use twox_hash::XxHash3_64;
 
 /// How often an empty frame tells the peer that the client is waiting for a slow source.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(STREAM_IDLE_MS / 3);
-
-/// Where and how to store a value.
-#[derive(Default)]
-pub(crate) struct Upload {
-    pub(crate) key: Bytes,
-    /// Empty for none.
-    pub(crate) content_type: String,
-    /// 0 for none.
-    pub(crate) ttl_ms: u64,
-    pub(crate) context: Bytes,
-    pub(crate) condition: Option<Condition>,
-    pub(crate) length: Option<u64>,
-    /// A [`Mutation::Restore`], which takes the place of the TTL and the context.
-    pub(crate) restore: Option<Mutation>,
-}
 
 /// The verdict on an upload, with the length and checksum of the data sent before it.
 pub(crate) struct Sent {
@@ -45,42 +30,35 @@ pub(crate) enum UploadError {
     Request(Failure),
 }
 
-impl Upload {
-    /// The body for a value that needs no stream. Like an object, it is opaque whatever its content type.
-    pub(crate) fn small_body(&self, value: Bytes) -> Result<Body, Failure> {
-        Body::verbatim(&self.content_type, value).map_err(|error| invalid(&error.to_string()))
-    }
+/// Compares the number of bytes read so far with the declared length.
+pub(super) fn check_length(declared: Option<u64>, read: u64, is_complete: bool) -> Result<(), UploadError> {
+    let (kind, reason) = match declared {
+        Some(length) if read > length => (io::ErrorKind::InvalidData, format!("it exceeds the declared {length} bytes")),
+        Some(length) if read < length && is_complete => {
+            (io::ErrorKind::UnexpectedEof, format!("it ended after {read} of {length} bytes"))
+        }
+        _ => return Ok(()),
+    };
+    Err(UploadError::Source(io::Error::new(kind, reason)))
+}
 
-    /// Compares the number of bytes read so far with the declared length.
-    pub(super) fn check_length(&self, read: u64, is_complete: bool) -> Result<(), UploadError> {
-        let (kind, reason) = match self.length {
-            Some(length) if read > length => (io::ErrorKind::InvalidData, format!("it exceeds the declared {length} bytes")),
-            Some(length) if read < length && is_complete => {
-                (io::ErrorKind::UnexpectedEof, format!("it ended after {read} of {length} bytes"))
-            }
-            _ => return Ok(()),
-        };
-        Err(UploadError::Source(io::Error::new(kind, reason)))
-    }
-
-    fn request(&self) -> UploadRequest {
-        let mut request = UploadRequest::new(self.key.clone());
-        request.operation.conditions.extend(self.condition.clone());
-        request.operation.mutation.clone_from(&self.restore);
-        let (content_type, context) = (self.content_type.clone(), self.context.clone());
-        UploadRequest { content_type, context, expiry: Expiry::from_ttl(self.ttl_ms), length: self.length, ..request }
-    }
+fn request(upload: &Upload, restore: Option<Mutation>) -> UploadRequest {
+    let Publication { mut operation, content_type, expiry, context } = upload.publication();
+    operation.mutation = restore;
+    UploadRequest { operation, content_type, expiry, context, length: upload.length, ..UploadRequest::new(upload.key.clone()) }
 }
 
 impl Client {
     /// Streams a value that is too large for an ordinary one. Closing the connection before its end aborts the upload.
+    /// `restore` is a [`Mutation::Restore`], which takes the place of the expiry and the context.
     pub(crate) async fn upload(
         &self,
         upload: &Upload,
+        restore: Option<Mutation>,
         source: &mut (dyn AsyncRead + Send + Unpin + '_),
     ) -> Result<Sent, UploadError> {
         let (Stream { mut sender, mut receiver }, first) =
-            self.route(&mut upload.request(), OPEN_TIMEOUT).await.map_err(UploadError::Request)?;
+            self.route(&mut request(upload, restore), OPEN_TIMEOUT).await.map_err(UploadError::Request)?;
         let (mut length, mut hasher, mut is_complete) = (0, Box::<XxHash3_64>::default(), false);
         let mut buffer = vec![0; OBJECT_CHUNK_BYTES as usize];
         let send = async {
@@ -95,7 +73,7 @@ impl Client {
                 };
                 let count = read.map_err(UploadError::Source)?;
                 length += count as u64;
-                upload.check_length(length, count == 0)?;
+                check_length(upload.length, length, count == 0)?;
                 if count == 0 {
                     is_complete = true;
                     return Ok::<_, UploadError>(sender.request(&StreamRequest::End(Some(hasher.finish()))).await);
@@ -127,7 +105,7 @@ impl Client {
 fn verdict(reply: Result<StreamReply, String>, is_complete: bool) -> Result<Verdict, Failure> {
     let reason = match reply {
         Ok(StreamReply::Transacted(outcome)) if !outcome.results.is_empty() && (is_complete || !outcome.succeeded()) => {
-            return Ok(outcome.into());
+            return Verdict::of(outcome);
         }
         Ok(StreamReply::Failed(failure)) => return Err(failure),
         Ok(_) => unexpected_frame(),

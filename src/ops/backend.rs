@@ -5,14 +5,17 @@ use std::time::Duration;
 
 /// Access to a cluster. Large objects appear as their manifests.
 pub trait Backend {
+    /// Its source of time and randomness.
+    type Runtime: Runtime;
+
     /// Sends a request to a coordinator.
     fn call(&self, request: Request) -> impl Future<Output = Reply>;
 
     /// Runs a transaction.
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply>;
 
-    /// The source of time and randomness.
-    fn runtime(&self) -> &impl Runtime;
+    /// The runtime of its operations.
+    fn runtime(&self) -> &Self::Runtime;
 }
 
 /// Time, scheduling and randomness.

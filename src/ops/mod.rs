@@ -8,15 +8,28 @@
 
 mod attempts;
 mod backend;
+pub(crate) mod patch;
 mod read;
 #[cfg(feature = "server")]
 pub mod redis;
+pub(crate) mod replace;
+mod retry;
 mod scan;
+pub(crate) mod snapshot;
+mod swap;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
+mod upload;
 mod write;
 
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
 pub use read::Lookup;
-pub(crate) use read::{Consistency, Part, Read};
+pub(crate) use read::{Consistency, Part, Read, check_no_object};
+pub(crate) use retry::{Retry, is_transient};
 pub(crate) use scan::{Page, Scan, ScanError};
+pub(crate) use swap::{SWAP_ATTEMPTS, Swap};
+pub(crate) use upload::{Upload, object_meets_quorum};
 pub(crate) use write::{Change, Guard, Verdict, Write, WriteOptions, Written};

@@ -1,7 +1,7 @@
 //! Reads of one key.
 
 use super::{Backend, invalid, unexpected, unexpected_reply};
-use crate::message::{Failure, FailureKind, Found, Get, KeyOperation, Missing, Quorum, Reply, Request, Transaction};
+use crate::message::{Failure, FailureKind, Found, Get, KeyOperation, Manifest, Missing, Quorum, Reply, Request, Transaction};
 use crate::vclock::{Path, Selection};
 use bytes::Bytes;
 
@@ -90,9 +90,19 @@ impl Read {
         }
     }
 
+    /// A strict read or, if that fails, one from a single replica, for a check before a write that needs no majority. The flag is
+    /// true in the second case, in which the result may be stale and has a context.
+    pub(crate) async fn send_or_stale(self, backend: &impl Backend) -> Result<(Lookup, bool), Failure> {
+        let strict = Read { consistency: Consistency::Strict, ..self.clone() };
+        if let Ok(lookup) = strict.send(backend).await {
+            return Ok((lookup, false));
+        }
+        Ok((Read { r: Quorum::Exactly(1), wants_context: true, ..self }.send(backend).await?, true))
+    }
+
     /// The plain request for this part of the key.
     #[inline]
-    pub(super) fn request(&self, part: &Part) -> Request {
+    pub(crate) fn request(&self, part: &Part) -> Request {
         let Read { r, last_writer_wins, deadline_ms, wants_context, .. } = *self;
         let (key, session) = (self.key.clone(), self.session.clone());
         Request::Get(Get { key, path: part.to_wire(), r, session, last_writer_wins, deadline_ms, wants_context })
@@ -139,8 +149,30 @@ impl Lookup {
         }
     }
 
+    /// For a caller that would take a manifest for the value.
+    pub(crate) fn without_objects(self) -> Result<Lookup, Failure> {
+        if let Lookup::Found(found) = &self {
+            check_no_object(found)?;
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn context(&self) -> &Bytes {
+        let (Lookup::Found(Found { context, .. }) | Lookup::Missing(Missing { context, .. })) = self;
+        context
+    }
+
     #[inline]
     pub(crate) fn into_found(self) -> Option<Found> {
         if let Lookup::Found(found) = self { Some(found) } else { None }
     }
+}
+
+/// Fails if the value or one of its siblings is a large object.
+pub(crate) fn check_no_object(found: &Found) -> Result<(), Failure> {
+    let Some(Manifest { length, .. }) = found.manifests().next() else { return Ok(()) };
+    let (subject, method) = if found.conflicts.is_empty() { ("the value", "") } else { ("a sibling", ".siblings()") };
+    let message =
+        format!("{subject} is a large object of {length} bytes; read it with `Db::get_stream(key){method}` or `henge get`");
+    Err(Failure::new(FailureKind::TooLarge, message))
 }

@@ -1,8 +1,9 @@
 //! Monotonic and wall-clock time for the peer.
 
 use crate::peer::Now;
+use crate::system::wall_ms;
 use std::cell::Cell;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// A clock whose monotonic time starts at its creation.
 #[derive(Clone)]
@@ -31,9 +32,4 @@ impl Clock {
         let instant = self.origin.checked_add(Duration::from_millis(monotonic_ms));
         instant.unwrap_or_else(|| self.origin + Duration::from_secs(86_400 * 365)).into()
     }
-}
-
-/// Unix time in milliseconds; 0 if the clock is set before 1970.
-pub(crate) fn wall_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }

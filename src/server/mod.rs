@@ -44,7 +44,6 @@ mod survey;
 pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
 pub(crate) use access::Principal;
 pub use address::{check_dial_address, check_http_address};
-pub(crate) use clock::wall_ms;
 #[allow(deprecated)]
 pub use compat::{Door, Seat};
 pub use config::{Config, Replacement, ServeError, ServeOptions};

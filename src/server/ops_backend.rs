@@ -2,10 +2,12 @@
 
 use super::LocalClient;
 use crate::message::{Reply, Request, Transaction, TransactionReply};
-use crate::ops::{Backend, Runtime};
+use crate::ops::Backend;
 use crate::system::SystemRuntime;
 
 impl Backend for LocalClient {
+    type Runtime = SystemRuntime;
+
     #[inline]
     fn call(&self, request: Request) -> impl Future<Output = Reply> {
         self.submit(request)
@@ -15,7 +17,7 @@ impl Backend for LocalClient {
         LocalClient::transact(self, transaction)
     }
 
-    fn runtime(&self) -> &impl Runtime {
+    fn runtime(&self) -> &SystemRuntime {
         &SystemRuntime
     }
 }

@@ -2,7 +2,7 @@
 
 use super::access::{Access, NATIVE_FLAG, RenewalWatch, TokenReplica, store_tokens};
 use super::address::{advertised_http, is_local};
-use super::clock::{Clock, wall_ms};
+use super::clock::Clock;
 use super::config::{Config, Replacement, ServeError, ServeOptions};
 use super::disk::DiskThreads;
 use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
@@ -26,6 +26,7 @@ use crate::ring::{Change, ClusterId, Founder};
 use crate::storage::{
     DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace, replace_in,
 };
+use crate::system::wall_ms;
 use crate::transport::host_of;
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -4,8 +4,8 @@ use super::reader::FrameReader;
 use super::stream_input::StreamInput;
 use super::{LocalClient, Source, Stored, limit_unsent};
 use crate::limits::STREAM_IDLE_MS;
-use crate::message::{Body, Expiry, Failure, FailureKind, Get, Manifest, Mutation, Put, Reply, Request, TTL_ABSOLUTE, Transaction};
-use crate::object::Publication;
+use crate::message::{Body, Failure, FailureKind, KeyOperation, Manifest, Mutation};
+use crate::ops::{Guard, Lookup, Read, Upload, WriteOptions, Written, unexpected_reply};
 use crate::transport::Writer;
 use crate::wire::{self, DownloadRequest, StreamReply, StreamRequest, UploadRequest};
 use bytes::{Buf, Bytes, BytesMut};
@@ -40,38 +40,28 @@ pub(super) async fn serve_stream(
 }
 
 async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>) -> Result<StreamReply, Failure> {
-    let UploadRequest { operation, content_type, expiry, context, length, .. } = request.clone();
-    match client.objects().upload(Publication { operation, content_type, expiry, context }, length, source).await? {
-        Stored::Small(value, _reservation) => store_small(client, request, value).await,
+    let UploadRequest { operation, content_type, expiry, context, length, w, strict, deadline_ms, .. } = request;
+    let KeyOperation { key, path, conditions, mutation, wants_value, last_writer_wins } = operation;
+    let guard = Guard { path, conditions, wants_value, last_writer_wins };
+    let options = WriteOptions { expiry, guard, context, w, strict, deadline_ms, wants_context: true };
+    let upload = Upload { key, content_type, length, options };
+    let (is_restore, mut publication) = (matches!(mutation, Some(Mutation::Restore(..))), upload.publication());
+    publication.operation.mutation = mutation;
+    match client.objects().upload(publication, length, source).await? {
+        Stored::Small(..) if is_restore => {
+            Err(Failure::new(FailureKind::BadRequest, "only a large object is restored by an upload; nothing was written"))
+        }
+        Stored::Small(value, _reservation) => {
+            let body = Body::of_type(&upload.content_type, value)
+                .map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
+            match upload.into_write(body).send(client).await? {
+                Written::Plain(receipt) => Ok(StreamReply::Written(Box::new(receipt))),
+                Written::Transacted(outcome) => Ok(StreamReply::Transacted(outcome)),
+                Written::Missing => Err(unexpected_reply()),
+            }
+        }
         Stored::Object(published) => Ok(StreamReply::Transacted(published.outcome)),
         Stored::ConditionFailed(outcome) => Ok(StreamReply::Transacted(outcome)),
-    }
-}
-
-/// Uses a plain write if one can express the request, since that needs no majority of owners.
-async fn store_small(client: &LocalClient, request: UploadRequest, value: Bytes) -> Result<StreamReply, Failure> {
-    let UploadRequest { operation, content_type, expiry, context, w, strict, deadline_ms, .. } = request;
-    if matches!(operation.mutation, Some(Mutation::Restore(..))) {
-        return Err(Failure::new(FailureKind::BadRequest, "only a large object is restored by an upload; nothing was written"));
-    }
-    let body = Body::of_type(&content_type, value).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?;
-    let ttl_ms = match expiry {
-        Expiry::Never => Some(0),
-        Expiry::After(ttl_ms @ 1..TTL_ABSOLUTE) => Some(ttl_ms),
-        Expiry::At(time_ms @ 1..TTL_ABSOLUTE) => Some(time_ms | TTL_ABSOLUTE),
-        _ => None,
-    };
-    let Some(ttl_ms) = ttl_ms.filter(|_| operation.conditions.is_empty() && !operation.wants_value) else {
-        let put = if context.is_empty() { Mutation::Put(body, expiry) } else { Mutation::PutWithContext(body, expiry, context) };
-        return client
-            .transact(Transaction { operations: vec![operation.then(put)], deadline_ms })
-            .await
-            .map(StreamReply::Transacted);
-    };
-    let put = Put { key: operation.key, body, context, w, deadline_ms, retry: None, strict, ttl_ms, wants_context: true };
-    match client.call(Request::Put(put)).await {
-        Reply::Written(receipt) => Ok(StreamReply::Written(Box::new(receipt))),
-        other => Err(failure_of(other)),
     }
 }
 
@@ -79,11 +69,11 @@ async fn store_small(client: &LocalClient, request: UploadRequest, value: Bytes)
 async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender<'_>) -> io::Result<StreamReply> {
     let DownloadRequest { key, object, range, r, session, last_writer_wins, deadline_ms } = request;
     let last_writer_wins = last_writer_wins && object.is_none();
-    let get = Get { key, path: String::new(), r, session, last_writer_wins, deadline_ms, wants_context: true };
-    let found = match client.call(Request::Get(get)).await {
-        Reply::Found(found) => Box::new(found),
-        Reply::Missing(missing) => return Ok(StreamReply::Missing(missing)),
-        other => return Ok(StreamReply::Failed(failure_of(other))),
+    let read = Read { r, session, last_writer_wins, deadline_ms, wants_context: true, ..Read::of(key) };
+    let found = match read.send(client).await {
+        Ok(Lookup::Found(found)) => Box::new(found),
+        Ok(Lookup::Missing(missing)) => return Ok(StreamReply::Missing(missing)),
+        Err(failure) => return Ok(StreamReply::Failed(failure)),
     };
     let manifest = match object {
         Some(id) => found.manifests().find(|manifest| manifest.id == id),
@@ -105,13 +95,6 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
             sent = sender.send(frame) => sent?,
             () = stream.watch().failed() => return Err(ErrorKind::TimedOut.into()),
         }
-    }
-}
-
-fn failure_of(reply: Reply) -> Failure {
-    match reply {
-        Reply::Failed(failure) => failure,
-        _ => Failure::new(FailureKind::Unknown, "the coordinator sent an unexpected kind of response"),
     }
 }
 

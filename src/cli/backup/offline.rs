@@ -8,6 +8,7 @@ use crate::cli::{Exit, output};
 use crate::message::{KeySnapshot, Manifest};
 use crate::server::file_disk::FileDisk;
 use crate::storage::{StoppedStore, StoppedStoreError};
+use crate::system::wall_ms;
 use bytes::Bytes;
 use std::hash::Hasher;
 use std::path::{Path, PathBuf};
@@ -28,7 +29,7 @@ pub(super) async fn run(args: &Args, prefix: Bytes) -> Result<(Summary, u64), Ex
              so writes that those replicas missed are not in the backup"
         ));
     }
-    let (progress, started_ms) = (summary::progress(Some(partitions as u64)), summary::wall_ms());
+    let (progress, started_ms) = (summary::progress(Some(partitions as u64)), wall_ms());
     let mut sink = Sink::create(&args.dest, Origin { cluster: copies.cluster(), started_ms, prefix: prefix.clone() }, &progress)?;
     let mut losses = Losses { missing_partitions: missing, damaged_keys: 0 };
     for partition in copies.partitions() {

@@ -8,9 +8,10 @@ use crate::cli::patience::Patience;
 use crate::cli::{Exit, GlobalArgs};
 use crate::client::Client;
 use crate::client::download::Download;
-use crate::client::snapshot::SnapshotRead;
-use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Failure, KeySnapshot, List, Listed, Quorum};
+use crate::message::{Failure, KeySnapshot, Quorum};
+use crate::ops::snapshot::{self, SnapshotRead};
+use crate::ops::{Page, Scan};
+use crate::system::wall_ms;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -37,16 +38,16 @@ struct Fetched {
 
 pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Result<(Summary, u64), Exit> {
     let client = global.connect().await?;
-    let origin = Origin { cluster: client.ring_table().await?.cluster, started_ms: summary::wall_ms(), prefix: prefix.clone() };
+    let origin = Origin { cluster: client.ring_table().await?.cluster, started_ms: wall_ms(), prefix: prefix.clone() };
     let progress = summary::progress(None);
     let mut sink = Sink::create(&args.dest, origin, &progress)?;
     let (patience, large_reads) = (Patience::new(args.patience, &progress), Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT)));
     let source = Arc::new(Source { client, r: args.r, patience, large_reads });
-    let list = |after| tokio::spawn(source.clone().list(prefix.clone(), after));
-    let (mut next_page, mut reads) = (Some(list(Bytes::new())), JoinSet::new());
+    let list = |scan| tokio::spawn(source.clone().list(scan));
+    let (mut next_page, mut reads) = (Some(list(Scan { r: args.r, ..Scan::of(prefix) })), JoinSet::new());
     while let Some(page) = next_page {
-        let Listed { keys, more, resume_after } = page.await.map_err(aborted)??;
-        next_page = more.then(|| list(resume_after));
+        let Page { keys, next } = page.await.map_err(aborted)??;
+        next_page = next.map(list);
         for key in keys {
             if reads.len() == READS_IN_FLIGHT {
                 source.write_next(&mut reads, &mut sink).await?;
@@ -61,9 +62,9 @@ pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Resu
 }
 
 impl Source {
-    async fn list(self: Arc<Self>, prefix: Bytes, after: Bytes) -> Result<Listed, Exit> {
-        let list = List { prefix, after, limit: SCAN_PAGE_KEYS_MAX as u32, r: self.r, deadline_ms: 0 };
-        self.patience.retry(|| self.client.list(list.clone())).await.map_err(|failure| failed("list the keys", failure))
+    async fn list(self: Arc<Self>, scan: Scan) -> Result<Page, Exit> {
+        let page = self.patience.retry(|| async { Ok(scan.page(&self.client).await?) }).await;
+        page.map_err(|failure| failed("list the keys", failure))
     }
 
     /// `None` if the key was deleted or has expired since it was listed.
@@ -77,7 +78,7 @@ impl Source {
     }
 
     async fn read(&self, key: &Bytes, bytes_max: u32) -> Result<SnapshotRead, Exit> {
-        let read = self.patience.retry(|| self.client.read_snapshot(key.clone(), self.r, bytes_max)).await;
+        let read = self.patience.retry(|| snapshot::read(&self.client, key.clone(), self.r, bytes_max)).await;
         read.map_err(|failure| unreadable(key, failure))
     }
 

@@ -5,7 +5,7 @@ use crate::cli::layout::plural;
 use crate::cli::output::{bytes_text, key_text};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// Keys beyond this number are counted but not listed.
 pub(in crate::cli) const KEYS_LISTED: usize = 20;
@@ -73,9 +73,4 @@ pub(in crate::cli) fn progress(length: Option<u64>) -> ProgressBar {
 /// Whether to show this count of keys. Formatting a message takes longer than handling a key.
 pub(in crate::cli) fn is_milestone(keys: u64) -> bool {
     keys < 1_000 || keys.is_multiple_of(1_000)
-}
-
-/// The time in Unix milliseconds.
-pub(in crate::cli) fn wall_ms() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64)
 }

@@ -2,7 +2,8 @@
 
 use super::resp::{self, Response};
 use crate::client::{Client, Connection, Connector};
-use crate::message::{Body, FailureKind, Get, Put, Quorum, Reply, Request};
+use crate::message::{Body, FailureKind, Quorum, Reply, Request};
+use crate::ops::{Change, Part, Read, Write, WriteOptions};
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -88,28 +89,9 @@ pub(super) struct RequestTemplate {
 impl RequestTemplate {
     /// Put and get templates with empty keys.
     fn requests(&self) -> (Request, Request) {
-        let (context, key) = (Bytes::new(), Bytes::new());
-        let put = Put {
-            key: key.clone(),
-            body: Body::Bytes(self.value.clone()),
-            context,
-            w: self.w,
-            deadline_ms: 0,
-            retry: None,
-            strict: false,
-            ttl_ms: 0,
-            wants_context: false,
-        };
-        let get = Get {
-            key,
-            path: String::new(),
-            r: self.r,
-            session: Bytes::new(),
-            last_writer_wins: false,
-            deadline_ms: 0,
-            wants_context: false,
-        };
-        (Request::Put(put), Request::Get(get))
+        let (change, options) =
+            (Change::Put(Body::Bytes(self.value.clone())), WriteOptions { w: self.w, ..WriteOptions::default() });
+        (Write { key: Bytes::new(), change, options }.into_request(), Read { r: self.r, ..Read::default() }.request(&Part::Whole))
     }
 }
 

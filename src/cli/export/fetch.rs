@@ -4,17 +4,18 @@ use super::super::Exit;
 use super::super::load_input::RECORD_BYTES_MAX;
 use super::line;
 use super::loss::{self, Inspection, Loss};
-use crate::client::{Client, Read};
-use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{Failure, Get, List, Listed, Manifest, Quorum, Reply, Request, Value, Why};
+use crate::client::Client;
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
+use crate::message::{Manifest, Quorum, Reply, Request, Value, Why};
+use crate::ops::{self, Consistency, Page, Read, Retry};
+use crate::system::SystemRuntime;
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// Maximum concurrent reads. Each may return a megabyte, so this also bounds memory.
 const READS_MAX: usize = 32;
-const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// An inspection waits for every live peer, so a stalled one must not hold it up for long.
 const INSPECTION_DEADLINE_MS: u32 = 1_000;
 const INSPECTION_ATTEMPTS_MAX: u32 = 3;
@@ -31,8 +32,7 @@ pub(super) struct Exported {
 
 pub(super) struct Scan {
     fetcher: Fetcher,
-    prefix: Bytes,
-    next_page: Option<Task<Listed>>,
+    next_page: Option<Task<Page>>,
     keys: std::vec::IntoIter<Bytes>,
     reads: VecDeque<Task<Exported>>,
 }
@@ -41,8 +41,8 @@ type Task<T> = JoinHandle<Result<T, Exit>>;
 
 impl Scan {
     pub(super) fn start(fetcher: Fetcher, prefix: Bytes) -> Scan {
-        let next_page = Some(tokio::spawn(fetcher.clone().page(prefix.clone(), Bytes::new())));
-        Scan { fetcher, prefix, next_page, keys: Default::default(), reads: VecDeque::new() }
+        let next_page = Some(tokio::spawn(fetcher.clone().page(ops::Scan { r: fetcher.r, ..ops::Scan::of(prefix) })));
+        Scan { fetcher, next_page, keys: Default::default(), reads: VecDeque::new() }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Exported>, Exit> {
@@ -52,9 +52,9 @@ impl Scan {
                 continue;
             }
             let Some(task) = self.next_page.take() else { break };
-            let Listed { keys, more, resume_after } = join(task).await?;
+            let Page { keys, next } = join(task).await?;
             self.keys = keys.into_iter();
-            self.next_page = more.then(|| tokio::spawn(self.fetcher.clone().page(self.prefix.clone(), resume_after)));
+            self.next_page = next.map(|scan| tokio::spawn(self.fetcher.clone().page(scan)));
         }
         match self.reads.pop_front() {
             Some(task) => join(task).await.map(Some),
@@ -77,21 +77,15 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    async fn page(self, prefix: Bytes, after: Bytes) -> Result<Listed, Exit> {
-        let list = List { prefix, after, limit: SCAN_PAGE_KEYS_MAX as u32, r: self.r, deadline_ms: 0 };
-        let page = self.retry(|| self.client.list(list.clone())).await?;
-        if page.more && page.resume_after <= list.after {
-            return Err(Exit::new(Exit::REFUSED, "the scan cursor did not advance; check that both sides run the same version"));
-        }
-        Ok(page)
+    async fn page(self, scan: ops::Scan) -> Result<Page, Exit> {
+        Ok(Retry::for_up_to(self.patience).run(&SystemRuntime, || async { Ok(scan.page(&self.client).await?) }).await?)
     }
 
     async fn export(self, key: Bytes) -> Result<Exported, Exit> {
-        let (path, session) = (String::new(), Bytes::new());
-        let get = Get { key: key.clone(), path, r: self.r, session, last_writer_wins: true, deadline_ms: 0, wants_context: false };
+        let read = Read { r: self.r, consistency: Consistency::Strict, last_writer_wins: true, ..Read::of(key.clone()) };
         let mut exported = Exported { key, line: Vec::new(), losses: Vec::new(), is_uninspected: false };
-        let read = || async { self.client.look_up(get.clone(), false).await?.require_owners_if(true) };
-        let Read::Found(found) = self.retry(read).await? else { return Ok(exported) };
+        let lookup = Retry::for_up_to(self.patience).run(&SystemRuntime, || read.send(&self.client)).await?;
+        let Some(found) = lookup.into_found() else { return Ok(exported) };
         let Some(value) = found.value.as_ref().filter(|value| Manifest::of(value).is_none()) else {
             exported.losses.push(Loss::LargeObject);
             return Ok(exported);
@@ -130,20 +124,5 @@ impl Fetcher {
             }
         }
         None
-    }
-
-    /// Patience runs from the first failure, because a slow reader of the output can suspend a request for any time.
-    async fn retry<T, F: Future<Output = Result<T, Failure>>>(&self, request: impl Fn() -> F) -> Result<T, Exit> {
-        let mut first_failure = None;
-        loop {
-            let exit = match request().await {
-                Ok(response) => return Ok(response),
-                Err(failure) => Exit::from(failure),
-            };
-            if exit.code != Exit::UNAVAILABLE || first_failure.get_or_insert_with(Instant::now).elapsed() >= self.patience {
-                return Err(exit);
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
     }
 }

@@ -6,9 +6,10 @@ use super::key_set::{KEYS_MAX, KeySet};
 use super::sample::{PathSample, SampledPath};
 use super::source::{Job, Source};
 use super::{is_expired, lock};
-use crate::client::{Client, Read};
+use crate::client::Client;
 use crate::gateway::json::ValueJson;
-use crate::message::{Body, FailureKind, Get, Members, Quorum, Value};
+use crate::message::{Body, FailureKind, Members, Quorum, Value};
+use crate::ops::{Lookup, Part, Read};
 use crate::vclock::normalize_json;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -119,20 +120,11 @@ impl Verify {
         }
     }
 
-    async fn read(&self, key: &Bytes, path: &str) -> Result<Read, String> {
-        let mut attempts = 0;
+    async fn read(&self, key: &Bytes, path: &str) -> Result<Lookup, String> {
+        let (read, mut attempts) = (Read { part: Part::Path(path.into()), r: self.r, ..Read::of(key.clone()) }, 0);
         loop {
-            let get = Get {
-                key: key.clone(),
-                path: path.into(),
-                r: self.r,
-                session: Bytes::new(),
-                last_writer_wins: false,
-                deadline_ms: 0,
-                wants_context: false,
-            };
             attempts += 1;
-            match self.client.look_up(get, false).await {
+            match read.send(&self.client).await {
                 Ok(read) => return Ok(read),
                 Err(failure) if attempts == ATTEMPTS_MAX || failure.kind == FailureKind::BadRequest => return Err(failure.message),
                 Err(_) => sleep(Duration::from_millis(250)).await,
@@ -142,8 +134,8 @@ impl Verify {
 }
 
 /// The error describes the difference. An `expiry_ms` of 0 matches any expiry.
-fn compare(read: Read, expected: &Value, expiry_ms: u64) -> Result<(), String> {
-    let Read::Found(found) = read else { return Err("not found".into()) };
+fn compare(read: Lookup, expected: &Value, expiry_ms: u64) -> Result<(), String> {
+    let Lookup::Found(found) = read else { return Err("not found".into()) };
     let Some(value) = found.value.filter(|_| found.conflicts.is_empty()) else {
         return Err(format!("{} paths are in conflict", found.conflicts.len()));
     };

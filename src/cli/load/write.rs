@@ -5,13 +5,13 @@ use super::super::tally::Tally;
 use super::source::Source;
 use super::{is_expired, lock};
 use crate::client::Client;
-use crate::limits::{PATH_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::message::{Expire, Failure, FailureKind, Put, Quorum, Remove, Reply, Request, TTL_ABSOLUTE, Update};
+use crate::message::{Expiry, Failure, FailureKind, Quorum};
+use crate::ops::{Change, Retry, Write, WriteOptions, is_transient, replace};
+use crate::system::SystemRuntime;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
 /// State shared by the load workers.
 pub(super) struct Load {
@@ -50,12 +50,6 @@ pub(super) struct RejectedRecord {
     pub(super) reason: String,
 }
 
-/// Members of a set per request, so that the longest ones fit.
-const MEMBERS_PER_REQUEST: usize = VALUE_BYTES_MAX / PATH_BYTES_MAX / 2;
-/// Bounds of the exponential retry backoff.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
-
 impl Load {
     pub(super) fn new(client: Client, source: Arc<Source>, w: Quorum, retry_timeout: Duration) -> Load {
         let (rejected, last_ack) = (Mutex::default(), Mutex::new(Instant::now()));
@@ -88,7 +82,7 @@ impl Load {
         if is_expired(record) {
             return increment(&self.counts.expired);
         }
-        let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
+        let (started, mut retry) = (Instant::now(), Retry::for_up_to(self.retry_timeout));
         loop {
             if self.is_aborted() {
                 return increment(&self.counts.unacked);
@@ -97,64 +91,32 @@ impl Load {
                 *lock(&self.last_ack) = Instant::now();
                 return increment(&self.counts.acked);
             };
-            match failure.kind {
-                FailureKind::Unknown => increment(&self.counts.resent),
-                FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage | FailureKind::NotFormed => {
-                    increment(&self.counts.retried)
-                }
-                FailureKind::BadRequest
-                | FailureKind::TooLarge
-                | FailureKind::BadContext
-                | FailureKind::TooManySiblings
-                | FailureKind::OutOfMemory => {
-                    let rejected = RejectedRecord { line: record.line, key: record.key.clone(), reason: failure.message };
-                    return lock(&self.rejected).add(|| rejected);
-                }
+            if !is_transient(&failure) {
+                let rejected = RejectedRecord { line: record.line, key: record.key.clone(), reason: failure.message };
+                return lock(&self.rejected).add(|| rejected);
             }
+            increment(if failure.kind == FailureKind::Unknown { &self.counts.resent } else { &self.counts.retried });
             if lock(&self.last_ack).elapsed() > self.retry_timeout {
                 self.aborted.store(true, Ordering::Relaxed);
             }
-            if started.elapsed() > self.retry_timeout {
+            if started.elapsed() > self.retry_timeout || retry.after(&SystemRuntime, failure).await.is_err() {
                 return increment(&self.counts.unacked);
             }
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }
 
     /// The client assigns a new id to each request, so every attempt is a new write.
     async fn attempt(&self, record: &Record) -> Result<(), Failure> {
-        let (key, w) = (record.key.clone(), self.w);
-        let ttl_ms = if record.expiry_ms == 0 { 0 } else { TTL_ABSOLUTE | record.expiry_ms };
-        let mut requests = Vec::new();
+        let expiry = if record.expiry_ms == 0 { Expiry::Never } else { Expiry::At(record.expiry_ms) };
+        let (client, key, options) = (&self.client, &record.key, WriteOptions { w: self.w, expiry, ..WriteOptions::default() });
         match &record.content {
             Content::Body(body) => {
-                let (body, context) = (body.clone(), Bytes::new());
-                let put = Put { key, body, context, w, deadline_ms: 0, retry: None, strict: false, ttl_ms, wants_context: false };
-                return self.client.put(put).await.map(drop);
+                Write { key: key.clone(), change: Change::Put(body.clone()), options }.send(client).await.map(drop)
             }
-            Content::Counter(amount) => {
-                requests.push(Request::Update(Update { w, ..Update::increment(key.clone(), "", *amount) }));
-                requests.extend((ttl_ms != 0).then(|| Request::Expire(Expire { w, ..Expire::of(key.clone(), record.expiry_ms) })));
-            }
-            Content::Set(members) => requests.extend(members.chunks(MEMBERS_PER_REQUEST).map(|members| {
-                Request::Update(Update { w, ttl_ms, ..Update::elements(key.clone(), "", members.to_vec(), Vec::new()) })
-            })),
+            // Boxed, so that they do not enlarge the future of every put.
+            Content::Counter(amount) => Box::pin(replace::with_counter(client, key, *amount, &options)).await,
+            Content::Set(members) => Box::pin(replace::with_set(client, key, members, &options)).await,
         }
-        // Boxed, so that it does not enlarge the future of every put.
-        Box::pin(self.rebuild(key, requests)).await
-    }
-
-    /// Counters and sets can only be added to, so each attempt starts by deleting the key.
-    async fn rebuild(&self, key: Bytes, requests: Vec<Request>) -> Result<(), Failure> {
-        let (path, context) = (String::new(), Bytes::new());
-        let remove = Remove { key, path, context, w: self.w, deadline_ms: 0, retry: None, strict: false };
-        for request in std::iter::once(Request::Remove(remove)).chain(requests) {
-            if let Reply::Failed(failure) = self.client.request(request).await {
-                return Err(failure);
-            }
-        }
-        Ok(())
     }
 }
 

@@ -5,10 +5,11 @@
 
 use super::Target;
 use super::input::{Input, ObjectData, WRITE_BYTES_MAX};
-use crate::cli::backup::summary::{quoted, wall_ms};
-use crate::client::conditional::Verdict;
-use crate::client::upload::{Upload, UploadError};
+use crate::cli::backup::summary::quoted;
+use crate::client::upload::UploadError;
 use crate::message::{Condition, ETag, Failure, FailureKind, KeySnapshot, Mutation, RestoreMode, Restored};
+use crate::ops::{Change, Guard, Upload, Verdict, Write, WriteOptions, snapshot};
+use crate::system::wall_ms;
 use bytes::Bytes;
 
 struct KeyInParts<'a> {
@@ -100,20 +101,19 @@ impl KeyInParts<'_> {
         mode: RestoreMode,
         data: &mut ObjectData<'_>,
     ) -> Result<Verdict, UploadError> {
-        let (client, key, mutation) = (&self.target.client, self.key.clone(), Mutation::Restore(part.encode(), mode));
+        let (client, key) = (&self.target.client, self.key.clone());
         let Some(object) = part.objects().next() else {
-            return client.write_if(key, condition, mutation, 0).await.map_err(UploadError::Request);
+            return snapshot::restore_if(client, key, condition, part.encode(), mode).await.map_err(UploadError::Request);
         };
-        let (content_type, length) = (object.content_type, Some(object.length));
-        let upload = Upload { key, content_type, length, condition: Some(condition), restore: Some(mutation), ..Upload::default() };
-        client.upload(&upload, data).await.map(|sent| sent.verdict)
+        let upload = Upload { key, content_type: object.content_type, length: Some(object.length), options: only_if(condition) };
+        client.upload(&upload, Some(Mutation::Restore(part.encode(), mode)), data).await.map(|sent| sent.verdict)
     }
 
     /// Deletes the key if it consists of parts.
     async fn delete(&self) -> Result<(), Failure> {
         if let Probe { parts: Some(_), etag: Some(etag) } = self.probe(&self.digests()).await? {
-            let (condition, delete) = (Condition::Matches(vec![etag]), Mutation::Delete(String::new()));
-            self.target.client.write_if(self.key.clone(), condition, delete, 0).await?;
+            let options = only_if(Condition::Matches(vec![etag]));
+            Write { key: self.key.clone(), change: Change::DELETE_KEY, options }.send(&self.target.client).await?;
         }
         Ok(())
     }
@@ -131,7 +131,11 @@ impl KeyInParts<'_> {
     async fn probe(&self, digests: &[u128]) -> Result<Probe, Failure> {
         // Expired parts repeat a digest, and the last of them counts.
         let last_first: Vec<u128> = digests.iter().rev().copied().collect();
-        let (index, etag) = self.target.client.find_digest(self.key.clone(), &last_first).await?;
+        let (index, etag) = snapshot::find_digest(&self.target.client, self.key.clone(), &last_first).await?;
         Ok(Probe { parts: index.map(|index| self.parts.len() - index), etag })
     }
+}
+
+fn only_if(condition: Condition) -> WriteOptions {
+    WriteOptions { guard: Guard::of([condition]), ..WriteOptions::default() }
 }

@@ -7,7 +7,7 @@ use crate::gateway::health::{Health, Response, responding, state};
 use crate::gateway::json::RingChange;
 use crate::gateway::text::{bytes_text, change_text, duration_text};
 use crate::message::{MemberStatus, Status};
-use crate::server::wall_ms;
+use crate::system::wall_ms;
 use comfy_table::{ContentArrangement, Table};
 
 /// Renders the reports without a trailing newline. Unless `wide`, every line fits [`layout::WIDTH`].

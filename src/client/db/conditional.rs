@@ -1,8 +1,8 @@
 //! Conditional writes and transactions.
 
 use super::{BoxFuture, Db, DeleteBuilder, Error, WriteBuilder, timeout_ms};
-use crate::client::conditional::Verdict;
 use crate::message::{Condition, ETag, Transaction, TransactionOutcome};
+use crate::ops::Verdict;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ impl Committed<Option<ETag>> {
     pub(super) fn from_verdict(key: Bytes, verdict: Verdict) -> Result<Self, Error> {
         match verdict {
             Verdict::Applied { etag, fencing_token, .. } => Ok(Committed { etag, fencing_token }),
-            Verdict::ConditionFailed { current } => Err(Error::ConditionFailed { key, current }),
+            Verdict::ConditionFailed { current, .. } => Err(Error::ConditionFailed { key, current }),
         }
     }
 

@@ -2,8 +2,8 @@
 
 use super::siblings::{sole, whole_values};
 use super::{BoxFuture, CausalContext, Error, GetBuilder, Siblings, ValueReader};
-use crate::client::Read;
-use crate::message::{ETag, Found, Get, Quorum, Value};
+use crate::message::{ETag, Found, Quorum, Value};
+use crate::ops::{Lookup, Read};
 use bytes::Bytes;
 use std::ops::{Bound, Range, RangeBounds};
 use std::time::Duration;
@@ -67,18 +67,20 @@ impl GetStreamBuilder {
     /// large object is transferred only if it is read.
     pub async fn siblings(self) -> Result<Siblings<ValueReader>, Error> {
         let (values, context) = match self.send(true).await? {
-            Read::Found(found) => (whole_values(&found, "")?.iter().map(|value| self.open(&found, value)).collect(), found.context),
-            Read::Missing(missing) => (Vec::new(), missing.context),
+            Lookup::Found(found) => {
+                (whole_values(&found, "")?.iter().map(|value| self.open(&found, value)).collect(), found.context)
+            }
+            Lookup::Missing(missing) => (Vec::new(), missing.context),
         };
         Ok(Siblings { values, context: CausalContext(context) })
     }
 
-    async fn send(&self, wants_context: bool) -> Result<Read, Error> {
-        Ok(self.read.mode.look_up(&self.read.db, Get { wants_context, ..self.read.request.clone() }).await?)
+    async fn send(&self, wants_context: bool) -> Result<Lookup, Error> {
+        Ok(Read { wants_context, ..self.read.request.clone() }.send(&self.read.db.client).await?)
     }
 
     fn open(&self, found: &Found, value: &Value) -> ValueReader {
-        let Get { key, last_writer_wins, .. } = &self.read.request;
+        let Read { key, last_writer_wins, .. } = &self.read.request;
         ValueReader::new(&self.read.db.client, key, value, ETag::of(&found.dots, *last_writer_wins), self.range.clone())
     }
 }
@@ -89,7 +91,7 @@ impl IntoFuture for GetStreamBuilder {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Read::Found(found) = self.send(false).await? else { return Ok(None) };
+            let Lookup::Found(found) = self.send(false).await? else { return Ok(None) };
             Ok(Some(self.open(&found, sole(&self.read.request.key, &found)?).start().await?))
         })
     }

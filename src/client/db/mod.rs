@@ -25,8 +25,8 @@ pub use swap::Swapped;
 pub use value_reader::ValueReader;
 
 use super::Client;
-use super::upload::Upload;
-use crate::message::{Body, KeyOperation, PatchBody, Transaction};
+use crate::message::{Body, KeyOperation, Transaction};
+use crate::ops::{Change, Upload};
 use builder::{
     DeleteBuilder, GetBuilder, GetStreamBuilder, PutStreamBuilder, SwapBuilder, TransactionBuilder, UpdateBuilder, WriteBuilder,
 };
@@ -34,7 +34,6 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{fmt, pin::Pin, time::Duration};
 use tokio::io::AsyncRead;
-use write::Edit;
 
 /// A handle to a cluster, created by [`connect()`]. Clones are cheap and share their connections.
 ///
@@ -72,7 +71,7 @@ impl Db {
     /// # Ok(()) }
     /// ```
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> WriteBuilder {
-        WriteBuilder::new(self, copy(key), Ok(Edit::Put(Body::Bytes(copy(value)))))
+        WriteBuilder::new(self, copy(key), Ok(Change::Put(Body::Bytes(copy(value)))))
     }
 
     /// Like [`put`](Db::put), for a value of up to 1 TiB. The key changes only once all of `source` is stored, so an error or a
@@ -88,17 +87,17 @@ impl Db {
 
     /// Writes a document, replacing the key's value and expiry. Its fields are versioned independently.
     pub fn put_json(&self, key: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> WriteBuilder {
-        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Edit::Put(Body::Json(json))))
+        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Change::Put(Body::Json(json))))
     }
 
     /// Sets one dotted path of a document, creating missing parents and leaving other fields unchanged.
     pub fn patch(&self, key: impl AsRef<[u8]>, path: &str, value: &(impl Serialize + ?Sized)) -> WriteBuilder {
-        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Edit::Patch(PatchBody::Set { path: path.into(), json })))
+        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Change::Set { path: path.into(), json }))
     }
 
     /// Adds to a counter, which starts at 0. Concurrent increments all count. Read the total with [`get_json`](Db::get_json).
     pub fn increment(&self, key: impl AsRef<[u8]>, amount: i64) -> WriteBuilder {
-        WriteBuilder::new(self, copy(key), Ok(Edit::Patch(PatchBody::Increment { path: String::new(), amount })))
+        WriteBuilder::new(self, copy(key), Ok(Change::Increment { path: String::new(), amount }))
     }
 
     /// Deletes a key. Succeeds even if it does not exist.

@@ -1,10 +1,10 @@
 //! Writes of any size, from an [`AsyncRead`].
 
-use super::write::{Edit, WriteOptions, send, send_if, ttl_ms};
+use super::write::expiry_after;
 use super::{BoxFuture, CausalContext, Committed, Db, Error};
-use crate::client::conditional::invalid;
-use crate::client::upload::{Upload, UploadError};
+use crate::client::upload::{UploadError, check_length};
 use crate::message::{Body, Condition, ETag};
+use crate::ops::{Guard, Upload, Written, invalid};
 use bytes::Bytes;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -48,25 +48,25 @@ impl PutStreamBuilder<'_> {
 
     /// Expires the value `ttl` after the end of the upload.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.upload.ttl_ms = ttl_ms(ttl);
+        self.upload.options.expiry = expiry_after(ttl);
         self
     }
 
     /// Supersedes only the versions in `context`; any others remain as siblings. It excludes a condition.
     pub fn context(mut self, context: &CausalContext) -> Self {
-        self.upload.context = context.0.clone();
+        self.upload.options.context = context.0.clone();
         self
     }
 
     /// Writes only if the key does not exist, and otherwise fails with [`Error::ConditionFailed`].
     pub fn if_absent(mut self) -> Self {
-        self.upload.condition = Some(Condition::Absent);
+        self.upload.options.guard = Guard::of([Condition::Absent]);
         self
     }
 
     /// Writes only if the key still has this tag, and otherwise fails with [`Error::ConditionFailed`].
     pub fn if_match(mut self, etag: ETag) -> Self {
-        self.upload.condition = Some(Condition::Matches(vec![etag]));
+        self.upload.options.guard = Guard::of([Condition::Matches(vec![etag])]);
         self
     }
 }
@@ -78,33 +78,33 @@ impl<'a> IntoFuture for PutStreamBuilder<'a> {
     fn into_future(self) -> Self::IntoFuture {
         let PutStreamBuilder { db, upload, mut source } = self;
         Box::pin(async move {
-            if upload.condition.is_some() && !upload.context.is_empty() {
+            if !upload.options.guard.is_empty() && !upload.options.context.is_empty() {
                 return Err(invalid("a conditional write takes no context").into());
             }
             let (mut head, small_bytes_max) = (Vec::new(), Body::verbatim_bytes_max(&upload.content_type));
             if upload.length.is_none_or(|length| length <= small_bytes_max as u64) {
                 (&mut source).take(small_bytes_max as u64 + 1).read_to_end(&mut head).await.map_err(Error::Source)?;
                 let is_complete = head.len() <= small_bytes_max;
-                upload.check_length(head.len() as u64, is_complete)?;
+                check_length(upload.length, head.len() as u64, is_complete)?;
                 if is_complete {
                     return put_small(db, upload, head.into()).await;
                 }
             }
-            let sent = db.client.upload(&upload, &mut std::io::Cursor::new(head).chain(source)).await?;
+            let sent = db.client.upload(&upload, None, &mut std::io::Cursor::new(head).chain(source)).await?;
             let Committed { etag, fencing_token } = Committed::from_verdict(upload.key, sent.verdict)?;
             Ok(Uploaded { length: sent.length, checksum: sent.checksum, etag, fencing_token })
         })
     }
 }
 
-/// An ordinary write needs no connection of its own, and works with fallback nodes and older peers.
+/// Like an object, the value is opaque whatever its content type.
 async fn put_small(db: Db, upload: Upload, value: Bytes) -> Result<Uploaded, Error> {
     let (length, checksum) = (value.len() as u64, XxHash3_64::oneshot(&value));
-    let edit = Edit::Put(upload.small_body(value)?);
-    let options = WriteOptions::with(upload.context, upload.ttl_ms);
-    let Committed { etag, fencing_token } = match upload.condition {
-        Some(condition) => send_if(db, upload.key, edit, options, condition).await?,
-        None => Committed { etag: Some(ETag::of(&send(db, upload.key, edit, options).await?.dots, false)), fencing_token: 0 },
+    let body = Body::verbatim(&upload.content_type, value).map_err(|error| invalid(&error.to_string()))?;
+    let key = upload.key.clone();
+    let Committed { etag, fencing_token } = match upload.into_write(body).send(&db.client).await? {
+        Written::Plain(receipt) => Committed { etag: Some(ETag::of(&receipt.dots, false)), fencing_token: 0 },
+        written => Committed::from_verdict(key, written.into_verdict()?)?,
     };
     Ok(Uploaded { length, checksum, etag, fencing_token })
 }

@@ -1,8 +1,8 @@
 //! Paging over keys.
 
 use super::{Db, Error, copy, timeout_ms};
-use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{List, Quorum};
+use crate::message::Quorum;
+use crate::ops::{self, ScanError};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,38 +15,37 @@ use std::time::Duration;
 #[non_exhaustive]
 pub struct Scan {
     db: Db,
-    request: List,
+    position: ops::Scan,
     page: VecDeque<Bytes>,
     more: bool,
 }
 
 impl Scan {
     pub(super) fn new(db: &Db, prefix: Bytes) -> Self {
-        let request = List { prefix, after: Bytes::new(), limit: SCAN_PAGE_KEYS_MAX as u32, r: Quorum::Default, deadline_ms: 0 };
-        Scan { db: db.clone(), request, page: VecDeque::new(), more: true }
+        Scan { db: db.clone(), position: ops::Scan::of(prefix), page: VecDeque::new(), more: true }
     }
 
     /// Starts after this key, to resume an earlier scan.
     pub fn after(mut self, key: impl AsRef<[u8]>) -> Self {
-        self.request.after = copy(key);
+        self.position.after = copy(key);
         self
     }
 
     /// Sets the number of keys per request, from 1 to the default of 1,000. Peers reject other sizes.
     pub fn page_size(mut self, keys: u32) -> Self {
-        self.request.limit = keys;
+        self.position.page_keys = keys;
         self
     }
 
     /// Sets the read quorum, R. The default is a majority.
     pub fn quorum(mut self, quorum: Quorum) -> Self {
-        self.request.r = quorum;
+        self.position.r = quorum;
         self
     }
 
     /// Overrides the timeout for each page, up to 60 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.request.deadline_ms = timeout_ms(timeout);
+        self.position.deadline_ms = timeout_ms(timeout);
         self
     }
 
@@ -54,11 +53,12 @@ impl Scan {
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         // An empty page need not be the last one.
         while self.page.is_empty() && self.more {
-            let page = self.db.client.list(self.request.clone()).await?;
-            if page.more && page.resume_after <= self.request.after {
-                return Err(Error::Protocol("the scan cursor did not advance".into()));
-            }
-            (self.page, self.more, self.request.after) = (page.keys.into(), page.more, page.resume_after);
+            let page = self.position.page(&self.db.client).await.map_err(|error| match error {
+                ScanError::Failed(failure) => Error::Request(failure),
+                ScanError::Stalled => Error::Protocol(error.to_string()),
+            })?;
+            (self.page, self.more) = (page.keys.into(), page.next.is_some());
+            self.position = page.next.unwrap_or_else(|| self.position.clone());
         }
         Ok(self.page.pop_front())
     }

@@ -1,10 +1,10 @@
 //! Compare-and-swap with retries.
 
 use super::siblings::sole_value;
-use super::write::ttl_ms;
-use super::{BoxFuture, Committed, Error, GetBuilder, timeout_ms};
-use crate::client::conditional::Swap;
-use crate::message::{Body, ETag, Expiry};
+use super::write::expiry_after;
+use super::{BoxFuture, Committed, Db, Error, GetBuilder, timeout_ms};
+use crate::message::{Body, ETag, Expiry, Found};
+use crate::ops::Swap;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ pub struct Swapped<T> {
 #[must_use = "nothing is sent until this is awaited"]
 #[non_exhaustive]
 pub struct SwapBuilder<'a, T> {
+    db: Db,
     swap: Swap,
     decode: fn(Bytes) -> Result<T, Error>,
     change: Box<dyn FnMut(Option<T>) -> Option<T> + Send + 'a>,
@@ -36,12 +37,12 @@ impl<'a, T> SwapBuilder<'a, T> {
         change: impl FnMut(Option<T>) -> Option<T> + Send + 'a,
         encode: fn(&T) -> Result<Body, Error>,
     ) -> Self {
-        SwapBuilder { swap: Swap::new(&read.db.client, read.request.key), decode: read.decode, change: Box::new(change), encode }
+        SwapBuilder { db: read.db, swap: Swap::of(read.request.key), decode: read.decode, change: Box::new(change), encode }
     }
 
     /// Expires the new value after `ttl`, instead of when the old one would have expired.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.swap.expiry = Expiry::After(ttl_ms(ttl));
+        self.swap.expiry = expiry_after(ttl);
         self
     }
 
@@ -75,18 +76,17 @@ impl<'a, T: Send + 'a> IntoFuture for SwapBuilder<'a, T> {
     type IntoFuture = BoxFuture<'a, Option<Swapped<T>>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let SwapBuilder { mut swap, decode, mut change, encode } = self;
+        let SwapBuilder { db, swap, decode, mut change, encode } = self;
         Box::pin(async move {
-            loop {
-                let observed = swap.read().await?;
-                let current = observed.found.as_ref().map(|found| decode(sole_value(&swap.key, found)?)).transpose()?;
-                let Some(value) = change(current) else { return Ok(None) };
-                let body = encode(&value)?;
-                if let Some(verdict) = swap.write(observed, body).await? {
-                    let Committed { etag, fencing_token } = Committed::from_verdict(swap.key, verdict)?.require_etag()?;
-                    return Ok(Some(Swapped { value, etag, fencing_token }));
-                }
-            }
+            let mut attempt = |found: Option<Found>| {
+                let current = found.map(|found| decode(sole_value(&swap.key, &found)?)).transpose()?;
+                change(current).map(|value| encode(&value).map(|body| (value, body))).transpose()
+            };
+            let Some((value, verdict)) = swap.run(&db.client, |found| std::future::ready(attempt(found))).await? else {
+                return Ok(None);
+            };
+            let Committed { etag, fencing_token } = Committed::from_verdict(swap.key, verdict)?.require_etag()?;
+            Ok(Some(Swapped { value, etag, fencing_token }))
         })
     }
 }

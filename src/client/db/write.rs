@@ -2,83 +2,48 @@
 
 use super::builder::ConditionalBuilder;
 use super::{BoxFuture, CausalContext, Committed, Db, Error, GetBuilder, Siblings, timeout_ms};
-use crate::client::conditional::{invalid, patch_mutation};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::{
-    Body, Condition, ETag, Expiry, Failure, FailureKind, Mutation, PatchBody, Put, Quorum, Receipt, Remove, TTL_ABSOLUTE, Update,
-};
+use crate::message::{Body, Condition, ETag, Expiry, Failure, FailureKind, Quorum, Receipt};
+use crate::ops::{Change, Guard, Write, WriteOptions, Written, invalid};
 use bytes::Bytes;
 use std::time::Duration;
 
-#[derive(Debug)]
-pub(super) enum Edit {
-    Put(Body),
-    Patch(PatchBody),
-    Delete { path: String },
-}
-
-#[derive(Debug, Default)]
-pub(super) struct WriteOptions {
-    context: Bytes,
-    w: Quorum,
-    deadline_ms: u32,
-    strict: bool,
-    ttl_ms: u64,
-    wants_context: bool,
-}
-
-impl WriteOptions {
-    pub(super) fn with(context: Bytes, ttl_ms: u64) -> WriteOptions {
-        WriteOptions { context, ttl_ms, ..WriteOptions::default() }
-    }
-}
-
-impl Edit {
-    fn check_size(&self) -> Result<(), Failure> {
-        match self {
-            Edit::Put(Body::Bytes(value)) if value.len() > VALUE_BYTES_MAX => {
-                let message = format!("`put` takes at most {VALUE_BYTES_MAX} bytes, got {}; use `Db::put_stream`", value.len());
-                Err(Failure::new(FailureKind::TooLarge, message))
-            }
-            _ => Ok(()),
+/// Refuses options that would be ignored, and a value that needs a stream.
+fn check(write: &Write) -> Result<(), Failure> {
+    let WriteOptions { guard, w, context, .. } = &write.options;
+    match &write.change {
+        _ if !guard.is_empty() && (*w != Quorum::Default || !context.is_empty()) => {
+            Err(invalid("a conditional write takes no quorum or context"))
         }
+        Change::Put(Body::Bytes(value)) if value.len() > VALUE_BYTES_MAX => {
+            let message = format!("`put` takes at most {VALUE_BYTES_MAX} bytes, got {}; use `Db::put_stream`", value.len());
+            Err(Failure::new(FailureKind::TooLarge, message))
+        }
+        _ => Ok(()),
     }
 }
 
-pub(super) async fn send(db: Db, key: Bytes, edit: Edit, options: WriteOptions) -> Result<Receipt, Error> {
-    edit.check_size()?;
-    let WriteOptions { context, w, deadline_ms, strict, ttl_ms, wants_context } = options;
-    let (client, retry) = (db.client, None);
-    Ok(match edit {
-        Edit::Put(body) => client.put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context }).await?,
-        Edit::Patch(patch) => client.update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms }).await?,
-        Edit::Delete { path } => client.remove(Remove { key, path, context, w, deadline_ms, retry, strict }).await?,
-    })
+async fn send(db: Db, key: Bytes, change: Change, options: WriteOptions) -> Result<Receipt, Error> {
+    let write = Write { key, change, options };
+    check(&write)?;
+    Ok(write.send(&db.client).await.and_then(Written::into_receipt)?)
 }
 
-pub(super) async fn send_if(
+async fn send_if(
     db: Db,
     key: Bytes,
-    edit: Edit,
+    change: Change,
     options: WriteOptions,
     condition: Condition,
 ) -> Result<Committed<Option<ETag>>, Error> {
-    if options.w != Quorum::Default || !options.context.is_empty() {
-        return Err(invalid("a conditional write takes no quorum or context").into());
-    }
-    edit.check_size()?;
-    let mutation = match edit {
-        Edit::Put(body) => Mutation::Put(body, Expiry::from_ttl(options.ttl_ms)),
-        Edit::Patch(patch) => patch_mutation(patch, options.ttl_ms)?,
-        Edit::Delete { path } => Mutation::Delete(path),
-    };
-    let verdict = db.client.write_if(key.clone(), condition, mutation, options.deadline_ms).await?;
-    Committed::from_verdict(key, verdict)
+    let write = Write { key: key.clone(), change, options: WriteOptions { guard: Guard::of([condition]), ..options } };
+    check(&write)?;
+    Committed::from_verdict(key, write.send(&db.client).await?.into_verdict()?)
 }
 
-/// Avoids the values with a special meaning: 0 is "never", and the top bit marks an absolute time.
-pub(super) fn ttl_ms(ttl: Duration) -> u64 {
-    ttl.as_millis().clamp(1, (TTL_ABSOLUTE - 1).into()) as u64
+/// At least 1 ms, and within the range of the protocol.
+pub(super) fn expiry_after(ttl: Duration) -> Expiry {
+    Expiry::After(ttl.as_millis().clamp(1, i64::MAX as u128) as u64)
 }
 
 /// The options that every kind of write has.
@@ -112,20 +77,20 @@ pub struct WriteBuilder {
     db: Db,
     key: Bytes,
     /// A serialization error is deferred to `.await`, so that a call needs only one `?`.
-    edit: Result<Edit, Error>,
+    change: Result<Change, Error>,
     options: WriteOptions,
 }
 
 impl WriteBuilder {
-    pub(super) fn new(db: &Db, key: Bytes, edit: Result<Edit, Error>) -> Self {
-        WriteBuilder { db: db.clone(), key, edit, options: WriteOptions::default() }
+    pub(super) fn new(db: &Db, key: Bytes, change: Result<Change, Error>) -> Self {
+        WriteBuilder { db: db.clone(), key, change, options: WriteOptions::default() }
     }
 
     common_options!();
 
     /// Expires the value after `ttl`, which is raised to at least 1 ms. Peers reject more than 100 years.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.options.ttl_ms = ttl_ms(ttl);
+        self.options.expiry = expiry_after(ttl);
         self
     }
 
@@ -146,13 +111,13 @@ impl WriteBuilder {
     }
 
     pub(super) async fn send_if(self, condition: Condition) -> Result<Committed<Option<ETag>>, Error> {
-        send_if(self.db, self.key, self.edit?, self.options, condition).await
+        send_if(self.db, self.key, self.change?, self.options, condition).await
     }
 
     /// Sends the write and returns its context, for a later write or a [`session`](GetBuilder::session) read.
     pub async fn returning_context(mut self) -> Result<CausalContext, Error> {
         self.options.wants_context = true;
-        Ok(CausalContext(send(self.db, self.key, self.edit?, self.options).await?.context))
+        Ok(CausalContext(send(self.db, self.key, self.change?, self.options).await?.context))
     }
 }
 
@@ -161,7 +126,7 @@ impl IntoFuture for WriteBuilder {
     type IntoFuture = BoxFuture<'static, ()>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { send(self.db, self.key, self.edit?, self.options).await.map(drop) })
+        Box::pin(async move { send(self.db, self.key, self.change?, self.options).await.map(drop) })
     }
 }
 
@@ -206,7 +171,7 @@ impl DeleteBuilder {
     }
 
     pub(super) async fn send_if(self, condition: Condition) -> Result<Committed<Option<ETag>>, Error> {
-        send_if(self.db, self.key, Edit::Delete { path: self.path }, self.options, condition).await
+        send_if(self.db, self.key, Change::Delete { path: self.path }, self.options, condition).await
     }
 }
 
@@ -215,7 +180,7 @@ impl IntoFuture for DeleteBuilder {
     type IntoFuture = BoxFuture<'static, ()>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { send(self.db, self.key, Edit::Delete { path: self.path }, self.options).await.map(drop) })
+        Box::pin(async move { send(self.db, self.key, Change::Delete { path: self.path }, self.options).await.map(drop) })
     }
 }
 
@@ -242,7 +207,7 @@ impl<'a, T> UpdateBuilder<'a, T> {
 
     /// Expires the new value, as in [`WriteBuilder::ttl`]. Without this it never expires.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.options.ttl_ms = ttl_ms(ttl);
+        self.options.expiry = expiry_after(ttl);
         self
     }
 }
@@ -259,7 +224,7 @@ impl<'a, T: Send + 'a> IntoFuture for UpdateBuilder<'a, T> {
             let Siblings { values, context } = read.siblings().await?;
             let value = resolve(values);
             let body = encode(&value)?;
-            send(db, key, Edit::Put(body), WriteOptions { context: context.0, ..options }).await?;
+            send(db, key, Change::Put(body), WriteOptions { context: context.0, ..options }).await?;
             Ok(value)
         })
     }

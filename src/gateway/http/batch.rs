@@ -9,13 +9,13 @@ use super::query::Query;
 use super::read::json_response;
 use super::representation::{require_plain_body, require_type};
 use super::routes::HandlerResult;
-use super::state::{AppState, unexpected_reply};
+use super::state::AppState;
 use crate::auth::Action;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
-use crate::message::Request as PeerRequest;
-use crate::message::{Found, Get, Manifest, Put, Reply, Value};
-use crate::server::wall_ms;
+use crate::message::{Failure, Found, Manifest, Value};
+use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
+use crate::system::wall_ms;
 use crate::vclock::SignedContext;
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
@@ -110,47 +110,34 @@ fn kind_of(value: &Value) -> &'static str {
 pub(super) async fn get(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query(), &["r", "strict", "lww", "deadline"])?;
-    let is_strict = query.is_strict_read()?;
-    let (r, lww, deadline_ms) = (query.quorum("r")?, query.flag("lww")?, query.deadline_ms()?);
+    let read = query.read_of(Bytes::new())?;
     check_headers(&parts.headers)?;
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
     let keys = parse_keys(&buffered.bytes)?;
     authorize_all(&state, keys.iter().map(|key| Action::Read(key)))?;
-    let requests = keys.iter().map(|key| {
-        let key = key.clone();
-        PeerRequest::Get(Get {
-            key,
-            path: String::new(),
-            r,
-            session: Bytes::new(),
-            last_writer_wins: lww,
-            deadline_ms,
-            wants_context: true,
-        })
+    let reads = keys.iter().cloned().map(|key| {
+        let (state, read) = (state.clone(), Read { key, ..read.clone() });
+        async move { read.send(state.backend()).await }
     });
     let mut budget = BATCH_RESPONSE_BYTES_MAX;
-    let to_outcome = |index: usize, result: Result<Reply, Problem>| match result {
-        Ok(Reply::Found(found)) if is_strict && let Err(failure) = found.require_owners() => {
-            Outcome::failed(&keys[index], &failure.into())
-        }
+    let to_outcome = |index: usize, result: Result<Lookup, Failure>| match result {
         // The first value always fits, so that any key can be read in a batch of its own.
-        Ok(Reply::Found(found)) => match budget.checked_sub(response_bytes(&found).min(BATCH_RESPONSE_BYTES_MAX)) {
+        Ok(Lookup::Found(found)) => match budget.checked_sub(response_bytes(&found).min(BATCH_RESPONSE_BYTES_MAX)) {
             Some(remaining) => {
                 budget = remaining;
-                Outcome::found(&keys[index], &found, lww)
+                Outcome::found(&keys[index], &found, read.last_writer_wins)
             }
             None => {
                 let detail = format!("the other values fill the response size limit of {BATCH_RESPONSE_BYTES_MAX} bytes");
                 Outcome::failed(&keys[index], &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
             }
         },
-        Ok(Reply::Missing(missing)) => {
+        Ok(Lookup::Missing(missing)) => {
             Outcome { context: Some(SignedContext::to_text(&missing.context)), ..Outcome::new(&keys[index], StatusCode::NOT_FOUND) }
         }
-        Ok(_) => Outcome::failed(&keys[index], &unexpected_reply()),
-        Err(problem) => Outcome::failed(&keys[index], &problem),
+        Err(failure) => Outcome::failed(&keys[index], &failure.into()),
     };
-    Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(&state, requests, to_outcome).await }))
+    Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(reads, to_outcome).await }))
 }
 
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
@@ -162,15 +149,16 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     let puts = parse_puts(&buffered.bytes)?;
     let keys: Vec<Bytes> = puts.iter().map(|put| put.key.clone()).collect();
     authorize_all(&state, keys.iter().map(|key| Action::Write(key)))?;
-    let to_outcome = |index: usize, result: Result<Reply, Problem>| match result {
-        Ok(Reply::Written(receipt)) => Outcome::written(&keys[index], &receipt.context),
-        Ok(_) => Outcome::failed(&keys[index], &unexpected_reply()),
-        Err(problem) => Outcome::failed(&keys[index], &problem),
+    let to_outcome = |index: usize, result: Result<Written, Failure>| match result.and_then(Written::into_receipt) {
+        Ok(receipt) => Outcome::written(&keys[index], &receipt.context),
+        Err(failure) => Outcome::failed(&keys[index], &failure.into()),
     };
-    let results =
-        run_concurrently(&state, puts.into_iter().map(|put| PeerRequest::Put(Put { w, strict, deadline_ms, ..put })), to_outcome)
-            .await;
-    Ok(json_response(StatusCode::OK, &Outcomes { results }))
+    let writes = puts.into_iter().map(|put| {
+        let options = WriteOptions { w, strict, deadline_ms, wants_context: true, ..put.options };
+        let (state, write) = (state.clone(), Write { options, ..put });
+        async move { write.send(state.backend()).await }
+    });
+    Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(writes, to_outcome).await }))
 }
 
 /// Refuses the whole batch if the token does not allow one of its entries.
@@ -180,10 +168,9 @@ fn authorize_all<'a>(state: &AppState, actions: impl Iterator<Item = Action<'a>>
 
 /// Runs the requests with bounded concurrency and returns the results in request order. `to_outcome` converts each response as it
 /// arrives.
-async fn run_concurrently(
-    state: &AppState,
-    requests: impl Iterator<Item = PeerRequest>,
-    mut to_outcome: impl FnMut(usize, Result<Reply, Problem>) -> Outcome,
+async fn run_concurrently<T: Send + 'static>(
+    requests: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
+    mut to_outcome: impl FnMut(usize, T) -> Outcome,
 ) -> Vec<Outcome> {
     let mut requests = requests.enumerate();
     let mut in_flight = JoinSet::new();
@@ -192,8 +179,7 @@ async fn run_concurrently(
         while in_flight.len() < BATCH_IN_FLIGHT_MAX
             && let Some((index, request)) = requests.next()
         {
-            let state = state.clone();
-            in_flight.spawn(async move { (index, state.call(request).await) });
+            in_flight.spawn(async move { (index, request.await) });
         }
         match in_flight.join_next().await {
             Some(Ok((index, result))) => outcomes.push((index, to_outcome(index, result))),

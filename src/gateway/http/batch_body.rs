@@ -4,7 +4,8 @@ use super::context::parse_context;
 use super::key_path::check_key;
 use super::problem::{Kind, Problem};
 use crate::limits::{BATCH_ENTRIES_MAX, TTL_MS_MAX};
-use crate::message::{Body, Put};
+use crate::message::{Body, Expiry};
+use crate::ops::{Change, Write, WriteOptions};
 use crate::vclock::strip_bom;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +21,7 @@ pub(super) fn parse_keys(body: &[u8]) -> Result<Vec<Bytes>, Problem> {
 }
 
 /// The writes of a `/batch/put`, without the options that the query sets.
-pub(super) fn parse_puts(body: &[u8]) -> Result<Vec<Put>, Problem> {
+pub(super) fn parse_puts(body: &[u8]) -> Result<Vec<Write>, Problem> {
     let mut keys = BTreeSet::new();
     parse_object::<PutBatch>(strip_bom(body))?.entries.parse(|entry| {
         let put = entry_to_put(parse_object(entry.get().as_bytes())?)?;
@@ -154,8 +155,8 @@ fn decode_base64(base64: &str) -> Result<Vec<u8>, Problem> {
     STANDARD.decode(base64).map_err(|error| bad_body(&format!("invalid padded base64: {error}")))
 }
 
-/// Converts an entry to a `Put`. The caller fills in the batch-wide options.
-fn entry_to_put(entry: PutEntry) -> Result<Put, Problem> {
+/// Converts an entry to a write. The caller fills in the batch-wide options.
+fn entry_to_put(entry: PutEntry) -> Result<Write, Problem> {
     let typed = |bytes: Bytes| {
         let content_type = entry.content_type.as_deref().unwrap_or_default();
         Body::of_type(content_type, bytes).map_err(|error| bad_body(&format!("content_type: {error}")))
@@ -174,16 +175,12 @@ fn entry_to_put(entry: PutEntry) -> Result<Put, Problem> {
         Some(seconds @ 1..) if seconds <= TTL_MS_MAX / 1_000 => seconds * 1_000,
         Some(_) => return Err(bad_body(&format!("ttl must be a number of seconds from 1 to {}", TTL_MS_MAX / 1_000))),
     };
-    Ok(Put {
-        key: parse_key(&entry.key)?,
-        body,
-        context: entry.context.as_deref().map(parse_context).transpose()?.unwrap_or_default(),
-        w: Default::default(),
-        deadline_ms: 0,
-        retry: None,
-        strict: false,
-        ttl_ms,
-        wants_context: true,
+    let key = parse_key(&entry.key)?;
+    let context = entry.context.as_deref().map(parse_context).transpose()?.unwrap_or_default();
+    Ok(Write {
+        key,
+        change: Change::Put(body),
+        options: WriteOptions { context, expiry: Expiry::from_ttl(ttl_ms), ..WriteOptions::default() },
     })
 }
 
@@ -191,7 +188,7 @@ fn entry_to_put(entry: PutEntry) -> Result<Put, Problem> {
 mod tests {
     use super::*;
 
-    fn put(text: &str) -> Result<Put, Problem> {
+    fn put(text: &str) -> Result<Write, Problem> {
         entry_to_put(parse_object(text.as_bytes())?)
     }
 
@@ -206,19 +203,22 @@ mod tests {
 
     #[test]
     fn entry_requires_exactly_one_value_and_accepts_json_null() {
-        assert_eq!(put(r#"{"key":"a","json":null}"#).unwrap().body, Body::Json("null".into()));
-        assert_eq!(put(r#"{"key":"a","json":{"n": 1.0}}"#).unwrap().body, Body::Json(r#"{"n": 1.0}"#.into()));
-        assert_eq!(put(r#"{"key":"a","text":"hi"}"#).unwrap().body, Body::Bytes("hi".into()));
+        assert_eq!(put(r#"{"key":"a","json":null}"#).unwrap().change, Change::Put(Body::Json("null".into())));
+        assert_eq!(put(r#"{"key":"a","json":{"n": 1.0}}"#).unwrap().change, Change::Put(Body::Json(r#"{"n": 1.0}"#.into())));
+        assert_eq!(put(r#"{"key":"a","text":"hi"}"#).unwrap().change, Change::Put(Body::Bytes("hi".into())));
         let binary = put(r#"{"key":{"base64":"/w=="},"base64":"//4=","ttl":5,"context":"AAEC"}"#).unwrap();
         assert_eq!(
-            (&binary.key[..], binary.body, binary.ttl_ms),
-            (&b"\xff"[..], Body::Bytes(Bytes::from_static(b"\xff\xfe")), 5_000)
+            (&binary.key[..], binary.change, binary.options.expiry),
+            (&b"\xff"[..], Change::Put(Body::Bytes(Bytes::from_static(b"\xff\xfe"))), Expiry::After(5_000))
         );
-        assert_eq!(binary.context, &[0, 1, 2][..]);
+        assert_eq!(binary.options.context, &[0, 1, 2][..]);
         let typed = Body::Typed(crate::message::Typed::new("text/css", b"a{}").unwrap());
-        assert_eq!(put(r#"{"key":"a","text":"a{}","content_type":"text/css"}"#).unwrap().body, typed);
-        assert_eq!(put(r#"{"key":"a","base64":"YXt9","content_type":" text/css"}"#).unwrap().body, typed);
-        assert_eq!(put(r#"{"key":"a","text":"1","content_type":"application/json"}"#).unwrap().body, Body::Json("1".into()));
+        assert_eq!(put(r#"{"key":"a","text":"a{}","content_type":"text/css"}"#).unwrap().change, Change::Put(typed.clone()));
+        assert_eq!(put(r#"{"key":"a","base64":"YXt9","content_type":" text/css"}"#).unwrap().change, Change::Put(typed));
+        assert_eq!(
+            put(r#"{"key":"a","text":"1","content_type":"application/json"}"#).unwrap().change,
+            Change::Put(Body::Json("1".into()))
+        );
         for invalid in [
             r#"{"key":"a","json":1,"content_type":"application/json"}"#,
             r#"{"key":"a","text":"x","content_type":"image"}"#,

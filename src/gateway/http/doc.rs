@@ -1,6 +1,5 @@
 //! `/doc/KEY/PATH`: documents and their paths.
 
-use super::array_patch;
 use super::body::read_body;
 use super::key_path::{KeyPath, parse_document_url};
 use super::problem::{Kind, Problem};
@@ -8,13 +7,13 @@ use super::read::{ReadTarget, read};
 use super::representation::{require_patch_type, require_plain_body, require_type};
 use super::routes::HandlerResult;
 use super::state::AppState;
-use super::write::{Change, WriteOptions, write};
+use super::write::{WriteRequest, write};
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::Body;
-use crate::vclock::{Path, leaves_from_json, strip_bom};
+use crate::ops::Change;
+use crate::ops::patch::{Patch, PatchError};
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
-use bytes::Bytes;
 
 pub(super) async fn get(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let KeyPath { key, path } = parse_document_url(request.uri().path())?;
@@ -25,64 +24,36 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
 pub(super) async fn put(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let target = parse_document_url(parts.uri.path())?;
-    let options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
+    let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_type(&parts.headers, &["application/json"])?;
     require_plain_body(&parts.headers)?;
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
     let json = buffered.bytes.clone();
-    let change = if target.path.is_root() { Change::Put(Body::Json(json)) } else { Change::Set(json) };
-    write(&state, &target, &options, change, StatusCode::CREATED).await
+    let change =
+        if target.path.is_root() { Change::Put(Body::Json(json)) } else { Change::Set { path: target.path.to_text(), json } };
+    write(&state, &target, &head, change, StatusCode::CREATED).await
 }
 
 pub(super) async fn patch(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
     let target = parse_document_url(parts.uri.path())?;
-    let mut options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
+    let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_patch_type(&parts.headers)?;
     require_plain_body(&parts.headers)?;
     let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
-    let json = wrap_patch(&target.path, buffered.bytes.clone())?;
-    let change = array_patch::resolve(&state, &target, &buffered.bytes, &mut options).await?.unwrap_or(Change::Merge(json));
-    write(&state, &target, &options, change, StatusCode::NO_CONTENT).await
+    let patch = Patch { key: target.key.clone(), path: target.path, json: buffered.bytes.clone(), options: head.options.clone() };
+    let verdict = patch.send(state.backend()).await.map_err(|error| match error {
+        PatchError::Failed(failure) => head.problem(failure),
+        PatchError::Invalid(_) => Problem::new(Kind::BadBody, error.to_string()),
+        PatchError::ArrayHasSiblings(_) => Problem::new(Kind::TooManySiblings, error.to_string())
+            .next("GET the array, and PUT it whole with the Henge-Context of that response"),
+        PatchError::Contended => Problem::new(Kind::TooManySiblings, error.to_string()).next("send the request again"),
+    })?;
+    head.respond(&state, &target.key, verdict, StatusCode::NO_CONTENT).await
 }
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let target = parse_document_url(request.uri().path())?;
-    let options = WriteOptions::for_delete(request.uri().query(), request.headers())?;
-    write(&state, &target, &options, Change::Delete, StatusCode::NO_CONTENT).await
-}
-
-/// Wraps a merge patch for `path` into one for the whole document: `{"a":{"b":PATCH}}`.
-fn wrap_patch(path: &Path, patch: Bytes) -> Result<Bytes, Problem> {
-    if path.is_root() {
-        return Ok(patch);
-    }
-    // Validate first: wrapping could turn a malformed fragment into valid JSON.
-    leaves_from_json(&patch, path).map_err(|error| Problem::new(Kind::BadBody, error.to_string()))?;
-    let mut wrapped = Vec::with_capacity(patch.len() + 2 * path.as_bytes().len());
-    for name in path.segments() {
-        wrapped.push(b'{');
-        wrapped.extend(serde_json::Value::from(name).to_string().bytes());
-        wrapped.push(b':');
-    }
-    wrapped.extend(strip_bom(&patch));
-    wrapped.resize(wrapped.len() + path.depth(), b'}');
-    Ok(wrapped.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patch_at_a_path_is_wrapped_into_a_document_patch() {
-        let wrapped =
-            |path: &str, patch: &'static str| wrap_patch(&Path::parse(path).unwrap(), Bytes::from_static(patch.as_bytes()));
-        assert_eq!(wrapped("", r#"{"a":1}"#).unwrap(), r#"{"a":1}"#);
-        assert_eq!(wrapped(r"a.b\.c", "null").unwrap(), r#"{"a":{"b.c":null}}"#);
-        assert_eq!(wrapped(r#"a"b"#, "[1]").unwrap(), r#"{"a\"b":[1]}"#);
-        for invalid in [r#"1},"x":{"y":2"#, "", "1 2", "{"] {
-            assert!(wrapped("a", invalid).is_err(), "{invalid}");
-        }
-    }
+    let head = WriteRequest::for_delete(request.uri().query(), request.headers())?;
+    write(&state, &target, &head, Change::Delete { path: target.path.to_text() }, StatusCode::NO_CONTENT).await
 }

@@ -5,11 +5,11 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::read::json_response;
 use super::routes::HandlerResult;
-use super::state::{AppState, unexpected_reply};
+use super::state::AppState;
 use crate::gateway::json::KeyJson;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::Request as PeerRequest;
-use crate::message::{List, Reply};
+use crate::message::Failure;
+use crate::ops::Scan;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -34,12 +34,11 @@ pub(super) async fn keys(Extension(state): Extension<AppState>, request: Request
     }
     let [prefix, after] = ["prefix", "after"].map(|name| key_parameter(&query, name));
     let limit = query.number("limit", 1, SCAN_PAGE_KEYS_MAX as u64, "a number of keys")?.unwrap_or(LIMIT_DEFAULT);
-    let list =
-        List { prefix: prefix?, after: after?, limit: limit as u32, r: query.quorum("r")?, deadline_ms: query.deadline_ms()? };
-    let prefix = list.prefix.clone();
-    let Reply::Listed(listed) = state.call(PeerRequest::List(list)).await? else { return Err(unexpected_reply()) };
-    let next = listed.more.then(|| {
-        let mut next = format!("/keys?after={}&limit={limit}", percent_encode(&listed.resume_after, NON_ALPHANUMERIC));
+    let scan =
+        Scan { prefix: prefix?, after: after?, page_keys: limit as u32, r: query.quorum("r")?, deadline_ms: query.deadline_ms()? };
+    let page = scan.page(state.backend()).await.map_err(Failure::from)?;
+    let next = page.next.map(|Scan { prefix, after, .. }| {
+        let mut next = format!("/keys?after={}&limit={limit}", percent_encode(&after, NON_ALPHANUMERIC));
         for (name, value) in [("prefix", prefix.to_vec()), ("r", query.bytes("r")), ("deadline", query.bytes("deadline"))] {
             if !value.is_empty() {
                 next.push_str(&format!("&{name}={}", percent_encode(&value, NON_ALPHANUMERIC)));
@@ -47,8 +46,8 @@ pub(super) async fn keys(Extension(state): Extension<AppState>, request: Request
         }
         next
     });
-    let keys = listed.keys.iter().map(|key| KeyJson::new(key)).collect();
-    Ok(json_response(StatusCode::OK, &Page { keys, more: listed.more, next }))
+    let keys = page.keys.iter().map(|key| KeyJson::new(key)).collect();
+    Ok(json_response(StatusCode::OK, &Page { keys, more: next.is_some(), next }))
 }
 
 fn key_parameter(query: &Query, name: &str) -> Result<Bytes, Problem> {

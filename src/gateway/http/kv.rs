@@ -6,8 +6,9 @@ use super::representation::require_plain_body;
 use super::routes::HandlerResult;
 use super::state::AppState;
 use super::upload::store;
-use super::write::{Change, WriteOptions, write};
+use super::write::{WriteRequest, write};
 use crate::auth::Action;
+use crate::ops::Change;
 use crate::vclock::Path;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
@@ -26,13 +27,13 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     let (parts, body) = request.into_parts();
     let key = key_after_prefix(PREFIX, parts.uri.path())?;
     state.authorize(Action::Write(&key))?;
-    let options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
+    let head = WriteRequest::for_write(parts.uri.query(), &parts.headers)?;
     require_plain_body(&parts.headers)?;
-    store(&state, &KeyPath { key, path: Path::ROOT }, &options, &parts.headers, body).await
+    store(&state, &KeyPath { key, path: Path::ROOT }, &head, &parts.headers, body).await
 }
 
 pub(super) async fn delete(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let key = key_after_prefix(PREFIX, request.uri().path())?;
-    let options = WriteOptions::for_delete(request.uri().query(), request.headers())?;
-    write(&state, &KeyPath { key, path: Path::ROOT }, &options, Change::Delete, StatusCode::NO_CONTENT).await
+    let head = WriteRequest::for_delete(request.uri().query(), request.headers())?;
+    write(&state, &KeyPath { key, path: Path::ROOT }, &head, Change::DELETE_KEY, StatusCode::NO_CONTENT).await
 }

@@ -3,7 +3,6 @@
 //! `connection` handles timeouts, header limits and shutdown; `routes` handles routing and authentication. The handlers share
 //! modules for keys and paths, query strings, contexts, preconditions, bodies and errors.
 
-mod array_patch;
 mod batch;
 mod batch_body;
 mod body;

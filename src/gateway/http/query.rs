@@ -4,6 +4,8 @@ use super::key_path::percent_decode;
 use super::problem::{Kind, Problem};
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::Quorum;
+use crate::ops::{Consistency, Read};
+use bytes::Bytes;
 
 /// A parsed query string without unknown or duplicate parameters.
 #[derive(Debug)]
@@ -33,9 +35,17 @@ impl Query {
         Ok(Query { pairs })
     }
 
-    /// True if a read must fail instead of completing its quorum with fallback nodes.
-    pub(super) fn is_strict_read(&self) -> Result<bool, Problem> {
-        Ok(self.flag("strict")? || self.quorum("r")? == Quorum::All)
+    /// A read of this key with the options of the query string.
+    pub(super) fn read_of(&self, key: Bytes) -> Result<Read, Problem> {
+        let mut read = Read { wants_context: true, ..Read::of(key) };
+        read.set_quorum(self.quorum("r")?);
+        (read.last_writer_wins, read.deadline_ms) = (self.flag("lww")?, self.deadline_ms()?);
+        for (name, consistency) in [("strict", Consistency::Strict), ("linearizable", Consistency::Linearizable)] {
+            if self.flag(name)? {
+                read.require(consistency);
+            }
+        }
+        Ok(read)
     }
 
     /// A parameter's decoded bytes; empty if absent.

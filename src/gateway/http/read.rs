@@ -12,10 +12,11 @@ use super::query::Query;
 use super::redirect::redirect;
 use super::representation::{Content, Representation};
 use super::routes::HandlerResult;
-use super::state::{AppState, unexpected_reply};
+use super::state::AppState;
 use super::transaction;
 use crate::gateway::json::{ConflictJson, ValueJson};
-use crate::message::{Conflict, ETag, Found, Get, KeyOperation, Manifest, Quorum, Reply, Value};
+use crate::message::{Conflict, ETag, Found, Manifest, Quorum, Value};
+use crate::ops::{Consistency, Lookup, Part, Read};
 use axum::body::Body;
 use axum::http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderName,
@@ -47,72 +48,62 @@ pub(super) async fn read(state: &AppState, target: ReadTarget, method: &Method, 
         false => &["r", "strict", "lww", "linearizable", "deadline", "object", "redirect"],
     };
     let query = Query::parse(uri.query(), known)?;
-    let get = Get {
-        key: target.key,
-        path: target.path,
-        r: query.quorum("r")?,
-        session: request_context(headers)?,
-        last_writer_wins: query.flag("lww")?,
-        deadline_ms: query.deadline_ms()?,
-        wants_context: true,
-    };
-    let (strict, linearizable, object) = (query.is_strict_read()?, query.flag("linearizable")?, query.text("object"));
+    let is_whole = target.path.is_empty();
+    let mut read = Read { part: Part::Path(target.path), ..query.read_of(target.key)? };
+    read.session = request_context(headers)?;
     if query.flag("redirect")? {
-        return Ok(redirect(state, &get.key, uri).await);
+        return Ok(redirect(state, &read.key, uri).await);
     }
-    let mut read =
-        Read { state, method, headers, get, document: target.document, strict, linearizable, object, download_failed: false };
-    let result = read.attempt().await;
-    if !read.download_failed {
+    if read.consistency == Consistency::Linearizable {
+        // A majority meets `r=one`.
+        transaction::check_options("r", std::mem::take(&mut read.r), &read.session)?;
+    }
+    let (document, object) = (target.document, query.text("object"));
+    let mut request = ReadRequest { state, method, headers, read, is_whole, document, object, download_failed: false };
+    let result = request.attempt().await;
+    if !request.download_failed {
         return result;
     }
     // A stale replica may have returned an object that has since been replaced and collected.
-    if read.get.r == Quorum::Exactly(1) {
-        read.get.r = Quorum::Default;
+    if request.read.r == Quorum::Exactly(1) {
+        request.read.r = Quorum::Default;
     }
-    read.attempt().await
+    request.attempt().await
 }
 
 /// A validated GET or HEAD.
-struct Read<'a> {
+struct ReadRequest<'a> {
     state: &'a AppState,
     method: &'a Method,
     headers: &'a HeaderMap,
-    get: Get,
+    read: Read,
+    is_whole: bool,
     document: bool,
-    strict: bool,
-    linearizable: bool,
     /// The id of the large object to select among the siblings.
     object: Option<String>,
     /// True if an attempt found an object but could not read its first piece.
     download_failed: bool,
 }
 
-impl Read<'_> {
+impl ReadRequest<'_> {
     async fn attempt(&mut self) -> HandlerResult {
-        let (state, get) = (self.state, self.get.clone());
-        let detail = if get.path.is_empty() { "the key does not exist" } else { "the key has nothing at this path" };
-        let reply = if self.linearizable {
-            Reply::Found(read_linearizable(state, get).await?.ok_or_else(|| Problem::new(Kind::NotFound, detail))?)
-        } else {
-            state.read(get, self.strict).await?
-        };
-        match reply {
-            Reply::Found(Found { value: Some(value @ (Value::Bytes(_) | Value::Typed(_))), .. }) if self.document => {
+        let problem = if self.read.consistency == Consistency::Linearizable { transaction::problem } else { Problem::from };
+        match self.read.send(self.state.backend()).await.map_err(problem)? {
+            Lookup::Found(Found { value: Some(value @ (Value::Bytes(_) | Value::Typed(_))), .. }) if self.document => {
                 Err(not_a_document(&value))
             }
-            Reply::Found(found) => self.found_response(found).await,
-            Reply::Missing(missing) => {
+            Lookup::Found(found) => self.found_response(found).await,
+            Lookup::Missing(missing) => {
+                let detail = if self.is_whole { "the key does not exist" } else { "the key has nothing at this path" };
                 let mut response = Problem::new(Kind::NotFound, detail).into_response();
                 set_context_header(response.headers_mut(), &missing.context);
                 Ok(response)
             }
-            _ => Err(unexpected_reply()),
         }
     }
 
     async fn found_response(&mut self, found: Found) -> HandlerResult {
-        let etag = ETag::of(&found.dots, self.get.last_writer_wins);
+        let etag = ETag::of(&found.dots, self.read.last_writer_wins);
         let selected = self.object.as_deref().map(|id| select_object(&found, id)).transpose()?;
         let mut response = match (selected, found.value, found.conflicts.as_slice()) {
             (Some(value), ..) | (None, Some(value), []) => self.value_response(value, etag).await?,
@@ -122,7 +113,7 @@ impl Read<'_> {
         out.insert(ETAG, etag_header(etag));
         set_context_header(out, &found.context);
         out.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        if self.get.last_writer_wins {
+        if self.read.last_writer_wins {
             out.insert(HIDDEN, found.hidden.into());
         }
         if found.stood_in > 0 {
@@ -137,7 +128,7 @@ impl Read<'_> {
             Precondition::NotModified => return Ok(StatusCode::NOT_MODIFIED.into_response()),
             Precondition::Passed => {}
         }
-        let Representation { content_type, security_policy, length, content } = Representation::of(&self.get.key, value);
+        let Representation { content_type, security_policy, length, content } = Representation::of(&self.read.key, value);
         // `Range` applies only to GET; HEAD describes the whole value.
         let selection = if *self.method == Method::GET { select_range(self.headers, etag, length) } else { RangeSelection::Whole };
         let (status, range) = match selection {
@@ -173,13 +164,6 @@ impl Read<'_> {
         }
         Ok(response)
     }
-}
-
-async fn read_linearizable(state: &AppState, get: Get) -> Result<Option<Found>, Problem> {
-    transaction::check_options("r", get.r, &get.session)?;
-    let operation = KeyOperation { last_writer_wins: get.last_writer_wins, ..KeyOperation::new(get.key) };
-    let (result, _) = transaction::run(state, operation.at(get.path).returning_value(), None, get.deadline_ms).await?;
-    Ok(result.previous)
 }
 
 fn not_a_document(value: &Value) -> Problem {

@@ -4,7 +4,7 @@ use super::problem::{Kind, Problem};
 use crate::auth::{Action, SecurityReport};
 use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP};
 use crate::membership::RingReport;
-use crate::message::{FailureKind, Get, Reply, Request, Transaction, TransactionOutcome};
+use crate::message::{Reply, Request};
 use crate::server::{LocalClient, Objects, Principal, Survey};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -47,7 +47,7 @@ impl AppState {
         if self.is_tls { "https" } else { "http" }
     }
 
-    /// Sends a request to the peer, converting a failure into a `Problem`.
+    /// Queries the peer's state, converting a failure into a `Problem`.
     pub(super) async fn call(&self, request: Request) -> Result<Reply, Problem> {
         match self.client.call(request).await {
             Reply::Failed(failure) => Err(Problem::from(failure)),
@@ -55,23 +55,9 @@ impl AppState {
         }
     }
 
-    /// Like [`AppState::call`]. A strict read fails if fallback nodes were needed to complete its quorum.
-    pub(super) async fn read(&self, get: Get, is_strict: bool) -> Result<Reply, Problem> {
-        let reply = self.call(Request::Get(get)).await?;
-        if is_strict && let Reply::Found(found) = &reply {
-            found.require_owners()?;
-        }
-        Ok(reply)
-    }
-
-    /// Runs a transaction, converting a failure into a `Problem`.
-    pub(super) async fn transact(&self, transaction: Transaction) -> Result<TransactionOutcome, Problem> {
-        self.client.transact(transaction).await.map_err(|failure| match failure.kind {
-            FailureKind::Unavailable => Problem::from(failure).next("try again: this request needs a majority of the key's owners"),
-            FailureKind::Unknown => Problem::from(failure)
-                .next("GET the key with ?linearizable to check; a retry may get 412 because this attempt took effect"),
-            _ => Problem::from(failure),
-        })
+    /// Runs operations with the rights of the request's token.
+    pub(super) fn backend(&self) -> &LocalClient {
+        &self.client
     }
 
     pub(super) fn objects(&self) -> Objects {

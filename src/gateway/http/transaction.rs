@@ -1,9 +1,7 @@
-//! Conditional writes and linearizable reads, which run as transactions.
+//! The options and errors of conditional writes and linearizable reads.
 
-use super::conditional::precondition_failed;
 use super::problem::{Kind, Problem};
-use super::state::{AppState, unexpected_reply};
-use crate::message::{Condition, KeyOperation, KeyResult, Quorum, Transaction};
+use crate::message::{Failure, FailureKind, Quorum};
 
 /// Rejects options that a transaction cannot honour. `parameter` is the quorum's name in the query string.
 pub(super) fn check_options(parameter: &str, quorum: Quorum, context: &[u8]) -> Result<(), Problem> {
@@ -19,22 +17,12 @@ pub(super) fn check_options(parameter: &str, quorum: Quorum, context: &[u8]) -> 
     Ok(())
 }
 
-/// Runs one operation, and returns its result and fencing token. A false condition of the operation is a 412. `guard` is a further
-/// condition that the client did not send, so a false one is a 409.
-pub(super) async fn run(
-    state: &AppState,
-    mut operation: KeyOperation,
-    guard: Option<Condition>,
-    deadline_ms: u32,
-) -> Result<(KeyResult, u64), Problem> {
-    let preconditions = operation.conditions.len();
-    operation.conditions.extend(guard);
-    let mut outcome = state.transact(Transaction { operations: vec![operation], deadline_ms }).await?;
-    let result = outcome.results.pop().ok_or_else(unexpected_reply)?;
-    match outcome.failed_condition {
-        None => Ok((result, outcome.fencing_token)),
-        Some(index) if (index as usize) < preconditions => Err(precondition_failed(result.previous_etag)),
-        Some(_) => Err(Problem::new(Kind::TooManySiblings, "the value changed during the request; nothing was written")
-            .next("send the request again")),
+/// The response to a transaction that failed.
+pub(super) fn problem(failure: Failure) -> Problem {
+    match failure.kind {
+        FailureKind::Unavailable => Problem::from(failure).next("try again: this request needs a majority of the key's owners"),
+        FailureKind::Unknown => Problem::from(failure)
+            .next("GET the key with ?linearizable to check; a retry may get 412 because this attempt took effect"),
+        _ => Problem::from(failure),
     }
 }

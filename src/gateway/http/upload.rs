@@ -2,16 +2,15 @@
 
 use super::body::{BufferedBody, declared_length, read_body, read_start};
 use super::checksum::{request_checksum, set_checksum_header, trailer_checksum};
-use super::conditional::precondition_failed;
-use super::diagnostics::fetch_ring;
 use super::key_path::KeyPath;
 use super::problem::{Kind, Problem};
 use super::representation::{content_type, value_from_body};
 use super::routes::HandlerResult;
-use super::state::{AppState, unexpected_reply};
-use super::write::{Change, WriteOptions, respond_to_transaction, write};
-use crate::message::{Expiry, FailureKind, KeyOperation, Quorum};
-use crate::object::{Publication, Published};
+use super::state::AppState;
+use super::write::{WriteRequest, write};
+use crate::message::FailureKind;
+use crate::object::Published;
+use crate::ops::{Change, Upload, Verdict, object_meets_quorum};
 use crate::server::{Source, Stored, UploadError};
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
@@ -23,14 +22,15 @@ use std::io;
 pub(super) async fn store(
     state: &AppState,
     target: &KeyPath,
-    options: &WriteOptions,
+    request: &WriteRequest,
     headers: &HeaderMap,
     body: Body,
 ) -> HandlerResult {
-    let put = Put { state, target, options, headers, length: declared_length(headers)?, checksum: request_checksum(headers)? };
+    let put =
+        PutRequest { state, target, request, headers, length: declared_length(headers)?, checksum: request_checksum(headers)? };
     let small_bytes_max = value_from_body(headers, Bytes::new())?.data_bytes_max();
     let may_be_large = put.length.is_none_or(|length| length > small_bytes_max as u64);
-    if may_be_large && majority_satisfies(state, options.w).await? {
+    if may_be_large && object_meets_quorum(state.backend(), request.options.w).await? {
         // Boxed, so that the future of a small write stays small.
         return Box::pin(put.stream(body, small_bytes_max)).await;
     }
@@ -45,31 +45,21 @@ pub(super) async fn store(
     }
 }
 
-/// True if an object can honour this write quorum.
-async fn majority_satisfies(state: &AppState, w: Quorum) -> Result<bool, Problem> {
-    if matches!(w, Quorum::Default | Quorum::Exactly(1)) {
-        return Ok(true);
-    }
-    let replicas = fetch_ring(state).await?.replicas;
-    let wanted = if let Quorum::Exactly(count) = w { count } else { replicas };
-    Ok(wanted <= replicas / 2 + 1)
-}
-
 /// A validated request head.
-struct Put<'a> {
+struct PutRequest<'a> {
     state: &'a AppState,
     target: &'a KeyPath,
-    options: &'a WriteOptions,
+    request: &'a WriteRequest,
     headers: &'a HeaderMap,
     length: Option<u64>,
     checksum: Option<u64>,
 }
 
-impl Put<'_> {
+impl PutRequest<'_> {
     /// Requires: `checksum` has been verified.
     async fn write_small(&self, bytes: Bytes, checksum: Option<u64>) -> HandlerResult {
         let change = Change::Put(value_from_body(self.headers, bytes)?);
-        let mut response = write(self.state, self.target, self.options, change, StatusCode::CREATED).await?;
+        let mut response = write(self.state, self.target, self.request, change, StatusCode::CREATED).await?;
         if let Some(checksum) = checksum {
             set_checksum_header(response.headers_mut(), checksum);
         }
@@ -77,7 +67,7 @@ impl Put<'_> {
     }
 
     async fn stream(&self, mut body: Body, small_bytes_max: usize) -> HandlerResult {
-        let Put { state, target, options, headers, length, checksum } = *self;
+        let PutRequest { state, target, request, headers, length, checksum } = *self;
         // A chunked body is an ordinary request while it stays within the limits of one.
         let start = match length {
             Some(_) => None,
@@ -86,21 +76,15 @@ impl Put<'_> {
                 (start, Some(_)) => Some(start),
             },
         };
-        let publication = Publication {
-            operation: KeyOperation { conditions: options.conditions.clone(), ..KeyOperation::new(target.key.clone()) },
-            content_type: content_type(headers)?.to_string(),
-            expiry: Expiry::from_ttl(options.ttl_ms),
-            context: options.context.clone(),
-        };
+        let (key, content_type) = (target.key.clone(), content_type(headers)?.to_string());
+        let publication = Upload { key, content_type, length, options: request.options.clone() }.publication();
         match state.objects().upload(publication, length, BodySource { start, body, checksum }).await.map_err(upload_problem)? {
             Stored::Small(bytes, _reservation) => self.write_small(bytes, checksum).await,
             Stored::ConditionFailed(outcome) => {
-                Err(precondition_failed(outcome.results.last().and_then(|result| result.previous_etag)).closing())
+                request.respond(state, &target.key, Verdict::of(outcome)?, StatusCode::CREATED).await.map_err(Problem::closing)
             }
             Stored::Object(Published { manifest, outcome }) => {
-                let result = outcome.results.last().ok_or_else(unexpected_reply)?;
-                let mut response =
-                    respond_to_transaction(state, &target.key, options, result, outcome.fencing_token, StatusCode::CREATED).await;
+                let mut response = request.respond(state, &target.key, Verdict::of(outcome)?, StatusCode::CREATED).await?;
                 set_checksum_header(response.headers_mut(), manifest.checksum);
                 Ok(response)
             }

@@ -298,7 +298,6 @@ fn length(bytes: &[u8], error: &FramingError) -> Result<Option<(i64, usize)>, Fr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
     use proptest::prelude::*;
     use proptest::test_runner::{Config, TestRng, TestRunner};
 

@@ -223,7 +223,7 @@ mod tests {
     /// A test harness whose commands start when polled and finish on demand.
     #[derive(Default)]
     struct Harness {
-        queue: Queue<()>,
+        queue: Queue<u8>,
         started: Rc<RefCell<Vec<i64>>>,
         ends: Vec<Option<oneshot::Sender<()>>>,
     }
@@ -238,7 +238,7 @@ mod tests {
                 let _ = completed.await;
                 Ok(Response::Integer(number))
             };
-            self.queue.push(Box::pin(future), access, (), 10);
+            self.queue.push(Box::pin(future), access, 2, 10);
         }
 
         fn keys(&mut self, keys: &[&str], writes: bool) {
@@ -280,7 +280,7 @@ mod tests {
     fn responses_follow_command_order() {
         let mut harness = Harness::default();
         ["a", "b", "c"].iter().for_each(|key| harness.keys(&[key], true));
-        harness.queue.push_response(Response::OK, Protocol::Three);
+        harness.queue.push_response(Response::OK, 3);
         harness.started();
         harness.end(2);
         assert_eq!(harness.responses(), []);

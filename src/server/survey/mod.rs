@@ -5,7 +5,6 @@
 
 mod probe;
 
-use super::clock::wall_ms;
 use super::driver::SharedDriver;
 use super::handshake::Credentials;
 use crate::auth::SecurityReport;
@@ -13,6 +12,7 @@ use crate::limits::{SURVEY_AGE_MS_MIN, SURVEY_AGE_MS_PER_MEMBER, SURVEY_IDLE_MS,
 use crate::membership::{RingReport, Topology};
 use crate::message::Status;
 use crate::ring::MemberId;
+use crate::system::wall_ms;
 use bytes::Bytes;
 use probe::Probe;
 use std::cell::RefCell;

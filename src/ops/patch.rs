@@ -1,0 +1,174 @@
+//! Merge patches at a path of a document.
+//!
+//! A merge patch of the whole document cannot address an array element: by RFC 7396 it would replace the array. So the element is
+//! read, merged here, and written back, which fails if the array has changed in between.
+
+use super::{Backend, Change, Consistency, Lookup, Part, Read, Verdict, Write, WriteOptions, unexpected_reply};
+use crate::message::{Condition, Failure, FailureKind, Found, Quorum, Transaction, Value};
+use crate::vclock::{DocumentError, Path, array, leaves_from_json, strip_bom};
+use bytes::Bytes;
+
+/// An RFC 7396 merge patch for the subtree at a path.
+#[derive(Debug)]
+pub(crate) struct Patch {
+    pub(crate) key: Bytes,
+    pub(crate) path: Path,
+    pub(crate) json: Bytes,
+    /// Its guard applies to `path`.
+    pub(crate) options: WriteOptions,
+}
+
+/// Why a patch failed. Nothing was written, unless a failure says so.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PatchError {
+    #[error(transparent)]
+    Failed(#[from] Failure),
+    #[error(transparent)]
+    Invalid(DocumentError),
+    #[error("`{0}` is inside an array that has siblings")]
+    ArrayHasSiblings(Path),
+    #[error("the value changed during the request; nothing was written")]
+    Contended,
+}
+
+impl Patch {
+    pub(crate) async fn send(mut self, backend: &impl Backend) -> Result<Verdict, PatchError> {
+        let whole = wrap(&self.path, self.json.clone())?;
+        let preconditions = self.options.guard.conditions.len();
+        let change = match preconditions {
+            _ if self.path.is_root() => None,
+            0 => self.resolve_plain(backend).await?,
+            _ => self.resolve_conditional(backend).await?,
+        };
+        self.options.guard.path = self.path.to_text();
+        let write = Write { key: self.key, change: change.unwrap_or(Change::Merge(whole)), options: self.options };
+        match write.send(backend).await?.into_verdict()? {
+            Verdict::ConditionFailed { index, .. } if index >= preconditions => Err(PatchError::Contended),
+            verdict => Ok(verdict),
+        }
+    }
+
+    /// The change for a target inside an array; `None` if a merge patch of the whole document will do. A change that depends on a
+    /// read is tied to it by a context.
+    async fn resolve_plain(&mut self, backend: &impl Backend) -> Result<Option<Change>, PatchError> {
+        let WriteOptions { ref context, strict, deadline_ms, .. } = self.options;
+        let read = Read { session: context.clone(), wants_context: context.is_empty(), deadline_ms, ..Read::of(self.key.clone()) };
+        let consistency = if strict || may_index(&self.path) { Consistency::Strict } else { Consistency::Sloppy };
+        // A sample shows every array on the way to the target, at the cost of the target alone.
+        let sample = Read { part: Part::Sample(vec![self.path.clone()]), consistency: Consistency::Strict, ..read.clone() };
+        let r = match sample.send(backend).await {
+            Ok(Lookup::Found(sample)) if !matches!(patch_element(&sample, &self.path, &self.json), Ok(None)) => Quorum::Default,
+            Ok(_) => return Ok(None),
+            // The write may succeed without a majority of owners.
+            Err(Failure { kind: FailureKind::Unavailable | FailureKind::NotFormed | FailureKind::Overloaded, .. })
+                if consistency == Consistency::Sloppy =>
+            {
+                Quorum::Exactly(1)
+            }
+            Err(failure) => return Err(failure.into()),
+        };
+        let lookup = Read { r, consistency, ..read }.send(backend).await?;
+        let change = if let Lookup::Found(found) = &lookup { patch_element(found, &self.path, &self.json)? } else { None };
+        // With this context, an array that a stale owner did not show survives the merge patch as a sibling.
+        if self.options.context.is_empty() && (change.is_some() || r != Quorum::Default) {
+            self.options.context = lookup.context().clone();
+        }
+        Ok(change)
+    }
+
+    /// Reads only if the preconditions leave the change open, and then adds the condition that the target is unchanged. A missing
+    /// target is set by its path, which never replaces an array.
+    async fn resolve_conditional(&mut self, backend: &impl Backend) -> Result<Option<Change>, PatchError> {
+        let conditions = &mut self.options.guard.conditions;
+        if conditions.contains(&Condition::Absent) {
+            return Ok(Some(merge(&self.path, b"", &self.json)));
+        }
+        let must_exist = conditions.iter().any(|condition| matches!(condition, Condition::Present | Condition::Matches(_)));
+        if must_exist && !may_index(&self.path) {
+            return Ok(None);
+        }
+        let operations = vec![Part::Whole.of(&self.key).returning_value(), Part::Path(self.path.to_text()).of(&self.key)];
+        let outcome = backend.transact(Transaction { operations, deadline_ms: self.options.deadline_ms }).await?;
+        let [document, element] = &outcome.results[..] else { return Err(unexpected_reply().into()) };
+        conditions.push(element.previous_etag.map_or(Condition::Absent, |etag| Condition::Matches(vec![etag])));
+        match (&document.previous, element.previous_etag) {
+            (Some(found), Some(_)) => patch_element(found, &self.path, &self.json),
+            _ => Ok(Some(merge(&self.path, b"", &self.json))),
+        }
+    }
+}
+
+/// Checks that a patch would not replace opaque bytes, and returns the context for it; `None` if the key holds bytes.
+///
+/// The context is empty unless the check may have been stale. Bytes that it did not see then survive the patch as a sibling.
+pub(crate) async fn document_context(backend: &impl Backend, read: Read) -> Result<Option<Bytes>, Failure> {
+    Ok(match read.send_or_stale(backend).await? {
+        (Lookup::Found(Found { value: Some(Value::Bytes(_) | Value::Typed(_)), .. }), _) => None,
+        (lookup, true) => Some(lookup.context().clone()),
+        (_, false) => Some(Bytes::new()),
+    })
+}
+
+/// True if a segment may be an array index. Only a current value tells whether it is.
+fn may_index(path: &Path) -> bool {
+    path.segments().any(|segment| segment.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// The change that patches `path` in a document; `None` unless the path leads into an array.
+fn patch_element(found: &Found, path: &Path, patch: &[u8]) -> Result<Option<Change>, PatchError> {
+    let enters_array = |at: &Path, value: &Value| match value {
+        Value::Json(json) => at.contains(path) && array::enters_array(json, &path.segments_below(at)),
+        _ => false,
+    };
+    for conflict in &found.conflicts {
+        if Path::parse(&conflict.path).is_ok_and(|at| conflict.values.iter().any(|value| enters_array(&at, value))) {
+            return Err(PatchError::ArrayHasSiblings(path.clone()));
+        }
+    }
+    let Some(Value::Json(document)) = found.value.as_ref().filter(|value| enters_array(&Path::ROOT, value)) else {
+        return Ok(None);
+    };
+    Ok(Some(merge(path, array::select(document, &path.segments_below(&Path::ROOT)).unwrap_or_default(), patch)))
+}
+
+/// The change that replaces `current`, which is empty if missing, by its patched value.
+fn merge(path: &Path, current: &[u8], patch: &[u8]) -> Change {
+    match array::merge(current, patch) {
+        Some(json) => Change::Set { path: path.to_text(), json: json.into() },
+        None => Change::Delete { path: path.to_text() },
+    }
+}
+
+/// Wraps a merge patch for `path` into one for the whole document: `{"a":{"b":PATCH}}`.
+fn wrap(path: &Path, patch: Bytes) -> Result<Bytes, PatchError> {
+    if path.is_root() {
+        return Ok(patch);
+    }
+    // Validate first: wrapping could turn a malformed fragment into valid JSON.
+    leaves_from_json(&patch, path).map_err(PatchError::Invalid)?;
+    let mut wrapped = Vec::with_capacity(patch.len() + 2 * path.as_bytes().len());
+    for name in path.segments() {
+        wrapped.push(b'{');
+        wrapped.extend(serde_json::Value::from(name).to_string().bytes());
+        wrapped.push(b':');
+    }
+    wrapped.extend(strip_bom(&patch));
+    wrapped.resize(wrapped.len() + path.depth(), b'}');
+    Ok(wrapped.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patch_at_a_path_is_wrapped_into_a_document_patch() {
+        let wrapped = |path: &str, patch: &'static str| wrap(&Path::parse(path).unwrap(), Bytes::from_static(patch.as_bytes()));
+        assert_eq!(wrapped("", r#"{"a":1}"#).unwrap(), r#"{"a":1}"#);
+        assert_eq!(wrapped(r"a.b\.c", "null").unwrap(), r#"{"a":{"b.c":null}}"#);
+        assert_eq!(wrapped(r#"a"b"#, "[1]").unwrap(), r#"{"a\"b":[1]}"#);
+        for invalid in [r#"1},"x":{"y":2"#, "", "1 2", "{"] {
+            assert!(wrapped("a", invalid).is_err(), "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Reading and restoring keys in their lossless form.
+
+use super::{Backend, Lookup, Verdict, invalid};
+use crate::message::{
+    Condition, ETag, Failure, FailureKind, Found, Get, KeyOperation, KeySnapshot, Mutation, Quorum, Request, RestoreMode, Restored,
+    Transaction, Value,
+};
+use bytes::Bytes;
+
+/// The result of [`read`].
+#[allow(clippy::large_enum_variant, reason = "nearly all are the large one")]
+pub(crate) enum SnapshotRead {
+    /// The snapshot, and its encoding.
+    Found(KeySnapshot, Bytes),
+    TooLarge,
+    Missing,
+}
+
+/// Reads a key's snapshot from `r` complete owners, unless it has more than `bytes_max` bytes.
+pub(crate) async fn read(backend: &impl Backend, key: Bytes, r: Quorum, bytes_max: u32) -> Result<SnapshotRead, Failure> {
+    let lookup = Lookup::of(backend.call(Request::Get(Get::snapshot(key, r, bytes_max))).await);
+    if let Ok(Lookup::Found(found)) = &lookup {
+        found.require_owners()?;
+    }
+    match lookup {
+        Ok(Lookup::Missing(_)) => Ok(SnapshotRead::Missing),
+        Ok(Lookup::Found(Found { value: None, .. })) => Ok(SnapshotRead::TooLarge),
+        Ok(Lookup::Found(Found { value: Some(Value::Bytes(packed)), .. })) => {
+            Ok(SnapshotRead::Found(KeySnapshot::decode(&packed).map_err(|_| invalid_response())?, packed))
+        }
+        Ok(Lookup::Found(_)) => Err(invalid_response()),
+        // The caller has listed the key with this quorum, so only the path can be at fault.
+        Err(failure) if failure.kind == FailureKind::BadRequest && !failure.is_permission_denied() => {
+            Err(invalid("an owner of the key runs a release without online backups: upgrade every peer first"))
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Restores encoded snapshots under keys of one partition. Returns one result for each.
+pub(crate) async fn restore(
+    backend: &impl Backend,
+    keys: &[(Bytes, Bytes)],
+    mode: RestoreMode,
+    deadline_ms: u32,
+) -> Result<Vec<Restored>, Failure> {
+    let operation = |(key, packed): &(Bytes, Bytes)| KeyOperation::new(key.clone()).then(Mutation::Restore(packed.clone(), mode));
+    let outcome = backend.transact(Transaction { deadline_ms, ..Transaction::new(keys.iter().map(operation)) }).await?;
+    let results: Option<Vec<Restored>> = outcome.results.iter().map(|result| Restored::from_number(result.number?)).collect();
+    results.filter(|_| outcome.succeeded()).ok_or_else(invalid_response)
+}
+
+/// Restores one encoded snapshot, if the condition holds for the key.
+pub(crate) async fn restore_if(
+    backend: &impl Backend,
+    key: Bytes,
+    condition: Condition,
+    packed: Bytes,
+    mode: RestoreMode,
+) -> Result<Verdict, Failure> {
+    let operation = KeyOperation::new(key).when(condition).then(Mutation::Restore(packed, mode));
+    Verdict::of(backend.transact(Transaction::new([operation])).await?)
+}
+
+/// The index of the first of `digests` that is the key's [`KeySnapshot::digest`], and the key's tag.
+pub(crate) async fn find_digest(
+    backend: &impl Backend,
+    key: Bytes,
+    digests: &[u128],
+) -> Result<(Option<usize>, Option<ETag>), Failure> {
+    let operation = digests.iter().copied().map(Condition::DigestDiffers).fold(KeyOperation::new(key), KeyOperation::when);
+    let outcome = backend.transact(Transaction::new([operation])).await?;
+    let index = outcome.failed_condition.map(|index| index as usize).filter(|index| *index < digests.len());
+    Ok((index, outcome.results.first().ok_or_else(invalid_response)?.previous_etag))
+}
+
+fn invalid_response() -> Failure {
+    invalid("a peer sent an invalid response; check that all peers run the same release")
+}

@@ -1,0 +1,74 @@
+//! A backend with scripted replies and virtual time.
+
+use super::{Backend, Runtime};
+use crate::message::{Reply, Request, Transaction, TransactionReply};
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// Clones share their state.
+#[derive(Clone, Default)]
+pub(super) struct MockBackend(Rc<State>);
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) replies: RefCell<VecDeque<Reply>>,
+    pub(super) outcomes: RefCell<VecDeque<TransactionReply>>,
+    pub(super) requests: RefCell<Vec<Request>>,
+    pub(super) transactions: RefCell<Vec<Transaction>>,
+    pub(super) now: Cell<Duration>,
+}
+
+impl std::ops::Deref for MockBackend {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.0
+    }
+}
+
+/// Runs an operation on a [`MockBackend`], which never waits.
+pub(super) fn run<T>(operation: impl Future<Output = T>) -> T {
+    let Poll::Ready(output) = std::pin::pin!(operation).poll(&mut Context::from_waker(Waker::noop())) else { panic!("pending") };
+    output
+}
+
+impl Backend for MockBackend {
+    type Runtime = MockBackend;
+
+    async fn call(&self, request: Request) -> Reply {
+        self.requests.borrow_mut().push(request);
+        self.replies.borrow_mut().pop_front().expect("a scripted reply")
+    }
+
+    async fn transact(&self, transaction: Transaction) -> TransactionReply {
+        self.transactions.borrow_mut().push(transaction);
+        self.outcomes.borrow_mut().pop_front().expect("a scripted outcome")
+    }
+
+    fn runtime(&self) -> &MockBackend {
+        self
+    }
+}
+
+impl Runtime for MockBackend {
+    fn wall_ms(&self) -> u64 {
+        self.now.get().as_millis() as u64
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.now.get()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        self.now.update(|now| now + duration);
+    }
+
+    async fn yield_now(&self) {}
+
+    fn random_fraction(&self) -> f64 {
+        1.0
+    }
+}

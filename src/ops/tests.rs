@@ -1,0 +1,179 @@
+//! The requests that operations send, and their retries.
+
+use super::attempts::{Attempts, Backoff};
+use super::patch::{Patch, PatchError};
+use super::testing::{MockBackend, run};
+use super::*;
+use crate::message::{
+    Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyResult, Listed, Missing, Mutation, Quorum, Reply, Request,
+    TTL_ABSOLUTE, TransactionOutcome, TransactionReply, Value,
+};
+use crate::vclock::Path;
+use bytes::Bytes;
+use std::time::Duration;
+
+const KEY: Bytes = Bytes::from_static(b"k");
+
+fn backend(replies: impl IntoIterator<Item = Reply>, outcomes: impl IntoIterator<Item = TransactionReply>) -> MockBackend {
+    let backend = MockBackend::default();
+    backend.replies.borrow_mut().extend(replies);
+    backend.outcomes.borrow_mut().extend(outcomes);
+    backend
+}
+
+fn found(json: &'static str, stood_in: u8) -> Found {
+    let (value, context) = (Some(Value::Json(json.into())), "context".into());
+    Found {
+        value,
+        conflicts: Vec::new(),
+        context,
+        dots: Default::default(),
+        hidden: 0,
+        agreed: 2,
+        answered: 2,
+        stood_in,
+        expiry_ms: 0,
+    }
+}
+
+fn missing() -> Reply {
+    Reply::Missing(Missing { context: Bytes::new(), answered: 2 })
+}
+
+fn failure(kind: FailureKind) -> Failure {
+    Failure::new(kind, "scripted")
+}
+
+fn outcome(previous: Vec<Option<Found>>, failed_condition: Option<u32>) -> TransactionReply {
+    let result =
+        |previous: Option<Found>| KeyResult { previous_etag: Some(ETag::of(&[], false)), previous, ..KeyResult::default() };
+    Ok(TransactionOutcome { results: previous.into_iter().map(result).collect(), failed_condition, fencing_token: 1 })
+}
+
+fn put(options: WriteOptions) -> Write {
+    Write { key: KEY, change: Change::Put(Body::Bytes("v".into())), options }
+}
+
+#[test]
+fn a_write_is_plain_unless_it_has_a_guard_or_an_expiry_that_only_a_transaction_can_carry() {
+    for (expiry, guard, plain_ttl_ms) in [
+        (Expiry::Never, Guard::default(), Some(0)),
+        (Expiry::After(5), Guard::default(), Some(5)),
+        (Expiry::At(5), Guard::default(), Some(TTL_ABSOLUTE | 5)),
+        (Expiry::Keep, Guard::default(), None),
+        (Expiry::After(0), Guard::default(), None),
+        (Expiry::At(0), Guard::default(), None),
+        (Expiry::After(TTL_ABSOLUTE | 5), Guard::default(), None),
+        (Expiry::Never, Guard::of([Condition::Present]), None),
+        (Expiry::Never, Guard { wants_value: true, ..Guard::default() }, None),
+    ] {
+        let backend = backend([Reply::Failed(failure(FailureKind::Unknown))], [Err(failure(FailureKind::Unknown))]);
+        run(put(WriteOptions { expiry, guard, ..WriteOptions::default() }).send(&backend)).unwrap_err();
+        match (&backend.requests.take()[..], &backend.transactions.take()[..]) {
+            ([Request::Put(put)], []) => assert_eq!(Some(put.ttl_ms), plain_ttl_ms),
+            ([], [transaction]) if plain_ttl_ms.is_none() => {
+                assert_eq!(transaction.operations[0].mutation, Some(Mutation::Put(Body::Bytes("v".into()), expiry)));
+            }
+            sent => panic!("{expiry:?}: {sent:?}"),
+        }
+    }
+}
+
+#[test]
+fn absence_is_tested_at_the_path_of_the_change_and_other_conditions_at_the_guard() {
+    for (condition, tested) in [(Condition::Absent, "a.b"), (Condition::Present, "")] {
+        let backend = backend([], [outcome(vec![None], Some(0))]);
+        let options = WriteOptions { guard: Guard::of([condition]), ..WriteOptions::default() };
+        run(Write { key: KEY, change: Change::Delete { path: "a.b".into() }, options }.send(&backend)).unwrap();
+        let operations = backend.transactions.take().remove(0).operations;
+        let paths: Vec<_> = operations.iter().filter(|step| !step.conditions.is_empty()).map(|step| &step.path[..]).collect();
+        assert_eq!(paths, [tested]);
+        assert_eq!((&operations[0].path[..], &operations[operations.len() - 1].path[..]), ("", ""), "tags cover the whole key");
+    }
+}
+
+#[test]
+fn a_strict_read_refuses_a_value_that_fallback_nodes_helped_to_find() {
+    for (r, is_refused) in [(Quorum::Default, false), (Quorum::All, true)] {
+        let mut read = Read::of(KEY);
+        read.set_quorum(r);
+        assert_eq!(run(read.send(&backend([Reply::Found(found("1", 1))], []))).is_err(), is_refused);
+    }
+}
+
+#[test]
+fn a_sample_that_an_older_coordinator_refuses_is_read_whole_once() {
+    let refused = || Reply::Failed(failure(FailureKind::BadRequest));
+    let read = Read { part: Part::SUMMARY, ..Read::of(KEY) };
+    for (second, is_ok) in [(missing(), true), (refused(), false)] {
+        let backend = backend([refused(), second], []);
+        assert_eq!(run(read.send(&backend)).is_ok(), is_ok);
+        assert_eq!(backend.requests.take(), [read.request(&Part::SUMMARY), read.request(&Part::Whole)]);
+    }
+}
+
+#[test]
+fn a_scan_continues_after_an_empty_page_and_stops_if_its_cursor_does_not_advance() {
+    let empty_page = || Reply::Listed(Listed { keys: Vec::new(), more: true, resume_after: KEY });
+    let backend = backend([empty_page(), empty_page()], []);
+    let next = run(Scan::of(Bytes::new()).page(&backend)).unwrap().next.unwrap();
+    assert_eq!(next.after, KEY);
+    assert!(matches!(run(next.page(&backend)), Err(ScanError::Stalled)));
+}
+
+#[test]
+fn a_swap_repeats_only_after_a_false_condition() {
+    let (read, lost) = (|json| outcome(vec![Some(found(json, 0))], None), || outcome(vec![None], Some(0)));
+    let swap = |second_write| {
+        let backend = backend([], [read("1"), lost(), read("2"), second_write]);
+        let echo = |found: Option<Found>| async { Ok::<_, Failure>(Some((found.unwrap().value, Body::Json("0".into())))) };
+        run(Swap { attempts_max: 2, ..Swap::of(KEY) }.run(&backend, echo))
+    };
+    assert!(matches!(swap(outcome(vec![None], None)), Ok(Some((Some(Value::Json(seen)), Verdict::Applied { .. }))) if seen == "2"));
+    assert!(matches!(swap(lost()), Ok(Some((_, Verdict::ConditionFailed { .. })))));
+    assert_eq!(swap(Err(failure(FailureKind::Unknown))).unwrap_err().kind, FailureKind::Unknown);
+}
+
+#[test]
+fn pauses_between_attempts_double_up_to_their_limit() {
+    let ms = Duration::from_millis;
+    for (backoff, expected) in [
+        (Backoff::None, [0; 5]),
+        (Backoff::UpTo(ms(5)), [0, 1, 2, 4, 5]),
+        (Backoff::ProportionalUpTo(ms(100)), [0, 20, 40, 80, 100]),
+    ] {
+        let (backend, mut attempts, mut pauses) = (MockBackend::default(), Attempts::new(5, backoff), Vec::new());
+        let mut end = Duration::ZERO;
+        while run(attempts.next(&backend)) {
+            pauses.push((backend.now.get() - end).as_millis());
+            end = backend.now.get() + ms(10);
+            backend.now.set(end);
+        }
+        assert_eq!(pauses, expected);
+    }
+}
+
+#[test]
+fn retries_end_at_a_permanent_failure_or_at_the_time_limit() {
+    for (kind, elapsed_ms) in [(FailureKind::BadRequest, 0), (FailureKind::Unavailable, 50 + 100 + 200 + 400 + 800 + 1_000)] {
+        let backend = MockBackend::default();
+        let result = run(Retry::for_up_to(Duration::from_secs(2)).run(&backend, || async { Err::<(), _>(failure(kind)) }));
+        assert_eq!((result, backend.now.get().as_millis()), (Err(failure(kind)), elapsed_ms));
+    }
+}
+
+#[test]
+fn a_patch_of_an_array_element_tells_its_own_condition_from_the_clients() {
+    let patch = |failed_condition| {
+        let read = outcome(vec![Some(found(r#"{"a":[{"x":1}]}"#, 0)), None], None);
+        let backend = backend([], [read, outcome(vec![None], failed_condition)]);
+        let options = WriteOptions { guard: Guard::of([Condition::Present]), ..WriteOptions::default() };
+        let result = run(Patch { key: KEY, path: Path::parse("a.0").unwrap(), json: r#"{"y":2}"#.into(), options }.send(&backend));
+        let mutation = backend.transactions.take().remove(1).operations.remove(0).mutation;
+        assert_eq!(mutation, Some(Mutation::Set("a.0".into(), r#"{"x":1,"y":2}"#.into(), Expiry::Never)));
+        result
+    };
+    assert!(matches!(patch(None), Ok(Verdict::Applied { .. })));
+    assert!(matches!(patch(Some(0)), Ok(Verdict::ConditionFailed { .. })));
+    assert!(matches!(patch(Some(1)), Err(PatchError::Contended)));
+}
