@@ -1,7 +1,11 @@
 //! A backend with scripted replies and virtual time.
 
+use super::redis::{RedisBackend, Uploaded};
 use super::{Backend, Runtime};
-use crate::message::{Reply, Request, Transaction, TransactionReply};
+use crate::auth::Action;
+use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
+use crate::object::Publication;
+use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -70,5 +74,23 @@ impl Runtime for MockBackend {
 
     fn random_fraction(&self) -> f64 {
         1.0
+    }
+}
+
+impl RedisBackend for MockBackend {
+    fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn user(&self) -> &str {
+        "default"
+    }
+
+    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, Failure> {
+        panic!("no upload is scripted")
+    }
+
+    async fn download(&self, _: Manifest, _: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
+        panic!("no download is scripted")
     }
 }

@@ -2,7 +2,7 @@
 
 use super::super::load_lines::{Failure, Object, check_key};
 use super::{Content, Record, quote};
-use crate::message::{Body, TTL_ABSOLUTE, Typed};
+use crate::message::{Body, Typed};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -35,7 +35,7 @@ pub(super) fn record(object: &Object, line: u64) -> Result<Record, Failure> {
             "set" => set_content(members(json).map(Content::Set), &format!("a non-empty array; each member is {BINARY}"))?,
             "content_type" => content_type = Some((member.at, parse::<String>(json).ok_or_else(|| expected("a string"))?)),
             "expiry_ms" => {
-                let time = json.parse().ok().filter(|time| (1..TTL_ABSOLUTE).contains(time));
+                let time = json.parse().ok().filter(|time| (1..=i64::MAX as u64).contains(time));
                 expiry_ms = time.ok_or_else(|| expected("a positive Unix time in milliseconds"))?;
             }
             name => {

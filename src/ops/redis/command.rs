@@ -195,11 +195,11 @@ impl<B: RedisBackend> Command<B> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::LocalClient;
+    use crate::ops::testing::MockBackend;
 
-    const COMMANDS: &[Command<LocalClient>] = Command::ALL;
+    const COMMANDS: &[Command<MockBackend>] = Command::ALL;
 
-    fn find(name: &[u8]) -> Option<&'static Command<LocalClient>> {
+    fn find(name: &[u8]) -> Option<&'static Command<MockBackend>> {
         Command::find(name)
     }
 
