@@ -44,6 +44,7 @@ pub use cluster::handshake::HandshakeVerdict;
 pub use cluster::membership::NodeIdentity;
 pub use compat::*;
 pub use interface::{Input, Now, Origin, Output};
+pub(crate) use outgoing::DurabilityQueue;
 pub use prefetch::LookupHints;
 pub use ring::RingOutput;
 pub use status::Load;

@@ -29,7 +29,6 @@ mod metrics;
 pub(crate) mod names;
 mod objects;
 mod ops_backend;
-mod pending_outputs;
 mod preflight;
 mod reader;
 pub(crate) mod refusal;

@@ -1,5 +1,6 @@
 //! The loopback queue, which carries messages between a coordinator and its local replica.
 
+use super::DurabilityQueue;
 use crate::message::{Lsn, Message, PartialFetch};
 use std::collections::VecDeque;
 
@@ -11,7 +12,7 @@ pub(in crate::peer) struct Loopback {
     /// Handled after those.
     partial_fetches: VecDeque<PartialFetch>,
     /// Acks and read responses waiting for their LSN to become durable.
-    held: VecDeque<(Lsn, Message)>,
+    held: DurabilityQueue<Message>,
 }
 
 impl Loopback {
@@ -25,15 +26,12 @@ impl Loopback {
     }
 
     pub fn hold(&mut self, message: Message, after: Lsn) {
-        match self.held.back() {
-            Some(last) if last.0 > after => self.held.insert(self.held.partition_point(|held| held.0 <= after), (after, message)),
-            _ => self.held.push_back((after, message)),
-        }
+        self.held.push(after, message);
     }
 
     pub fn release(&mut self, durable: Lsn) {
-        while self.held.front().is_some_and(|held| held.0 <= durable) {
-            self.ready.extend(self.held.pop_front().map(|held| held.1));
+        while let Some(message) = self.held.pop_durable(durable) {
+            self.ready.push_back(message);
         }
     }
 

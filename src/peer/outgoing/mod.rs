@@ -1,7 +1,10 @@
 //! Routes outgoing messages to links or to the loopback queue.
 
 mod acks;
+mod durability_queue;
 mod loopback;
+
+pub(crate) use durability_queue::DurabilityQueue;
 
 use super::Output;
 use super::cluster::Cluster;

@@ -16,14 +16,13 @@ use super::disk::DiskThreads;
 use super::frontends::Frontends;
 use super::local_client::Usage;
 use super::metrics::{self, Queues, RequestMetrics, slot_key};
-use super::pending_outputs::PendingOutputs;
 use super::survey::SurveyRequests;
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::{AdminReply, PROTOCOL};
 use crate::message::{Failure, FailureKind, Lsn, Message, Recipients, Reply, Request};
 use crate::object::ObjectUsage;
-use crate::peer::{HandshakeVerdict, Input, NodeIdentity, Origin, Output, Peer};
+use crate::peer::{DurabilityQueue, HandshakeVerdict, Input, NodeIdentity, Origin, Output, Peer};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{self, ExtensionKind, WireError};
@@ -67,8 +66,8 @@ pub(super) struct Driver {
     have_members_changed: bool,
     /// Pending admin requests of the server's own tasks.
     local_admins: SlotMap<DefaultKey, oneshot::Sender<AdminReply>>,
-    held_replies: PendingOutputs<(Origin, Reply)>,
-    held_messages: PendingOutputs<(Recipients, Message)>,
+    held_replies: DurabilityQueue<(Origin, Reply)>,
+    held_messages: DurabilityQueue<(Recipients, Message)>,
     /// The LSN up to which held outputs have been released.
     released: Lsn,
     /// Connections with queued data for the flusher.
@@ -151,8 +150,8 @@ impl Driver {
             next_link: 0,
             have_members_changed: false,
             local_admins: SlotMap::new(),
-            held_replies: PendingOutputs::new(),
-            held_messages: PendingOutputs::new(),
+            held_replies: DurabilityQueue::default(),
+            held_messages: DurabilityQueue::default(),
             released: Lsn::default(),
             unflushed: Vec::new(),
             phase: Phase::Serving,
@@ -183,10 +182,10 @@ impl Driver {
         self.outbox = outbox;
         if released > self.released {
             self.released = released;
-            while let Some((to, message)) = self.held_messages.pop_released(released) {
+            while let Some((to, message)) = self.held_messages.pop_durable(released) {
                 self.send(&to, &message);
             }
-            while let Some((to, mut reply)) = self.held_replies.pop_released(released) {
+            while let Some((to, mut reply)) = self.held_replies.pop_durable(released) {
                 self.reply(to, &mut reply);
             }
         }

@@ -1,19 +1,22 @@
-//! Outputs held until the WAL is durable up to their LSN.
+//! Items held until the WAL is durable up to their LSN.
 
 use crate::message::Lsn;
 use std::collections::VecDeque;
 
 /// A queue ordered by LSN, and FIFO among equal LSNs. Almost all pushes go to the back.
-pub(super) struct PendingOutputs<T> {
+#[derive(Debug)]
+pub(crate) struct DurabilityQueue<T> {
     queue: VecDeque<(Lsn, T)>,
 }
 
-impl<T> PendingOutputs<T> {
-    pub(super) fn new() -> PendingOutputs<T> {
-        PendingOutputs { queue: VecDeque::new() }
+impl<T> Default for DurabilityQueue<T> {
+    fn default() -> DurabilityQueue<T> {
+        DurabilityQueue { queue: VecDeque::new() }
     }
+}
 
-    pub(super) fn push(&mut self, after: Lsn, item: T) {
+impl<T> DurabilityQueue<T> {
+    pub(crate) fn push(&mut self, after: Lsn, item: T) {
         match self.queue.back() {
             Some((last, _)) if *last > after => {
                 let index = self.queue.partition_point(|(lsn, _)| *lsn <= after);
@@ -23,14 +26,13 @@ impl<T> PendingOutputs<T> {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Pops the first item if its LSN is at most `released`.
-    pub(super) fn pop_released(&mut self, released: Lsn) -> Option<T> {
-        self.queue.front().filter(|(after, _)| *after <= released)?;
-        self.queue.pop_front().map(|(_, item)| item)
+    /// Pops the first item if its LSN is at most `durable`.
+    pub(crate) fn pop_durable(&mut self, durable: Lsn) -> Option<T> {
+        self.queue.pop_front_if(|(after, _)| *after <= durable).map(|(_, item)| item)
     }
 }
 
@@ -40,11 +42,11 @@ mod tests {
 
     #[test]
     fn items_are_released_in_lsn_order_and_never_early() {
-        let mut held = PendingOutputs::new();
+        let mut held = DurabilityQueue::default();
         for (lsn, name) in [(3, 'a'), (5, 'b'), (3, 'c'), (4, 'd'), (9, 'e'), (5, 'f')] {
             held.push(Lsn(lsn), name);
         }
-        let mut drain = |released| std::iter::from_fn(|| held.pop_released(Lsn(released))).collect::<String>();
+        let mut drain = |released| std::iter::from_fn(|| held.pop_durable(Lsn(released))).collect::<String>();
         assert_eq!(drain(2), "");
         assert_eq!(drain(4), "acd");
         assert_eq!(drain(8), "bf");
