@@ -6,10 +6,11 @@
 
 use bytes::{Bytes, BytesMut};
 use henge::message::{Body, Form, Get, Lsn, Message, Put, Quorum, Reply, Request, SyncMode};
-use henge::peer::{Input, LookupHints, Now, Origin, Output, Peer, PeerConfig};
+use henge::peer::{LookupHints, Now, Origin, Peer, PeerConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId};
 use henge::server::file_disk::FileDisk;
 use henge::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
+use henge::unstable::{Call, Effect, Event, PeerMessage, Response};
 use henge::wire;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -29,8 +30,8 @@ struct Cluster {
     /// Encoded messages in flight, indexed by sender and receiver.
     in_flight: [[BytesMut; 3]; 3],
     replies_sent: BytesMut,
-    inputs: Vec<Input>,
-    outbox: Vec<Output>,
+    events: Vec<Event>,
+    outbox: Vec<Effect>,
     now: Now,
     replies: u64,
     last: Option<Reply>,
@@ -47,7 +48,7 @@ impl Cluster {
             ids,
             in_flight: Default::default(),
             replies_sent: BytesMut::new(),
-            inputs: Vec::new(),
+            events: Vec::new(),
             outbox: Vec::new(),
             now,
             replies: 0,
@@ -76,34 +77,36 @@ impl Cluster {
         for index in 0..3 {
             self.step(
                 index,
-                Input::Request { from: Origin { client: 0, request: 0 }, request: Request::Form(Form { change: change.clone() }) },
+                Event::Call {
+                    from: Origin { client: 0, request: 0 },
+                    call: Call::Request(Request::Form(Form { change: change.clone() })),
+                },
             );
         }
         for (a, b) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
             let other = self.nodes[b].peer.identity();
-            self.step(a, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
+            self.step(a, Event::LinkUp { member: other.member, actor: other.actor, generation: other.start, protocol: 1 });
         }
         self.run();
     }
 
-    fn step(&mut self, index: usize, input: Input) {
-        self.handle_batch(index, &mut vec![input]);
+    fn step(&mut self, index: usize, event: Event) {
+        self.handle_batch(index, &mut vec![event]);
     }
 
-    /// Processes one batch as the server does: handles the inputs, flushes, and encodes the outputs into connection buffers.
-    fn handle_batch(&mut self, index: usize, inputs: &mut Vec<Input>) {
+    /// Processes one batch as the server does: handles the events, flushes, and encodes the effects into connection buffers.
+    fn handle_batch(&mut self, index: usize, events: &mut Vec<Event>) {
         let mut outbox = std::mem::take(&mut self.outbox);
         let peer = &mut self.nodes[index].peer;
-        let mut hints = if inputs.len() > 1 { peer.prefetch(inputs.iter()) } else { LookupHints::default() };
-        for mut input in inputs.drain(..) {
-            let hint = hints.next_for(&input);
-            peer.handle(self.now, &mut input, hint, &mut outbox);
+        let mut hints = if events.len() > 1 { peer.prefetch_batch(events.iter()) } else { LookupHints::default() };
+        for mut event in events.drain(..) {
+            peer.handle_event(self.now, &mut event, &mut hints, &mut outbox);
         }
-        peer.flush(self.now, &mut outbox);
-        for output in outbox.drain(..) {
-            match output {
-                Output::Send { to, message, after } => {
-                    assert_eq!(after, Lsn(0), "no output waits for an LSN in sync mode never");
+        peer.finish_batch(self.now, &mut outbox);
+        for effect in outbox.drain(..) {
+            match effect {
+                Effect::Send { to, message: PeerMessage::Data(message), after } => {
+                    assert_eq!(after, Lsn(0), "no effect waits for an LSN in sync mode never");
                     let mut frame = BytesMut::new();
                     wire::encode_message(&message, &mut frame).expect("a small message");
                     for to in to {
@@ -111,18 +114,19 @@ impl Cluster {
                         self.in_flight[index][to].extend_from_slice(&frame);
                     }
                 }
-                Output::Reply { reply, .. } => {
+                Effect::Respond { response: Response::Request(reply), .. } => {
                     wire::encode_reply(1, &reply, &mut self.replies_sent).expect("a small reply");
                     self.replies += 1;
                     self.last = Some(reply);
                 }
-                Output::Disk(job) => {
+                Effect::Disk(job) => {
                     let node = &mut self.nodes[index];
                     let done = execute(&node.disk, &mut node.files, job);
-                    node.peer.step(self.now, Input::Disk(done), &mut Vec::new());
+                    node.peer.handle_event(self.now, &mut Event::Disk(done), &mut LookupHints::default(), &mut Vec::new());
+                    node.peer.finish_batch(self.now, &mut Vec::new());
                 }
-                Output::Members | Output::HangUp => {}
-                Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => panic!("{reason}"),
+                Effect::MembersChanged | Effect::DisconnectAll => {}
+                other => panic!("unexpected effect: {other:?}"),
             }
         }
         self.replies_sent.clear();
@@ -134,16 +138,20 @@ impl Cluster {
         let start = self.nodes[0].peer.identity().start;
         while self.in_flight.iter().flatten().any(|buffer| !buffer.is_empty()) {
             for index in 0..3 {
-                let mut inputs = std::mem::take(&mut self.inputs);
+                let mut events = std::mem::take(&mut self.events);
                 for from in 0..3 {
                     let mut buffer = self.in_flight[from][index].split();
                     while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("a complete frame") {
                         let message: Message = wire::decode_message(&frame).expect("a message");
-                        inputs.push(Input::Message { from: self.ids[from], start, message });
+                        events.push(Event::Message {
+                            from: self.ids[from],
+                            generation: start,
+                            message: PeerMessage::Data(message),
+                        });
                     }
                 }
-                self.handle_batch(index, &mut inputs);
-                self.inputs = inputs;
+                self.handle_batch(index, &mut events);
+                self.events = events;
             }
         }
     }
@@ -153,7 +161,7 @@ impl Cluster {
             let node = &mut self.nodes[index];
             if let Some(job) = node.peer.take_log_write(self.now) {
                 let done = execute(&node.disk, &mut node.files, job);
-                self.step(index, Input::Disk(done));
+                self.step(index, Event::Disk(done));
             }
         }
         self.run();
@@ -166,19 +174,19 @@ impl Cluster {
             for count in (first..first + BATCH).filter(|count| (count % 3) as usize == index) {
                 wire::encode_request(count, &request(count), &mut buffer).expect("a small request");
             }
-            let mut inputs = std::mem::take(&mut self.inputs);
+            let mut events = std::mem::take(&mut self.events);
             while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("a complete frame") {
                 let request = wire::decode_request(&frame).expect("a request");
-                inputs.push(Input::Request { from: Origin { client: 0, request: frame.id() }, request });
+                events.push(Event::Call { from: Origin { client: 0, request: frame.id() }, call: Call::Request(request) });
             }
-            self.handle_batch(index, &mut inputs);
-            self.inputs = inputs;
+            self.handle_batch(index, &mut events);
+            self.events = events;
         }
         self.run();
         self.flush();
         self.now.monotonic_ms += 1;
         if first.is_multiple_of(BATCH * 256) {
-            (0..3).for_each(|index| self.step(index, Input::Wake));
+            (0..3).for_each(|index| self.step(index, Event::Wake));
         }
     }
 

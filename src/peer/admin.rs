@@ -2,12 +2,12 @@
 
 use super::request::admit::{Rejection, not_formed};
 use super::request::operation::{ReplyTo, send_reply, send_uncounted};
-use super::{Now, Output, Peer};
+use super::{Effect, Now, Peer};
 use crate::message::{FailureKind, Lsn, Reply, Request};
 use crate::ring::{Change, Placement};
 
 impl Peer {
-    pub(super) fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &Request, outbox: &mut Vec<Output>) {
+    pub(super) fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &Request, outbox: &mut Vec<Effect>) {
         let (reply, after) = match request {
             Request::Describe => (Reply::Description(self.description()), Lsn(0)),
             Request::Status => (Reply::Status(Box::new(self.status(now))), Lsn(0)),
@@ -27,7 +27,7 @@ impl Peer {
 
     /// Applies the bootstrap membership change (change 0), idempotently. Returns the LSN that must be durable before it is
     /// acknowledged, or a human-readable error.
-    fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Output>) -> Result<Lsn, String> {
+    fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Effect>) -> Result<Lsn, String> {
         let placement = Placement::from_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
         if let Some(current) = self.env.cluster.placement() {
             if self.replica.store().membership() == std::slice::from_ref(&change) {
@@ -51,7 +51,7 @@ impl Peer {
         }
         let lsn = self.replica.store_mut().append_membership(&change);
         self.start_ring(now, lsn, outbox);
-        outbox.push(Output::Members);
+        self.ring.announce_members();
         Ok(lsn)
     }
 }

@@ -1,11 +1,13 @@
-//! Routes requests, messages and resumed per-key tasks to the components.
+//! Routes calls, messages and resumed per-key tasks to the components.
 
+use super::objects::check_request;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::Task;
 use super::request::operation::ReplyTo;
-use super::{Now, Output, Peer};
-use crate::message::{FailureKind, Message, PartialFetch, Request};
+use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
+use crate::membership::AdminRequest;
+use crate::message::{FailureKind, Lsn, Message, Request, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -13,52 +15,54 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 
 impl Peer {
-    /// Like [`Peer::handle`], for a partial fetch.
-    pub fn handle_partial_fetch(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        generation: Generation,
-        PartialFetch { fetch, selection }: PartialFetch,
-        outbox: &mut Vec<Output>,
-    ) {
-        if self.begin_input(now, outbox) && self.accepts_from(from, generation) {
-            self.replica.on_fetch(&mut self.env.cx(now, outbox), from, fetch, Some(selection));
+    /// Handles a client's call, and may move out of it. `lookup` is the prefetched lookup of its key.
+    #[inline]
+    pub(super) fn on_call(&mut self, now: Now, from: Origin, call: &mut Call, lookup: LookupHint, outbox: &mut Vec<Effect>) {
+        match call {
+            Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
+            _ if self.state != State::Running => {}
+            Call::Request(request) => match check_request(from, request) {
+                Ok(()) => self.on_request(now, ReplyTo::Client(from), request, lookup, outbox),
+                Err(failure) => outbox.push(Effect::Respond { to: from, response: call.fail(failure), after: Lsn(0) }),
+            },
+            Call::Transaction(transaction) => {
+                let transaction = std::mem::replace(transaction, Transaction::new([]));
+                self.transactions.on_request(&mut self.env.cx(now, outbox), &self.replica, &self.requests, from, transaction);
+            }
         }
     }
 
-    /// The partial fetches to send, each to a member that is linked at protocol 4 or later. Call this after every step or batch, and
-    /// send them after the other outputs, so that they do not overtake writes.
-    #[inline]
-    pub fn take_partial_fetches(&mut self) -> Vec<(MemberId, PartialFetch)> {
-        self.env.outgoing.take_partial_fetches()
-    }
-
     /// Handles a message unless the sender's generation is outdated or fenced.
+    #[inline]
     pub(super) fn handle_message(
         &mut self,
         now: Now,
         from: MemberId,
         generation: Generation,
-        message: Message,
-        outbox: &mut Vec<Output>,
+        message: PeerMessage,
+        outbox: &mut Vec<Effect>,
     ) {
-        if self.accepts_from(from, generation) {
-            match message {
-                Message::Comparing(exchange) => self.repair.anti_entropy.on_exchange(
-                    &mut self.env.cx(now, outbox),
-                    &mut self.replica,
-                    from,
-                    generation,
-                    *exchange,
-                ),
-                message => self.on_message(now, from, message, outbox),
-            }
+        let is_accepted = match message {
+            PeerMessage::Data(_) | PeerMessage::PartialFetch(_) => self.accepts_from(from, generation),
+            PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
+            PeerMessage::Control(_) => self.env.cluster.is_linked(from, generation),
+        };
+        if is_accepted {
+            self.on_message(now, from, generation, message, outbox);
         }
     }
 
-    fn on_message(&mut self, now: Now, from: MemberId, message: Message, outbox: &mut Vec<Output>) {
+    /// Handles a message from a link or from the loopback queue.
+    fn on_message(&mut self, now: Now, from: MemberId, generation: Generation, message: PeerMessage, outbox: &mut Vec<Effect>) {
         let cx = &mut self.env.cx(now, outbox);
+        let message = match message {
+            PeerMessage::Data(message) => message,
+            PeerMessage::PartialFetch(partial) => return self.replica.on_fetch(cx, from, partial.fetch, Some(partial.selection)),
+            PeerMessage::Consensus(message) => {
+                return self.transactions.on_message(cx, &mut self.replica, &mut self.requests, (from, generation), *message);
+            }
+            PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
+        };
         match message {
             Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),
             Message::Fetch(fetch) => self.replica.on_fetch(cx, from, fetch, None),
@@ -98,22 +102,16 @@ impl Peer {
             }
             Message::ActorAsk(request) => on_actor_query(cx, &self.replica, from, request),
             Message::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
-            // Only loopback messages could get here, and a peer never pulls from itself.
-            Message::Comparing(_) => {}
+            Message::Comparing(exchange) => {
+                self.repair.anti_entropy.on_exchange(cx, &mut self.replica, from, generation, *exchange)
+            }
             Message::Gossip(gossip) => self.on_gossip(now, from, *gossip, outbox),
         }
     }
 
     /// Handles a request from a client or a forwarding peer, and may move out of it. `lookup` is the prefetched lookup of its key.
     #[inline]
-    pub(super) fn on_request(
-        &mut self,
-        now: Now,
-        to: ReplyTo,
-        request: &mut Request,
-        lookup: LookupHint,
-        outbox: &mut Vec<Output>,
-    ) {
+    fn on_request(&mut self, now: Now, to: ReplyTo, request: &mut Request, lookup: LookupHint, outbox: &mut Vec<Effect>) {
         match request {
             Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
                 self.on_admin_request(now, to, request, outbox)
@@ -123,7 +121,7 @@ impl Peer {
     }
 
     /// Returns a dequeued task to its component, which may queue it again.
-    fn resume_task(&mut self, now: Now, partition: PartitionId, task: Task, outbox: &mut Vec<Output>) {
+    fn resume_task(&mut self, now: Now, partition: PartitionId, task: Task, outbox: &mut Vec<Effect>) {
         let cx = &mut self.env.cx(now, outbox);
         match task {
             Task::Apply(from, apply, dedup_entry) => {
@@ -145,7 +143,7 @@ impl Peer {
     }
 
     /// Resumes a key's tasks after a disk read.
-    pub(super) fn on_record(&mut self, now: Now, ticket: u64, record: Result<(), ReadFailure>, outbox: &mut Vec<Output>) {
+    pub(super) fn on_record(&mut self, now: Now, ticket: u64, record: Result<(), ReadFailure>, outbox: &mut Vec<Effect>) {
         let Some(((partition, key), tasks)) = self.replica.release_read(ticket) else { return };
         match record {
             Ok(()) => tasks.into_iter().for_each(|task| self.resume_task(now, partition, task, outbox)),
@@ -156,7 +154,7 @@ impl Peer {
         }
     }
 
-    fn reject_task(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Output>) {
+    fn reject_task(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Effect>) {
         let cx = &mut self.env.cx(now, outbox);
         match task {
             Task::Apply(from, apply, _) => {
@@ -175,26 +173,26 @@ impl Peer {
 
     /// Sends the batch's queued messages, and handles those addressed to this peer, until none is left. Coordinators only queue
     /// their messages, so that the writes of a batch are replicated together.
-    pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let durable = self.durable_lsn();
+    pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        let (me, generation, durable) = (self.env.cluster.me(), self.replica.store().generation(), self.durable_lsn());
         self.env.outgoing.loopback_mut().release(durable);
         loop {
-            self.env.cx(now, outbox).flush_effects();
+            let cx = &mut self.env.cx(now, outbox);
+            cx.flush_effects();
+            while let Some((to, message)) = cx.outgoing.pop_durable_vote(durable) {
+                cx.send_consensus([to], message);
+            }
             if self.env.outgoing.loopback().is_idle() {
                 return;
             }
             while let Some(message) = self.env.outgoing.loopback_mut().pop() {
-                self.on_message(now, self.env.cluster.me(), message, outbox);
-            }
-            let cx = &mut self.env.cx(now, outbox);
-            while let Some(PartialFetch { fetch, selection }) = cx.outgoing.loopback_mut().pop_partial_fetch() {
-                self.replica.on_fetch(cx, cx.cluster.me(), fetch, Some(selection));
+                self.on_message(now, me, generation, message, outbox);
             }
         }
     }
 
     /// Resumes the work that was waiting for a partition to load.
-    pub(super) fn on_loaded(&mut self, now: Now, partition: PartitionId, outbox: &mut Vec<Output>) {
+    pub(super) fn on_loaded(&mut self, now: Now, partition: PartitionId, outbox: &mut Vec<Effect>) {
         for task in self.replica.release_loaded(partition) {
             self.resume_task(now, partition, task, outbox);
         }
@@ -202,7 +200,7 @@ impl Peer {
             self.replica.on_scan_request(&mut self.env.cx(now, outbox), from, &request);
         }
         for (from, generation, message) in self.repair.anti_entropy.take_deferred() {
-            self.handle_message(now, from, generation, Message::Comparing(Box::new(message)), outbox);
+            self.handle_message(now, from, generation, PeerMessage::Data(Message::Comparing(Box::new(message))), outbox);
         }
     }
 
@@ -213,7 +211,7 @@ impl Peer {
         key_id: (PartitionId, Bytes),
         tasks: VecDeque<Task>,
         reason: &str,
-        outbox: &mut Vec<Output>,
+        outbox: &mut Vec<Effect>,
     ) {
         match self.repair.records.start_or_join(&mut self.env.cx(now, outbox), &mut self.replica, key_id, tasks, reason) {
             Ok(true) => self.wake_record_repairs(now, outbox),
@@ -222,7 +220,7 @@ impl Peer {
         }
     }
 
-    pub(super) fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(super) fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         while let Some(key_id) = self.repair.records.next_queued(&self.replica) {
             self.repair_record(now, key_id, VecDeque::new(), "found next to another corrupt record", outbox);
         }
@@ -230,7 +228,7 @@ impl Peer {
     }
 
     /// Queries all members again, rejects timed-out tasks, and gives up on versions that no member has.
-    pub(super) fn wake_record_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(super) fn wake_record_repairs(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         let reason = "the key's record is corrupt and has not been repaired from the other owners yet";
         for key_id in self.repair.records.send_queries(&mut self.env.cx(now, outbox)) {
             for task in self.replica.release(&key_id, REPAIR_TICKET) {
@@ -241,7 +239,7 @@ impl Peer {
     }
 
     /// If a repair can finish, resumes the key's tasks and starts queued repairs.
-    fn try_finish_repair(&mut self, now: Now, key_id: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
+    fn try_finish_repair(&mut self, now: Now, key_id: &(PartitionId, Bytes), outbox: &mut Vec<Effect>) {
         if self.repair.records.try_finish(&mut self.env.cx(now, outbox), &mut self.replica, key_id) {
             for task in self.replica.release(key_id, REPAIR_TICKET) {
                 self.resume_task(now, key_id.0, task, outbox);

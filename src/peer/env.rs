@@ -5,17 +5,18 @@ use super::cluster::latency::LatencyTracker;
 use super::outgoing::Outgoing;
 use super::sequence::Sequences;
 use super::stats::Stats;
-use super::{Now, Output, PeerConfig};
+use super::{Effect, Now, PeerConfig};
+use crate::consensus::ConsensusMessage;
 use crate::coordinator::RankedOwners;
 use crate::message::OperationId;
-use crate::ring::PartitionId;
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::HybridClock;
 
 /// The shared services.
 #[derive(Debug)]
 pub(super) struct Env {
-    /// The time of the latest input.
+    /// The time of the latest event.
     pub now: Now,
     pub clock: HybridClock,
     pub sequences: Sequences,
@@ -34,7 +35,7 @@ pub(super) struct Cx<'a> {
     pub latency: &'a mut LatencyTracker,
     pub outgoing: &'a mut Outgoing,
     pub stats: &'a mut Stats,
-    pub outbox: &'a mut Vec<Output>,
+    pub outbox: &'a mut Vec<Effect>,
 }
 
 impl Env {
@@ -51,7 +52,7 @@ impl Env {
     }
 
     #[inline]
-    pub fn cx<'a>(&'a mut self, now: Now, outbox: &'a mut Vec<Output>) -> Cx<'a> {
+    pub fn cx<'a>(&'a mut self, now: Now, outbox: &'a mut Vec<Effect>) -> Cx<'a> {
         let Env { clock, sequences, cluster, latency, outgoing, stats, .. } = self;
         Cx { now, clock, sequences, cluster, latency, outgoing, stats, outbox }
     }
@@ -67,6 +68,11 @@ impl Cx<'_> {
     #[inline]
     pub fn flush_effects(&mut self) {
         self.outgoing.flush(self.cluster, self.latency, self.now.monotonic_ms, self.outbox);
+    }
+
+    /// Sends a consensus message to members, which may include this peer.
+    pub fn send_consensus(&mut self, to: impl IntoIterator<Item = MemberId>, message: ConsensusMessage) {
+        self.outgoing.send_consensus(self.cluster, to.into_iter().collect(), message, self.outbox);
     }
 
     /// Classifies each owner as quick, slow or down, in preference order.

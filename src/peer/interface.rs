@@ -1,9 +1,12 @@
-//! The inputs and outputs exchanged between a peer and its driver.
+//! The events that a driver passes to a peer, and the effects that it gets back.
 
-use crate::message::{Lsn, Message, Recipients, Reply, Request};
+use crate::consensus::ConsensusMessage;
+use crate::membership::{AdminReply, AdminRequest, Control};
+use crate::message::{Failure, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
+use smallvec::smallvec;
 
 /// The current time, supplied by the driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -30,7 +33,24 @@ impl Origin {
 
 /// An event for the peer to handle.
 #[derive(Debug)]
-pub enum Input {
+#[non_exhaustive]
+pub enum Event {
+    /// A client's call. One [`Effect::Respond`] follows, unless the peer is stopping or [disconnects](Effect::DisconnectAll).
+    Call {
+        /// Where to send the response.
+        from: Origin,
+        /// The call.
+        call: Call,
+    },
+    /// A message from another member.
+    Message {
+        /// The sender.
+        from: MemberId,
+        /// The sender's generation, from the link's handshake.
+        generation: Generation,
+        /// The message.
+        message: PeerMessage,
+    },
     /// A link to a member is up and its handshake has been validated.
     LinkUp {
         /// The member.
@@ -38,28 +58,14 @@ pub enum Input {
         /// The actor under which its store writes.
         actor: Actor,
         /// Its generation.
-        start: Generation,
+        generation: Generation,
+        /// The negotiated protocol version.
+        protocol: u16,
     },
     /// The link to a member has closed.
     LinkDown {
         /// The member.
         member: MemberId,
-    },
-    /// A message from another member.
-    Message {
-        /// The sender.
-        from: MemberId,
-        /// The sender's generation, from the link's handshake.
-        start: Generation,
-        /// The message.
-        message: Message,
-    },
-    /// A client request.
-    Request {
-        /// Where to send the response.
-        from: Origin,
-        /// The request.
-        request: Request,
     },
     /// A disk job is finished.
     Disk(DiskDone),
@@ -67,53 +73,46 @@ pub enum Input {
     Wake,
 }
 
-impl Input {
-    /// The number of work items in this input: one per replicated write, and at least one.
-    #[inline]
-    pub fn parts(&self) -> usize {
-        match self {
-            Input::Message { message, .. } => message.applies().len().max(1),
-            _ => 1,
-        }
-    }
-}
-
-/// An action for the driver to perform.
+/// An action for the driver. It performs them in order, except that one with an `after` waits until
+/// [`Peer::durable_lsn`](super::Peer::durable_lsn) has reached that.
 #[derive(Debug)]
-pub enum Output {
-    /// Send a message once [`Peer::durable_lsn`](super::Peer::durable_lsn) has reached `after`. Skip members whose link is down.
+#[non_exhaustive]
+pub enum Effect {
+    /// Send a message. Skip members whose link is down, or whose protocol version lacks this kind of message.
     Send {
         /// The recipients.
         to: Recipients,
         /// The message.
-        message: Message,
+        message: PeerMessage,
         /// The LSN that must be durable first. `Lsn(0)` means immediately.
         after: Lsn,
     },
-    /// Respond to a client once [`Peer::durable_lsn`](super::Peer::durable_lsn) has reached `after`.
-    Reply {
+    /// Respond to a call.
+    Respond {
         /// The client.
         to: Origin,
         /// The response.
-        reply: Reply,
+        response: Response,
         /// The LSN that must be durable first.
         after: Lsn,
     },
-    /// Run a disk job, in any order relative to other jobs, and report completion with [`Input::Disk`]. WAL writes come from
-    /// [`Peer::take_log_write`](super::Peer::take_log_write) instead.
+    /// Run a disk job, in any order relative to other jobs, and report completion with [`Event::Disk`]. WAL writes come from
+    /// [`Peer::take_log_write`](super::Peer::take_log_write) instead, so that several batches can share one.
     Disk(DiskJob),
-    /// Other members have shown that this data directory is a stale or duplicate copy. Mark the directory, report the reason and
-    /// exit.
-    Refused {
+    /// Maintain a link to every other member in [`Peer::members`](super::Peer::members), and close the rest.
+    MembersChanged,
+    /// The process was paused for a very long time. Close all client connections and links, and discard their unread data.
+    DisconnectAll,
+    /// This peer is no longer a member. Stop gracefully.
+    Removed,
+    /// Restart gracefully, to recover from an unreadable checkpoint or to get a new range of dots.
+    Restart {
         /// Human-readable reason.
         reason: String,
     },
-    /// The process was paused for a very long time. Close all client connections and links, and discard their unread data.
-    HangUp,
-    /// The member list has changed. Maintain a link to every other member in [`Peer::members`](super::Peer::members).
-    Members,
-    /// Restart gracefully, to recover from an unreadable checkpoint or to get a new range of dots.
-    StartAnew {
+    /// Other members have shown that this data directory is a stale or duplicate copy. Mark the directory, report the reason and
+    /// exit.
+    StaleCopy {
         /// Human-readable reason.
         reason: String,
     },
@@ -122,4 +121,73 @@ pub enum Output {
         /// Human-readable reason.
         reason: String,
     },
+}
+
+/// What a client asks of a peer.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Call {
+    /// A plain request.
+    Request(Request),
+    /// A transaction.
+    Transaction(Transaction),
+    /// A request about the ring. It must be alone in its batch, because a new configuration takes effect at the batch's end.
+    Admin(Box<AdminRequest>),
+}
+
+/// The response to the [`Call`] of the same name.
+#[derive(Debug)]
+#[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "almost all are replies to requests")]
+pub enum Response {
+    /// To a plain request.
+    Request(Reply),
+    /// To a transaction.
+    Transaction(TransactionReply),
+    /// To a request about the ring.
+    Admin(Box<AdminReply>),
+}
+
+/// A message between members. Rare kinds are boxed, so that they do not enlarge the others.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum PeerMessage {
+    /// Replication, reads, forwarding, repair and gossip.
+    Data(Message),
+    /// A read of part of a collection, from protocol 4 on.
+    PartialFetch(PartialFetch),
+    /// A transaction or a step of its round, from protocol 3 on.
+    Consensus(Box<ConsensusMessage>),
+    /// A step of a ring change, from protocol 2 on. Like [`Call::Admin`], it must be alone in its batch.
+    Control(Box<Control>),
+}
+
+impl Event {
+    /// The number of work items in this event: one per replicated write, and at least one.
+    #[inline]
+    pub fn parts(&self) -> usize {
+        match self {
+            Event::Message { message: PeerMessage::Data(message), .. } => message.applies().len().max(1),
+            _ => 1,
+        }
+    }
+}
+
+impl Effect {
+    /// Sends a message to one member.
+    #[inline]
+    pub(super) fn send(to: MemberId, message: Message, after: Lsn) -> Effect {
+        Effect::Send { to: smallvec![to], message: PeerMessage::Data(message), after }
+    }
+}
+
+impl Call {
+    /// The response that fails this call.
+    pub(crate) fn fail(&self, failure: Failure) -> Response {
+        match self {
+            Call::Request(_) => Response::Request(Reply::Failed(failure)),
+            Call::Transaction(_) => Response::Transaction(Err(failure)),
+            Call::Admin(_) => Response::Admin(Box::new(AdminReply::Refused(failure.message))),
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, Link};
 use super::repair::clock_gaps::is_fenced;
 use super::repair::completeness::incomplete;
-use super::{HandshakeVerdict, NodeIdentity, Now, Output, Peer};
+use super::{Effect, HandshakeVerdict, NodeIdentity, Now, Peer};
 use crate::gossip::{ClockReading, Event, GossipOutput, Swim};
 use crate::message::Gossip;
 use crate::ring::{Founder, MemberId};
@@ -79,7 +79,7 @@ impl Peer {
         self.env.cluster.is_current(from, generation) && !is_fenced(&self.env.cluster, &self.replica, from, generation)
     }
 
-    pub(super) fn on_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Output>) {
+    pub(super) fn on_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Effect>) {
         if self.topology().is_some() && !self.env.cluster.is_member(member) {
             return;
         }
@@ -92,7 +92,7 @@ impl Peer {
         self.transactions.on_member_up(&self.env.cx(now, outbox));
     }
 
-    pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+    pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
         if self.env.cluster.remove_link(member) {
             self.env.latency.on_link_down(member);
             self.ring.agent_mut(now).into_iter().for_each(|agent| agent.on_link_down(member));
@@ -101,25 +101,25 @@ impl Peer {
     }
 
     /// Called when a member becomes reachable.
-    fn on_member_up(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+    fn on_member_up(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
         self.repair.anti_entropy.start_exchanges_with(&mut self.env.cx(now, outbox), &mut self.replica, member);
         self.repair.anti_entropy.on_member_up(now);
         self.transactions.on_member_up(&self.env.cx(now, outbox));
     }
 
     /// Called when a member becomes unreachable. Work that was waiting for it continues without it.
-    fn on_member_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+    fn on_member_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
         self.repair.anti_entropy.stop_exchanges_with(now, &mut self.replica, member);
         self.requests.on_link_lost(&mut self.env.cx(now, outbox), &mut self.replica, member);
         self.repair.anti_entropy.on_member_down(now, member);
         self.transactions.on_member_down(&mut self.env.cx(now, outbox), &self.replica, &self.requests, member);
     }
 
-    pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Output>) {
+    pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Effect>) {
         self.with_gossip(now, outbox, |swim, now, out| swim.on_message(now, from, message, out));
     }
 
-    pub(super) fn wake_gossip(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(super) fn wake_gossip(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         let incomplete = incomplete(&self.env.cluster, &self.replica).partitions;
         self.with_gossip(now, outbox, |swim, now, out| {
             swim.set_incomplete(now, incomplete);
@@ -127,17 +127,17 @@ impl Peer {
         });
     }
 
-    fn gossip_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Output>) {
+    fn gossip_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Effect>) {
         self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, link.actor, link.generation, out));
         self.refresh_reachability(now, member, outbox);
     }
 
-    fn gossip_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+    fn gossip_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
         self.with_gossip(now, outbox, |swim, now, out| swim.on_link_down(now, member, out));
         self.refresh_reachability(now, member, outbox);
     }
 
-    fn with_gossip(&mut self, now: Now, outbox: &mut Vec<Output>, input: impl FnOnce(&mut Swim, ClockReading, &mut GossipOutput)) {
+    fn with_gossip(&mut self, now: Now, outbox: &mut Vec<Effect>, input: impl FnOnce(&mut Swim, ClockReading, &mut GossipOutput)) {
         for event in self.env.cluster.step_gossip(now, self.replica.store_mut(), outbox, input) {
             match event {
                 Event::Died(member) => {
@@ -148,13 +148,13 @@ impl Peer {
                     tracing::info!(%member, "member previously marked dead is alive");
                     self.refresh_reachability(now, member, outbox);
                 }
-                Event::Copy(reason) => outbox.push(Output::Refused { reason }),
+                Event::Copy(reason) => outbox.push(Effect::StaleCopy { reason }),
             }
         }
     }
 
     /// Notifies the rest of the peer if a member's reachability has changed.
-    fn refresh_reachability(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+    fn refresh_reachability(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
         match self.env.cluster.update_reachability(member) {
             Some(true) => self.on_member_up(now, member, outbox),
             Some(false) => self.on_member_down(now, member, outbox),

@@ -1,6 +1,6 @@
-//! The sans-I/O core of a peer: `step(now, input, outbox)`.
+//! The sans-I/O core of a peer: events in, effects out.
 //!
-//! A peer handles one input at a time (a message, a client request, a finished disk job, a timer) and returns its outputs as data.
+//! A peer handles one event at a time (a message, a client's call, a finished disk job, a timer) and appends its effects to a list.
 //! It never sleeps, spawns, locks, reads a clock, uses unseeded randomness or touches a socket. Two drivers run it: tokio in
 //! `server/` and the simulator in `sim/`.
 //!
@@ -9,8 +9,7 @@
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
 //! `repair`, `request`, `transaction`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only
-//! routes: `dispatch` routes messages and resumed tasks, `members` link and gossip events, `transact` transactions, and
-//! `reconfigure` ring changes.
+//! routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip events, and `reconfigure` ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -19,7 +18,7 @@ mod cluster;
 mod compat;
 mod dispatch;
 mod env;
-mod interface;
+pub(crate) mod interface;
 mod members;
 mod objects;
 mod outgoing;
@@ -37,29 +36,27 @@ mod status;
 mod testing;
 #[cfg(test)]
 mod tests;
-mod transact;
 mod transaction;
 
 pub use cluster::handshake::HandshakeVerdict;
 pub use cluster::membership::NodeIdentity;
 pub use compat::*;
-pub use interface::{Input, Now, Origin, Output};
+pub(crate) use interface::{Call, Effect, Event, PeerMessage, Response};
+pub use interface::{Now, Origin};
 pub(crate) use outgoing::DurabilityQueue;
 pub use prefetch::LookupHints;
-pub use ring::RingOutput;
 pub use status::Load;
-pub use transaction::{TransactionOutput, TransactionStats};
+pub use transaction::TransactionStats;
 
 use crate::gossip::View;
-use crate::message::{Lsn, MemberRecord, Message, OperationId, Reply};
+use crate::message::{Lsn, MemberRecord, Message, OperationId};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{DiskDone, DiskEvent, DiskJob, LookupHint, Store};
+use crate::storage::{DiskDone, DiskEvent, DiskJob, Store};
 use cluster::Link;
 use env::Env;
 use repair::Repair;
 use replica::Replica;
 use request::Requests;
-use request::operation::ReplyTo;
 use ring::RingControl;
 use transaction::Transactions;
 
@@ -88,9 +85,10 @@ pub struct Peer {
     transactions: Transactions,
     ring: RingControl,
     state: State,
+    untaken: compat::Untaken,
 }
 
-/// Determines which inputs a peer handles.
+/// Determines which events a peer handles.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Running,
@@ -109,84 +107,80 @@ impl Peer {
         let env = Env::new(&store, config, seed, now);
         let requests = Requests::new(store.take_dedup_entries(), seed, now);
         let (replica, repair, ring) = (Replica::new(store, now), Repair::new(now), RingControl::new(seed));
-        let mut peer = Peer { env, replica, repair, requests, transactions: Transactions::default(), ring, state: State::Running };
-        // Without links and requests, this produces no outputs.
+        let (transactions, untaken) = Default::default();
+        let mut peer = Peer { env, replica, repair, requests, transactions, ring, state: State::Running, untaken };
+        // Without links and requests, this has no effects.
         peer.start_ring(now, Lsn(0), &mut Vec::new());
         peer
     }
 
-    /// Handles one input and appends the resulting outputs to `outbox`.
-    pub fn step(&mut self, now: Now, mut input: Input, outbox: &mut Vec<Output>) {
-        self.handle(now, &mut input, &[], outbox);
-        self.flush(now, outbox);
-    }
-
-    /// The first half of a step: handles one input, whose contents may be moved out and must not be reused.
+    /// Handles one event of a batch, and appends its effects to `outbox`. The event may be moved out and must not be reused.
     ///
-    /// A driver may pass a batch of inputs with the same `now` and then call [`Peer::flush`] once. This amortizes shared work and
-    /// runs the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `lookup` holds the input's
-    /// index lookups from [`Peer::prefetch`], and may be empty.
-    pub fn handle(&mut self, now: Now, input: &mut Input, lookup: &[LookupHint], outbox: &mut Vec<Output>) {
-        if self.state == State::Stopping {
-            return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
+    /// All events of a batch have the same `now`, and [`Peer::finish_batch`] follows the last. This amortizes shared work and runs
+    /// the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `hints` come from
+    /// [`Peer::prefetch_batch`], or are the default.
+    ///
+    /// Like those two methods, it may change in any release.
+    #[doc(hidden)]
+    pub fn handle_event(&mut self, now: Now, event: &mut Event, hints: &mut LookupHints, outbox: &mut Vec<Effect>) {
+        let lookup = hints.take(event.parts());
+        if self.state != State::Stopping && self.detect_pause(now, outbox) {
+            self.state = State::DiscardingBatch;
         }
-        let is_running = self.begin_input(now, outbox);
-        // Requests and replicated writes are large and frequent, so they are borrowed instead of moved.
-        match input {
-            // Discard what was queued during a very long process pause.
-            Input::Message { .. } | Input::Request { .. } if !is_running => {}
-            Input::Request { from, request } => match objects::check_request(*from, request) {
-                Ok(()) => {
-                    self.on_request(now, ReplyTo::Client(*from), request, lookup.first().copied().unwrap_or_default(), outbox)
-                }
-                Err(failure) => outbox.push(Output::Reply { to: *from, reply: Reply::Failed(failure), after: Lsn(0) }),
-            },
-            Input::Message { from, start: generation, message: message @ (Message::Apply(_) | Message::ApplyAll(_)) } => {
+        let is_running = self.state == State::Running;
+        // Calls and replicated writes are large and frequent, so they are borrowed instead of moved.
+        match event {
+            Event::Call { from, call } => self.on_call(now, *from, call, lookup.first().copied().unwrap_or_default(), outbox),
+            Event::Message {
+                from,
+                generation,
+                message: PeerMessage::Data(message @ (Message::Apply(_) | Message::ApplyAll(_))),
+            } if is_running => {
                 if self.accepts_from(*from, *generation) {
                     self.replica.apply_all(&mut self.env.cx(now, outbox), *from, (message.applies(), lookup));
                 }
             }
-            _ => self.handle_input(now, std::mem::replace(input, Input::Wake), outbox),
+            _ => self.handle_owned(now, std::mem::replace(event, Event::Wake), outbox),
         }
     }
 
-    /// Advances the time. Returns false if messages and requests must be discarded.
-    #[inline]
-    fn begin_input(&mut self, now: Now, outbox: &mut Vec<Output>) -> bool {
-        if self.state != State::Stopping && self.detect_pause(now, outbox) {
-            self.state = State::DiscardingBatch;
-        }
-        self.state == State::Running
-    }
-
-    fn handle_input(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
-        match input {
-            Input::LinkUp { member, actor, start: generation } => self.on_link_up(now, member, Link { actor, generation }, outbox),
-            Input::LinkDown { member } => self.on_link_down(now, member, outbox),
-            Input::Message { from, start: generation, message } => self.handle_message(now, from, generation, message, outbox),
-            Input::Request { .. } => unreachable!("requests are handled in place"),
-            Input::Disk(done) => self.on_disk(now, done, outbox),
-            Input::Wake => self.on_wake(now, outbox),
+    fn handle_owned(&mut self, now: Now, event: Event, outbox: &mut Vec<Effect>) {
+        match event {
+            _ if self.state == State::Stopping => self.step_stopping(now, event, outbox),
+            Event::Message { .. } if self.state == State::DiscardingBatch => {}
+            Event::Message { from, generation, message } => self.handle_message(now, from, generation, message, outbox),
+            Event::LinkUp { member, actor, generation, protocol } => {
+                self.env.cluster.set_protocol(member, protocol);
+                self.on_link_up(now, member, Link { actor, generation }, outbox);
+            }
+            Event::LinkDown { member } => self.on_link_down(now, member, outbox),
+            Event::Disk(done) => self.on_disk(now, done, outbox),
+            Event::Wake => self.on_wake(now, outbox),
+            Event::Call { .. } => unreachable!("calls are handled in place"),
         }
     }
 
-    /// The second half of a step: runs the work that the batch deferred. After a batch of [`Peer::handle`] calls, this must be
-    /// called before any other method.
-    pub fn flush(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        if self.state == State::Stopping {
-            return;
+    /// Runs the work that a batch has deferred. After [`Peer::handle_event`], no other method may be called before this one.
+    #[doc(hidden)]
+    pub fn finish_batch(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        if self.state != State::Stopping {
+            self.run_deferred(now, outbox);
         }
+        self.ring.release(self.durable_lsn(), outbox);
+    }
+
+    fn run_deferred(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         self.state = State::Running;
         if self.ring.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms) {
             self.poll_ring(now, outbox);
         }
         if self.ring.take_durable_config(self.replica.store().durable()) {
-            self.on_config_durable(now, outbox);
+            self.release_joint_writes(now, outbox);
         }
         self.requests.draw_batch_salt();
         self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
-        while self.transactions.is_due(now, self.durable_lsn()) || self.requests.has_diverted() {
+        while self.transactions.is_due(now) || self.requests.has_diverted() {
             self.transactions.reroute(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
             self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
             self.flush_messages(now, outbox);
@@ -200,7 +194,7 @@ impl Peer {
         self.repair.anti_entropy.settle_pulls(cx, &mut self.replica);
         self.repair.anti_entropy.drive_pulls(cx, &mut self.replica, self.requests.in_flight() + self.transactions.in_flight());
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
-            cx.outbox.push(Output::Disk(job));
+            cx.outbox.push(Effect::Disk(job));
         }
         self.requests.drop_idle_hedges(cx);
         cx.outgoing.flush_acks(cx.outbox);
@@ -208,17 +202,17 @@ impl Peer {
     }
 
     /// The next WAL batch, if there is data to write and no batch is in flight. The driver runs WAL writes in order and reports
-    /// completion with [`Input::Disk`].
+    /// completion with [`Event::Disk`].
     pub fn take_log_write(&mut self, now: Now) -> Option<DiskJob> {
         self.replica.store_mut().take_log_write(now.monotonic_ms)
     }
 
-    /// The durable LSN. Outputs whose `after` is at or below it may be sent.
+    /// The durable LSN. Effects whose `after` is at or below it may be sent.
     pub fn durable_lsn(&self) -> Lsn {
         self.replica.store().durable()
     }
 
-    /// When the next [`Input::Wake`] is due (monotonic milliseconds).
+    /// When the next [`Event::Wake`] is due (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         let store = self.replica.store();
         if self.state == State::Stopping {
@@ -276,25 +270,30 @@ impl Peer {
         self.env.cluster.gossip().view()
     }
 
+    /// The metrics of transactions.
+    pub fn transaction_stats(&self) -> TransactionStats {
+        self.transactions.stats(&self.env.cluster, self.replica.store())
+    }
+
     /// The underlying store, for the simulator's checkers.
     pub fn store(&self) -> &Store {
         self.replica.store()
     }
 
     /// After `stop` the WAL accepts no records, so nothing new can be acknowledged. Only pending disk work is completed.
-    fn step_stopping(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
-        if let Input::Disk(done) = input
+    fn step_stopping(&mut self, now: Now, event: Event, outbox: &mut Vec<Effect>) {
+        if let Event::Disk(done) = event
             && let DiskEvent::Failed { reason } = self.replica.store_mut().on_disk(done)
         {
-            outbox.push(Output::Halt { reason });
+            outbox.push(Effect::Halt { reason });
         }
         // The tail of the WAL may still need a new segment.
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
-            outbox.push(Output::Disk(job));
+            outbox.push(Effect::Disk(job));
         }
     }
 
-    fn on_wake(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    fn on_wake(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         self.repair.hints.on_wake(now);
         self.replica.on_wake(now, self.requests.dedup_table().bytes(), !self.repair.records.is_empty());
         if let Some(partition) = self.replica.store_mut().rehash_idle_collection(now.monotonic_ms) {
@@ -311,7 +310,7 @@ impl Peer {
         self.env.sequences.restart_if_low_on_dots(&self.env.cluster, self.replica.store(), outbox);
     }
 
-    fn on_disk(&mut self, now: Now, done: DiskDone, outbox: &mut Vec<Output>) {
+    fn on_disk(&mut self, now: Now, done: DiskDone, outbox: &mut Vec<Effect>) {
         match self.replica.store_mut().on_disk(done) {
             DiskEvent::Progress => {}
             DiskEvent::Record { ticket, result } => self.on_record(now, ticket, result, outbox),
@@ -320,12 +319,12 @@ impl Peer {
                 self.repair.records.enqueue(keys);
                 self.start_queued_repairs(now, outbox);
             }
-            DiskEvent::Lost { reason } => outbox.push(Output::StartAnew { reason }),
-            DiskEvent::Failed { reason } => outbox.push(Output::Halt { reason }),
+            DiskEvent::Lost { reason } => outbox.push(Effect::Restart { reason }),
+            DiskEvent::Failed { reason } => outbox.push(Effect::Halt { reason }),
         }
     }
 
-    /// The id of this peer's next operation, which is the id of a request if that is the next input.
+    /// The id of this peer's next operation, which is the id of a request if that is the next event.
     pub fn upcoming_operation(&self) -> OperationId {
         self.env.sequences.upcoming_operation()
     }

@@ -5,12 +5,12 @@
 //! latency measurements. After a very long pause it drops the backlog entirely, because a forwarded request may have outlived its
 //! dedup entry and would be applied twice.
 
-use super::{Now, Output, Peer};
+use super::{Effect, Now, Peer};
 use crate::limits::{PAUSE_MS, STALE_MS};
 
 impl Peer {
     /// Records the time of a step and detects a pause from overdue timers. Returns true if the backlog must be dropped.
-    pub(super) fn detect_pause(&mut self, now: Now, outbox: &mut Vec<Output>) -> bool {
+    pub(super) fn detect_pause(&mut self, now: Now, outbox: &mut Vec<Effect>) -> bool {
         let is_long_gap = now.monotonic_ms > self.env.now.monotonic_ms + PAUSE_MS;
         // A long interval between steps is not enough: an idle peer has missed no timer.
         let late_ms = if is_long_gap { self.next_wake().map_or(0, |due| now.monotonic_ms.saturating_sub(due)) } else { 0 };
@@ -24,7 +24,7 @@ impl Peer {
         let is_stale = late_ms > STALE_MS;
         if is_stale {
             tracing::warn!(ms = late_ms, "long process pause detected; reopening all connections");
-            outbox.push(Output::HangUp);
+            outbox.push(Effect::DisconnectAll);
         }
         is_stale
     }

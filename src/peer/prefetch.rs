@@ -1,6 +1,6 @@
-//! Prefetching: loads the data for a batch of inputs together, so that their CPU cache misses overlap.
+//! Prefetching: loads the data for a batch of events together, so that their CPU cache misses overlap.
 
-use super::{Input, Peer};
+use super::{Call, Event, Peer, PeerMessage};
 use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Request, Update};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
@@ -9,52 +9,54 @@ use std::slice;
 /// Index lookup results for the keys of a batch.
 #[derive(Default, Debug)]
 pub struct LookupHints {
-    /// [`Input::parts`] entries per input.
+    /// [`Event::parts`] entries per event.
     all: Vec<LookupHint>,
     consumed: usize,
 }
 
 impl LookupHints {
-    /// Returns the lookup results for `input`, which must be the next input of the batch.
+    /// Returns the lookup results for the next event of the batch, which has this many parts.
     #[inline]
-    pub fn next_for(&mut self, input: &Input) -> &[LookupHint] {
+    pub(super) fn take(&mut self, parts: usize) -> &[LookupHint] {
         let rest = &self.all[self.consumed..];
-        let lookup = &rest[..input.parts().min(rest.len())];
+        let lookup = &rest[..parts.min(rest.len())];
         self.consumed += lookup.len();
         lookup
     }
 }
 
 impl Peer {
-    /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::handle`] when there are several inputs.
-    pub fn prefetch<'a>(&'a self, inputs: impl Iterator<Item = &'a Input> + Clone) -> LookupHints {
+    /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::handle_event`] when there are several events.
+    #[doc(hidden)]
+    pub fn prefetch_batch<'a>(&'a self, events: impl Iterator<Item = &'a Event> + Clone) -> LookupHints {
         let Some(placement) = self.env.cluster.placement() else { return LookupHints::default() };
-        let operation_ids = inputs.clone().flat_map(|input| match input {
-            Input::Message { message: Message::Applied(Applied { operations, .. }), .. } => operations.as_slice(),
-            Input::Message {
-                message: Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. }),
-                ..
-            } => slice::from_ref(operation),
+        let operation_ids = events.clone().flat_map(|event| match data_message(event) {
+            Some(Message::Applied(Applied { operations, .. })) => operations.as_slice(),
+            Some(Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. })) => {
+                slice::from_ref(operation)
+            }
             _ => &[],
         });
         self.requests.prefetch(operation_ids);
         // The keys, and whether their values are read.
-        let keys = inputs.flat_map(|input| {
-            let applies = if let Input::Message { message, .. } = input { message.applies() } else { &[] };
-            let key = applies.is_empty().then(|| self.key_of(input, placement));
+        let keys = events.flat_map(|event| {
+            let applies = data_message(event).map_or(&[][..], Message::applies);
+            let key = applies.is_empty().then(|| self.key_of(event, placement));
             applies.iter().map(|apply| Some((placement.partition(&apply.key), &apply.key[..], false))).chain(key)
         });
         LookupHints { all: self.replica.store().prefetch(keys), consumed: 0 }
     }
 
-    /// The key of an input other than a replicated write, if it has one, and whether its value is read.
+    /// The key of an event other than a replicated write, if it has one, and whether its value is read.
     #[inline]
-    fn key_of<'a>(&'a self, input: &'a Input, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
-        let (key, is_read) = match input {
-            Input::Message { message: Message::Fetch(Fetch { key, mode, .. }), .. } => (key, *mode == FetchMode::Full),
-            Input::Request { request: Request::Put(Put { key, .. }), .. } => (key, false),
-            Input::Request { request: Request::Update(Update { key, .. }), .. } => (key, true),
-            Input::Request { request: Request::Get(Get { key, r, .. }), .. } => {
+    fn key_of<'a>(&'a self, event: &'a Event, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
+        let (key, is_read) = match event {
+            Event::Message { message: PeerMessage::Data(Message::Fetch(Fetch { key, mode, .. })), .. } => {
+                (key, *mode == FetchMode::Full)
+            }
+            Event::Call { call: Call::Request(Request::Put(Put { key, .. })), .. } => (key, false),
+            Event::Call { call: Call::Request(Request::Update(Update { key, .. })), .. } => (key, true),
+            Event::Call { call: Call::Request(Request::Get(Get { key, r, .. })), .. } => {
                 let partition = placement.partition(key);
                 // Reads that wait for a partition digest are looked up later, when their responses are built.
                 return Some((
@@ -63,9 +65,14 @@ impl Peer {
                     true,
                 ));
             }
-            Input::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
+            Event::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
             _ => return None,
         };
         Some((placement.partition(key), key, is_read))
     }
+}
+
+#[inline]
+fn data_message(event: &Event) -> Option<&Message> {
+    if let Event::Message { message: PeerMessage::Data(message), .. } = event { Some(message) } else { None }
 }

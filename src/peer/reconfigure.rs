@@ -1,34 +1,24 @@
-//! The driver's interface to ring changes, and the dispatch of a new configuration to the other subsystems.
+//! Ring requests and control messages, and the dispatch of a new configuration to the other subsystems.
 
-use super::ring::RingOutput;
-use super::{Now, Origin, Output, Peer, State};
+use super::{Effect, Now, Origin, Peer, State};
 use crate::broken::mutant;
 use crate::membership::{AdminReply, AdminRequest, Control, Phase, Progress, RingConfig, RingState, Snapshot, Topology};
 use crate::message::Lsn;
 use crate::ring::{Change, MemberId};
-use crate::vclock::Generation;
 
 impl Peer {
-    /// Sets the negotiated protocol version of a link that is about to come up. It is 1 otherwise.
-    pub fn set_link_protocol(&mut self, member: MemberId, protocol: u16) {
-        self.env.cluster.set_protocol(member, protocol);
-    }
-
-    /// Handles a control message as one step.
-    pub fn on_control(&mut self, now: Now, from: MemberId, generation: Generation, message: Control, outbox: &mut Vec<Output>) {
-        if self.begin_ring_step(now, outbox).is_ok()
-            && self.env.cluster.is_linked(from, generation)
+    pub(super) fn on_control_message(&mut self, now: Now, from: MemberId, message: Control) {
+        if self.check_ring_writable().is_ok()
             && message.config().is_none_or(|config| self.is_valid(config))
             && let Some(agent) = self.ring.agent_mut(now)
         {
             agent.on_message(from, message);
         }
-        self.flush(now, outbox);
     }
 
-    /// Handles an admin request as one step. Exactly one [`RingOutput::Reply`] follows.
-    pub fn on_admin(&mut self, now: Now, from: Origin, request: AdminRequest, outbox: &mut Vec<Output>) {
-        let ready = self.begin_ring_step(now, outbox);
+    /// Exactly one response follows, in every state of the peer.
+    pub(super) fn on_ring_request(&mut self, now: Now, from: Origin, request: AdminRequest, outbox: &mut Vec<Effect>) {
+        let ready = self.check_ring_writable();
         match request {
             AdminRequest::Inspect => self.ring.reply(from, AdminReply::Report(Box::new(self.ring_report()))),
             AdminRequest::Exchange(offered) => {
@@ -46,13 +36,6 @@ impl Peer {
                 }
             }
         }
-        self.flush(now, outbox);
-    }
-
-    /// The outputs whose state has become durable. Call this after every step or batch, before acting on [`Output::Members`].
-    #[inline]
-    pub fn take_ring_outputs(&mut self) -> Vec<RingOutput> {
-        self.ring.take_outputs(self.replica.store().durable())
     }
 
     /// The cluster's formation and its newest known configuration.
@@ -84,11 +67,11 @@ impl Peer {
         self.formed().is_some_and(|formed| Topology::new(formed, config.clone(), self.topology()).is_ok())
     }
 
-    /// Advances the time, and fails if the ring state must not change now.
-    fn begin_ring_step(&mut self, now: Now, outbox: &mut Vec<Output>) -> Result<(), &'static str> {
+    /// Fails if the ring state must not change now.
+    fn check_ring_writable(&self) -> Result<(), &'static str> {
         if self.state == State::Stopping {
             Err("is stopping")
-        } else if self.detect_pause(now, outbox) {
+        } else if self.state == State::DiscardingBatch {
             Err("was paused")
         } else if self.is_removed() {
             Err("is no longer a member")
@@ -100,7 +83,7 @@ impl Peer {
     }
 
     /// Adopts a newer configuration of this cluster, or joins the cluster that invites this peer.
-    fn on_snapshot(&mut self, now: Now, Snapshot { formed, config }: Snapshot, outbox: &mut Vec<Output>) {
+    fn on_snapshot(&mut self, now: Now, Snapshot { formed, config }: Snapshot, outbox: &mut Vec<Effect>) {
         let me = self.env.cluster.me();
         if self.formed() == Some(&formed) && self.is_valid(&config) {
             self.ring.agent_mut(now).expect("a member has an agent").adopt(config);
@@ -116,19 +99,19 @@ impl Peer {
             let lsn = store.join_cluster(&formed, &RingState::new(config, Some(store.actor())));
             tracing::info!("joining the cluster");
             self.start_ring(now, lsn, outbox);
-            outbox.push(Output::Members);
+            self.ring.announce_members();
         }
     }
 
     /// Puts the stored configuration, which is durable at `lsn`, into force.
-    pub(super) fn start_ring(&mut self, now: Now, lsn: Lsn, outbox: &mut Vec<Output>) {
+    pub(super) fn start_ring(&mut self, now: Now, lsn: Lsn, outbox: &mut Vec<Effect>) {
         self.ring.start(now, self.replica.store(), lsn);
         self.follow_agent(now, outbox);
     }
 
     /// Does this peer's share of the current phase, and collects the agent's effects.
     #[cold]
-    pub(super) fn poll_ring(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(super) fn poll_ring(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         self.follow_agent(now, outbox);
         let cx = &mut self.env.cx(now, outbox);
         let (done, total) = self.repair.anti_entropy.transfer_progress();
@@ -154,15 +137,10 @@ impl Peer {
         self.repair.anti_entropy.drop_former_replicas(now, &self.env.cluster, &mut self.replica);
     }
 
-    /// Acts on a new configuration that a restart can no longer undo. A sole voter's decision is final only from then on.
+    /// After a rollback, lets the writes in flight stop waiting for the joiners. The configuration must be durable, because a restart
+    /// could otherwise undo a sole voter's decision.
     #[cold]
-    pub(super) fn on_config_durable(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        outbox.push(Output::Members);
-        self.release_joint_writes(now, outbox);
-    }
-
-    /// After a rollback, lets the writes in flight stop waiting for the joiners.
-    fn release_joint_writes(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(super) fn release_joint_writes(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         if self
             .topology()
             .map(Topology::config)
@@ -173,7 +151,7 @@ impl Peer {
     }
 
     /// Brings the other subsystems up to date with the agent.
-    fn follow_agent(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    fn follow_agent(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         let (Some(agent), Some(formed)) = (self.ring.agent(), self.formed()) else { return };
         let (config, is_current, is_finished) = (agent.config(), agent.is_current(), agent.is_finished());
         let is_settled = is_current && config.phase().is_none() && (config.epoch == 0 || agent.is_known_to_all());
@@ -185,7 +163,7 @@ impl Peer {
         self.repair.anti_entropy.set_ring_settled(now, is_settled);
     }
 
-    fn install(&mut self, now: Now, topology: Topology, is_finished: bool, outbox: &mut Vec<Output>) {
+    fn install(&mut self, now: Now, topology: Topology, is_finished: bool, outbox: &mut Vec<Effect>) {
         let (me, config) = (self.env.cluster.me(), topology.config());
         if config.epoch > 0 {
             tracing::info!(epoch = config.epoch, phase = config.phase().map_or("stable", Phase::name), "ring configuration");

@@ -3,7 +3,7 @@
 //! Operation ids have 64 bits and do not run out. A dot has 32 bits per partition and generation, fixed by the wire and storage
 //! formats, so a peer restarts itself gracefully before a partition exhausts them.
 
-use super::Output;
+use super::Effect;
 use super::cluster::Cluster;
 use crate::limits::{DOTS_LEFT_FORCED_RESTART, DOTS_LEFT_RESTART};
 use crate::message::OperationId;
@@ -38,12 +38,12 @@ impl Sequences {
     }
 
     /// Asks the driver for a restart when dots run low. While enough are left, it waits until no other member is down.
-    pub(super) fn restart_if_low_on_dots(&mut self, cluster: &Cluster, store: &Store, outbox: &mut Vec<Output>) {
+    pub(super) fn restart_if_low_on_dots(&mut self, cluster: &Cluster, store: &Store, outbox: &mut Vec<Effect>) {
         let threshold = if cluster.are_all_live() { self.restart_below } else { DOTS_LEFT_FORCED_RESTART };
         if store.dots_left() < threshold && !self.restart_requested {
             self.restart_requested = true;
             let reason = "a partition has used more than half of the 2^32 version ids of this generation".to_string();
-            outbox.push(Output::StartAnew { reason });
+            outbox.push(Effect::Restart { reason });
         }
     }
 

@@ -1,12 +1,11 @@
 //! Peers wired together in one process: messages arrive at once and in order, unless a test holds them back.
 
-use super::TransactionOutput;
-pub(super) use super::{Input, Now, Origin, Output, Peer, PeerConfig};
+pub(super) use super::{Call, Effect, Event, LookupHints, Now, Origin, Peer, PeerConfig, PeerMessage, Response};
 pub(super) use crate::message::{
     Body, Failure, Form, Found, Get, Message, PatchBody, Put, Quorum, Receipt, Remove, Reply, Request, Update,
 };
 pub(super) use crate::message::{List, Retry, SyncMode, Value};
-use crate::message::{Transaction, TransactionReply};
+use crate::message::{Recipients, Transaction, TransactionReply};
 pub(super) use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 pub(super) use crate::storage::memory_disk::MemoryDisk;
 pub(super) use crate::storage::{OpenFiles, OpenOptions, Store, StoreOptions, execute};
@@ -14,11 +13,16 @@ pub(super) use crate::vclock::Generation;
 pub(super) use bytes::Bytes;
 pub(super) use std::collections::{BTreeMap, VecDeque};
 
+#[derive(Default)]
 pub(super) struct Machine {
     pub disk: MemoryDisk,
     pub files: OpenFiles<MemoryDisk>,
     pub peer: Option<Peer>,
-    pub held: Vec<Output>,
+    pub held: Vec<Effect>,
+    /// Partial fetches and consensus messages, until the next `run`.
+    pub extensions: Vec<(Recipients, PeerMessage)>,
+    /// The effects of ring changes, for the tests that act on them.
+    pub ring_effects: Vec<Effect>,
 }
 
 pub(super) type Filter = Box<dyn Fn(usize, &Message) -> bool>;
@@ -52,10 +56,9 @@ impl TestCluster {
     pub fn with_sync(peers: usize, sync: SyncMode) -> TestCluster {
         let log = OpenOptions { segment_bytes_min: 1 << 16, segment_bytes_max: 1 << 20, ..OpenOptions::new(1_700_000_000_000, 0) };
         let options = StoreOptions { sync, cache_bytes: 1 << 20, log };
-        let machine = |_| Machine { disk: MemoryDisk::default(), files: OpenFiles::default(), peer: None, held: Vec::new() };
         let mut cluster = TestCluster {
             now: Now { monotonic_ms: 1_000, wall_ms: 1_700_000_000_000 },
-            machines: (0..peers).map(machine).collect(),
+            machines: (0..peers).map(|_| Machine::default()).collect(),
             network: VecDeque::new(),
             replies: BTreeMap::new(),
             filter: Box::new(|_, _| true),
@@ -112,6 +115,8 @@ impl TestCluster {
             hedges: true,
         };
         self.machines[node].files = OpenFiles::default();
+        self.machines[node].extensions.clear();
+        self.machines[node].ring_effects.clear();
         self.machines[node].peer = Some(Peer::new(store, config, seed, self.now));
     }
 
@@ -122,10 +127,8 @@ impl TestCluster {
                 let (a, b) = (self.peer(node).identity(), self.peer(other).identity());
                 assert_eq!(self.peer(node).check_identity(&b), Ok(()));
                 let protocol = self.protocol;
-                self.peer_mut(node).set_link_protocol(b.member, protocol);
-                self.peer_mut(other).set_link_protocol(a.member, protocol);
-                self.step(node, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
-                self.step(other, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
+                self.step(node, Event::LinkUp { member: b.member, actor: b.actor, generation: b.start, protocol });
+                self.step(other, Event::LinkUp { member: a.member, actor: a.actor, generation: a.start, protocol });
             }
         }
         self.run();
@@ -138,16 +141,16 @@ impl TestCluster {
         self.network.retain(|(to, (from, _), _)| *to != node && *from != member);
         for other in 0..self.machines.len() {
             if self.machines[other].peer.is_some() {
-                self.step(other, Input::LinkDown { member });
+                self.step(other, Event::LinkDown { member });
             }
         }
         self.run();
     }
 
-    pub fn step(&mut self, node: usize, input: Input) {
+    pub fn step(&mut self, node: usize, event: Event) {
         let Some(peer) = &mut self.machines[node].peer else { return };
         let mut outbox = Vec::new();
-        peer.step(self.now, input, &mut outbox);
+        step(peer, self.now, event, &mut outbox);
         self.machines[node].held.extend(outbox);
         self.flush(node);
     }
@@ -159,9 +162,9 @@ impl TestCluster {
             let from = (peer.identity().member, peer.identity().start);
             let durable = peer.durable_lsn();
             let mut jobs = Vec::new();
-            for output in std::mem::take(&mut machine.held) {
-                match output {
-                    Output::Send { to, message, after } if after <= durable => {
+            for effect in std::mem::take(&mut machine.held) {
+                match effect {
+                    Effect::Send { to, message: PeerMessage::Data(message), after } if after <= durable => {
                         for to in to {
                             let is_match = |other: &usize| self.machines[*other].peer.is_some() && self.id(*other) == to;
                             let Some(to) = (0..self.machines.len()).find(is_match) else { continue };
@@ -174,11 +177,20 @@ impl TestCluster {
                             }
                         }
                     }
-                    Output::Reply { to, reply, after } if after <= durable => drop(self.replies.insert(to.request, reply)),
-                    Output::Disk(job) => jobs.push(job),
-                    Output::Members | Output::HangUp => {}
-                    Output::StartAnew { reason } => self.restarts.as_mut().expect(&reason).push(node),
-                    Output::Halt { reason } | Output::Refused { reason } => panic!("{reason}"),
+                    Effect::Respond { to, response: Response::Request(reply), after } if after <= durable => {
+                        drop(self.replies.insert(to.request, reply))
+                    }
+                    Effect::Respond { response: Response::Transaction(reply), .. } => self.transaction_reply = Some(reply),
+                    Effect::Send { to, message: message @ (PeerMessage::PartialFetch(_) | PeerMessage::Consensus(_)), .. } => {
+                        self.machines[node].extensions.push((to, message))
+                    }
+                    Effect::Send { message: PeerMessage::Control(_), .. }
+                    | Effect::Respond { response: Response::Admin(_), .. }
+                    | Effect::Removed => self.machines[node].ring_effects.push(effect),
+                    Effect::Disk(job) => jobs.push(job),
+                    Effect::MembersChanged | Effect::DisconnectAll => {}
+                    Effect::Restart { reason } => self.restarts.as_mut().expect(&reason).push(node),
+                    Effect::Halt { reason } | Effect::StaleCopy { reason } => panic!("{reason}"),
                     waiting => self.machines[node].held.push(waiting),
                 }
             }
@@ -192,7 +204,7 @@ impl TestCluster {
             for job in jobs {
                 let done = execute(&machine.disk, &mut machine.files, job);
                 let mut outbox = Vec::new();
-                peer.step(now, Input::Disk(done), &mut outbox);
+                step(peer, now, Event::Disk(done), &mut outbox);
                 machine.held.extend(outbox);
             }
         }
@@ -207,7 +219,7 @@ impl TestCluster {
     pub fn run(&mut self) {
         while (0..self.machines.len()).any(|node| self.deliver_extensions(node)) || !self.network.is_empty() {
             while let Some((to, (from, start), message)) = self.network.pop_front() {
-                self.step(to, Input::Message { from, start, message });
+                self.step(to, received(from, start, message));
             }
         }
     }
@@ -216,45 +228,25 @@ impl TestCluster {
         self.sent_bytes = self.sent_bytes.map(|bytes| bytes + format!("{message:?}").len() as u64);
     }
 
-    /// Delivers a peer's partial fetches and transaction outputs. Returns true if there were any.
+    /// Delivers a peer's partial fetches and consensus messages. Returns true if there were any.
     fn deliver_extensions(&mut self, node: usize) -> bool {
-        let Some(peer) = &mut self.machines[node].peer else { return false };
-        let (from, generation, outputs) = (peer.store().member(), peer.store().generation(), peer.take_transaction_outputs());
-        let partial_fetches = peer.take_partial_fetches();
-        for (to, partial) in &partial_fetches {
-            self.count(partial);
-            if let Some(to) = (0..self.machines.len()).find(|other| self.machines[*other].peer.is_some() && self.id(*other) == *to)
-            {
-                self.batch(to, |peer, now, out| peer.handle_partial_fetch(now, from, generation, partial.clone(), out));
-            }
-        }
-        for output in &outputs {
-            match output {
-                TransactionOutput::Reply { reply, .. } => self.transaction_reply = Some(reply.clone()),
-                TransactionOutput::Send { to, message } => {
-                    for other in 0..self.machines.len() {
-                        if self.machines[other].peer.is_some() && to.contains(&self.id(other)) {
-                            self.count(message);
-                            self.batch(other, |peer, now, out| peer.handle_consensus(now, from, generation, message.clone(), out));
-                        }
-                    }
+        let Some(peer) = &self.machines[node].peer else { return false };
+        let (from, generation) = (peer.store().member(), peer.store().generation());
+        let extensions = std::mem::take(&mut self.machines[node].extensions);
+        for (to, message) in &extensions {
+            for other in 0..self.machines.len() {
+                if self.machines[other].peer.is_some() && to.contains(&self.id(other)) {
+                    self.count(message);
+                    self.step(other, Event::Message { from, generation, message: message.clone() });
                 }
             }
         }
-        !outputs.is_empty() || !partial_fetches.is_empty()
-    }
-
-    fn batch(&mut self, node: usize, input: impl FnOnce(&mut Peer, Now, &mut Vec<Output>)) {
-        let machine = &mut self.machines[node];
-        let peer = machine.peer.as_mut().expect("the peer is up");
-        input(peer, self.now, &mut machine.held);
-        peer.flush(self.now, &mut machine.held);
-        self.flush(node);
+        !extensions.is_empty()
     }
 
     /// Sends a transaction to a peer and advances time until it responds.
     pub fn transact(&mut self, node: usize, transaction: Transaction) -> TransactionReply {
-        self.batch(node, |peer, now, out| peer.handle_transaction(now, Origin { client: 1, request: 0 }, transaction, out));
+        self.step(node, Event::Call { from: Origin { client: 1, request: 0 }, call: Call::Transaction(transaction) });
         self.run();
         self.wait_for(|cluster| cluster.transaction_reply.take())
     }
@@ -263,7 +255,7 @@ impl TestCluster {
         let until = self.now.monotonic_ms + ms;
         while self.now.monotonic_ms < until {
             self.now = Now { monotonic_ms: self.now.monotonic_ms + 50, wall_ms: self.now.wall_ms + 50 };
-            (0..self.machines.len()).for_each(|node| self.step(node, Input::Wake));
+            (0..self.machines.len()).for_each(|node| self.step(node, Event::Wake));
             self.run();
         }
     }
@@ -271,7 +263,7 @@ impl TestCluster {
     pub fn begin(&mut self, node: usize, request: Request) -> u64 {
         self.requests += 1;
         let id = self.requests;
-        self.step(node, Input::Request { from: Origin { client: 1, request: id }, request });
+        self.step(node, requested(Origin { client: 1, request: id }, request));
         self.run();
         id
     }
@@ -318,6 +310,20 @@ impl TestCluster {
             other => panic!("{key}: {other:?}"),
         }
     }
+}
+
+/// Handles an event as a batch of its own.
+pub(super) fn step(peer: &mut Peer, now: Now, mut event: Event, outbox: &mut Vec<Effect>) {
+    peer.handle_event(now, &mut event, &mut LookupHints::default(), outbox);
+    peer.finish_batch(now, outbox);
+}
+
+pub(super) fn received(from: MemberId, generation: Generation, message: Message) -> Event {
+    Event::Message { from, generation, message: PeerMessage::Data(message) }
+}
+
+pub(super) fn requested(from: Origin, request: Request) -> Event {
+    Event::Call { from, call: Call::Request(request) }
 }
 
 pub(super) fn put(key: &str, json: &str, context: &Bytes) -> Request {
@@ -400,25 +406,21 @@ pub(super) const NONE: Bytes = Bytes::new();
 pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, node: usize, requests: [Request; N]) -> [u64; N] {
     let ids = std::array::from_fn(|n| cluster.requests + 1 + n as u64);
     cluster.requests += N as u64;
-    let inputs: Vec<Input> = ids
-        .into_iter()
-        .zip(requests)
-        .map(|(id, request)| Input::Request { from: Origin { client: 1, request: id }, request })
-        .collect();
-    submit_inputs(cluster, node, inputs);
+    let events: Vec<Event> =
+        ids.into_iter().zip(requests).map(|(id, request)| requested(Origin { client: 1, request: id }, request)).collect();
+    submit_events(cluster, node, events);
     ids
 }
 
-/// Submits inputs to a peer as one batch.
-pub(super) fn submit_inputs(cluster: &mut TestCluster, node: usize, mut inputs: Vec<Input>) {
+/// Submits events to a peer as one batch.
+pub(super) fn submit_events(cluster: &mut TestCluster, node: usize, mut events: Vec<Event>) {
     let (now, machine) = (cluster.now, &mut cluster.machines[node]);
     let peer = machine.peer.as_mut().expect("the peer is up");
-    let mut lookups = peer.prefetch(inputs.iter());
-    for input in &mut inputs {
-        let lookups = lookups.next_for(input);
-        peer.handle(now, input, lookups, &mut machine.held);
+    let mut lookups = peer.prefetch_batch(events.iter());
+    for event in &mut events {
+        peer.handle_event(now, event, &mut lookups, &mut machine.held);
     }
-    peer.flush(now, &mut machine.held);
+    peer.finish_batch(now, &mut machine.held);
     cluster.flush(node);
     cluster.run();
 }
@@ -429,7 +431,7 @@ pub(super) fn advance(cluster: &mut TestCluster, ms: u64, paused: &[usize]) {
         cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 1, wall_ms: cluster.now.wall_ms + 1 };
         for node in (0..cluster.machines.len()).filter(|node| !paused.contains(node)) {
             if cluster.machines[node].peer.as_ref().and_then(Peer::next_wake).is_some_and(|due| due <= cluster.now.monotonic_ms) {
-                cluster.step(node, Input::Wake);
+                cluster.step(node, Event::Wake);
             }
         }
         cluster.run();

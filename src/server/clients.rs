@@ -10,6 +10,7 @@ use super::streams::{Transfer, serve_stream};
 use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::{Failure, FailureKind};
+use crate::peer::{Call, Response};
 use crate::wire::{
     ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, StreamReply, StreamRequest, WireError, decode_access_request,
     decode_admin_request, decode_request, decode_stream_request, decode_transaction, encode_access_reply, encode_stream_reply,
@@ -154,7 +155,10 @@ fn submit_frames(driver: &SharedDriver, reader: &mut FrameReader, client: Client
 /// Fails only if the stream is unusable after this frame.
 fn submit_request(driver: &mut Driver, frame: &Frame, client: u64, protocol: u16) -> Result<(), WireError> {
     if ExtensionKind::Transaction.matches(frame, protocol) {
-        driver.on_transaction(client, frame.id(), decode_transaction(frame).map_err(bad_request));
+        match decode_transaction(frame) {
+            Ok(transaction) => driver.on_client_call(client, frame.id(), Call::Transaction(transaction)),
+            Err(error) => driver.answer(client, frame.id(), Response::Transaction(Err(bad_request(error)))),
+        }
     } else if ExtensionKind::AdminRequest.matches(frame, protocol) {
         match decode_admin_request(frame) {
             Ok(request) => driver.on_admin(client, frame.id(), request),
@@ -162,7 +166,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: u64, protocol: u16
         }
     } else {
         match decode_request(frame) {
-            Ok(request) => driver.on_request(client, protocol, frame.id(), request),
+            Ok(request) => driver.on_client_call(client, frame.id(), Call::Request(request)),
             Err(error) => driver.fail_request(client, frame.id(), error.failure().ok_or(error)?),
         }
     }

@@ -4,11 +4,11 @@ use super::access::Access;
 use super::driver::{Driver, SharedDriver};
 use super::lifecycle::Lifecycle;
 use super::local_client::{LocalClient, Query};
-use super::mailbox::{Admitted, Call, Completion, Mailbox};
+use super::mailbox::{Admitted, Completion, Mailbox};
 use super::objects::Objects;
 use crate::limits;
 use crate::message::{Reply, TransactionReply};
-use crate::peer::Origin;
+use crate::peer::{Origin, Response};
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -100,19 +100,14 @@ impl Frontends {
 
     /// Delivers a response if its caller is still waiting.
     #[inline]
-    pub(super) fn reply(&mut self, to: Origin, reply: Reply) {
-        if to.client != Origin::OBJECTS_CLIENT {
-            self.mailbox.complete(to.request, Completion::Reply(reply));
-        } else if let Some(responder) = self.object_replies.remove(&to.request) {
-            let _ = responder.send(reply);
-        }
-    }
-
-    pub(super) fn reply_to_transaction(&mut self, to: Origin, reply: TransactionReply) {
-        if to.client != Origin::OBJECTS_CLIENT {
-            self.mailbox.complete(to.request, Completion::Transaction(reply));
-        } else if let Some(responder) = self.object_transactions.remove(&to.request) {
-            let _ = responder.send(reply);
+    pub(super) fn respond(&mut self, to: Origin, response: Response) {
+        match response {
+            _ if to.client != Origin::OBJECTS_CLIENT => self.mailbox.complete(to.request, Completion::Response(response)),
+            Response::Request(reply) => drop(self.object_replies.remove(&to.request).map(|responder| responder.send(reply))),
+            Response::Transaction(reply) => {
+                drop(self.object_transactions.remove(&to.request).map(|responder| responder.send(reply)))
+            }
+            Response::Admin(_) => {}
         }
     }
 
@@ -145,10 +140,7 @@ pub(super) async fn serve_frontends(driver: SharedDriver, mut calls: Calls) {
             () = poll_fn(|context| calls.mailbox.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)) => {
                 let mut driver = driver.borrow_mut();
                 for Admitted { id, frontend, call } in batch.drain(..) {
-                    match call {
-                        Call::Request(request) => driver.on_frontend_request(id, frontend, request),
-                        Call::Transaction(transaction) => driver.on_frontend_transaction(id, frontend, transaction),
-                    }
+                    driver.on_frontend_call(id, frontend, call);
                 }
             }
         }

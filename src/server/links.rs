@@ -8,6 +8,7 @@ use super::reader::FrameReader;
 use super::snapshots;
 use crate::limits;
 use crate::peer::NodeIdentity;
+use crate::peer::{Event, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
@@ -68,18 +69,22 @@ fn submit_frames(
             }
             return Err(refused.message);
         }
+        let received = |message| Event::Message { from: member, generation, message };
         if ExtensionKind::Consensus.matches(&frame, protocol) {
-            driver.on_consensus(member, generation, decode_consensus(&frame).map_err(|error| error.to_string())?);
+            let message = decode_consensus(&frame).map_err(|error| error.to_string())?;
+            driver.enqueue(received(PeerMessage::Consensus(Box::new(message))));
         } else if ExtensionKind::PartialFetch.matches(&frame, protocol) {
-            driver.on_partial_fetch(member, generation, decode_partial_fetch(&frame).map_err(|error| error.to_string())?);
+            driver.enqueue(received(PeerMessage::PartialFetch(decode_partial_fetch(&frame).map_err(|error| error.to_string())?)));
         } else if ExtensionKind::Control.matches(&frame, protocol) {
-            driver.on_control(member, generation, decode_control(&frame).map_err(|error| error.to_string())?);
+            let message = decode_control(&frame).map_err(|error| error.to_string())?;
+            driver.run_batch();
+            driver.step(received(PeerMessage::Control(Box::new(message))));
         } else if ExtensionKind::HttpAddress.matches(&frame, protocol) {
             driver.on_http_address(member, decode_http_address(&frame).map_err(|error| error.to_string())?);
         } else if ExtensionKind::TokenSync.matches(&frame, protocol) {
             driver.on_token_sync(member, &decode_token_sync(&frame).map_err(|error| error.to_string())?);
         } else {
-            driver.on_message(member, generation, decode_message(&frame).map_err(|error| error.to_string())?);
+            driver.enqueue(received(PeerMessage::Data(decode_message(&frame).map_err(|error| error.to_string())?)));
         }
     }
     Ok(true)

@@ -5,12 +5,13 @@
 
 use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
-use super::mailbox::{Call, Completion, LaneId, Mailbox, Ticket};
+use super::mailbox::{Completion, LaneId, Mailbox, Ticket};
 use super::objects::Objects;
 use super::survey::Survey;
 use crate::auth::Action;
 use crate::membership::RingReport;
 use crate::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
+use crate::peer::{Call, Response};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -58,12 +59,12 @@ impl Future for PendingReply<'_> {
         Poll::Ready(match &mut self.0 {
             Pending::Ready(reply) => *reply.take().expect("a future is not polled after it completes"),
             Pending::Submitted { ticket, principal, is_write } => match ready!(ticket.poll(context)) {
-                Completion::Reply(mut reply) => {
+                Completion::Response(Response::Request(mut reply)) => {
                     principal.redact(&mut reply);
                     reply
                 }
                 Completion::Rejected => Reply::Failed(not_submitted()),
-                Completion::Lost | Completion::Transaction(_) => Reply::Failed(unanswered(*is_write)),
+                Completion::Lost | Completion::Response(_) => Reply::Failed(unanswered(*is_write)),
             },
         })
     }
@@ -171,9 +172,9 @@ impl LocalClient {
         let is_write = !transaction.is_read_only();
         let mut ticket = self.mailbox.submit(self.lane, self.name, Call::Transaction(transaction));
         match poll_fn(|context| ticket.poll(context)).await {
-            Completion::Transaction(reply) => reply,
+            Completion::Response(Response::Transaction(reply)) => reply,
             Completion::Rejected => Err(not_submitted()),
-            Completion::Lost | Completion::Reply(_) => Err(unanswered(is_write)),
+            Completion::Lost | Completion::Response(_) => Err(unanswered(is_write)),
         }
     }
 

@@ -21,7 +21,7 @@ use super::survey::serve_surveys;
 use super::{check_with, data_dir, refusal};
 use crate::limits;
 use crate::message::{Form, Request};
-use crate::peer::{Input, Origin, Peer, PeerConfig};
+use crate::peer::{Call, Event, Origin, Peer, PeerConfig};
 use crate::ring::{Change, ClusterId, Founder};
 use crate::storage::{
     DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace, replace_in,
@@ -250,7 +250,7 @@ async fn forward_disk_results(driver: SharedDriver, mut results: UnboundedReceiv
     let mut done = Vec::new();
     while results.recv_many(&mut done, limits::FRAMES_PER_BATCH_MAX).await > 0 {
         let mut driver = driver.borrow_mut();
-        done.drain(..).for_each(|result| driver.on_disk_done(result));
+        done.drain(..).for_each(|result| driver.enqueue(Event::Disk(result)));
     }
 }
 
@@ -279,7 +279,7 @@ async fn run_flusher(driver: SharedDriver) {
             let mut driver = driver.borrow_mut();
             if due {
                 armed = None;
-                driver.step(Input::Wake);
+                driver.step(Event::Wake);
             }
             driver.flush()
         };
@@ -316,7 +316,7 @@ fn bootstrap_single_member(driver: &SharedDriver, config: &Config) {
     };
     // No client has this ID, so the response is discarded.
     let from = Origin { client: u64::MAX, request: 0 };
-    driver.step(Input::Request { from, request: Request::Form(Form { change }) });
+    driver.step(Event::Call { from, call: Call::Request(Request::Form(Form { change })) });
 }
 
 /// Sources of shutdown requests.

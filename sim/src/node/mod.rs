@@ -11,13 +11,13 @@ use crate::plan::tuning::Tuning;
 use crate::rng::SimRng;
 use clock::MachineClock;
 use henge::broken::{Rule, is_broken};
-use henge::consensus::ConsensusMessage;
-use henge::message::{Lsn, PartialFetch, SyncMode, Transaction};
-use henge::peer::{Input, Now, Origin, Output, Peer, PeerConfig};
+use henge::message::{Lsn, SyncMode};
+use henge::peer::{Now, Peer, PeerConfig};
 use henge::ring::{Founder, MemberId};
 use henge::storage::{
     CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
 };
+use henge::unstable::{Effect, Event};
 use henge::vclock::{Actor, Generation};
 use requests::{PeerRequest, PendingRequests};
 use std::collections::BTreeMap;
@@ -57,24 +57,12 @@ pub enum DiskDamage {
     Refused,
 }
 
-/// An item of a peer's next batch.
-pub enum Queued {
-    /// A message or request.
-    Input(Input),
-    /// A client's transaction.
-    Transaction(Origin, Transaction),
-    /// A consensus message and its sender.
-    Consensus(MemberId, Generation, ConsensusMessage),
-    /// A partial fetch and its sender.
-    PartialFetch(MemberId, Generation, PartialFetch),
-}
-
-/// An output held until the WAL reaches an LSN.
+/// An effect held until the WAL reaches an LSN.
 pub struct Held {
     /// The LSN to wait for.
     pub after: Lsn,
-    /// The held output.
-    pub output: Output,
+    /// The held effect.
+    pub effect: Effect,
     /// The peer requests that it responds to, if any.
     pub requests: Vec<PeerRequest>,
 }
@@ -93,11 +81,11 @@ pub struct Node {
     pub start: Generation,
     /// Number of startups in this run, used to discard events addressed to an earlier process.
     pub incarnation: u64,
-    /// Inputs queued for the next batch.
-    pub inbox: Vec<Queued>,
+    /// Events queued for the next batch.
+    pub inbox: Vec<Event>,
     /// Disk jobs in flight.
     pub jobs: BTreeMap<u64, DiskJob>,
-    /// Outputs that wait for the log, in order.
+    /// Effects that wait for the log, in order.
     pub held: Vec<Held>,
     /// Time of the scheduled wake-up (microseconds).
     pub wake_at: Option<u64>,

@@ -1,32 +1,15 @@
-//! The driver's duties for consensus, and the oracles that inspect registers.
+//! The oracles that inspect the registers of consensus.
 
 use super::World;
-use super::frames::Payload;
 use crate::oracle::Violation;
 use henge::consensus::Register;
-use henge::peer::{Peer, TransactionOutput};
+use henge::peer::Peer;
 use henge::ring::PartitionId;
 
 /// Time for registers to recover or settle after healing (microseconds).
 const TIMEOUT: u64 = 120_000_000;
 
 impl World {
-    /// Sends a peer's consensus messages and transaction replies, which precede its other outputs.
-    pub(super) fn flush_consensus(&mut self, n: usize) {
-        for output in self.nodes[n].peer.as_mut().map(Peer::take_transaction_outputs).unwrap_or_default() {
-            match output {
-                TransactionOutput::Send { to, message } => {
-                    self.nodes[n].shadow.promises.record(&message);
-                    let payload = Payload::Consensus(message);
-                    to.into_iter().for_each(|to| self.send(n, to, &payload));
-                }
-                TransactionOutput::Reply { to, reply } => self.send_transaction_reply(n, to, &reply),
-                other => unreachable!("the simulated driver does not handle {other:?}"),
-            }
-            self.maybe_crash_at_send(n);
-        }
-    }
-
     /// A running member's register.
     fn register(&self, n: usize, partition: PartitionId) -> Option<&Register> {
         let store = self.nodes[n].peer.as_ref()?.store();

@@ -1,9 +1,7 @@
 //! Delivery of messages, requests and responses, as frames passed through the real codec.
 
 use super::calls::{Call, Response};
-use super::frames::Payload;
 use super::{Event, World, frames};
-use crate::node::Queued;
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
 use crate::plan::{EnvBug, NetworkPlan};
@@ -12,12 +10,13 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
 use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
-use henge::peer::{Input, Origin};
+use henge::peer::Origin;
 use henge::ring::MemberId;
+use henge::unstable::{Call as PeerCall, Event as PeerEvent, PeerMessage};
 use henge::vclock::{DotSet, Dots, Entry, Generation, pack, unpack};
 
 impl World {
-    pub(super) fn send(&mut self, from: usize, to: MemberId, payload: &Payload) {
+    pub(super) fn send(&mut self, from: usize, to: MemberId, payload: &PeerMessage) {
         let Some(to) = self.index_of(to) else {
             self.violations.push(Violation::new("i", format!("{} sends to {to:?}, which is not a member", self.nodes[from].name)));
             return;
@@ -34,13 +33,14 @@ impl World {
         let base_delay = network.base_delay(self.link_rngs.link(from, to));
         let duplicate_delay = network.base_delay(self.link_rngs.link(from, to));
         // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
-        let may_repeat = !matches!(payload, Payload::Data(Message::Forward(_)));
+        let may_repeat = !matches!(payload, PeerMessage::Data(Message::Forward(_)));
         // The duplicate of a forwarded transaction is recognized only by the process that received the original.
-        let may_repeat_late = may_repeat && !matches!(payload, Payload::Consensus(ConsensusMessage::Forward { .. }));
+        let may_repeat_late = may_repeat
+            && !matches!(payload, PeerMessage::Consensus(message) if matches!(**message, ConsensusMessage::Forward { .. }));
         let is_open = self.network.considers_up(from, to) && self.network.link(from, to).is_up && !self.network.is_cut(from, to);
         let (loss, duplicates, late_duplicates) = (network.loss, network.duplicates, network.late_duplicates);
         let describe = |world: &World, what: &str| {
-            format!("{what}: {} → {}: {}", world.nodes[from].name, world.nodes[to].name, payload.describe())
+            format!("{what}: {} → {}: {}", world.nodes[from].name, world.nodes[to].name, frames::describe(payload))
         };
         let lost = self.message_fault(Kind::Loss, loss).filter(|_| is_open);
         if let Some(injection) = &lost {
@@ -58,8 +58,8 @@ impl World {
         });
         let delay = self.delay(base_delay, |world| describe(world, "slow"));
         let suffix = if is_sent { "" } else { " (lost)" };
-        self.trace.frame(&payload.category(), self.time, format_args!("send {from} {to} {is_sent}"), &frame, || {
-            format!("{} → {}: {}{suffix}", self.nodes[from].name, self.nodes[to].name, payload.describe())
+        self.trace.frame(&frames::category(payload), self.time, format_args!("send {from} {to} {is_sent}"), &frame, || {
+            format!("{} → {}: {}{suffix}", self.nodes[from].name, self.nodes[to].name, frames::describe(payload))
         });
         if let Some(late) = late {
             self.stats.count_fault("late duplicate");
@@ -71,7 +71,7 @@ impl World {
         }
         let session = Some(self.network.link(from, to).session);
         if self.plan.env_bug == EnvBug::FalseAck
-            && let Payload::Data(message) = payload
+            && let PeerMessage::Data(message) = payload
             && !message.applies().is_empty()
             && self.env_bug_rng.chance(0.05)
         {
@@ -83,7 +83,7 @@ impl World {
                 refused: None,
                 complete: true,
             });
-            let frame = frames::of_payload(&Payload::Data(ack)).expect("an acknowledgement is small");
+            let frame = frames::of_payload(&PeerMessage::Data(ack)).expect("an acknowledgement is small");
             let event = Event::Deliver { from: to, start: self.nodes[to].start, to: from, session, frame };
             return self.after(2 * delay, event);
         }
@@ -93,7 +93,7 @@ impl World {
         for delay in duplicate.map(|_| duplicate_delay).into_iter().chain([delay]) {
             // Consensus relies on the order of a connection; the other protocols do not.
             let order = &mut self.network.link_mut(from, to).order[usize::from(from > to)];
-            let arrival = order.arrival(self.time + delay, matches!(payload, Payload::Consensus(_)));
+            let arrival = order.arrival(self.time + delay, matches!(payload, PeerMessage::Consensus(_)));
             self.after(arrival - self.time, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
     }
@@ -122,31 +122,30 @@ impl World {
         if !is_current || self.nodes[to].peer.is_none() || self.nodes[to].stopping {
             return;
         }
-        let payload = match frames::payload(frame.clone()) {
+        let mut payload = match frames::payload(frame.clone()) {
             Ok(payload) => payload,
             Err(error) => return self.report_codec_error(&error, &format!("the message {frame:?}")),
         };
         let names = (&self.nodes[from].name, &self.nodes[to].name);
-        self.trace.event_in(&payload.category(), self.time, format_args!("deliver {from} {to} {session:?}"), || {
+        self.trace.event_in(&frames::category(&payload), self.time, format_args!("deliver {from} {to} {session:?}"), || {
             let late = if session.is_none() { " (late duplicate)" } else { "" };
-            format!("{} ⇢ {}{late}: {}", names.0, names.1, payload.describe())
+            format!("{} ⇢ {}{late}: {}", names.0, names.1, frames::describe(&payload))
         });
         let member = self.nodes[from].member;
-        let mut message = match payload {
-            Payload::Data(message) => message,
-            Payload::Consensus(message) => return self.enqueue(to, Queued::Consensus(member, start, message)),
-            Payload::PartialFetch(partial) => return self.enqueue(to, Queued::PartialFetch(member, start, partial)),
-            Payload::Control(_) if self.nodes[to].drops_control => return,
-            Payload::Control(control) => {
-                return self.step_with(to, |peer, now, outbox| peer.on_control(now, member, start, control, outbox));
+        if let PeerMessage::Data(message) = &mut payload {
+            if self.plan.env_bug == EnvBug::LostContext {
+                message.applies_mut().iter_mut().for_each(|apply| strip_context(apply, |_| true));
             }
-        };
-        if self.plan.env_bug == EnvBug::LostContext {
-            message.applies_mut().iter_mut().for_each(|apply| strip_context(apply, |_| true));
+            self.tamper_with_expiry(message);
+            self.nodes[to].requests.record(member, message);
         }
-        self.tamper_with_expiry(&mut message);
-        self.nodes[to].requests.record(member, &message);
-        self.enqueue(to, Queued::Input(Input::Message { from: member, start, message }));
+        let is_control = matches!(payload, PeerMessage::Control(_));
+        let event = PeerEvent::Message { from: member, generation: start, message: payload };
+        if !is_control {
+            self.enqueue(to, event);
+        } else if !self.nodes[to].drops_control {
+            self.step(to, event);
+        }
     }
 
     /// Applies the injected expiry bug, if any.
@@ -194,13 +193,13 @@ impl World {
                     &frame,
                     || describe(trace::request(&request)),
                 );
-                self.enqueue(n, Queued::Input(Input::Request { from: origin, request }));
+                self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Request(request) });
             }
             Ok(Call::Transaction(transaction)) => {
                 self.trace.frame(&Category::Consensus, self.time, format_args!("ask {n} {origin:?}"), &frame, || {
                     describe(trace::transactions::request(&transaction))
                 });
-                self.enqueue(n, Queued::Transaction(origin, transaction));
+                self.enqueue(n, PeerEvent::Call { from: origin, call: PeerCall::Transaction(transaction) });
             }
             Err(error) => self.report_codec_error(&error, &format!("the request {frame:?}")),
         }

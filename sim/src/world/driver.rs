@@ -1,25 +1,25 @@
-//! The simulated driver: feeds inputs to peers, holds outputs until the WAL releases them, and handles disk jobs, timers, crashes
+//! The simulated driver: feeds events to peers, holds effects until the WAL releases them, and handles disk jobs, timers, crashes
 //! and restarts.
 
-use super::frames::Payload;
 use super::{Event, RingEvent, Stream, World};
 use crate::disk::Faults;
-use crate::node::requests::PeerRequest;
-use crate::node::{DiskDamage, Down, Held, Queued, Started};
+use crate::node::{DiskDamage, Down, Held, Started};
 use crate::oracle::Violation;
 use crate::plan::EnvBug;
 use crate::plan::schedule::{Injection, Kind};
 use crate::trace;
 use crate::trace::filter::Category;
+use henge::membership::Control;
 use henge::message::{FetchMode, Lsn, Message};
-use henge::peer::{Input, Now, Output, Peer};
+use henge::peer::{LookupHints, Peer};
 use henge::storage::DiskJob;
+use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, Response};
 
 impl World {
     /// Queues a message or request for the peer's next batch, which runs immediately if there is no batching delay.
-    pub(super) fn enqueue(&mut self, n: usize, input: Queued) {
+    pub(super) fn enqueue(&mut self, n: usize, event: PeerEvent) {
         let node = &mut self.nodes[n];
-        node.inbox.push(input);
+        node.inbox.push(event);
         let Some(batch_delay) = self.plan.tuning.batch_delay else { return self.run_batch(n) };
         if node.inbox.len() == 1 {
             let (incarnation, wait) = (node.incarnation, self.batch_rngs[n].below(batch_delay));
@@ -27,99 +27,89 @@ impl World {
         }
     }
 
-    /// Handles a peer's queued inputs as one batch.
+    /// Handles a peer's queued events as one batch.
     pub(super) fn run_batch(&mut self, n: usize) {
         let node = &mut self.nodes[n];
-        let now = node.now(self.time);
-        let inputs = std::mem::take(&mut node.inbox);
-        if node.is_halted || node.stopping || inputs.is_empty() {
+        let mut events = std::mem::take(&mut node.inbox);
+        if let Some(peer) = node.peer.as_ref().filter(|_| !node.stopping && !events.is_empty()) {
+            let hints = peer.prefetch_batch(events.iter());
+            self.handle_batch(n, &mut events, hints);
+        }
+    }
+
+    /// Handles a running peer's queued events, and then `event` as a batch of its own.
+    pub(crate) fn step(&mut self, n: usize, event: PeerEvent) {
+        self.run_batch(n);
+        if !self.nodes[n].stopping || matches!(event, PeerEvent::Disk(_) | PeerEvent::Wake) {
+            self.handle_batch(n, &mut [event], LookupHints::default());
+        }
+    }
+
+    fn handle_batch(&mut self, n: usize, events: &mut [PeerEvent], mut hints: LookupHints) {
+        if self.nodes[n].is_halted {
             return;
         }
+        let now = self.nodes[n].now(self.time);
         let mut outbox = std::mem::take(&mut self.outbox);
         let mut acked_by = Vec::new();
-        let prefetched = inputs.iter().filter_map(|queued| if let Queued::Input(input) = queued { Some(input) } else { None });
-        let mut lookup = node.peer.as_ref().map(|peer| peer.prefetch(prefetched)).unwrap_or_default();
-        for queued in inputs {
+        for event in events {
             let Some(peer) = &mut self.nodes[n].peer else { break };
-            match queued {
-                Queued::Transaction(origin, transaction) => peer.handle_transaction(now, origin, transaction, &mut outbox),
-                Queued::Consensus(from, start, message) => peer.handle_consensus(now, from, start, message, &mut outbox),
-                Queued::PartialFetch(from, start, partial) => peer.handle_partial_fetch(now, from, start, partial, &mut outbox),
-                Queued::Input(mut input) => {
-                    let ack_sender =
-                        if let Input::Message { from, message: Message::Applied(_), .. } = &input { Some(*from) } else { None };
-                    let lookup = lookup.next_for(&input);
-                    peer.handle(now, &mut input, lookup, &mut outbox);
-                    if let Some(from) = ack_sender {
-                        // Record the delivery now: a later input in this batch may store the same hint again.
-                        self.record_hint_delivery(n, from);
-                        acked_by.push(from);
-                    }
-                }
+            let ack_sender = match event {
+                PeerEvent::Message { from, message: PeerMessage::Data(Message::Applied(_)), .. } => Some(*from),
+                _ => None,
+            };
+            peer.handle_event(now, event, &mut hints, &mut outbox);
+            if let Some(from) = ack_sender {
+                // Record the delivery now: a later event in this batch may store the same hint again.
+                self.record_hint_delivery(n, from);
+                acked_by.push(from);
             }
         }
         if let Some(peer) = &mut self.nodes[n].peer {
-            peer.flush(now, &mut outbox);
+            peer.finish_batch(now, &mut outbox);
         }
-        outbox.drain(..).for_each(|output| self.route(n, output));
+        outbox.drain(..).for_each(|effect| self.route(n, effect));
         self.outbox = outbox;
         self.flush(n);
         // Repeat for this batch's responses, which have only now been added to `held`.
         acked_by.into_iter().for_each(|member| self.record_hint_delivery(n, member));
     }
 
-    /// Handles a running peer's queued inputs, then `input`, and dispatches the outputs.
-    pub(crate) fn step(&mut self, n: usize, input: Input) {
-        self.run_batch(n);
-        if !self.nodes[n].stopping || matches!(input, Input::Disk(_) | Input::Wake) {
-            self.step_with(n, |peer, now, outbox| peer.step(now, input, outbox));
-        }
-    }
-
-    /// Like `step`, for any call that is a whole step.
-    pub(super) fn step_with(&mut self, n: usize, step: impl FnOnce(&mut Peer, Now, &mut Vec<Output>)) {
-        self.run_batch(n);
-        let node = &mut self.nodes[n];
-        let now = node.now(self.time);
-        let Some(peer) = node.peer.as_mut().filter(|_| !node.is_halted) else { return };
-        let mut outbox = std::mem::take(&mut self.outbox);
-        step(peer, now, &mut outbox);
-        outbox.drain(..).for_each(|output| self.route(n, output));
-        self.outbox = outbox;
-        self.flush(n);
-    }
-
-    pub(super) fn route(&mut self, n: usize, output: Output) {
-        match output {
-            Output::Send { to, after, message } => to.into_iter().for_each(|to| {
+    pub(super) fn route(&mut self, n: usize, effect: Effect) {
+        match effect {
+            Effect::Send { to, after, message: PeerMessage::Data(message) } => to.into_iter().for_each(|to| {
                 let requests = self.nodes[n].requests.resolve(to, &message);
-                let output = Output::Send { to: [to].into_iter().collect(), after, message: message.clone() };
-                self.nodes[n].held.push(Held { after, output, requests });
+                let effect = Effect::Send { to: [to].into_iter().collect(), after, message: PeerMessage::Data(message.clone()) };
+                self.nodes[n].held.push(Held { after, effect, requests });
             }),
-            Output::Reply { after, .. } => self.nodes[n].held.push(Held { after, output, requests: Vec::new() }),
-            Output::Disk(job) => self.start_job(n, job),
-            Output::Members => {
+            Effect::Send { after, .. } | Effect::Respond { after, .. } => {
+                self.nodes[n].held.push(Held { after, effect, requests: Vec::new() })
+            }
+            Effect::Removed => self.nodes[n].held.push(Held { after: Lsn(0), effect, requests: Vec::new() }),
+            Effect::Disk(job) => self.start_job(n, job),
+            Effect::MembersChanged => {
                 self.after(0, Event::Ring(RingEvent::Prune { node: n }));
                 self.dial_all(n);
             }
-            Output::HangUp => self.hang_up(n),
-            Output::Refused { reason } if self.nodes[n].disk_damage == Some(DiskDamage::Old) => {
+            Effect::DisconnectAll => self.hang_up(n),
+            Effect::StaleCopy { reason } if self.nodes[n].disk_damage == Some(DiskDamage::Old) => {
                 let incarnation = self.nodes[n].incarnation;
                 self.after(0, Event::Refused { node: n, incarnation, reason });
             }
-            Output::StartAnew { .. } | Output::Halt { .. } if self.nodes[n].has_failed => self.halt(n),
-            Output::StartAnew { .. } if let Some(delay) = self.nodes[n].restart_delay => {
+            Effect::Restart { .. } | Effect::Halt { .. } if self.nodes[n].has_failed => self.halt(n),
+            Effect::Restart { .. } if let Some(delay) = self.nodes[n].restart_delay => {
                 self.after(delay, Event::Drain { node: n, incarnation: self.nodes[n].incarnation });
             }
             // Corruption hit a checkpoint file that held the only local copy of some keys.
-            Output::StartAnew { .. } if self.nodes[n].was_corrupted => self.halt(n),
-            Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => {
+            Effect::Restart { .. } if self.nodes[n].was_corrupted => self.halt(n),
+            Effect::Restart { reason } | Effect::Halt { reason } | Effect::StaleCopy { reason } => {
                 self.violations.push(Violation::new("halt", format!("{} stops: {reason}", self.nodes[n].name)));
             }
+            other => unreachable!("the simulated driver does not handle {other:?}"),
         }
     }
 
-    /// Starts the next WAL write, sends released outputs and sets the timer.
+    /// Starts the next WAL write, executes released effects and sets the timer.
     pub(super) fn flush(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let now = node.now(self.time);
@@ -130,7 +120,8 @@ impl World {
         let node = &mut self.nodes[n];
         let Some(peer) = node.peer.as_ref() else { return };
         let released = if self.plan.env_bug == EnvBug::EarlyRelease { Lsn(u64::MAX) } else { peer.durable_lsn() };
-        let (ready, waiting) = std::mem::take(&mut node.held).into_iter().partition(|held| held.after <= released);
+        let (mut ready, waiting): (Vec<Held>, _) =
+            std::mem::take(&mut node.held).into_iter().partition(|held| held.after <= released);
         node.held = waiting;
         let is_finished = node.stopping && peer.is_drained() && node.jobs.is_empty();
         let is_drained = node.is_draining && peer.is_ready_to_stop();
@@ -142,13 +133,11 @@ impl World {
                 self.after(at - self.time, Event::Wake { node: n, incarnation, at });
             }
         }
-        let ready: Vec<Held> = ready;
-        self.flush_consensus(n);
-        ready.into_iter().for_each(|held| self.emit(n, held.output, held.requests));
-        for (to, partial) in self.nodes[n].peer.as_mut().map(Peer::take_partial_fetches).unwrap_or_default() {
-            self.send(n, to, &Payload::PartialFetch(partial));
-        }
-        self.flush_ring(n);
+        // The oracles learn of a new configuration before the effects that announce it.
+        let from_ring = ready.split_off(ready.iter().position(|held| concerns_ring(&held.effect)).unwrap_or(ready.len()));
+        ready.into_iter().for_each(|held| self.emit(n, held));
+        self.observe_batch(n);
+        from_ring.into_iter().for_each(|held| self.emit(n, held));
         if self.trace.events().is_multiple_of(64) {
             self.check_bounds(n);
         }
@@ -162,18 +151,29 @@ impl World {
         }
     }
 
-    /// Sends a released output. From here on the oracles treat it as a guarantee about the requests in `requests`.
-    pub(super) fn emit(&mut self, n: usize, output: Output, requests: Vec<PeerRequest>) {
-        match output {
-            Output::Send { to, message, .. } => {
-                // `route` created one output per recipient.
-                let to = to[0];
-                self.observe_message(n, &message, requests);
-                self.fire_armed_disaster(n, to, &message);
-                self.maybe_block_hint(n, to, &message);
-                self.send(n, to, &Payload::Data(message));
+    /// Executes a released effect. From here on the oracles treat it as a guarantee about the requests that it responds to.
+    fn emit(&mut self, n: usize, Held { effect, requests, .. }: Held) {
+        match effect {
+            Effect::Send { to, message: payload, .. } => {
+                match &payload {
+                    PeerMessage::Data(message) => {
+                        // `route` created one effect per recipient.
+                        self.observe_message(n, message, requests);
+                        self.fire_armed_disaster(n, to[0], message);
+                        self.maybe_block_hint(n, to[0], message);
+                    }
+                    PeerMessage::Consensus(message) => self.nodes[n].shadow.promises.record(message),
+                    PeerMessage::Control(control) if let Control::Status(status) | Control::Probe(status) = &**control => {
+                        self.nodes[n].voter = status.can_vote.then_some(self.nodes[n].actor);
+                    }
+                    _ => {}
+                }
+                to.into_iter().for_each(|to| self.send(n, to, &payload));
+                if matches!(payload, PeerMessage::PartialFetch(_)) {
+                    return;
+                }
             }
-            Output::Reply { to, reply, .. } => {
+            Effect::Respond { to, response: Response::Request(reply), .. } => {
                 self.record_receipt(n, to, &reply);
                 self.trace.event_in(&Category::Response(to), self.time, format_args!("reply {n} {to:?}"), || {
                     format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, to.client, to.request, trace::reply(&reply))
@@ -182,14 +182,10 @@ impl World {
                 self.send_reply(delay, to, &reply);
                 self.maybe_cut_power_after_ack(n, &reply);
             }
-            Output::Disk(_)
-            | Output::Members
-            | Output::HangUp
-            | Output::StartAnew { .. }
-            | Output::Halt { .. }
-            | Output::Refused { .. } => {
-                unreachable!("only outputs with an LSN are held")
-            }
+            Effect::Respond { to, response: Response::Transaction(reply), .. } => self.send_transaction_reply(n, to, &reply),
+            Effect::Respond { to, response: Response::Admin(reply), .. } => return self.on_admin_reply(to, *reply),
+            Effect::Removed => return self.on_removed(n),
+            other => unreachable!("the simulated driver does not send {other:?}"),
         }
         self.maybe_crash_at_send(n);
     }
@@ -268,7 +264,7 @@ impl World {
         let is_armed = self.fail_job(n, &job);
         let done = self.nodes[n].execute(job);
         self.disarm_unused_fault(n, is_armed);
-        self.step(n, Input::Disk(done));
+        self.step(n, PeerEvent::Disk(done));
         self.expect_halt(n);
     }
 
@@ -394,4 +390,13 @@ impl World {
     pub(super) fn cannot_start(&mut self, n: usize, reason: String) {
         self.violations.push(Violation::new("a′", format!("{} cannot start: {reason}", self.nodes[n].name)));
     }
+}
+
+fn concerns_ring(effect: &Effect) -> bool {
+    matches!(
+        effect,
+        Effect::Send { message: PeerMessage::Control(_), .. }
+            | Effect::Respond { response: Response::Admin(_), .. }
+            | Effect::Removed
+    )
 }

@@ -4,53 +4,46 @@ use super::calls::Call;
 use crate::trace;
 use crate::trace::filter::Category;
 use bytes::{Bytes, BytesMut};
-use henge::consensus::ConsensusMessage;
 use henge::limits::FRAME_BYTES_MAX;
-use henge::membership::{Control, PROTOCOL};
+use henge::membership::PROTOCOL;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
+use henge::unstable::PeerMessage;
 use henge::wire::{
     ExtensionKind, Frame, WireError, decode_consensus, decode_control, decode_message, decode_partial_fetch, decode_reply,
     decode_request, decode_transaction, decode_transaction_reply, encode_consensus, encode_control, encode_message,
     encode_partial_fetch, encode_reply, encode_request, encode_transaction, encode_transaction_reply, take_frame,
 };
 
-/// A message on a link between peers.
-#[derive(Debug)]
-pub(super) enum Payload {
-    Data(Message),
-    Control(Control),
-    Consensus(ConsensusMessage),
-    PartialFetch(PartialFetch),
+/// The trace category of a message between peers.
+pub(super) fn category(payload: &PeerMessage) -> Category<'_> {
+    match payload {
+        PeerMessage::Data(message) => Category::Message(message),
+        PeerMessage::Consensus(_) => Category::Consensus,
+        _ => Category::Background,
+    }
 }
 
-impl Payload {
-    pub(super) fn category(&self) -> Category<'_> {
-        match self {
-            Payload::Data(message) => Category::Message(message),
-            Payload::Control(_) | Payload::PartialFetch(_) => Category::Background,
-            Payload::Consensus(_) => Category::Consensus,
+/// Summarizes a message between peers.
+pub(super) fn describe(payload: &PeerMessage) -> String {
+    match payload {
+        PeerMessage::Data(message) => trace::message(message),
+        PeerMessage::Control(control) => format!("{control:?}"),
+        PeerMessage::Consensus(message) => trace::transactions::message(message),
+        PeerMessage::PartialFetch(PartialFetch { fetch, selection }) => {
+            format!("{} of {selection:?}", trace::message(&Message::Fetch(fetch.clone())))
         }
-    }
-
-    pub(super) fn describe(&self) -> String {
-        match self {
-            Payload::Data(message) => trace::message(message),
-            Payload::Control(control) => format!("{control:?}"),
-            Payload::Consensus(message) => trace::transactions::message(message),
-            Payload::PartialFetch(PartialFetch { fetch, selection }) => {
-                format!("{} of {selection:?}", trace::message(&Message::Fetch(fetch.clone())))
-            }
-        }
+        other => format!("{other:?}"),
     }
 }
 
 /// Encodes a message.
-pub(super) fn of_payload(payload: &Payload) -> Result<Bytes, String> {
+pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
     encode(|out| match payload {
-        Payload::Data(message) => encode_message(message, out),
-        Payload::Control(control) => encode_control(control, out),
-        Payload::Consensus(message) => encode_consensus(message, out),
-        Payload::PartialFetch(partial) => encode_partial_fetch(partial, out),
+        PeerMessage::Data(message) => encode_message(message, out),
+        PeerMessage::Control(control) => encode_control(control, out),
+        PeerMessage::Consensus(message) => encode_consensus(message, out),
+        PeerMessage::PartialFetch(partial) => encode_partial_fetch(partial, out),
+        other => unreachable!("the simulated driver does not encode {other:?}"),
     })
 }
 
@@ -75,17 +68,24 @@ pub(super) fn of_transaction_reply(id: u64, reply: &TransactionReply) -> Result<
 }
 
 /// Decodes a message.
-pub(super) fn payload(frame: Bytes) -> Result<Payload, String> {
+pub(super) fn payload(frame: Bytes) -> Result<PeerMessage, String> {
     let frame = parse_frame(frame)?;
     if ExtensionKind::PartialFetch.matches(&frame, PROTOCOL) {
-        return decode_partial_fetch(&frame).map(Payload::PartialFetch).map_err(|error| error.to_string());
+        return decode_partial_fetch(&frame).map(PeerMessage::PartialFetch).map_err(|error| error.to_string());
     }
-    let as_control =
-        |error| decode_control(&frame).map(Payload::Control).map_err(|other| format!("{error}; as a control message: {other}"));
-    let as_consensus = |error| {
-        decode_consensus(&frame).map(Payload::Consensus).map_err(|other| format!("{error}; as a consensus message: {other}"))
+    let as_control = |error| {
+        decode_control(&frame)
+            .map(Box::new)
+            .map(PeerMessage::Control)
+            .map_err(|other| format!("{error}; as a control message: {other}"))
     };
-    decode_message(&frame).map(Payload::Data).or_else(as_control).or_else(as_consensus)
+    let as_consensus = |error| {
+        decode_consensus(&frame)
+            .map(Box::new)
+            .map(PeerMessage::Consensus)
+            .map_err(|other| format!("{error}; as a consensus message: {other}"))
+    };
+    decode_message(&frame).map(PeerMessage::Data).or_else(as_control).or_else(as_consensus)
 }
 
 /// Decodes a request or a transaction.

@@ -1,10 +1,10 @@
 //! A message filter for directed runs, which can drop, hold or copy messages before they enter the network.
 
-use super::frames::Payload;
 use super::{Event, World};
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
 use henge::message::Message;
+use henge::unstable::PeerMessage;
 use henge::vclock::Generation;
 
 /// The interceptor's action for a message.
@@ -49,10 +49,10 @@ impl World {
     }
 
     /// Applies the filter and returns whether to send the message.
-    pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, payload: &Payload, frame: &Bytes) -> bool {
+    pub(super) fn passes_interceptor(&mut self, from: usize, to: usize, payload: &PeerMessage, frame: &Bytes) -> bool {
         let action = match (payload, &self.interceptor, &self.consensus_interceptor) {
-            (Payload::Data(message), Some(interceptor), _) => interceptor(from, to, message),
-            (Payload::Consensus(message), _, Some(interceptor)) => interceptor(from, to, message),
+            (PeerMessage::Data(message), Some(interceptor), _) => interceptor(from, to, message),
+            (PeerMessage::Consensus(message), _, Some(interceptor)) => interceptor(from, to, message),
             _ => Action::Send,
         };
         if matches!(action, Action::Hold | Action::SendAndHold) {

@@ -4,7 +4,8 @@ use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::Violation;
 use henge::membership::PROTOCOL;
-use henge::peer::{HandshakeVerdict, Input};
+use henge::peer::HandshakeVerdict;
+use henge::unstable::Event as PeerEvent;
 
 impl World {
     pub(super) fn dial_all(&mut self, n: usize) {
@@ -65,7 +66,7 @@ impl World {
             if self.network.considers_up(side, other) {
                 self.network.set_considered_up(side, other, false);
                 let member = self.nodes[other].member;
-                self.step(side, Input::LinkDown { member });
+                self.step(side, PeerEvent::LinkDown { member });
             }
         }
         let link = self.network.link_mut(a, b);
@@ -75,10 +76,7 @@ impl World {
         link.considers_up = [true, true];
         for (side, other) in [(a, b), (b, a)] {
             let Node { member, actor, start, .. } = self.nodes[other];
-            self.step_with(side, |peer, now, outbox| {
-                peer.set_link_protocol(member, PROTOCOL);
-                peer.step(now, Input::LinkUp { member, actor, start }, outbox);
-            });
+            self.step(side, PeerEvent::LinkUp { member, actor, generation: start, protocol: PROTOCOL });
         }
     }
 
@@ -129,6 +127,6 @@ impl World {
             format!("{} notices that its link to {} is gone", names.0, names.1)
         });
         let member = self.nodes[other].member;
-        self.step(n, Input::LinkDown { member });
+        self.step(n, PeerEvent::LinkDown { member });
     }
 }

@@ -54,9 +54,10 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::consensus::ConsensusMessage;
 use henge::message::Message;
-use henge::peer::{Input, Origin, Output};
+use henge::peer::Origin;
 use henge::ring::{Change, MemberId, PartitionId, Placement};
 use henge::storage::DiskJob;
+use henge::unstable::{Effect, Event as PeerEvent};
 use henge::vclock::{Actor, DotSet, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -203,7 +204,7 @@ pub struct World {
     jobs: u64,
     /// The number of the last disk job started during the fault phase.
     slow_jobs: u64,
-    outbox: Vec<Output>,
+    outbox: Vec<Effect>,
 }
 
 /// First RNG stream numbers for the latency of checkpoint jobs and, below, scrub jobs.
@@ -347,7 +348,7 @@ impl World {
                     peer.wake_at = None;
                     self.trace
                         .event_in(&Category::Background, self.time, format_args!("wake {node}"), || format!("{} wakes", peer.name));
-                    self.step(node, Input::Wake);
+                    self.step(node, PeerEvent::Wake);
                     self.check_wakes(node);
                 }
             }

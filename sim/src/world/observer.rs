@@ -1,4 +1,4 @@
-//! Reports peer outputs to the oracles, and queries peers on their behalf.
+//! Reports peer effects to the oracles, and queries peers on their behalf.
 
 use super::World;
 use crate::history::{KeyId, key_name, key_of};
@@ -7,9 +7,10 @@ use crate::node::requests::PeerRequest;
 use crate::oracle::{Violation, expiry};
 use bytes::Bytes;
 use henge::message::{Fetch, FetchMode, Message, OperationId, Reply, Request};
-use henge::peer::{Input, Origin, Output};
+use henge::peer::{LookupHints, Origin};
 use henge::ring::MemberId;
 use henge::storage::DiskJob;
+use henge::unstable::{Effect, Event as PeerEvent, PeerMessage};
 use henge::vclock::{Dot, DotSet, Entry, unpack};
 
 /// Operation id of oracle queries.
@@ -143,19 +144,21 @@ impl World {
         let Node { member: from, start, .. } = self.nodes[sender];
         let now = self.nodes[n].now(self.time);
         let fetch = Message::Fetch(Fetch { operation: AUDIT, key: key.clone(), mode, hash: 0 });
-        let mut inputs = vec![Input::Message { from, start, message: fetch }];
+        let mut events = vec![PeerEvent::Message { from, generation: start, message: PeerMessage::Data(fetch) }];
         let mut answer = None;
-        while let Some(input) = inputs.pop() {
+        while let Some(mut event) = events.pop() {
             let mut outbox = Vec::new();
-            self.nodes[n].peer.as_mut()?.step(now, input, &mut outbox);
-            for output in outbox {
-                match output {
-                    Output::Send { message: Message::Fetched(fetched), .. } if fetched.operation == AUDIT => {
+            let peer = self.nodes[n].peer.as_mut()?;
+            peer.handle_event(now, &mut event, &mut LookupHints::default(), &mut outbox);
+            peer.finish_batch(now, &mut outbox);
+            for effect in outbox {
+                match effect {
+                    Effect::Send { message: PeerMessage::Data(Message::Fetched(fetched)), .. } if fetched.operation == AUDIT => {
                         answer = Some(unpack(&fetched.entry).unwrap_or_default());
                     }
-                    Output::Disk(job @ (DiskJob::Read(_) | DiskJob::Load(_))) => {
+                    Effect::Disk(job @ (DiskJob::Read(_) | DiskJob::Load(_))) => {
                         let done = self.nodes[n].execute(job);
-                        inputs.push(Input::Disk(done));
+                        events.push(PeerEvent::Disk(done));
                     }
                     other => self.route(n, other),
                 }

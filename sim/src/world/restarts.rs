@@ -26,7 +26,7 @@ impl World {
         node.is_draining = true;
         let incarnation = node.incarnation;
         self.after(DRAIN_TIMEOUT, Event::Stop { node: n, incarnation });
-        self.step(n, henge::peer::Input::Wake);
+        self.step(n, henge::unstable::Event::Wake);
     }
 
     /// Has a peer finish its log and go down.

@@ -4,13 +4,12 @@ use super::Cluster;
 use crate::gossip::{ClockReading, Event, GossipConfig, GossipOutput, MemberState, Swim, View};
 use crate::limits::ENDED_ACTORS_MAX;
 use crate::message::{GossipStatus, Lsn, MemberRecord, MemberView, Message, Rank, RetiredActor, ViewState};
-use crate::peer::{Now, Output, PeerConfig};
+use crate::peer::{Effect, Now, PeerConfig};
 use crate::ring::MemberId;
 use crate::storage::Store;
 use crate::vclock::Generation;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
-use smallvec::smallvec;
 use std::collections::BTreeSet;
 
 /// Gossip state and the reachability derived from it.
@@ -178,13 +177,13 @@ impl Cluster {
         &mut self,
         now: Now,
         store: &mut Store,
-        outbox: &mut Vec<Output>,
+        outbox: &mut Vec<Effect>,
         input: impl FnOnce(&mut Swim, ClockReading, &mut GossipOutput),
     ) -> Vec<Event> {
         let mut out = GossipOutput::default();
         input(&mut self.gossip.swim, clock_reading(now), &mut out);
         for (to, message) in out.sends {
-            outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(message)), after: Lsn(0) });
+            outbox.push(Effect::send(to, Message::Gossip(Box::new(message)), Lsn(0)));
         }
         // This peer's own address is persisted along with the first record learned from others.
         if !out.learnt.is_empty() {

@@ -141,16 +141,21 @@ impl Cluster {
         self.protocols.insert(member, protocol);
     }
 
-    /// The protocol version of each other member's latest link, or `None` if it has had none since this peer started.
+    /// The protocol version of a member's latest link, or `None` if it has had none since this peer started.
+    pub fn last_protocol(&self, member: MemberId) -> Option<u16> {
+        self.protocols.get(&member).copied()
+    }
+
+    /// [`Cluster::last_protocol`] of each other member.
     pub fn last_protocols(&self) -> impl Iterator<Item = Option<u16>> {
-        self.members.iter().filter(|known| known.member != self.me).map(|known| self.protocols.get(&known.member).copied())
+        self.members.iter().filter(|known| known.member != self.me).map(|known| self.last_protocol(known.member))
     }
 
     /// The protocol version of this peer, or of a member's link.
     pub fn protocol_of(&self, member: MemberId) -> Option<u16> {
         match member == self.me {
             true => Some(crate::membership::PROTOCOL),
-            false => self.links.contains_key(&member).then(|| self.protocols.get(&member).copied().unwrap_or(1)),
+            false => self.links.contains_key(&member).then(|| self.last_protocol(member).unwrap_or(1)),
         }
     }
 

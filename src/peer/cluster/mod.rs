@@ -40,7 +40,7 @@ pub(super) struct Cluster {
     is_confirmed: bool,
     /// True from the last phase of this peer's departure on.
     is_departing: bool,
-    /// The protocol version of each member's latest link, where the driver has set them.
+    /// The protocol version of each member's latest link.
     protocols: BTreeMap<MemberId, u16>,
     /// The links that are up.
     links: BTreeMap<MemberId, Link>,

@@ -1,6 +1,13 @@
-//! Deprecated names, kept for source compatibility.
+//! Released names and entry points, kept for source compatibility.
 
-use super::{HandshakeVerdict, Input, LookupHints, NodeIdentity, Now, Output, Peer};
+mod step;
+#[cfg(test)]
+mod tests;
+
+pub(super) use step::Untaken;
+pub use step::{Input, Output, RingOutput, TransactionOutput};
+
+use super::{HandshakeVerdict, LookupHints, NodeIdentity, Now, Peer};
 use crate::message::Lsn;
 use crate::ring::{Founder, MemberId, PartitionId};
 use crate::storage::LookupHint;

@@ -2,9 +2,8 @@
 
 use super::Outgoing;
 use crate::message::{Applied, Lsn, Message};
-use crate::peer::Output;
+use crate::peer::Effect;
 use crate::ring::MemberId;
-use smallvec::smallvec;
 
 /// A pending response to one or more writes.
 #[derive(Debug)]
@@ -32,9 +31,8 @@ impl Outgoing {
     }
 
     /// Sends the acks and rejections queued in this batch.
-    pub fn flush_acks(&mut self, outbox: &mut Vec<Output>) {
-        let message =
-            |PendingAck { to, applied, after, .. }| Output::Send { to: smallvec![to], message: Message::Applied(applied), after };
+    pub fn flush_acks(&mut self, outbox: &mut Vec<Effect>) {
+        let message = |PendingAck { to, applied, after, .. }| Effect::send(to, Message::Applied(applied), after);
         outbox.extend(self.acks.drain(..).map(message));
     }
 }

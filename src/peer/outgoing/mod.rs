@@ -6,14 +6,19 @@ mod loopback;
 
 pub(crate) use durability_queue::DurabilityQueue;
 
-use super::Output;
 use super::cluster::Cluster;
 use super::cluster::latency::LatencyTracker;
+use super::{Effect, PeerMessage};
+use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::coordinator::Effects;
-use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, PartialFetch, Request};
+use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, Recipients, Request};
 use crate::ring::MemberId;
 use acks::PendingAck;
 use loopback::Loopback;
+use smallvec::smallvec;
+
+/// While this many votes wait for a stalled disk, further ones are dropped. Their requests will be repeated.
+const HELD_VOTES_MAX: usize = 16_384;
 
 /// Messages that have been produced but not yet passed to the driver or handled locally.
 #[derive(Debug, Default)]
@@ -23,8 +28,8 @@ pub(super) struct Outgoing {
     /// Write acks to send at the end of this batch.
     acks: Vec<PendingAck>,
     effects: Effects,
-    /// Partial fetches for the driver.
-    partial_fetches: Vec<(MemberId, PartialFetch)>,
+    /// An acceptor's responses that wait for the WAL.
+    held_votes: DurabilityQueue<(MemberId, ConsensusMessage)>,
 }
 
 impl Outgoing {
@@ -46,24 +51,54 @@ impl Outgoing {
 
     /// Sends the messages queued by the state machines. Those for this peer use the loopback queue; those for members without a
     /// link are dropped.
-    pub fn flush(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Output>) {
+    pub fn flush(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
+        if !self.effects.sends.is_empty() {
+            self.flush_sends(cluster, latency, now_ms, outbox);
+        }
         if !self.effects.partial_fetches.is_empty() {
-            self.flush_partial_fetches(cluster, latency, now_ms);
+            self.flush_partial_fetches(cluster, latency, now_ms, outbox);
         }
-        if self.effects.sends.is_empty() {
-            return;
+    }
+
+    /// Sends a consensus message at once. Members that lack transactions are skipped.
+    pub fn send_consensus(&mut self, cluster: &Cluster, mut to: Recipients, message: ConsensusMessage, outbox: &mut Vec<Effect>) {
+        let message = PeerMessage::Consensus(Box::new(message));
+        if to[..] == [cluster.me()] {
+            return self.loopback.push(message);
         }
+        if to.contains(&cluster.me()) {
+            self.loopback.push(message.clone());
+        }
+        to.retain(|member| *member != cluster.me() && cluster.protocol_of(*member) >= Some(PROTOCOL_TRANSACTIONS));
+        if !to.is_empty() {
+            outbox.push(Effect::Send { to, message, after: Lsn(0) });
+        }
+    }
+
+    /// Holds an acceptor's response until the WAL is durable up to `after`.
+    pub fn hold_vote(&mut self, after: Lsn, to: MemberId, message: ConsensusMessage) {
+        if self.held_votes.len() < HELD_VOTES_MAX {
+            self.held_votes.push(after, (to, message));
+        }
+    }
+
+    #[inline]
+    pub fn pop_durable_vote(&mut self, durable: Lsn) -> Option<(MemberId, ConsensusMessage)> {
+        self.held_votes.pop_durable(durable)
+    }
+
+    fn flush_sends(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
         for (mut to, message) in self.effects.sends.drain(..) {
             let includes_self = to.contains(&cluster.me());
             to.retain(|member| *member != cluster.me() && cluster.links().contains_key(member));
             if to.is_empty() {
                 if includes_self {
-                    self.loopback.push(message);
+                    self.loopback.push(PeerMessage::Data(message));
                 }
                 continue;
             }
             if includes_self {
-                self.loopback.push(message.clone());
+                self.loopback.push(PeerMessage::Data(message.clone()));
             }
             // `None` if latency tracking expects no response.
             let is_read = match &message {
@@ -81,25 +116,24 @@ impl Outgoing {
                     None => {}
                 }
             }
-            outbox.push(Output::Send { to, message, after: Lsn(0) });
+            outbox.push(Effect::Send { to, message: PeerMessage::Data(message), after: Lsn(0) });
         }
     }
 
-    fn flush_partial_fetches(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64) {
-        for (to, partial) in std::mem::take(&mut self.effects.partial_fetches) {
+    /// A member that predates partial fetches is asked for the whole key.
+    fn flush_partial_fetches(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
+        for (to, partial) in self.effects.partial_fetches.drain(..) {
+            let message = match cluster.protocol_of(to) {
+                None => continue,
+                Some(PROTOCOL_PARTIAL_READS..) => PeerMessage::PartialFetch(partial),
+                Some(_) => PeerMessage::Data(Message::Fetch(partial.fetch)),
+            };
             if to == cluster.me() {
-                self.loopback.push_partial_fetch(partial);
-            } else if cluster.protocol_of(to) >= Some(PROTOCOL_PARTIAL_READS) {
-                latency.on_read_sent(to, now_ms);
-                self.partial_fetches.push((to, partial));
+                self.loopback.push(message);
             } else {
-                self.effects.send(to, Message::Fetch(partial.fetch));
+                latency.on_read_sent(to, now_ms);
+                outbox.push(Effect::Send { to: smallvec![to], message, after: Lsn(0) });
             }
         }
-    }
-
-    #[inline]
-    pub fn take_partial_fetches(&mut self) -> Vec<(MemberId, PartialFetch)> {
-        std::mem::take(&mut self.partial_fetches)
     }
 }

@@ -16,10 +16,9 @@ use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Lsn, Message
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::peer::{Now, Output};
+use crate::peer::{Effect, Now};
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Actor, Generation};
-use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The fence bound of an ended actor, which includes all of its generations.
@@ -230,7 +229,7 @@ pub(in crate::peer) fn on_fence_request(cx: &mut Cx<'_>, replica: &mut Replica, 
 pub(in crate::peer) fn on_actor_query(cx: &mut Cx<'_>, replica: &Replica, from: MemberId, request: ActorAsk) {
     let ActorAsk { actor } = request;
     if cx.cluster.placement().is_some() && actor != replica.store().actor() && !cx.cluster.is_active_actor(actor) {
-        cx.outbox.push(Output::Send { to: smallvec![from], message: Message::ActorDenial(ActorDenial { actor }), after: Lsn(0) });
+        cx.outbox.push(Effect::send(from, Message::ActorDenial(ActorDenial { actor }), Lsn(0)));
     }
 }
 

@@ -7,12 +7,11 @@ use crate::message::{Declined, ExchangeMessage, Lsn, Message, OperationId};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Replica, Task};
-use crate::peer::{Now, Output};
+use crate::peer::{Effect, Now};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::StoreError;
 use crate::vclock::{Entry, Generation, pack};
 use bytes::Bytes;
-use smallvec::smallvec;
 use std::collections::BTreeSet;
 
 impl AntiEntropy {
@@ -226,7 +225,7 @@ impl AntiEntropy {
     fn send_pull_request(&mut self, cx: &mut Cx<'_>, id: OperationId, request: ExchangeMessage) {
         let Some(to) = self.pulls.get_mut(id).map(|pull| pull.partner()) else { return };
         if cx.cluster.links().contains_key(&to) {
-            cx.outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(request)), after: Lsn(0) });
+            cx.outbox.push(Effect::send(to, Message::Comparing(Box::new(request)), Lsn(0)));
         }
     }
 

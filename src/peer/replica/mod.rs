@@ -9,7 +9,7 @@ mod maintenance;
 mod tests;
 
 use super::env::Cx;
-use super::{Now, Output};
+use super::{Effect, Now, PeerMessage};
 use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
 use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk, is_internal_key};
@@ -20,7 +20,6 @@ use bytes::Bytes;
 use expiry::ExpirySweep;
 use losses::Losses;
 use maintenance::Maintenance;
-use smallvec::smallvec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -242,14 +241,14 @@ impl Replica {
     pub fn respond(&self, cx: &mut Cx<'_>, to: MemberId, message: Message, after: Lsn) {
         match to == cx.cluster.me() {
             true => self.send_loopback(cx, message, after),
-            false => cx.outbox.push(Output::Send { to: smallvec![to], message, after }),
+            false => cx.outbox.push(Effect::send(to, message, after)),
         }
     }
 
     /// Queues a loopback message for delivery once the WAL is durable up to `after`.
     pub fn send_loopback(&self, cx: &mut Cx<'_>, message: Message, after: Lsn) {
         match after <= self.store().durable() {
-            true => cx.outgoing.loopback_mut().push(message),
+            true => cx.outgoing.loopback_mut().push(PeerMessage::Data(message)),
             false => cx.outgoing.loopback_mut().hold(message, after),
         }
     }
@@ -260,7 +259,7 @@ impl Replica {
         match blocked {
             Blocked::NotReady => self.enqueue(partition, task),
             Blocked::Store(StoreError::Cold(location)) => {
-                cx.outbox.push(Output::Disk(self.wait_for_record(partition, task, location)))
+                cx.outbox.push(Effect::Disk(self.wait_for_record(partition, task, location)))
             }
             Blocked::Store(StoreError::Unreadable(reason)) => return Err(reason),
             Blocked::Store(StoreError::HintsFull) => {

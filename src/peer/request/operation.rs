@@ -11,11 +11,10 @@ use crate::message::{Failure, FailureKind, Forwarded, Lsn, Message, OperationId,
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::peer::{CHECK_MS, Now, Origin, Output};
+use crate::peer::{CHECK_MS, Effect, Now, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{DotSet, Path, Selection, SignedContext};
 use bytes::Bytes;
-use smallvec::smallvec;
 use std::sync::Arc;
 
 /// Where an operation's result goes.
@@ -357,10 +356,10 @@ pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, af
 #[inline]
 pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Lsn) {
     match to {
-        ReplyTo::Client(origin) => cx.outbox.push(Output::Reply { to: origin, reply, after }),
+        ReplyTo::Client(origin) => cx.outbox.push(Effect::Respond { to: origin, response: Response::Request(reply), after }),
         ReplyTo::Peer(member, operation) => {
             let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
-            cx.outbox.push(Output::Send { to: smallvec![member], message, after });
+            cx.outbox.push(Effect::send(member, message, after));
         }
         ReplyTo::Scan(_) | ReplyTo::Write(_) | ReplyTo::Repair => {
             unreachable!("local operations are completed by their own handlers")

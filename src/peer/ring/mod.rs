@@ -4,14 +4,14 @@ mod proposal;
 #[cfg(test)]
 mod tests;
 
-use super::{Now, Origin};
-use crate::membership::{AdminReply, Agent, Control, RingConfig, RingState};
+use super::{Effect, Now, Origin, PeerMessage, Response};
+use crate::membership::{AdminReply, Agent, RingConfig, RingState};
 use crate::message::Lsn;
-use crate::ring::MemberId;
 use crate::storage::Store;
 use proposal::PendingCommand;
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
+use smallvec::smallvec;
 use std::collections::VecDeque;
 
 /// How often a peer checks whether it has finished a phase.
@@ -22,29 +22,7 @@ const RETRANSMIT_MS: u64 = 500;
 /// Messages beyond this many are dropped while the disk is stalled. Retransmission makes up for them.
 const HELD_MAX: usize = 8 * crate::limits::MEMBERS_MAX;
 
-/// An action for the driver that protocol 1 does not have. The state that it depends on is already durable.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum RingOutput {
-    /// Send a control message, if the member is linked at protocol 2 or later.
-    Send {
-        /// The recipient.
-        to: MemberId,
-        /// The message.
-        message: Control,
-    },
-    /// Respond to an admin request.
-    Reply {
-        /// The client.
-        to: Origin,
-        /// The response.
-        reply: AdminReply,
-    },
-    /// This peer is no longer a member. Stop gracefully.
-    Removed,
-}
-
-/// The membership agent and its timers and outputs.
+/// The membership agent and its timers and effects.
 #[derive(Debug)]
 pub(super) struct RingControl {
     /// `None` until the peer belongs to a cluster.
@@ -52,11 +30,12 @@ pub(super) struct RingControl {
     /// The state that a restart would begin with, once `stored_at` is durable.
     stored: Option<RingState>,
     stored_at: Lsn,
-    /// Outputs, each with the LSN that must be durable first.
-    held: VecDeque<(Lsn, RingOutput)>,
+    /// Effects, each with the LSN that must be durable first.
+    held: VecDeque<(Lsn, Effect)>,
     /// The LSN at which a new configuration is durable. The driver is told only then, because it closes links over which held
     /// messages may still have to leave.
     new_config_at: Option<Lsn>,
+    have_members_changed: bool,
     command: Option<PendingCommand>,
     /// Timers, in monotonic milliseconds.
     poll_ms: Option<u64>,
@@ -76,6 +55,7 @@ impl RingControl {
             stored_at: Lsn(0),
             held: VecDeque::new(),
             new_config_at: None,
+            have_members_changed: false,
             command: None,
             poll_ms: None,
             propose_ms: None,
@@ -97,7 +77,7 @@ impl RingControl {
         self.agent.as_ref()
     }
 
-    /// The agent, for an input. Its effects are collected at the end of the batch.
+    /// The agent, for an event. Its effects are collected at the end of the batch.
     pub fn agent_mut(&mut self, now: Now) -> Option<&mut Agent> {
         self.poll_ms = self.agent.is_some().then_some(now.monotonic_ms);
         self.agent.as_mut()
@@ -120,39 +100,49 @@ impl RingControl {
         if self.stored.as_ref() != Some(agent.state()) {
             (self.stored, self.stored_at) = (Some(agent.state().clone()), store.set_ring_state(agent.state()));
         }
-        self.held.extend(
-            agent
-                .take_messages()
-                .into_iter()
-                .take(HELD_MAX.saturating_sub(self.held.len()))
-                .map(|(to, message)| (self.stored_at, RingOutput::Send { to, message })),
-        );
+        for (to, message) in agent.take_messages().into_iter().take(HELD_MAX.saturating_sub(self.held.len())) {
+            let message = PeerMessage::Control(Box::new(message));
+            self.held.push_back((self.stored_at, Effect::Send { to: smallvec![to], message, after: Lsn(0) }));
+        }
         let is_removed = !agent.config().is_participant(store.member());
         let is_busy = has_other_work || self.command.is_some() || !agent.is_idle();
         self.poll_ms = (is_busy && !is_removed).then_some(now.monotonic_ms + POLL_MS);
         self.settle_command(now);
         if is_new_epoch {
             (self.new_config_at, self.propose_ms) = (Some(self.stored_at), None);
-            self.held.extend(is_removed.then_some((self.stored_at, RingOutput::Removed)));
+            self.held.extend(is_removed.then_some((self.stored_at, Effect::Removed)));
         }
     }
 
     /// Queues a reply behind the stored state. Nothing relies on a report, so that is sent even if the disk is stalled.
     pub fn reply(&mut self, to: Origin, reply: AdminReply) {
-        match reply {
-            AdminReply::Report(_) => self.held.push_front((Lsn(0), RingOutput::Reply { to, reply })),
-            _ => self.held.push_back((self.stored_at, RingOutput::Reply { to, reply })),
-        }
+        let is_report = matches!(reply, AdminReply::Report(_));
+        let effect = Effect::Respond { to, response: Response::Admin(Box::new(reply)), after: Lsn(0) };
+        if is_report { self.held.push_front((Lsn(0), effect)) } else { self.held.push_back((self.stored_at, effect)) }
     }
 
-    /// True, once, when a new configuration has become durable.
+    /// Has the driver follow the member list at the end of this batch.
+    pub fn announce_members(&mut self) {
+        self.have_members_changed = true;
+    }
+
+    /// True, once, when a new configuration has become durable. Its members are then announced.
     #[inline]
     pub fn take_durable_config(&mut self, durable: Lsn) -> bool {
-        self.new_config_at.take_if(|lsn| *lsn <= durable).is_some()
+        let is_durable = self.new_config_at.take_if(|lsn| *lsn <= durable).is_some();
+        self.have_members_changed |= is_durable;
+        is_durable
     }
 
+    /// Ends a batch with the effects whose state is durable. The member list comes last, so that a member learns of its removal
+    /// before its link closes.
     #[inline]
-    pub fn take_outputs(&mut self, durable: Lsn) -> Vec<RingOutput> {
-        std::iter::from_fn(|| self.held.pop_front_if(|(lsn, _)| *lsn <= durable)).map(|(_, output)| output).collect()
+    pub fn release(&mut self, durable: Lsn, outbox: &mut Vec<Effect>) {
+        while let Some((_, effect)) = self.held.pop_front_if(|(lsn, _)| *lsn <= durable) {
+            outbox.push(effect);
+        }
+        if std::mem::take(&mut self.have_members_changed) {
+            outbox.push(Effect::MembersChanged);
+        }
     }
 }

@@ -2,10 +2,13 @@
 
 use crate::membership::{AdminReply, AdminRequest, Command, Consent, PROTOCOL, Phase, Proposal, RingConfig};
 use crate::message::FailureKind;
-use crate::peer::RingOutput;
 use crate::peer::testing::*;
 
 const KEYS: usize = 40;
+
+fn admin_call(request: AdminRequest) -> Event {
+    Event::Call { from: Origin { client: 9, request: 0 }, call: Call::Admin(Box::new(request)) }
+}
 
 /// A test cluster whose links also carry control messages.
 struct Ring {
@@ -19,12 +22,7 @@ impl Ring {
     fn new(members: usize, spare: usize) -> Ring {
         let mut cluster = TestCluster::new(members);
         for node in members..members + spare {
-            cluster.machines.push(Machine {
-                disk: MemoryDisk::default(),
-                files: OpenFiles::default(),
-                peer: None,
-                held: Vec::new(),
-            });
+            cluster.machines.push(Machine::default());
             cluster.start(node);
         }
         let mut ring = Ring { cluster, replies: BTreeMap::new(), removed: Vec::new() };
@@ -41,14 +39,8 @@ impl Ring {
         self.cluster.peer(node).topology().unwrap().config()
     }
 
-    fn call(&mut self, node: usize, input: impl FnOnce(&mut Peer, Now, &mut Vec<Output>)) {
-        let machine = &mut self.cluster.machines[node];
-        input(machine.peer.as_mut().unwrap(), self.cluster.now, &mut machine.held);
-        self.cluster.flush(node);
-    }
-
     fn admin(&mut self, node: usize, request: AdminRequest) {
-        self.call(node, |peer, now, out| peer.on_admin(now, Origin { client: 9, request: 0 }, request, out));
+        self.cluster.step(node, admin_call(request));
     }
 
     fn dial(&mut self, from: usize, to: usize) {
@@ -60,8 +52,15 @@ impl Ring {
         for (node, other) in [(to, from), (from, to)] {
             let identity = self.cluster.peer(other).identity();
             if is_accepted {
-                self.cluster.peer_mut(node).set_link_protocol(identity.member, PROTOCOL);
-                self.cluster.step(node, Input::LinkUp { member: identity.member, actor: identity.actor, start: identity.start });
+                self.cluster.step(
+                    node,
+                    Event::LinkUp {
+                        member: identity.member,
+                        actor: identity.actor,
+                        generation: identity.start,
+                        protocol: PROTOCOL,
+                    },
+                );
             } else {
                 self.admin(node, AdminRequest::Exchange(self.cluster.peer(other).ring_snapshot()));
             }
@@ -73,16 +72,18 @@ impl Ring {
         for from in self.running() {
             self.running().into_iter().for_each(|to| self.dial(from, to));
             let sender = self.cluster.peer(from).identity();
-            for output in self.cluster.peer_mut(from).take_ring_outputs() {
-                match output {
-                    RingOutput::Send { to, message } => {
-                        if let Some(to) = self.running().into_iter().find(|node| self.cluster.id(*node) == to) {
-                            self.call(to, |peer, now, out| peer.on_control(now, sender.member, sender.start, message, out));
+            for effect in std::mem::take(&mut self.cluster.machines[from].ring_effects) {
+                match effect {
+                    Effect::Send { to, message, .. } => {
+                        if let Some(to) = self.running().into_iter().find(|node| self.cluster.id(*node) == to[0]) {
+                            self.cluster.step(to, Event::Message { from: sender.member, generation: sender.start, message });
                         }
                     }
-                    RingOutput::Reply { reply: AdminReply::Snapshot(_), .. } => {}
-                    RingOutput::Reply { reply, .. } => drop(self.replies.insert(from, reply)),
-                    RingOutput::Removed => self.removed.push(from),
+                    Effect::Respond { response: Response::Admin(reply), .. } if !matches!(*reply, AdminReply::Snapshot(_)) => {
+                        self.replies.insert(from, *reply);
+                    }
+                    Effect::Removed => self.removed.push(from),
+                    _ => {}
                 }
             }
         }
@@ -194,11 +195,11 @@ fn a_cancel_completes_a_write_that_waits_for_the_joiners_once_it_is_durable() {
     assert!(!ring.cluster.replies.contains_key(&write));
     let consent = Consent { fewer_replicas: true, data_loss: true };
     let cancel = AdminRequest::Propose(Proposal { epoch: ring.config(0).epoch, command: Command::Cancel, consent });
-    ring.call(0, |peer, now, out| {
-        peer.on_admin(now, Origin { client: 9, request: 0 }, cancel, out);
-        assert_eq!(peer.topology().unwrap().config().phase(), Some(Phase::Release));
-        assert!(!out.iter().any(|output| matches!(output, Output::Reply { .. })), "a power cut would still undo the cancel");
-    });
+    let Machine { peer: Some(peer), held, .. } = &mut ring.cluster.machines[0] else { panic!("the peer is down") };
+    step(peer, ring.cluster.now, admin_call(cancel), held);
+    assert_eq!(peer.topology().unwrap().config().phase(), Some(Phase::Release));
+    assert!(!held.iter().any(|effect| matches!(effect, Effect::Respond { .. })), "a power cut would still undo the cancel");
+    ring.cluster.flush(0);
     ring.tick();
     assert_eq!(written(ring.cluster.replies.remove(&write).unwrap()).acks.len(), 1);
 }
@@ -244,7 +245,7 @@ fn a_minority_continues_only_by_force() {
 fn nothing_is_stored_while_a_member_runs_protocol_1() {
     let mut ring = Ring::new(3, 1);
     let old = ring.cluster.id(2);
-    ring.cluster.peer_mut(0).set_link_protocol(old, 1);
+    ring.cluster.peer_mut(0).env.cluster.set_protocol(old, 1);
     ring.propose(0, ring.reshape(&[0, 1, 2, 3]));
     assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("upgrade every peer")));
     assert!((0..3).all(|node| ring.cluster.peer(node).store().ring_state().is_none()));

@@ -1,4 +1,4 @@
-//! Batched input handling.
+//! Batched event handling.
 
 use super::*;
 use crate::limits::STALE_MS;
@@ -31,7 +31,7 @@ fn whole_batch_is_dropped_after_a_very_long_pause() {
     let ms = STALE_MS + 60_000;
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + ms, wall_ms: cluster.now.wall_ms + ms };
     // The other peers were paused too. Let them detect it first.
-    (0..3).filter(|node| *node != owner).for_each(|node| cluster.step(node, Input::Wake));
+    (0..3).filter(|node| *node != owner).for_each(|node| cluster.step(node, Event::Wake));
     let dropped = submit_batch(&mut cluster, owner, [put("k", "1", &NONE), put("k", "2", &NONE)]);
     let accepted = submit_batch(&mut cluster, owner, [put("k", "3", &NONE)]);
     assert!(dropped.iter().all(|id| !cluster.replies.contains_key(id)));
@@ -74,14 +74,13 @@ fn writes_of_a_batch_share_one_message_and_one_ack() {
     let mut sent = cluster.take_sent();
     sent.retain(|(_, message)| matches!(message, Message::Apply(_) | Message::ApplyAll(_)));
     assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
-    let mut input = Input::Message { from, start, message: sent[0].1.clone() };
-    assert_eq!(input.parts(), 3);
+    let event = received(from, start, sent[0].1.clone());
+    assert_eq!(event.parts(), 3);
     let (now, mut outbox) = (cluster.now, Vec::new());
     let replica = cluster.machines[1].peer.as_mut().expect("the peer is up");
-    replica.handle(now, &mut input, &[], &mut outbox);
-    replica.flush(now, &mut outbox);
-    let acknowledged = outbox.iter().filter_map(|output| match output {
-        Output::Send { to, message: Message::Applied(applied), .. } => Some((to[0], applied.operations.len())),
+    step(replica, now, event, &mut outbox);
+    let acknowledged = outbox.iter().filter_map(|effect| match effect {
+        Effect::Send { to, message: PeerMessage::Data(Message::Applied(applied)), .. } => Some((to[0], applied.operations.len())),
         _ => None,
     });
     assert_eq!(acknowledged.collect::<Vec<_>>(), [(from, 3)]);
@@ -95,7 +94,7 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     let Reply::Missing(missing) = cluster.get(1, "siblings") else { panic!("expected a miss") };
     cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
     ["1", "2"].iter().for_each(|value| drop(cluster.put(1, "siblings", value, &missing.context)));
-    // One replica receives the writes in a batch with other inputs, the other on their own.
+    // One replica receives the writes in a batch with other events, the other on their own.
     cluster.filter = Box::new(|to, message| !(to == 1 && matches!(message, Message::ApplyAll(_))));
     cluster.sent_log = Some(Vec::new());
     let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
@@ -103,8 +102,8 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     let sent = cluster.take_sent().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
     let (_, message) = sent.expect("they were sent in one batch");
     let NodeIdentity { member: from, start, .. } = cluster.peer(0).identity();
-    let request = |number, key| Input::Request { from: Origin { client: 2, request: number }, request: put_bytes(key, "8") };
-    submit_inputs(&mut cluster, 1, vec![request(901, "x"), Input::Message { from, start, message }, request(902, "y")]);
+    let request = |number, key| requested(Origin { client: 2, request: number }, put_bytes(key, "8"));
+    submit_events(&mut cluster, 1, vec![request(901, "x"), received(from, start, message), request(902, "y")]);
     for id in ids.into_iter().chain([901, 902]) {
         assert!(matches!(cluster.replies.get(&id), Some(Reply::Written(_))), "{id}");
     }

@@ -1,6 +1,7 @@
 //! Forwarded requests while their owner stops and restarts.
 
 use super::*;
+use crate::message::{Forward, KeyOperation, OperationId, Transaction};
 
 #[test]
 fn a_draining_owner_finishes_forwarded_writes_and_gets_no_new_ones() {
@@ -39,8 +40,33 @@ fn a_request_moves_on_from_an_owner_that_has_no_quorum_yet() {
     let [owner, second, third, outsider, _] = cluster.owners("k")[..] else { unreachable!() };
     cluster.put(outsider, "k", "1", &NONE);
     for other in [second, third] {
-        cluster.step(owner, Input::LinkDown { member: cluster.id(other) });
+        cluster.step(owner, Event::LinkDown { member: cluster.id(other) });
     }
     assert_eq!(written(cluster.request(outsider, remove("k", "", &NONE))).coordinator.member, cluster.id(second));
     assert!(matches!(cluster.get(outsider, "k"), Reply::Missing(_)));
+}
+
+#[test]
+fn the_acknowledgement_of_a_notice_follows_a_transaction_forwarded_in_its_batch() {
+    let mut cluster = TestCluster::new(4);
+    cluster.protocol = crate::membership::PROTOCOL;
+    (0..4).for_each(|node| cluster.connect(node));
+    let owners = cluster.owners("k");
+    let (owner, now) = (cluster.peer(owners[0]).identity(), cluster.now);
+    let call = Call::Transaction(Transaction::new([KeyOperation::new("k")]));
+    let notice = Message::Forward(Box::new(Forward { operation: OperationId(0), request: Request::Ring }));
+    let (peer, mut outbox) = (cluster.peer_mut(owners[3]), Vec::new());
+    peer.handle_event(
+        now,
+        &mut Event::Call { from: Origin { client: 1, request: 1 }, call },
+        &mut LookupHints::default(),
+        &mut outbox,
+    );
+    step(peer, now, received(owner.member, owner.start, notice), &mut outbox);
+    let sent = outbox.iter().filter_map(|effect| match effect {
+        Effect::Send { to, message, .. } if to[..] == [owner.member] => Some(message),
+        _ => None,
+    });
+    let sent: Vec<_> = sent.collect();
+    assert!(matches!(sent[..], [PeerMessage::Consensus(_), PeerMessage::Data(Message::Forwarded(_))]), "{sent:?}");
 }

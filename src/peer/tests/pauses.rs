@@ -90,7 +90,7 @@ fn hedges_stay_within_budget_when_an_owner_is_always_late() {
         while late.front().is_some_and(|(due, _)| *due <= ms) {
             let (_, message) = late.pop_front().expect("the queue is not empty");
             cluster.filter = Box::new(|_, _| true);
-            cluster.step(owners[1], Input::Message { from: identity.member, start: identity.start, message });
+            cluster.step(owners[1], received(identity.member, identity.start, message));
             cluster.run();
             drop_messages_to(&mut cluster, owners[1]);
         }
@@ -221,7 +221,7 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
     let other = cluster.peer(owners[1]).identity();
     let acks = cluster.take_sent().into_iter().filter(|(to, message)| *to == first && matches!(message, Message::Applied(_)));
     for (_, message) in acks {
-        cluster.step(first, Input::Message { from: other.member, start: other.start, message });
+        cluster.step(first, received(other.member, other.start, message));
     }
     cluster.run();
     assert_eq!(failed(cluster.replies.remove(&id).expect("the write times out immediately")).kind, FailureKind::Unknown);
@@ -241,7 +241,7 @@ fn short_pause_fails_no_operation() {
 }
 
 /// Delivers a forwarded put to a peer after a pause of `pause_ms`, and returns the cluster and the peer's outputs.
-fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Output>) {
+fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Effect>) {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let (from, to) = (cluster.peer(owners[1]).identity(), owners[0]);
@@ -250,15 +250,16 @@ fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Output>) {
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[to].peer.as_mut().expect("the peer is up");
     let message = Message::Forward(Box::new(forward));
-    peer.step(now, Input::Message { from: from.member, start: from.start, message }, &mut outbox);
+    step(peer, now, received(from.member, from.start, message), &mut outbox);
     (cluster, outbox)
 }
 
 #[test]
 fn very_long_pause_drops_the_backlog_and_closes_all_connections() {
-    let replicates =
-        |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::Send { message: Message::Apply(_), .. }));
-    let hangs_up = |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::HangUp));
+    let replicates = |outbox: &[Effect]| {
+        outbox.iter().any(|effect| matches!(effect, Effect::Send { message: PeerMessage::Data(Message::Apply(_)), .. }))
+    };
+    let hangs_up = |outbox: &[Effect]| outbox.iter().any(|effect| matches!(effect, Effect::DisconnectAll));
     let (_, outbox) = forward_to_paused_peer(STALE_MS - 10_000);
     assert!(replicates(&outbox) && !hangs_up(&outbox), "{outbox:?}");
     let (mut cluster, outbox) = forward_to_paused_peer(STALE_MS + 10_000);

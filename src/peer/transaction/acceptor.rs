@@ -1,12 +1,10 @@
 //! The replica's side of a round: votes and reads. Every response waits until the state behind it is synced, in every sync mode.
 
-use super::outbox::Outbox;
 use crate::broken::mutant;
 use crate::consensus::{Batch, ConsensusMessage, KeyState, ReadRequest, ReadResponse};
 use crate::limits::ROUND_BYTES_MAX;
 use crate::membership::paxos::Ballot;
 use crate::message::{Lsn, OperationId};
-use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Blocked, Replica, Task};
 use crate::ring::{MemberId, PartitionId};
@@ -21,13 +19,13 @@ pub(super) fn is_voter(store: &Store, partition: PartitionId) -> bool {
 
 /// Handles a prepare or, with a batch, an accept. Returns true if the vote was granted.
 pub(super) fn vote(
-    cluster: &Cluster,
+    cx: &mut Cx<'_>,
     replica: &mut Replica,
-    outbox: &mut Outbox,
     from: MemberId,
     (id, ballot): (PartitionId, Ballot),
     batch: Option<Batch>,
 ) -> bool {
+    let cluster = cx.cluster;
     let mut deltas = batch.iter().flat_map(Batch::deltas);
     // A former holder that is one epoch behind gets no vote, because a recovering replica would not survey it.
     if !cluster.is_holder(id)
@@ -45,22 +43,16 @@ pub(super) fn vote(
         Some(batch) => register.accept(ballot, batch).map(|()| ConsensusMessage::Accepted { partition, ballot, is_voter }),
     });
     let is_granted = vote.is_ok();
-    respond(
-        replica.store_mut(),
-        outbox,
-        id,
-        from,
-        vote.unwrap_or_else(|promised| ConsensusMessage::Rejected { partition, promised }),
-    );
+    respond(cx, replica.store_mut(), id, from, vote.unwrap_or_else(|promised| ConsensusMessage::Rejected { partition, promised }));
     is_granted
 }
 
 /// Sends a response once the partition's keys and register are synced.
-pub(super) fn respond(store: &mut Store, outbox: &mut Outbox, partition: PartitionId, to: MemberId, message: ConsensusMessage) {
-    mutant!(VoteUnsynced, return outbox.hold(Lsn(0), to, message));
+pub(super) fn respond(cx: &mut Cx<'_>, store: &mut Store, partition: PartitionId, to: MemberId, message: ConsensusMessage) {
+    mutant!(VoteUnsynced, return cx.outgoing.hold_vote(Lsn(0), to, message));
     let lsn = store.changed_at(partition);
     store.want_durable(lsn);
-    outbox.hold(lsn, to, message);
+    cx.outgoing.hold_vote(lsn, to, message);
 }
 
 /// Serves the reads of rounds, which may have to wait for the disk at each key.
@@ -86,7 +78,6 @@ impl ReadServer {
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
-        outbox: &mut Outbox,
         from: MemberId,
         request: ReadRequest,
         selections: Vec<Option<Selection>>,
@@ -100,34 +91,27 @@ impl ReadServer {
         let read = ServedRead { from, request, selections, was_voter, states: Vec::new(), omitted: Vec::new(), bytes: 0 };
         if read.request.adds_data && (store.is_full() || lacks_memory) {
             let reason = format!("{} is out of {}", cx.cluster.config().name, if lacks_memory { "memory" } else { "disk space" });
-            return read.finish(replica, outbox, Err(reason));
+            return read.finish(cx, replica, Err(reason));
         }
-        self.advance(cx, replica, outbox, read);
+        self.advance(cx, replica, read);
     }
 
     /// Continues a read after its [`Task`] was resumed or rejected.
-    pub fn resume(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        outbox: &mut Outbox,
-        id: (MemberId, OperationId),
-        result: Result<(), String>,
-    ) {
+    pub fn resume(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: (MemberId, OperationId), result: Result<(), String>) {
         match self.waiting.remove(&id) {
-            Some(read) if result.is_ok() => self.advance(cx, replica, outbox, read),
-            Some(read) => read.finish(replica, outbox, result),
+            Some(read) if result.is_ok() => self.advance(cx, replica, read),
+            Some(read) => read.finish(cx, replica, result),
             None => {}
         }
     }
 
-    fn advance(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox, mut read: ServedRead) {
-        let Err(blocked) = read.read_keys(replica) else { return read.finish(replica, outbox, Ok(())) };
+    fn advance(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, mut read: ServedRead) {
+        let Err(blocked) = read.read_keys(replica) else { return read.finish(cx, replica, Ok(())) };
         let id = (read.from, read.request.id);
         let task = Task::ReadForRound(read.request.keys[read.states.len()].0.clone(), id);
         match replica.defer(cx, PartitionId(read.request.partition), task, blocked) {
             Ok(()) => drop(self.waiting.insert(id, read)),
-            Err(reason) => read.finish(replica, outbox, Err(reason)),
+            Err(reason) => read.finish(cx, replica, Err(reason)),
         }
     }
 }
@@ -160,7 +144,7 @@ impl ServedRead {
     }
 
     /// The promise is checked last: if a quorum still holds it, their keys include no part of a later batch.
-    fn finish(self, replica: &mut Replica, outbox: &mut Outbox, result: Result<(), String>) {
+    fn finish(self, cx: &mut Cx<'_>, replica: &mut Replica, result: Result<(), String>) {
         let ReadRequest { partition, id, ballot, .. } = self.request;
         let store = replica.store_mut();
         if store.register(PartitionId(partition)).votes().accepted_ballot() == Some(ballot) {
@@ -176,6 +160,6 @@ impl ServedRead {
             None if self.selections.is_empty() => ConsensusMessage::ReadResult(response),
             None => ConsensusMessage::ReadPartsResult(response, self.omitted),
         };
-        respond(store, outbox, PartitionId(partition), self.from, response);
+        respond(cx, store, PartitionId(partition), self.from, response);
     }
 }

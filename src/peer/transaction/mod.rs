@@ -18,7 +18,6 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
-pub use outbox::TransactionOutput;
 pub use stats::TransactionStats;
 
 use super::cluster::Cluster;
@@ -31,7 +30,7 @@ use super::request::admit::deadline;
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadResponse};
 use crate::membership::Phase;
-use crate::message::{Applied, Failure, Lsn, OperationId, Transaction};
+use crate::message::{Applied, Failure, OperationId, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
@@ -64,7 +63,7 @@ impl Transactions {
         let call = self.outbox.open_call(Caller::Client(from), transaction, deadline_ms);
         match check_access(cx.cluster, from, &call.transaction) {
             Ok(()) => self.start(cx, replica, requests, call),
-            Err(failure) => self.outbox.reply(call, Err(failure)),
+            Err(failure) => self.outbox.reply(cx, call, Err(failure)),
         }
     }
 
@@ -82,11 +81,11 @@ impl Transactions {
     fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: Call) {
         match validate(cx.cluster, (replica, requests), &self.outbox, &call.transaction) {
             Ok(_) => self.route(cx, replica, requests, call, None),
-            Err(failure) => self.outbox.reply(call, Err(failure)),
+            Err(failure) => self.outbox.reply(cx, call, Err(failure)),
         }
     }
 
-    /// Handles a message from another member.
+    /// Handles a message from a member, which may be this peer.
     pub fn on_message(
         &mut self,
         cx: &mut Cx<'_>,
@@ -104,16 +103,16 @@ impl Transactions {
                 match partition.and_then(|partition| check_proposer(cx, replica, partition, &call.transaction).map(|()| partition))
                 {
                     Ok(partition) => self.schedule.get_or_create(partition, replica.store()).push(call),
-                    Err(failure) => self.outbox.decline(call, failure),
+                    Err(failure) => self.outbox.decline(cx, call, failure),
                 }
             }
             ConsensusMessage::Forwarded { id, reply } => {
                 if let Some(call) = self.router.take(id) {
                     if reply.as_ref().is_ok_and(|outcome| !outcome.answers(&call.transaction)) {
                         let may_take_effect = !call.transaction.is_read_only();
-                        return self.outbox.give_up(call, may_take_effect, "an owner of the key sent a malformed response");
+                        return self.outbox.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
                     }
-                    self.outbox.reply(call, reply);
+                    self.outbox.reply(cx, call, reply);
                 }
             }
             ConsensusMessage::Declined { id, failure } => {
@@ -125,26 +124,22 @@ impl Transactions {
         }
     }
 
-    /// Handles a message between the holders of a partition, which may come from this peer.
+    /// Handles a message between the holders of a partition.
     fn on_replica_message(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, message: ConsensusMessage) {
         let (cluster, outbox) = (cx.cluster, &mut self.outbox);
         self.sweep.arm(cx);
         match message {
-            ConsensusMessage::Prepare { partition, ballot } => {
-                _ = vote(cluster, replica, outbox, from, (PartitionId(partition), ballot), None)
-            }
+            ConsensusMessage::Prepare { partition, ballot } => _ = vote(cx, replica, from, (PartitionId(partition), ballot), None),
             ConsensusMessage::Accept { partition, ballot, batch } => {
-                _ = vote(cluster, replica, outbox, from, (PartitionId(partition), ballot), Some(batch))
+                _ = vote(cx, replica, from, (PartitionId(partition), ballot), Some(batch))
             }
             ConsensusMessage::Settle { partition, ballot } => {
                 if cluster.is_holder(PartitionId(partition)) && replica.store().accepts_deletes() {
                     replica.store_mut().update_register(PartitionId(partition), |register| register.settle(ballot));
                 }
             }
-            ConsensusMessage::Read(request) => self.reads.on_request(cx, replica, outbox, from, request, Vec::new()),
-            ConsensusMessage::ReadParts(request, selections) => {
-                self.reads.on_request(cx, replica, outbox, from, request, selections)
-            }
+            ConsensusMessage::Read(request) => self.reads.on_request(cx, replica, from, request, Vec::new()),
+            ConsensusMessage::ReadParts(request, selections) => self.reads.on_request(cx, replica, from, request, selections),
             ConsensusMessage::Promise { partition, .. }
             | ConsensusMessage::Accepted { partition, .. }
             | ConsensusMessage::Rejected { partition, .. }
@@ -161,8 +156,8 @@ impl Transactions {
                     self.schedule.get(PartitionId(partition)).into_iter().for_each(Rounds::restart_commit);
                     let votes = replica.store().register(PartitionId(partition)).votes().clone();
                     respond(
+                        cx,
                         replica.store_mut(),
-                        outbox,
                         PartitionId(partition),
                         from,
                         ConsensusMessage::SurveyResult { partition, id, votes },
@@ -190,7 +185,7 @@ impl Transactions {
 
     /// Continues or fails a read that was waiting for one of its keys.
     pub fn resume_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: (MemberId, OperationId), result: Result<(), String>) {
-        self.reads.resume(cx, replica, &mut self.outbox, id, result);
+        self.reads.resume(cx, replica, id, result);
     }
 
     /// Called when a link comes up or a member returns.
@@ -205,9 +200,12 @@ impl Transactions {
         for call in self.router.take_sent_to(member) {
             match call.transaction.is_read_only() {
                 true => self.route(cx, replica, requests, call, None),
-                false => {
-                    self.outbox.give_up(call, true, &format!("{} received the request and went down", cx.cluster.name_of(member)))
-                }
+                false => self.outbox.give_up(
+                    cx,
+                    call,
+                    true,
+                    &format!("{} received the request and went down", cx.cluster.name_of(member)),
+                ),
             }
         }
     }
@@ -241,10 +239,8 @@ impl Transactions {
 
     /// True if [`Transactions::poll`] has work.
     #[inline]
-    pub fn is_due(&self, now: Now, durable: Lsn) -> bool {
-        self.schedule.is_dirty()
-            || self.outbox.has_due(durable)
-            || self.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms)
+    pub fn is_due(&self, now: Now) -> bool {
+        self.schedule.is_dirty() || self.outbox.has_declined() || self.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms)
     }
 
     #[inline]
@@ -255,16 +251,12 @@ impl Transactions {
             .min()
     }
 
-    /// Acts on the inputs of a batch and on due timers.
+    /// Acts on the events of a batch and on due timers.
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, anti_entropy: &mut AntiEntropy) {
-        let (me, now_ms) = (cx.cluster.me(), cx.now.monotonic_ms);
-        while let Some(message) = self.outbox.next_loopback(cx.cluster, replica.store().durable()) {
-            self.on_replica_message(cx, replica, me, message);
-        }
-        self.outbox.send_plain_replies(cx);
+        let now_ms = cx.now.monotonic_ms;
         self.router.expire(cx, &mut self.outbox);
         if self.recovery.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
-            self.recovery.poll(cx, replica, anti_entropy, &mut self.outbox, &mut self.schedule);
+            self.recovery.poll(cx, replica, anti_entropy, &mut self.schedule);
             self.sweep.arm(cx);
         }
         if self.sweep.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
@@ -275,11 +267,6 @@ impl Transactions {
                 anti_entropy.resume_sealing(cx, replica, partition);
             }
         }
-    }
-
-    #[inline]
-    pub fn take_outputs(&mut self) -> Vec<TransactionOutput> {
-        self.outbox.take()
     }
 
     /// The number of transactions that this peer has yet to answer.

@@ -4,6 +4,7 @@ use super::outbox::{Call, Outbox};
 use crate::coordinator::Evaluator;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::{Acks, TransactionReply};
+use crate::peer::env::Cx;
 use std::collections::VecDeque;
 
 /// Calls move from waiting to reading to evaluated, and back if their round is lost.
@@ -45,11 +46,11 @@ impl CallQueue {
     }
 
     /// Ends the calls whose read has failed. If some need space, the others get another try without them.
-    pub fn fail_read(&mut self, outbox: &mut Outbox, reason: &str) {
+    pub fn fail_read(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, reason: &str) {
         let adds_data = self.reading.iter().any(|call| call.transaction.adds_data());
         self.reading
             .extract_if(.., |call| call.transaction.adds_data() == adds_data)
-            .for_each(|call| outbox.give_up(call, false, reason));
+            .for_each(|call| outbox.give_up(cx, call, false, reason));
     }
 
     /// Evaluates the first call that was read for, and as many more as fit.
@@ -63,11 +64,11 @@ impl CallQueue {
     }
 
     /// Sends the replies of the evaluated calls.
-    pub fn confirm(&mut self, outbox: &mut Outbox, acks: &Acks) {
+    pub fn confirm(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, acks: &Acks) {
         for (call, mut reply) in std::mem::take(&mut self.evaluated) {
             let results = reply.iter_mut().filter(|outcome| outcome.fencing_token != 0).flat_map(|outcome| &mut outcome.results);
             results.filter_map(|result| result.receipt.as_mut()).for_each(|receipt| receipt.acks.clone_from(acks));
-            outbox.reply(call, reply);
+            outbox.reply(cx, call, reply);
         }
     }
 
@@ -77,29 +78,29 @@ impl CallQueue {
     }
 
     /// Ends the calls that wrote to a batch whose fate is unknown, and retries the others.
-    pub fn abandon_batch(&mut self, outbox: &mut Outbox, reason: &str) {
-        self.evaluated.extract_if(.., |(_, reply)| has_written(reply)).for_each(|(call, _)| outbox.give_up(call, true, reason));
+    pub fn abandon_batch(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, reason: &str) {
+        self.evaluated.extract_if(.., |(_, reply)| has_written(reply)).for_each(|(call, _)| outbox.give_up(cx, call, true, reason));
         self.retry();
     }
 
     /// Ends all calls.
-    pub fn give_up(&mut self, outbox: &mut Outbox, reason: &str) {
-        self.give_up_until(u64::MAX, outbox, reason);
+    pub fn give_up(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, reason: &str) {
+        self.give_up_until(cx, outbox, u64::MAX, reason);
     }
 
     /// Ends the calls whose deadline is at or before `now_ms`.
-    pub fn give_up_until(&mut self, now_ms: u64, outbox: &mut Outbox, reason: &str) {
+    pub fn give_up_until(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, now_ms: u64, reason: &str) {
         if self.next_deadline().is_none_or(|deadline_ms| deadline_ms > now_ms) {
             return;
         }
         for (call, reply) in self.evaluated.extract_if(.., |(call, _)| call.deadline_ms <= now_ms) {
-            outbox.give_up(call, has_written(&reply), reason);
+            outbox.give_up(cx, call, has_written(&reply), reason);
         }
         let (overdue, waiting): (VecDeque<Call>, _) = self.waiting.drain(..).partition(|call| call.deadline_ms <= now_ms);
         self.reading
             .extract_if(.., |call| call.deadline_ms <= now_ms)
             .chain(overdue)
-            .for_each(|call| outbox.give_up(call, false, reason));
+            .for_each(|call| outbox.give_up(cx, call, false, reason));
         self.waiting = waiting;
         let calls = self.waiting.iter().chain(&self.reading).chain(self.evaluated.iter().map(|(call, _)| call));
         self.earliest_deadline_ms = calls.map(|call| call.deadline_ms).min().unwrap_or(0);

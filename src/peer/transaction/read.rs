@@ -2,7 +2,7 @@
 //!
 //! Of a collection it reads only the part that the transactions need, as long as that is the same at every replica.
 
-use super::outbox::{Call, Outbox, can_take_part};
+use super::outbox::{Call, can_take_part};
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::{MergedKey, select_operation};
@@ -45,7 +45,8 @@ impl QuorumRead {
     }
 
     /// Sends the request to the replicas that have yet to respond.
-    pub fn send(&self, cluster: &Cluster, outbox: &mut Outbox) {
+    pub fn send(&self, cx: &mut Cx<'_>) {
+        let cluster = cx.cluster;
         let to: Recipients = if self.merged.is_none() { smallvec![cluster.me()] } else { self.outstanding(cluster).collect() };
         // An older peer returns whole keys, which then count as different.
         let is_older = |member: &MemberId| cluster.protocol_of(*member) < Some(PROTOCOL_PARTIAL_READS);
@@ -53,18 +54,11 @@ impl QuorumRead {
             true => ConsensusMessage::Read(self.request.clone()),
             false => ConsensusMessage::ReadParts(self.request.clone(), self.selections.clone()),
         };
-        outbox.send(cluster, to, request);
+        cx.send_consensus(to, request);
     }
 
-    pub fn on_response(
-        &mut self,
-        cluster: &Cluster,
-        outbox: &mut Outbox,
-        from: MemberId,
-        response: ReadResponse,
-        omitted: &[Size],
-    ) {
-        if response.id != self.request.id || self.votes.contains(from) || self.merged.is_none() != (from == cluster.me()) {
+    pub fn on_response(&mut self, cx: &mut Cx<'_>, from: MemberId, response: ReadResponse, omitted: &[Size]) {
+        if response.id != self.request.id || self.votes.contains(from) || self.merged.is_none() != (from == cx.cluster.me()) {
             return;
         }
         let decoded = response.states.and_then(|states| {
@@ -85,7 +79,7 @@ impl QuorumRead {
                 (MergedKey { entry, is_divergent: false, omitted: omitted.next().unwrap_or_default() }, live)
             });
             self.merged = Some(local.collect());
-            return self.send(cluster, outbox);
+            return self.send(cx);
         };
         mutant!(RoundReadsLocally, return);
         merged.truncate(states.len());

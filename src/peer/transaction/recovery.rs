@@ -6,7 +6,7 @@
 //!   barrier is skipped, and a cluster without transactions stores no registers.
 
 use super::acceptor::is_voter;
-use super::outbox::{Outbox, can_take_part};
+use super::outbox::can_take_part;
 use super::schedule::Schedule;
 use crate::broken::mutant;
 use crate::consensus::{Batch, ConsensusMessage};
@@ -111,14 +111,7 @@ impl Recovery {
             && copied_partitions(cluster).all(|partition| is_voter(store, partition) || !store.is_complete(partition))
     }
 
-    pub fn poll(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        anti_entropy: &mut AntiEntropy,
-        outbox: &mut Outbox,
-        schedule: &mut Schedule,
-    ) {
+    pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, anti_entropy: &mut AntiEntropy, schedule: &mut Schedule) {
         let cluster = cx.cluster;
         let mut is_busy = false;
         for partition in cluster.partitions().filter(|partition| cluster.is_holder(*partition) && cluster.is_member(cluster.me())) {
@@ -136,7 +129,7 @@ impl Recovery {
             let is_recovering =
                 store.is_complete(partition) && store.register(partition).is_recovering() && !self.pulls.contains_key(&partition);
             let needs_survey = is_sealing || is_copying || is_recovering;
-            let Some(mut votes) = needs_survey.then(|| self.survey(cx, outbox, partition)).flatten() else { continue };
+            let Some(mut votes) = needs_survey.then(|| self.survey(cx, partition)).flatten() else { continue };
             let mut is_used = votes.promised().or(store.register(partition).promised()).is_some();
             mutant!(RegisterUncopied, votes = Acceptor::NEW);
             if self.to_copy.remove(&partition) || is_recovering {
@@ -163,7 +156,7 @@ impl Recovery {
     }
 
     /// Starts or continues a survey. Returns the merged votes once it is complete.
-    fn survey(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, partition: PartitionId) -> Option<Acceptor<Batch>> {
+    fn survey(&mut self, cx: &mut Cx<'_>, partition: PartitionId) -> Option<Acceptor<Batch>> {
         let (cluster, route) = (cx.cluster, cx.cluster.route(partition));
         let others =
             || route.all().filter(|member| *member != cluster.me() && route.is_holder(*member) && cluster.is_member(*member));
@@ -185,7 +178,7 @@ impl Recovery {
             survey.send_ms = cx.now.monotonic_ms + RESEND_MS;
             let request =
                 ConsensusMessage::Survey { partition: partition.0, id: survey.id, epoch: cluster.topology()?.config().epoch };
-            outbox.send(cluster, survey.missing.iter().copied(), request);
+            cx.send_consensus(survey.missing.iter().copied(), request);
         }
         None
     }

@@ -12,7 +12,6 @@ use crate::coordinator::{Changes, Environment, Evaluator};
 use crate::membership::paxos::Ballot;
 use crate::message::{Acks, Applied, Attempt, OperationId};
 use crate::peer::CHECK_MS;
-use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
@@ -136,15 +135,13 @@ impl Rounds {
     }
 
     /// Handles a replica's response.
-    pub fn on_response(&mut self, cx: &Cx<'_>, outbox: &mut Outbox, from: MemberId, response: ConsensusMessage) {
+    pub fn on_response(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, from: MemberId, response: ConsensusMessage) {
         let route = cx.cluster.route(self.partition);
         match (response, &mut self.read) {
             (ConsensusMessage::Promise { votes, is_voter, .. }, _) => self.proposer.on_promise(from, &votes, is_voter, route),
             (ConsensusMessage::Accepted { ballot, is_voter, .. }, _) => self.proposer.on_accepted(from, ballot, is_voter, route),
-            (ConsensusMessage::ReadResult(response), Some(read)) => read.on_response(cx.cluster, outbox, from, response, &[]),
-            (ConsensusMessage::ReadPartsResult(response, omitted), Some(read)) => {
-                read.on_response(cx.cluster, outbox, from, response, &omitted)
-            }
+            (ConsensusMessage::ReadResult(response), Some(read)) => read.on_response(cx, from, response, &[]),
+            (ConsensusMessage::ReadPartsResult(response, omitted), Some(read)) => read.on_response(cx, from, response, &omitted),
             (ConsensusMessage::Rejected { promised, .. }, _) if self.proposer.on_rejected(promised) => {
                 outbox.stats.preemptions += 1;
                 self.reset();
@@ -156,15 +153,14 @@ impl Rounds {
 
     /// Does all that can be done now. Returns when to poll again without an input.
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Option<u64> {
-        self.calls.give_up_until(cx.now.monotonic_ms, outbox, "the key's owners did not agree in time");
+        self.calls.give_up_until(cx, outbox, cx.now.monotonic_ms, "the key's owners did not agree in time");
         let wake_ms = loop {
             if let Break(wake_ms) = self.step(cx, replica, outbox) {
                 break wake_ms;
             }
         };
         if let Some((ballot, _)) = self.unsettled.take_if(|(_, due_ms)| *due_ms <= cx.now.monotonic_ms) {
-            outbox.send(
-                cx.cluster,
+            cx.send_consensus(
                 cx.cluster.route(self.partition).all(),
                 ConsensusMessage::Settle { partition: self.partition.0, ballot },
             );
@@ -185,7 +181,7 @@ impl Rounds {
                 self.read = None;
                 Break(None)
             }
-            _ if !self.check_route(cx.cluster, outbox) => Break(None),
+            _ if !self.check_route(cx, outbox) => Break(None),
             _ if cx.now.monotonic_ms < self.paused_until_ms => Break(Some(self.paused_until_ms)),
             Stage::Idle => {
                 outbox.stats.prepares += 1;
@@ -202,13 +198,14 @@ impl Rounds {
     }
 
     /// Ends all calls and returns false if no round can succeed. A change of members or of the ring triggers another poll.
-    fn check_route(&mut self, cluster: &Cluster, outbox: &mut Outbox) -> bool {
+    fn check_route(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox) -> bool {
+        let cluster = cx.cluster;
         if !cluster.is_holder(self.partition) || !cluster.is_member(cluster.me()) {
             outbox.stats.undecided += u64::from(self.undecided.take().is_some());
             self.barrier = Barrier::None;
-            self.calls.give_up(outbox, "the key has moved to other owners");
+            self.calls.give_up(cx, outbox, "the key has moved to other owners");
         } else if !has_quorum(cluster, self.partition) {
-            self.calls.give_up(outbox, &describe_missing(cluster, self.partition));
+            self.calls.give_up(cx, outbox, &describe_missing(cluster, self.partition));
         } else {
             return true;
         }
@@ -216,17 +213,17 @@ impl Rounds {
         false
     }
 
-    fn request_votes(&mut self, cx: &Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+    fn request_votes(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
         self.wait_to_send(cx)?;
         let (cluster, me, ballot, votes) = (cx.cluster, cx.cluster.me(), self.proposer.ballot(), self.proposer.votes());
         let route = cluster.route(self.partition);
         if votes.contains(me) && route.writers().all(|member| votes.contains(member) || !can_take_part(cluster, member)) {
-            self.calls.give_up(outbox, TOO_FEW_VOTERS);
+            self.calls.give_up(cx, outbox, TOO_FEW_VOTERS);
         }
         let batch = (self.proposer.stage() == Stage::Accepting).then(|| self.proposer.batch().clone());
-        if !vote(cluster, replica, outbox, me, (self.partition, ballot), batch.clone()) {
+        if !vote(cx, replica, me, (self.partition, ballot), batch.clone()) {
             if replica.store().is_full() || replica.store().is_out_of_memory() {
-                self.calls.give_up(outbox, &format!("{} is out of space", cluster.config().name));
+                self.calls.give_up(cx, outbox, &format!("{} is out of space", cluster.config().name));
             }
             self.reset();
             self.back_off(cx);
@@ -238,7 +235,7 @@ impl Rounds {
             ballot,
             batch,
         });
-        outbox.send(cluster, route.writers().filter(|member| *member != me && !votes.has_voter(*member)), request);
+        cx.send_consensus(route.writers().filter(|member| *member != me && !votes.has_voter(*member)), request);
         Continue(())
     }
 
@@ -252,14 +249,14 @@ impl Rounds {
         let bytes: usize = self.proposer.batch().deltas().iter().map(|delta| delta.key.len() + delta.entry.len()).sum();
         let delay_ms = if bytes <= LAZY_SETTLE_BYTES_MAX { CHECK_MS } else { 0 };
         self.unsettled = (bytes > 0).then_some((self.proposer.ballot(), cx.now.monotonic_ms + delay_ms));
-        self.decide(replica, outbox, &acks);
+        self.decide(cx, replica, outbox, &acks);
         self.commit = None;
         self.proposer.on_committed();
         Continue(())
     }
 
     /// Resolves this peer's last batch, now that it or a batch under a higher ballot is committed.
-    fn decide(&mut self, replica: &mut Replica, outbox: &mut Outbox, acks: &Acks) {
+    fn decide(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox, acks: &Acks) {
         let Some((ballot, dots)) = self.undecided.take() else { return };
         mutant!(
             PreemptedRerun,
@@ -270,7 +267,7 @@ impl Rounds {
         match self.proposer.batch().includes(ballot) {
             Some(true) => {
                 self.backoff_ms = 0;
-                self.calls.confirm(outbox, acks);
+                self.calls.confirm(cx, outbox, acks);
             }
             Some(false) => {
                 // These dots will never be live, and would otherwise remain a hole in the clocks.
@@ -279,7 +276,7 @@ impl Rounds {
             }
             None => {
                 outbox.stats.undecided += 1;
-                self.calls.abandon_batch(outbox, "other owners took over the key's partition");
+                self.calls.abandon_batch(cx, outbox, "other owners took over the key's partition");
             }
         }
     }
@@ -297,14 +294,14 @@ impl Rounds {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
             self.evaluate(cx, replica.store_mut(), outbox, read);
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
-            self.calls.fail_read(outbox, reason);
+            self.calls.fail_read(cx, outbox, reason);
             self.read = None;
             if self.barrier != Barrier::None {
                 self.back_off(cx);
             }
         } else {
             self.wait_to_send(cx)?;
-            self.read.iter().for_each(|read| read.send(cx.cluster, outbox));
+            self.read.iter().for_each(|read| read.send(cx));
         }
         Continue(())
     }
@@ -325,7 +322,7 @@ impl Rounds {
         let (Changes { deltas, dots, .. }, fencing_token) = evaluator.finish();
         if deltas.is_empty() {
             self.backoff_ms = 0;
-            self.calls.confirm(outbox, &Acks::new());
+            self.calls.confirm(cx, outbox, &Acks::new());
         } else if store.can_issue_dots(self.partition, dots) {
             store.issue_dots(self.partition, dots);
             let dots = (first_dot.counter..).take(dots as usize).map(|counter| Dot { counter, ..first_dot }).collect();
@@ -334,7 +331,7 @@ impl Rounds {
             outbox.stats.batches += 1;
         } else {
             self.calls.retry();
-            self.calls.give_up(outbox, &format!("{} is out of version ids and is restarting", cx.cluster.config().name));
+            self.calls.give_up(cx, outbox, &format!("{} is out of version ids and is restarting", cx.cluster.config().name));
         }
     }
 

@@ -54,7 +54,7 @@ impl Router {
                 // The proposer times out first, because it can tell whether the transaction may still take effect.
                 let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
                 let id = cx.next_operation_id();
-                outbox.send(cluster, [owner], ConsensusMessage::Forward { id, transaction });
+                cx.send_consensus([owner], ConsensusMessage::Forward { id, transaction });
                 self.deadlines.insert((call.deadline_ms, id));
                 self.forwarded.insert(id, call);
                 return None;
@@ -64,7 +64,7 @@ impl Router {
                 Err(failure) => refusal = Some(failure),
             }
         }
-        outbox.reply(call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));
+        outbox.reply(cx, call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));
         None
     }
 
@@ -81,13 +81,13 @@ impl Router {
     }
 
     /// Ends the forwarded transactions whose time is up.
-    pub fn expire(&mut self, cx: &Cx<'_>, outbox: &mut Outbox) {
+    pub fn expire(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox) {
         while let Some((_, id)) = self.deadlines.first().copied().filter(|first| first.0 <= cx.now.monotonic_ms) {
             let call = self.take(id).expect("each deadline has a transaction");
             let reason =
                 format!("{}, an owner of the key, did not respond in time", cx.cluster.name_of(call.tried[call.tried.len() - 1]));
             let may_take_effect = !call.transaction.is_read_only();
-            outbox.give_up(call, may_take_effect, &reason);
+            outbox.give_up(cx, call, may_take_effect, &reason);
         }
     }
 

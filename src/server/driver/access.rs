@@ -54,9 +54,8 @@ impl Driver {
         links.map(|(member, link)| (*member, link.stored_tokens)).chain([(self.me, self.tokens.stored_digest())]).collect()
     }
 
-    fn send_token_sync(&mut self, mut to: Vec<MemberId>, message: &TokenSync) {
-        to.retain(|member| self.links.get(member).is_some_and(|link| ExtensionKind::TokenSync.is_in(link.protocol)));
-        self.send_frame(&to, |out| wire::encode_token_sync(message, out));
+    fn send_token_sync(&mut self, to: Vec<MemberId>, message: &TokenSync) {
+        self.send_extension(ExtensionKind::TokenSync, &to, &|out| wire::encode_token_sync(message, out));
         self.signals.request_flush();
     }
 }

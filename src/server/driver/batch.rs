@@ -1,40 +1,27 @@
-//! Input batching. The inputs of a batch share one flush of the peer, one WAL write and one write per socket.
+//! Event batching. The events of a batch share the peer's deferred work, one WAL write and one write per socket.
 
 use super::{Driver, NATIVE, Phase};
 use crate::consensus::ConsensusMessage;
 use crate::limits;
-use crate::message::{Message, OperationOwner, PartialFetch, Transaction};
-use crate::peer::{Input, LookupHints, Now, Origin, Output};
+use crate::message::{Message, OperationOwner};
+use crate::peer::{Effect, Event, LookupHints, PeerMessage};
 use crate::ring::MemberId;
 use crate::server::metrics::RequestId;
 use crate::storage::DiskDone;
-use crate::vclock::Generation;
-
-/// An entry of the pending batch. Entries are large, so they are handled in place, which empties their `Option`.
-pub(super) enum Queued {
-    /// An input and its frontend's name, which is used only for requests.
-    Input(Input, &'static str),
-    Transaction(Origin, &'static str, Option<Transaction>),
-    Consensus(MemberId, Generation, Option<ConsensusMessage>),
-    PartialFetch(MemberId, Generation, Option<PartialFetch>),
-}
-
-impl Queued {
-    fn input(&self) -> Option<&Input> {
-        if let Queued::Input(input, _) = self { Some(input) } else { None }
-    }
-}
 
 impl Driver {
-    /// Adds an input to the pending batch, and runs the batch if it is full.
+    /// Adds an event to the pending batch, and runs the batch if it is full.
     #[inline]
-    pub(super) fn enqueue(&mut self, queued: Queued) {
-        self.batch_size += queued.input().map_or(1, Input::parts);
-        self.inbox.push(queued);
-        match self.batch_size < limits::INPUTS_PER_BATCH_MAX {
-            true => self.signals.request_flush(),
-            false => self.run_batch(),
-        }
+    pub(in crate::server) fn enqueue(&mut self, event: Event) {
+        self.enqueue_from(NATIVE, event);
+    }
+
+    /// Like `enqueue`. A call is counted under the name of its frontend.
+    #[inline]
+    pub(super) fn enqueue_from(&mut self, frontend: &'static str, event: Event) {
+        self.batch_size += event.parts();
+        self.inbox.push((event, frontend));
+        if self.batch_size < limits::INPUTS_PER_BATCH_MAX { self.signals.request_flush() } else { self.run_batch() }
     }
 
     /// Whether the pending batch is non-empty but small enough to be worth a brief wait for more.
@@ -42,87 +29,46 @@ impl Driver {
         (1..limits::SMALL_BATCH_INPUTS).contains(&self.batch_size)
     }
 
-    /// Queues a message received on a link.
-    pub(in crate::server) fn on_message(&mut self, from: MemberId, generation: Generation, message: Message) {
-        self.enqueue(Queued::Input(Input::Message { from, start: generation, message }, NATIVE));
-    }
-
-    /// Queues a partial fetch received on a link.
-    pub(in crate::server) fn on_partial_fetch(&mut self, from: MemberId, generation: Generation, partial: PartialFetch) {
-        self.enqueue(Queued::PartialFetch(from, generation, Some(partial)));
-    }
-
-    /// Queues a disk completion.
-    pub(in crate::server) fn on_disk_done(&mut self, done: DiskDone) {
-        self.enqueue(Queued::Input(Input::Disk(done), NATIVE));
-    }
-
-    /// Adds an input and runs the batch immediately.
-    pub(in crate::server) fn step(&mut self, input: Input) {
-        self.inbox.push(Queued::Input(input, NATIVE));
+    /// Adds an event and runs the batch immediately.
+    pub(in crate::server) fn step(&mut self, event: Event) {
+        self.inbox.push((event, NATIVE));
         self.run_batch();
     }
 
-    /// Runs one batch: the peer handles each pending input in order, then flushes their effects together.
-    pub(super) fn run_batch(&mut self) {
+    /// Runs one batch: the peer handles each pending event in order, and then their effects are executed together.
+    pub(in crate::server) fn run_batch(&mut self) {
         let mut inbox = std::mem::take(&mut self.inbox);
         let batch_size = std::mem::take(&mut self.batch_size);
         if self.phase == Phase::Stopping {
             // Nothing may be appended after the clean-shutdown marker, so keep only the WAL's own completions.
-            inbox.retain(|queued| matches!(queued.input(), Some(Input::Disk(DiskDone::Written(_) | DiskDone::Prepared(_)))));
+            inbox.retain(|(event, _)| matches!(event, Event::Disk(DiskDone::Written(_) | DiskDone::Prepared(_))));
         }
         if !inbox.is_empty() && self.signals.halted.borrow().is_none() {
             let now = self.clock.now();
             self.request_metrics.refresh_clock();
-            let mut lookup_hints = match batch_size {
+            let mut hints = match batch_size {
                 0..=1 => LookupHints::default(),
-                _ => self.peer.prefetch(inbox.iter().filter_map(Queued::input)),
+                _ => self.peer.prefetch_batch(inbox.iter().map(|(event, _)| event)),
             };
-            for queued in &mut inbox {
-                self.handle(now, queued, &mut lookup_hints);
-                if matches!(self.outbox.last(), Some(Output::Halt { .. })) {
-                    // Inputs after a halt must get no response.
+            for (event, frontend) in &mut inbox {
+                match event {
+                    Event::Call { from, call } => {
+                        *from = self.request_metrics.begin(*from, frontend, call, self.upcoming_request())
+                    }
+                    Event::Message { from, message, .. } if tracing::enabled!(tracing::Level::DEBUG) => self.trace(*from, message),
+                    _ => {}
+                }
+                self.peer.handle_event(now, event, &mut hints, &mut self.outbox);
+                if matches!(self.outbox.last(), Some(Effect::Halt { .. })) {
+                    // Events after a halt must get no response.
                     break;
                 }
             }
-            self.peer.flush(now, &mut self.outbox);
-            self.execute_outputs();
+            self.peer.finish_batch(now, &mut self.outbox);
+            self.execute_effects();
         }
         inbox.clear();
         self.inbox = inbox;
-    }
-
-    #[inline]
-    fn handle(&mut self, now: Now, queued: &mut Queued, lookup_hints: &mut LookupHints) {
-        match queued {
-            Queued::Input(input, frontend) => {
-                match input {
-                    Input::Request { from, request } => {
-                        *from = self.request_metrics.begin(*from, frontend, request, self.upcoming_request())
-                    }
-                    Input::Message { from, message, .. } => self.trace(*from, message),
-                    _ => {}
-                }
-                let lookup_hints = lookup_hints.next_for(input);
-                self.peer.handle(now, input, lookup_hints, &mut self.outbox);
-            }
-            Queued::Transaction(from, frontend, transaction) => {
-                let transaction = transaction.take().expect("an entry is handled once");
-                let from = self.request_metrics.begin_transaction(*from, frontend, &transaction, self.upcoming_request());
-                self.peer.handle_transaction(now, from, transaction, &mut self.outbox);
-            }
-            Queued::Consensus(from, generation, message) => {
-                let message = message.take().expect("an entry is handled once");
-                self.trace_consensus(*from, &message);
-                self.peer.handle_consensus(now, *from, *generation, message, &mut self.outbox);
-            }
-            Queued::PartialFetch(from, generation, partial) => {
-                let partial = partial.take().expect("an entry is handled once");
-                let request = RequestId { member: *from, operation: partial.fetch.operation };
-                tracing::debug!(%request, ?from, "fetch");
-                self.peer.handle_partial_fetch(now, *from, *generation, partial, &mut self.outbox);
-            }
-        }
     }
 
     /// The ID of the next request that the peer handles.
@@ -131,10 +77,16 @@ impl Driver {
     }
 
     /// Logs a message that belongs to a client request, under the coordinator's request ID.
-    fn trace(&self, from: MemberId, message: &Message) {
-        if !tracing::enabled!(tracing::Level::DEBUG) {
-            return;
+    fn trace(&self, from: MemberId, message: &PeerMessage) {
+        match message {
+            PeerMessage::Data(message) => self.trace_data(from, message),
+            PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
+            PeerMessage::Consensus(message) => self.trace_consensus(from, message),
+            PeerMessage::Control(_) => {}
         }
+    }
+
+    fn trace_data(&self, from: MemberId, message: &Message) {
         let Some((kind, coordinator, operations)) = message.client_operations() else { return };
         let member = if coordinator == OperationOwner::Sender { from } else { self.me };
         for operation in operations {
@@ -148,7 +100,7 @@ impl Driver {
         }
     }
 
-    /// Like `trace`. A round serves many requests, so only forwarding is logged.
+    /// A round serves many requests, so only forwarding is logged.
     fn trace_consensus(&self, from: MemberId, message: &ConsensusMessage) {
         let request = |member, operation| RequestId { member, operation };
         match message {

@@ -1,33 +1,30 @@
-//! The driver's state: the peer and the destinations of its outputs. One thread owns it, and the socket tasks borrow it.
+//! The driver's state: the peer and the destinations of its effects. One thread owns it, and the socket tasks borrow it.
 
 mod access;
 mod batch;
+mod calls;
+mod effects;
 mod objects;
 mod ring;
 mod signals;
-mod transactions;
 
 pub(super) use signals::Signals;
 
 use super::access::{Access, Principal, TokenReplica};
 use super::clock::Clock;
-use super::connection::{BufferBudget, Connection, queue_for_all};
+use super::connection::{BufferBudget, Connection};
 use super::disk::DiskThreads;
 use super::frontends::Frontends;
 use super::local_client::Usage;
 use super::metrics::{self, Queues, RequestMetrics, slot_key};
 use super::survey::SurveyRequests;
-use crate::auth::Action;
 use crate::limits;
-use crate::membership::{AdminReply, PROTOCOL};
-use crate::message::{Failure, FailureKind, Lsn, Message, Recipients, Reply, Request};
+use crate::membership::AdminReply;
+use crate::message::Recipients;
 use crate::object::ObjectUsage;
-use crate::peer::{DurabilityQueue, HandshakeVerdict, Input, NodeIdentity, Origin, Output, Peer};
+use crate::peer::{DurabilityQueue, Effect, Event, HandshakeVerdict, NodeIdentity, Origin, Peer, PeerMessage, Response};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use crate::wire::{self, ExtensionKind, WireError};
-use batch::Queued;
-use bytes::BytesMut;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,17 +36,17 @@ use tokio::sync::oneshot;
 /// The driver, shared by the tasks of one thread. Never borrow it across an await.
 pub(super) type SharedDriver = Rc<RefCell<Driver>>;
 
-/// Batches inputs for the peer and routes its outputs.
+/// Batches events for the peer and executes its effects.
 pub(super) struct Driver {
     pub(super) peer: Peer,
     me: MemberId,
     pub(super) clock: Clock,
     pub(super) signals: Rc<Signals>,
-    /// Inputs for the next batch, in arrival order.
-    inbox: Vec<Queued>,
-    /// Size of the pending batch, in `Input::parts`.
+    /// Events for the next batch, in arrival order, each with the name of its frontend.
+    inbox: Vec<(Event, &'static str)>,
+    /// Size of the pending batch, in `Event::parts`.
     batch_size: usize,
-    outbox: Vec<Output>,
+    outbox: Vec<Effect>,
     clients: SlotMap<DefaultKey, ClientState>,
     pub(super) frontends: Frontends,
     pub(super) access: Arc<Access>,
@@ -62,14 +59,10 @@ pub(super) struct Driver {
     pub(super) http_address: Option<String>,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
-    /// An `Output::Members` awaits the end of its batch.
-    have_members_changed: bool,
     /// Pending admin requests of the server's own tasks.
     local_admins: SlotMap<DefaultKey, oneshot::Sender<AdminReply>>,
-    held_replies: DurabilityQueue<(Origin, Reply)>,
-    held_messages: DurabilityQueue<(Recipients, Message)>,
-    /// The LSN up to which held outputs have been released.
-    released: Lsn,
+    held_replies: DurabilityQueue<(Origin, Response)>,
+    held_messages: DurabilityQueue<(Recipients, PeerMessage)>,
     /// Connections with queued data for the flusher.
     unflushed: Vec<Rc<Connection>>,
     phase: Phase,
@@ -92,7 +85,7 @@ enum Phase {
     Serving,
     /// Draining in-flight requests and rejecting new ones.
     Draining,
-    /// Flushing the WAL. No other input reaches the peer.
+    /// Flushing the WAL. No other event reaches the peer.
     Stopping,
 }
 
@@ -148,11 +141,9 @@ impl Driver {
             http_address: None,
             links: BTreeMap::new(),
             next_link: 0,
-            have_members_changed: false,
             local_admins: SlotMap::new(),
             held_replies: DurabilityQueue::default(),
             held_messages: DurabilityQueue::default(),
-            released: Lsn::default(),
             unflushed: Vec::new(),
             phase: Phase::Serving,
             disk: Some(disk),
@@ -161,62 +152,6 @@ impl Driver {
             measured_ms: 0,
             unsent: BufferBudget::with_limit(limits::UNSENT_BYTES_MAX.min(limit)),
             partial_frames: BufferBudget::with_limit(limits::PARTIAL_FRAMES_BYTES_MAX.min(limit)),
-        }
-    }
-
-    /// Executes the peer's outputs and releases held ones whose LSN is now durable.
-    pub(super) fn execute_outputs(&mut self) {
-        self.request_metrics.refresh_clock();
-        self.execute_transaction_outputs();
-        let released = self.peer.durable_lsn();
-        let mut outbox = std::mem::take(&mut self.outbox);
-        for output in &mut outbox {
-            // Most outputs are encoded in place, which avoids moving them.
-            match output {
-                Output::Send { to, message, after } if *after <= released => self.send(to, message),
-                Output::Reply { to, reply, after } if *after <= released => self.reply(*to, reply),
-                _ => self.execute_output(std::mem::replace(output, Output::Members)),
-            }
-        }
-        outbox.clear();
-        self.outbox = outbox;
-        if released > self.released {
-            self.released = released;
-            while let Some((to, message)) = self.held_messages.pop_durable(released) {
-                self.send(&to, &message);
-            }
-            while let Some((to, mut reply)) = self.held_replies.pop_durable(released) {
-                self.reply(to, &mut reply);
-            }
-        }
-        for (to, partial) in self.peer.take_partial_fetches() {
-            // The link may have been replaced since the peer last heard of it.
-            if self.links.get(&to).is_some_and(|link| wire::ExtensionKind::PartialFetch.is_in(link.protocol)) {
-                self.send_frame(&[to], |out| wire::encode_partial_fetch(&partial, out));
-            }
-        }
-        self.execute_ring_outputs();
-        self.signals.request_flush();
-    }
-
-    /// Holds a message or response until its LSN is durable, or executes any other output.
-    fn execute_output(&mut self, output: Output) {
-        match output {
-            Output::Send { to, message, after } => self.held_messages.push(after, (to, message)),
-            Output::Reply { to, reply, after } => {
-                self.request_metrics.mark_ready(to);
-                self.held_replies.push(after, (to, reply));
-            }
-            Output::Disk(job) => {
-                if !self.disk.as_mut().is_some_and(|disk| disk.run(job)) {
-                    self.signals.halt("a disk thread exited; restart the peer".to_string());
-                }
-            }
-            Output::HangUp => self.disconnect_all(),
-            Output::Members => self.have_members_changed = true,
-            Output::StartAnew { reason } => self.signals.request_restart(reason),
-            Output::Halt { reason } => self.signals.halt(reason),
-            Output::Refused { reason } => self.signals.halt_stale(reason),
         }
     }
 
@@ -269,39 +204,6 @@ impl Driver {
         !self.clients.is_empty()
     }
 
-    /// Queues a request from a native client that has negotiated `protocol`.
-    pub(super) fn on_request(&mut self, client: u64, protocol: u16, id: u64, request: Request) {
-        let Some(ClientState { principal, connection, .. }) = self.clients.get(slot_key(client)) else { return };
-        if let Err(failure) = principal.authorize(Action::of_request(&request)) {
-            return self.fail_request(client, id, failure);
-        }
-        if matches!(request, Request::Form(_)) {
-            tracing::info!(by = %principal.name(), address = %connection.address, "cluster formation requested");
-        }
-        if self.phase != Phase::Serving {
-            return self.fail_request(client, id, shutdown_failure());
-        }
-        if let Some(failure) = self.redirection(&request, protocol) {
-            return self.fail_request(client, id, failure);
-        }
-        if let Some(state) = self.clients.get_mut(slot_key(client)) {
-            state.in_flight += 1;
-            self.enqueue(Queued::Input(Input::Request { from: Origin { client, request: id }, request }, NATIVE));
-        }
-    }
-
-    /// Queues a request from the HTTP or RESP frontend.
-    pub(super) fn on_frontend_request(&mut self, id: u64, frontend: &'static str, request: Request) {
-        let from = Origin { client: FRONTEND_CLIENT_ID, request: id };
-        if self.phase != Phase::Serving {
-            return self.frontends.reply(from, Reply::Failed(shutdown_failure()));
-        }
-        if let Some(failure) = self.redirection(&request, PROTOCOL) {
-            return self.frontends.reply(from, Reply::Failed(failure));
-        }
-        self.enqueue(Queued::Input(Input::Request { from, request }, frontend));
-    }
-
     /// This peer's metrics, as OpenMetrics text.
     pub(super) fn metrics(&mut self) -> String {
         let now = self.clock.now();
@@ -333,31 +235,6 @@ impl Driver {
         Usage { resident_bytes, keys: store.keys(), expiring_keys: store.expiring_keys() }
     }
 
-    /// Fails a client's request directly, bypassing the peer.
-    pub(super) fn fail_request(&mut self, client: u64, id: u64, failure: Failure) {
-        if let Some(state) = self.clients.get_mut(slot_key(client)) {
-            state.in_flight += 1;
-            self.deliver_reply(Origin { client, request: id }, &mut Reply::Failed(failure));
-            self.signals.request_flush();
-        }
-    }
-
-    /// Counts a client's request that the server answers itself, with `end_request`.
-    pub(super) fn begin_request(&mut self, client: u64) {
-        if let Some(state) = self.clients.get_mut(slot_key(client)) {
-            state.in_flight += 1;
-        }
-    }
-
-    pub(super) fn end_request(&mut self, client: u64, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) {
-        self.queue_reply(client, |out| {
-            if let Err(error) = encode(out) {
-                tracing::error!(%error, "dropped a reply that exceeds the frame size limit");
-            }
-        });
-        self.signals.request_flush();
-    }
-
     /// Backpressure: false while the client has too many requests in flight or is not reading its responses.
     pub(super) fn may_read(&self, client: u64) -> bool {
         self.clients.get(slot_key(client)).is_none_or(|state| {
@@ -376,7 +253,7 @@ impl Driver {
         }
         if let Some(old) = self.links.remove(&remote.member) {
             old.connection.close();
-            self.step(Input::LinkDown { member: remote.member });
+            self.step(Event::LinkDown { member: remote.member });
         }
         self.peer.accept_handshake(remote);
         self.next_link += 1;
@@ -392,10 +269,9 @@ impl Driver {
             },
         );
         tracing::info!(member = %remote.member, name = %remote.name, protocol, "link up");
-        self.announce_http_address(remote.member, protocol);
+        self.announce_http_address(remote.member);
         self.offer_tokens(remote.member);
-        self.peer.set_link_protocol(remote.member, protocol);
-        self.step(Input::LinkUp { member: remote.member, actor: remote.actor, start: remote.start });
+        self.step(Event::LinkUp { member: remote.member, actor: remote.actor, generation: remote.start, protocol });
         Some(self.next_link)
     }
 
@@ -404,7 +280,7 @@ impl Driver {
         if self.links.get(&member).is_some_and(|link| link.link_id == link_id) {
             self.links.remove(&member);
             tracing::info!(%member, "link down");
-            self.step(Input::LinkDown { member });
+            self.step(Event::LinkDown { member });
             self.signals.link_down.notify_waiters();
         }
     }
@@ -419,7 +295,7 @@ impl Driver {
         self.request_metrics.remove_client(FRONTEND_CLIENT_ID);
         while let Some((member, link)) = self.links.pop_first() {
             link.connection.close();
-            self.step(Input::LinkDown { member });
+            self.step(Event::LinkDown { member });
         }
         self.signals.link_down.notify_waiters();
     }
@@ -453,7 +329,7 @@ impl Driver {
         self.phase = Phase::Draining;
         self.frontends.begin_drain();
         self.peer.begin_drain();
-        self.step(Input::Wake);
+        self.step(Event::Wake);
     }
 
     /// True if neither a client nor another peer is waiting for a reply.
@@ -467,7 +343,7 @@ impl Driver {
         self.links.values().for_each(|link| link.connection.close());
         self.phase = Phase::Stopping;
         self.peer.stop();
-        self.execute_outputs();
+        self.signals.request_flush();
     }
 
     /// Closes all connections and stops the disk threads, which releases the data directory lock. The peer handles no further
@@ -482,64 +358,6 @@ impl Driver {
             link.connection.close();
         }
         self.unflushed.clear();
-    }
-
-    fn send(&mut self, to: &[MemberId], message: &Message) {
-        self.send_frame(to, |out| wire::encode_message(message, out));
-    }
-
-    /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
-    fn send_frame(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
-        let links = to.iter().filter_map(|member| Some((member, &self.links.get(member)?.connection)));
-        queue_for_all(
-            links.clone().map(|(_, connection)| connection),
-            |out| {
-                if let Err(error) = encode(out) {
-                    tracing::error!(%error, ?to, "dropped a message that exceeds the frame size limit");
-                }
-            },
-            |connection| self.unflushed.push(connection.clone()),
-        );
-        for (member, connection) in links.filter(|(_, connection)| connection.queued_bytes() > self.link_queue_bytes_max) {
-            tracing::warn!(%member, "closed a link: the peer is not reading its messages");
-            connection.close();
-        }
-    }
-
-    /// Sends a response. May leave a placeholder in `reply`.
-    fn reply(&mut self, to: Origin, reply: &mut Reply) {
-        if let Some(from) = self.request_metrics.end(to, reply) {
-            self.deliver_reply(from, reply);
-        }
-    }
-
-    fn deliver_reply(&mut self, to: Origin, reply: &mut Reply) {
-        if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
-            return self.frontends.reply(to, std::mem::replace(reply, Reply::Formed));
-        }
-        let Some(state) = self.clients.get(slot_key(to.client)) else { return };
-        state.principal.redact(reply);
-        if let Reply::Found(found) = reply
-            && !ExtensionKind::StreamRequest.is_in(state.protocol)
-            && let Some(failure) = objects::refuse_manifest(found)
-        {
-            *reply = Reply::Failed(failure);
-        }
-        self.queue_reply(to.client, |out| encode_reply(to.request, reply, out));
-    }
-
-    /// Ends one of a native client's requests with the frame that `encode` writes.
-    fn queue_reply(&mut self, client: u64, encode: impl FnOnce(&mut BytesMut)) {
-        let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
-        let paused = state.in_flight >= limits::CLIENT_IN_FLIGHT_MAX;
-        state.in_flight = state.in_flight.saturating_sub(1);
-        let connection = &state.connection;
-        if connection.queue(encode) {
-            self.unflushed.push(connection.clone());
-        }
-        if paused {
-            connection.resume();
-        }
     }
 }
 
@@ -560,19 +378,5 @@ const NATIVE: &str = "native";
 /// The client ID shared by all HTTP and RESP requests. No connection gets this ID.
 const FRONTEND_CLIENT_ID: u64 = u64::MAX - 1;
 
-fn shutdown_failure() -> Failure {
-    let message = "this peer is stopping; nothing was done; try another peer".to_string();
-    Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 }
-}
-
 /// Number of refusal reasons remembered, so that repeats are not logged every second.
 const LOGGED_REFUSALS_MAX: usize = 256;
-
-/// Replaces a response that exceeds the frame limit with a `TooLarge` failure.
-fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) {
-    if let Err(error) = wire::encode_reply(id, reply, out) {
-        let message = format!("cannot send the response: {error}; read a path of the document, or a smaller page");
-        let failed = Reply::Failed(Failure { kind: FailureKind::TooLarge, message, retry_after_ms: 0 });
-        wire::encode_reply(id, &failed, out).expect("a short failure fits a frame");
-    }
-}

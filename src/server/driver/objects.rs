@@ -1,9 +1,8 @@
 //! The driver's part in large objects: the object layer's calls, native streams, and the peers' HTTP addresses.
 
-use super::batch::Queued;
 use super::{Driver, NATIVE, slot_key};
 use crate::message::{Failure, FailureKind, Found, Reply, Request, Transaction, TransactionReply};
-use crate::peer::Input;
+use crate::peer::{Call, Event};
 use crate::ring::{MemberId, PartitionId};
 use crate::server::LocalClient;
 use crate::server::address::check_http_address;
@@ -16,7 +15,7 @@ impl Driver {
     pub(in crate::server) fn on_object_request(&mut self, request: Request, responder: oneshot::Sender<Reply>) {
         if self.is_running() {
             let from = self.frontends.add_object_request(responder);
-            self.enqueue(Queued::Input(Input::Request { from, request }, NATIVE));
+            self.enqueue(Event::Call { from, call: Call::Request(request) });
         }
     }
 
@@ -28,7 +27,7 @@ impl Driver {
     ) {
         if self.is_running() {
             let from = self.frontends.add_object_transaction(responder);
-            self.enqueue(Queued::Transaction(from, NATIVE, Some(transaction)));
+            self.enqueue(Event::Call { from, call: Call::Transaction(transaction) });
         }
     }
 
@@ -36,7 +35,7 @@ impl Driver {
     pub(in crate::server) fn list_internal(&mut self, partition: PartitionId, after: &[u8]) -> Option<Vec<(Bytes, u64)>> {
         let page = self.peer.list_internal(partition, after);
         if page.is_none() {
-            self.step(Input::Wake);
+            self.step(Event::Wake);
         }
         page
     }
@@ -52,9 +51,9 @@ impl Driver {
     }
 
     /// Sends this peer's HTTP address, if it has one, on a new link.
-    pub(super) fn announce_http_address(&mut self, to: MemberId, protocol: u16) {
-        if let Some(address) = self.http_address.clone().filter(|_| ExtensionKind::HttpAddress.is_in(protocol)) {
-            self.send_frame(&[to], |out| wire::encode_http_address(&address, out));
+    pub(super) fn announce_http_address(&mut self, to: MemberId) {
+        if let Some(address) = self.http_address.clone() {
+            self.send_extension(ExtensionKind::HttpAddress, &[to], &|out| wire::encode_http_address(&address, out));
         }
     }
 

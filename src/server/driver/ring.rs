@@ -1,30 +1,20 @@
-//! The driver's part in ring changes: control messages, admin requests, and the departure of members.
+//! The driver's part in ring changes: admin requests, and the departure of members.
 
-use super::{Driver, Phase, shutdown_failure, slot_key};
+use super::{Driver, Phase, slot_key};
 use crate::auth::Action;
-use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL, PROTOCOL_RING_CHANGES};
 use crate::message::{Expire, Failure, FailureKind, Put, Remove, Request, Update};
-use crate::peer::{Origin, RingOutput};
+use crate::peer::{Call, Event, Origin};
 use crate::ring::MemberId;
-use crate::vclock::Generation;
-use crate::wire::{self, ExtensionKind, printable};
+use crate::wire::printable;
 use slotmap::Key;
 use tokio::sync::oneshot;
 
 /// The client ID of the server's own admin requests. No connection gets this ID.
-const LOCAL_CLIENT_ID: u64 = u64::MAX - 2;
+pub(super) const LOCAL_CLIENT_ID: u64 = u64::MAX - 2;
 
 impl Driver {
-    /// Handles a control message, after the inputs that arrived before it.
-    pub(in crate::server) fn on_control(&mut self, from: MemberId, generation: Generation, message: Control) {
-        self.run_batch();
-        if self.is_running() {
-            self.peer.on_control(self.clock.now(), from, generation, message, &mut self.outbox);
-            self.execute_outputs();
-        }
-    }
-
-    /// Handles a client's admin request, after the inputs that arrived before it.
+    /// Handles a client's admin request, after the events that arrived before it.
     pub(in crate::server) fn on_admin(&mut self, client: u64, id: u64, request: AdminRequest) {
         self.run_batch();
         let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
@@ -32,7 +22,7 @@ impl Driver {
         let (from, principal, address) =
             (Origin { client, request: id }, state.principal.clone(), state.connection.address.clone());
         if let Err(failure) = self.authorize_management(&principal, &address, Action::of_admin_request(&request)) {
-            return self.deliver_admin_reply(from, AdminReply::Refused(failure.message));
+            return self.refuse(from, &Call::Admin(Box::new(request)), failure);
         }
         if matches!(request, AdminRequest::Exchange(Some(_))) {
             self.signals.introduced.notify_waiters();
@@ -54,44 +44,29 @@ impl Driver {
     }
 
     fn run_admin(&mut self, from: Origin, request: AdminRequest) {
-        if !self.is_running() || (self.phase == Phase::Draining && matches!(request, AdminRequest::Propose(_))) {
-            self.deliver_admin_reply(from, AdminReply::Refused(shutdown_failure().message));
-            return self.signals.request_flush();
+        let call = Call::Admin(Box::new(request));
+        match self.check_call(&call, PROTOCOL) {
+            Ok(()) => self.step(Event::Call { from, call }),
+            Err(failure) => self.refuse(from, &call, failure),
         }
-        self.peer.on_admin(self.clock.now(), from, request, &mut self.outbox);
-        self.execute_outputs();
     }
 
     pub(super) fn is_running(&self) -> bool {
         self.phase != Phase::Stopping && self.signals.halted.borrow().is_none()
     }
 
-    /// Executes the peer's ring outputs, and then follows a new member list. In this order, a member is told of its removal before
-    /// its link closes.
-    pub(super) fn execute_ring_outputs(&mut self) {
-        for output in self.peer.take_ring_outputs() {
-            match output {
-                RingOutput::Send { to, message } => self.send_control(to, &message),
-                RingOutput::Reply { to, reply } => self.deliver_admin_reply(to, reply),
-                RingOutput::Removed => {
-                    tracing::info!("this peer is no longer a member of its cluster: stopping");
-                    self.have_members_changed = true;
-                    self.signals.stop.notify_one();
-                }
+    /// Closes the links that the configuration rules out, and has the missing ones dialled.
+    pub(super) fn follow_members(&mut self) {
+        for (member, link) in &self.links {
+            if !self.wants_link(*member) || link.protocol < self.cluster_protocol() {
+                link.connection.flush();
+                link.connection.close();
             }
         }
-        if std::mem::take(&mut self.have_members_changed) {
-            for (member, link) in &self.links {
-                if !self.wants_link(*member) || link.protocol < self.cluster_protocol() {
-                    link.connection.flush();
-                    link.connection.close();
-                }
-            }
-            if self.peer.topology().is_some() {
-                self.access.dismiss_guests();
-            }
-            self.signals.members.notify_one();
+        if self.peer.topology().is_some() {
+            self.access.dismiss_guests();
         }
+        self.signals.members.notify_one();
     }
 
     /// Whether both this peer and `member`, another peer, are in the cluster.
@@ -128,21 +103,6 @@ impl Driver {
         let is_in_ring = self.peer.topology()?.config().serving().iter().any(|founder| founder.member == self.me);
         let needs_ring = protocol < PROTOCOL_RING_CHANGES && !is_in_ring && !is_retry;
         Some(departure_failure(if needs_ring { FailureKind::NotFormed } else { FailureKind::Unavailable }))
-    }
-
-    fn send_control(&mut self, to: MemberId, message: &Control) {
-        if self.links.get(&to).is_some_and(|link| ExtensionKind::Control.is_in(link.protocol)) {
-            self.send_frame(&[to], |out| wire::encode_control(message, out));
-        }
-    }
-
-    fn deliver_admin_reply(&mut self, to: Origin, reply: AdminReply) {
-        if to.client != LOCAL_CLIENT_ID {
-            self.end_request(to.client, |out| wire::encode_admin_reply(to.request, &reply, out));
-        } else if let Some(responder) = self.local_admins.remove(slot_key(to.request)) {
-            // The caller may have stopped waiting.
-            drop(responder.send(reply));
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! A call occupies one slot from its submission until its caller takes the response. It allocates nothing, and the caller's future
 //! holds only a ticket. With thousands of calls in flight, a channel for each would not fit the CPU cache.
 
-use crate::message::{Reply, Request, Transaction, TransactionReply};
+use crate::peer::{Call, Response};
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,19 +12,11 @@ use std::task::{Context, Poll, Waker};
 /// An empty mailbox with more slots than this frees them, so that a burst does not hold memory for good.
 const IDLE_SLOTS_MAX: usize = 16_384;
 
-#[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "almost all are requests")]
-pub(super) enum Call {
-    Request(Request),
-    Transaction(Transaction),
-}
-
 /// How a call ended.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "almost all are replies")]
+#[allow(clippy::large_enum_variant, reason = "almost all are responses")]
 pub(super) enum Completion {
-    Reply(Reply),
-    Transaction(TransactionReply),
+    Response(Response),
     /// It never reached the peer.
     Rejected,
     /// It reached the peer, which will not respond.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::message::{Reply, Request};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
@@ -44,10 +45,10 @@ fn a_full_lane_keeps_its_order_and_does_not_delay_another() {
     let _other = submit(&mailbox, LaneId::default(), "other");
     assert_eq!((driver.take_wakeups(), admit(&mailbox, &driver).0), (1, vec!["other"]));
     assert!(poll(&mut tickets[1], &caller).is_pending());
-    mailbox.complete(ids[1], Completion::Reply(Reply::Formed));
+    mailbox.complete(ids[1], Completion::Response(Response::Request(Reply::Formed)));
     mailbox.complete(ids[1], Completion::Lost);
     assert_eq!((caller.take_wakeups(), driver.take_wakeups(), admit(&mailbox, &driver).0), (1, 1, vec!["c"]));
-    assert!(matches!(poll(&mut tickets[1], &caller), Poll::Ready(Completion::Reply(Reply::Formed))));
+    assert!(matches!(poll(&mut tickets[1], &caller), Poll::Ready(Completion::Response(Response::Request(Reply::Formed)))));
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn closing_tells_the_calls_that_never_ran_from_those_that_may_have() {
     let (_, ids) = admit(&mailbox, &driver);
     assert!(poll(&mut running, &caller).is_pending() && poll(&mut queued, &caller).is_pending());
     mailbox.close();
-    mailbox.complete(ids[0], Completion::Reply(Reply::Formed));
+    mailbox.complete(ids[0], Completion::Response(Response::Request(Reply::Formed)));
     assert_eq!(caller.take_wakeups(), 2);
     assert!(matches!(poll(&mut running, &caller), Poll::Ready(Completion::Lost)));
     assert!(matches!(poll(&mut queued, &caller), Poll::Ready(Completion::Rejected)));
@@ -98,6 +99,6 @@ fn the_slots_of_a_burst_are_freed_and_its_ids_end_no_later_call() {
     let (names, ids) = admit(&mailbox, &driver);
     assert_eq!(names, ["later"]);
     mailbox.complete(old_ids[0], Completion::Lost);
-    mailbox.complete(ids[0], Completion::Reply(Reply::Formed));
-    assert!(matches!(poll(&mut later, &caller), Poll::Ready(Completion::Reply(Reply::Formed))));
+    mailbox.complete(ids[0], Completion::Response(Response::Request(Reply::Formed)));
+    assert!(matches!(poll(&mut later, &caller), Poll::Ready(Completion::Response(Response::Request(Reply::Formed)))));
 }

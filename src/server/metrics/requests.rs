@@ -1,9 +1,7 @@
 //! Request metrics by kind, frontend and outcome, and the slow request log.
 
-use crate::message::{
-    Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, Transaction, TransactionReply, Update, Why,
-};
-use crate::peer::Origin;
+use crate::message::{Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, TransactionReply, Update, Why};
+use crate::peer::{Call, Origin, Response};
 use crate::ring::MemberId;
 use bytes::Bytes;
 use prometheus_client::encoding::{EncodeLabelSet, MetricEncoder};
@@ -212,28 +210,16 @@ impl RequestMetrics {
         self.now = self.started.elapsed().as_nanos() as u64;
     }
 
-    /// Starts tracking a request. Returns a unique origin to which the peer addresses its response.
-    pub(in crate::server) fn begin(&mut self, from: Origin, frontend: &'static str, request: &Request, id: RequestId) -> Origin {
-        self.track(from, frontend, kind_and_key(request), id)
-    }
-
-    /// Like `begin`, for a transaction. It is logged with its first key.
-    pub(in crate::server) fn begin_transaction(
-        &mut self,
-        from: Origin,
-        frontend: &'static str,
-        transaction: &Transaction,
-        id: RequestId,
-    ) -> Origin {
-        let key = transaction.operations.first().map(|operation| operation.key.clone());
-        self.track(from, frontend, ("transaction", key.unwrap_or_default()), id)
-    }
-
-    #[inline]
-    fn track(&mut self, from: Origin, frontend: &'static str, (kind, key): (&'static str, Bytes), id: RequestId) -> Origin {
-        if !is_tracked(from) {
-            return from;
-        }
+    /// Starts tracking a request or transaction. Returns a unique origin to which the peer addresses its response.
+    pub(in crate::server) fn begin(&mut self, from: Origin, frontend: &'static str, call: &Call, id: RequestId) -> Origin {
+        let (kind, key) = match call {
+            _ if !is_tracked(from) => return from,
+            Call::Request(request) => kind_and_key(request),
+            Call::Transaction(transaction) => {
+                ("transaction", transaction.operations.first().map(|operation| operation.key.clone()).unwrap_or_default())
+            }
+            Call::Admin(_) => return from,
+        };
         tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
         let series = self.series_index(Labels { kind, door: frontend });
         let tracked = InFlight { from, series, key, id, started_ns: self.now, ready_ns: None };
@@ -250,26 +236,23 @@ impl RequestMetrics {
     }
 
     /// Records a completed request. Returns the client's own origin, or `None` if it has disconnected.
-    pub(in crate::server) fn end(&mut self, origin: Origin, reply: &Reply) -> Option<Origin> {
-        if !is_tracked(origin) {
-            return Some(origin);
+    pub(in crate::server) fn end(&mut self, origin: Origin, response: &Response) -> Option<Origin> {
+        match response {
+            Response::Request(reply) if is_tracked(origin) => {
+                let from = self.finish(origin, outcome(reply))?;
+                if let Reply::Found(found) = reply {
+                    self.count_siblings(found);
+                }
+                Some(from)
+            }
+            Response::Transaction(reply) if is_tracked(origin) => {
+                let from = self.finish(origin, transaction_outcome(reply))?;
+                let results = reply.iter().flat_map(|outcome| &outcome.results);
+                results.filter_map(|result| result.previous.as_ref()).for_each(|found| self.count_siblings(found));
+                Some(from)
+            }
+            _ => Some(origin),
         }
-        let from = self.finish(origin, outcome(reply))?;
-        if let Reply::Found(found) = reply {
-            self.count_siblings(found);
-        }
-        Some(from)
-    }
-
-    /// Like `end`, for a transaction.
-    pub(in crate::server) fn end_transaction(&mut self, origin: Origin, reply: &TransactionReply) -> Option<Origin> {
-        if !is_tracked(origin) {
-            return Some(origin);
-        }
-        let from = self.finish(origin, transaction_outcome(reply))?;
-        let results = reply.iter().flat_map(|outcome| &outcome.results);
-        results.filter_map(|result| result.previous.as_ref()).for_each(|found| self.count_siblings(found));
-        Some(from)
     }
 
     fn count_siblings(&mut self, found: &Found) {
@@ -399,8 +382,9 @@ mod tests {
         let mut request_metrics = RequestMetrics::new(Duration::MAX);
         let id = RequestId { member: MemberId(1), operation: OperationId(1) };
         for kind in (1..).map_while(|number| FailureKind::try_from(number).ok()) {
-            let origin = request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Request::Status, id);
-            request_metrics.end(origin, &Reply::Failed(Failure { kind, message: String::new(), retry_after_ms: 0 }));
+            let origin = request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Call::Request(Request::Status), id);
+            request_metrics
+                .end(origin, &Response::Request(Reply::Failed(Failure { kind, message: String::new(), retry_after_ms: 0 })));
             let name = format!("{kind:?}").to_lowercase();
             assert!(
                 request_metrics.series[0]
@@ -416,13 +400,14 @@ mod tests {
     fn a_late_response_is_dropped_after_its_slot_is_reused() {
         let mut request_metrics = RequestMetrics::new(Duration::MAX);
         let id = RequestId { member: MemberId(1), operation: OperationId(1) };
-        let mut begin = |client| request_metrics.begin(Origin { client, request: 7 }, "native", &Request::Status, id);
+        let mut begin =
+            |client| request_metrics.begin(Origin { client, request: 7 }, "native", &Call::Request(Request::Status), id);
         let (gone, next) = (begin(1), begin(2));
         request_metrics.remove_client(1);
-        let third = request_metrics.begin(Origin { client: 3, request: 7 }, "native", &Request::Status, id);
-        assert_eq!(request_metrics.end(gone, &Reply::Formed), None);
-        let origins = [next, third].map(|name| request_metrics.end(name, &Reply::Formed));
+        let third = request_metrics.begin(Origin { client: 3, request: 7 }, "native", &Call::Request(Request::Status), id);
+        assert_eq!(request_metrics.end(gone, &Response::Request(Reply::Formed)), None);
+        let origins = [next, third].map(|name| request_metrics.end(name, &Response::Request(Reply::Formed)));
         assert_eq!(origins, [2, 3].map(|client| Some(Origin { client, request: 7 })));
-        assert_eq!(request_metrics.end(next, &Reply::Formed), None, "the request has already completed");
+        assert_eq!(request_metrics.end(next, &Response::Request(Reply::Formed)), None, "the request has already completed");
     }
 }

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use henge::limits::REQUEST_DEADLINE_MS;
 use henge::message::{Reply, Request, Transaction, TransactionReply};
 use henge::object::{Backend, Settings};
-use henge::peer::{Input, Origin, Peer};
+use henge::peer::{Origin, Peer};
 use henge::ring::PartitionId;
+use henge::unstable::Event as PeerEvent;
 
 impl Task {
     pub(super) fn request_as(&self, client: u64, request: Request) -> Promise<Reply> {
@@ -55,7 +56,7 @@ impl Backend for Task {
         self.query(move |world| {
             let page = world.nodes[n].peer.as_mut()?.list_internal(partition, &after);
             if page.is_none() {
-                world.step(n, Input::Wake);
+                world.step(n, PeerEvent::Wake);
             }
             page
         })

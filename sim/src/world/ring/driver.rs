@@ -1,12 +1,12 @@
-//! The driver's duties for ring changes: control messages, snapshot exchange, and stopping a removed peer.
+//! The driver's duties for ring changes: admin requests, snapshot exchange, and stopping a removed peer.
 
 use super::handover::Handover;
 use crate::oracle::Violation;
 use crate::rng::SimRng;
-use crate::world::frames::Payload;
 use crate::world::{Event, World};
-use henge::membership::{AdminReply, AdminRequest, Control, Snapshot};
-use henge::peer::{Origin, RingOutput};
+use henge::membership::{AdminReply, AdminRequest, Snapshot};
+use henge::peer::Origin;
+use henge::unstable::{Call, Event as PeerEvent};
 
 /// Client id of a snapshot exchange, whose request id is the index of the dialler.
 const DIALLER: u64 = 1 << 34;
@@ -33,7 +33,7 @@ impl World {
         match event {
             RingEvent::Admin { node, incarnation, origin, request } => {
                 if self.nodes[node].incarnation == incarnation && !self.nodes[node].stopping {
-                    self.step_with(node, |peer, now, outbox| peer.on_admin(now, origin, *request, outbox));
+                    self.step(node, PeerEvent::Call { from: origin, call: Call::Admin(request) });
                 }
             }
             RingEvent::Prune { node } => self.close_links_to_non_members(node),
@@ -42,31 +42,22 @@ impl World {
         }
     }
 
-    pub(in crate::world) fn flush_ring(&mut self, n: usize) {
+    /// Updates the oracles' view of a peer's configuration after a batch.
+    pub(in crate::world) fn observe_batch(&mut self, n: usize) {
         self.observe_ring(n);
         if self.plan.founders() == 1 && self.nodes[n].epoch == Some(0) {
             // A sole founder has no peer to report to.
             self.nodes[n].voter = Some(self.nodes[n].actor);
         }
-        for output in self.nodes[n].peer.as_mut().map(|peer| peer.take_ring_outputs()).unwrap_or_default() {
-            match output {
-                RingOutput::Send { to, message } => {
-                    if let Control::Status(status) | Control::Probe(status) = &message {
-                        self.nodes[n].voter = status.can_vote.then_some(self.nodes[n].actor);
-                    }
-                    self.send(n, to, &Payload::Control(message));
-                    self.maybe_crash_at_send(n);
-                }
-                RingOutput::Reply { to, reply } => match (to.client, reply) {
-                    (OPERATOR, reply) => self.on_command_reply(to.request, &reply),
-                    (DIALLER, AdminReply::Snapshot(snapshot @ Some(_))) => {
-                        self.send_admin(to.request as usize, LOCAL, AdminRequest::Exchange(snapshot));
-                    }
-                    _ => {}
-                },
-                RingOutput::Removed => self.on_removed(n),
-                other => unreachable!("the simulated driver does not handle {other:?}"),
+    }
+
+    pub(in crate::world) fn on_admin_reply(&mut self, to: Origin, reply: AdminReply) {
+        match (to.client, reply) {
+            (OPERATOR, reply) => self.on_command_reply(to.request, &reply),
+            (DIALLER, AdminReply::Snapshot(snapshot @ Some(_))) => {
+                self.send_admin(to.request as usize, LOCAL, AdminRequest::Exchange(snapshot));
             }
+            _ => {}
         }
     }
 
@@ -102,7 +93,7 @@ impl World {
         }
     }
 
-    fn on_removed(&mut self, n: usize) {
+    pub(in crate::world) fn on_removed(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         if node.is_member {
             self.violations.push(Violation::new("r", format!("{} stops as removed, but is a member", node.name)));

@@ -9,7 +9,7 @@ use crate::vclock::{Actor, Generation};
 fn link(cluster: &mut TestCluster, a: usize, b: usize) {
     for (node, other) in [(a, b), (b, a)] {
         let NodeIdentity { member, actor, start, .. } = cluster.peer(other).identity();
-        cluster.step(node, Input::LinkUp { member, actor, start });
+        cluster.step(node, Event::LinkUp { member, actor, generation: start, protocol: 1 });
     }
     cluster.run();
 }
@@ -17,7 +17,7 @@ fn link(cluster: &mut TestCluster, a: usize, b: usize) {
 fn send_record(cluster: &mut TestCluster, node: usize, from: usize, record: MemberRecord) {
     let NodeIdentity { member, start, .. } = cluster.peer(from).identity();
     let message = Message::Gossip(Box::new(Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(record))] }));
-    cluster.step(node, Input::Message { from: member, start, message });
+    cluster.step(node, received(member, start, message));
 }
 
 /// A peer's gossip record at incarnation `incarnation`.
@@ -201,7 +201,7 @@ fn clock_skew_is_reported() {
     cluster.now.wall_ms = before.wall_ms + 7_000;
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
     let empty = Message::Gossip(Box::new(Gossip::Tell { news: Vec::new() }));
-    cluster.step(0, Input::Message { from, start, message: empty });
+    cluster.step(0, received(from, start, empty));
     assert!(
         cluster.peer(0).clock_skew_warning().is_some_and(|skew| skew.contains("is 120 s behind")),
         "{:?}",

@@ -77,9 +77,9 @@ fn denial_from(cluster: &mut TestCluster, node: usize) -> Option<Message> {
     let query = Message::ActorAsk(crate::message::ActorAsk { actor: ORPHAN });
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
-    peer.step(now, Input::Message { from, start, message: query }, &mut outbox);
-    outbox.into_iter().find_map(|output| match output {
-        Output::Send { message: message @ Message::ActorDenial(_), .. } => Some(message),
+    step(peer, now, received(from, start, query), &mut outbox);
+    outbox.into_iter().find_map(|effect| match effect {
+        Effect::Send { message: PeerMessage::Data(message @ Message::ActorDenial(_)), .. } => Some(message),
         _ => None,
     })
 }
@@ -150,25 +150,27 @@ fn actor_known_to_be_in_use_is_never_denied() {
     // Peer 2 restarts as this actor and links to peer 0.
     let (third, start) = (cluster.id(2), cluster.peer(2).identity().start);
     let restarted = Generation(start.0 + 5);
-    cluster.step(0, Input::LinkDown { member: third });
-    cluster.step(0, Input::LinkUp { member: third, actor: ORPHAN, start: restarted });
+    cluster.step(0, Event::LinkDown { member: third });
+    cluster.step(0, Event::LinkUp { member: third, actor: ORPHAN, generation: restarted, protocol: 1 });
     assert_eq!(denial_from(&mut cluster, 0), None);
     // The link closes, and then the actor's gossip record arrives.
-    cluster.step(0, Input::LinkDown { member: third });
+    cluster.step(0, Event::LinkDown { member: third });
     assert!(denial_from(&mut cluster, 0).is_some());
     let mut record = cluster.peer(2).env.cluster.gossip().own_record().clone();
     (record.actor, record.start) = (ORPHAN, restarted);
     let gossip = crate::message::Gossip::Tell { news: vec![crate::message::MemberUpdate::Record(Box::new(record))] };
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
-    cluster.step(0, Input::Message { from, start, message: Message::Gossip(Box::new(gossip)) });
+    cluster.step(0, received(from, start, Message::Gossip(Box::new(gossip))));
     assert_eq!(denial_from(&mut cluster, 0), None);
     // A peer never denies its own actor.
     let own = cluster.peer(0).store().actor();
     let query = Message::ActorAsk(crate::message::ActorAsk { actor: own });
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
-    peer.step(now, Input::Message { from, start, message: query }, &mut outbox);
-    assert!(!outbox.iter().any(|output| matches!(output, Output::Send { message: Message::ActorDenial(_), .. })));
+    step(peer, now, received(from, start, query), &mut outbox);
+    assert!(
+        !outbox.iter().any(|effect| matches!(effect, Effect::Send { message: PeerMessage::Data(Message::ActorDenial(_)), .. }))
+    );
 }
 
 #[test]

@@ -246,10 +246,10 @@ fn fence_survives_a_restart_and_rejects_older_generations() {
     let request =
         |below| Message::FenceAsk(crate::message::FenceAsk { operation: crate::message::OperationId(1), actor, member, below });
     let from = (cluster.id(1), cluster.peer(1).identity().start);
-    cluster.step(0, Input::Message { from: from.0, start: from.1, message: request(Generation(start.0 + 1)) });
+    cluster.step(0, received(from.0, from.1, request(Generation(start.0 + 1))));
     cluster.run();
     assert_eq!(cluster.peer(0).store().fence(actor), None, "a peer never fences its running generation");
-    cluster.step(2, Input::Message { from: from.0, start: from.1, message: request(Generation(start.0 + 1)) });
+    cluster.step(2, received(from.0, from.1, request(Generation(start.0 + 1))));
     cluster.run();
     assert_eq!(cluster.peer(2).store().fence(actor), Some(Generation(start.0 + 1)));
     cluster.kill(2);

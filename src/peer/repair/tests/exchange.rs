@@ -49,7 +49,7 @@ impl TestCluster {
         let start = self.peer((node + 1) % self.machines.len()).identity().start;
         let operation = OperationId(u64::MAX);
         let fetch = Fetch { operation, key: bytes(key), mode: FetchMode::Dots, hash: 0 };
-        self.step(node, Input::Message { from: other, start, message: Message::Fetch(fetch) });
+        self.step(node, received(other, start, Message::Fetch(fetch)));
         let entry_of = |envelope: &(usize, (MemberId, Generation), Message)| match &envelope.2 {
             Message::Fetched(fetched) if fetched.operation == operation => Some(fetched.entry.clone()),
             _ => None,
@@ -176,7 +176,7 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     let peer = cluster.machines[a].peer.as_mut().expect("the peer is up");
     let ticket = peer.repair.anti_entropy.scheduler.request(partition, from);
     cluster.wait(1_200);
-    cluster.step(a, Input::Message { from, start, message: late });
+    cluster.step(a, received(from, start, late));
     assert!(cluster.entry_at(a, "{g}k").versions().len() == 1, "the message arrived");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(4_000);
@@ -240,7 +240,7 @@ fn contexts_that_exceed_one_response_are_paged() {
             owed: Vec::new(),
             relief: false,
         };
-        cluster.step(b, Input::Message { from, start, message: Message::Apply(apply) });
+        cluster.step(b, received(from, start, Message::Apply(apply)));
     }
     assert_eq!(cluster.peer(b).store().contexts(), 9_000);
     let tapped = Tapped::default();
@@ -298,7 +298,7 @@ fn nemesis_run(seed: u64) {
                 };
                 cluster.requests += 1;
                 let id = cluster.requests;
-                cluster.step(rng.random_range(0..3), Input::Request { from: Origin { client: 1, request: id }, request });
+                cluster.step(rng.random_range(0..3), requested(Origin { client: 1, request: id }, request));
             }
             30..80 if !cluster.network.is_empty() => {
                 let index = rng.random_range(0..cluster.network.len());
@@ -307,19 +307,19 @@ fn nemesis_run(seed: u64) {
                     _ => cluster.network.remove(index).expect("the index is in range"),
                 };
                 if rng.random_range(0..10) > 0 {
-                    cluster.step(to, Input::Message { from, start, message });
+                    cluster.step(to, received(from, start, message));
                 }
             }
             80..82 => {
                 let node = rng.random_range(0..3);
                 let member = cluster.id(node);
                 let other = (node + 1 + rng.random_range(0..2)) % 3;
-                cluster.step(other, Input::LinkDown { member });
+                cluster.step(other, Event::LinkDown { member });
                 let (other, other_node) = (cluster.id(other), other);
-                cluster.step(node, Input::LinkDown { member: other });
+                cluster.step(node, Event::LinkDown { member: other });
                 let (a, b) = (cluster.peer(node).identity(), cluster.peer(other_node).identity());
-                cluster.step(node, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
-                cluster.step(other_node, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
+                cluster.step(node, Event::LinkUp { member: b.member, actor: b.actor, generation: b.start, protocol: 1 });
+                cluster.step(other_node, Event::LinkUp { member: a.member, actor: a.actor, generation: a.start, protocol: 1 });
             }
             82..84 => {
                 // Crash and restart. Messages from the old generation may still be in flight, and may or may not be rejected.
@@ -331,9 +331,9 @@ fn nemesis_run(seed: u64) {
                 let a = cluster.peer(node).identity();
                 for other in (0..3).filter(|other| *other != node) {
                     let b = cluster.peer(other).identity();
-                    cluster.step(other, Input::LinkDown { member: a.member });
-                    cluster.step(node, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
-                    cluster.step(other, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
+                    cluster.step(other, Event::LinkDown { member: a.member });
+                    cluster.step(node, Event::LinkUp { member: b.member, actor: b.actor, generation: b.start, protocol: 1 });
+                    cluster.step(other, Event::LinkUp { member: a.member, actor: a.actor, generation: a.start, protocol: 1 });
                 }
                 cluster.network.extend(kept);
             }
@@ -353,7 +353,7 @@ fn nemesis_run(seed: u64) {
             _ => {
                 cluster.now.monotonic_ms += rng.random_range(1..400);
                 cluster.now.wall_ms += 1;
-                cluster.step(rng.random_range(0..3), Input::Wake);
+                cluster.step(rng.random_range(0..3), Event::Wake);
             }
         }
     }

@@ -209,7 +209,7 @@ fn hint_updated_during_delivery_is_not_lost() {
     };
     let apply = Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: hint_targets, relief: false };
     let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);
-    cluster.step(fallback, Input::Message { from, start, message: Message::Apply(apply) });
+    cluster.step(fallback, received(from, start, Message::Apply(apply)));
     cluster.filter = Box::new(|_, _| true);
     cluster.wait_for_hint_delivery();
     assert_eq!(cluster.live_dots(down, "k"), 2, "both versions have arrived");

@@ -65,7 +65,7 @@ fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
         if is_dropped {
             let partition = cluster.peer(0).env.cluster.partition_of(b"key");
             cluster.machines[0].peer.as_mut().expect("the peer is up").drop_partition(partition);
-            cluster.step(0, Input::Wake);
+            cluster.step(0, Event::Wake);
         }
         cluster.filter = Box::new(|_, _| true);
         cluster.connect(0);

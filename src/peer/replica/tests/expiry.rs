@@ -137,13 +137,13 @@ fn peer_with_a_jumped_or_unverified_clock_reclaims_nothing_early() {
     let correct = cluster.now;
     let later = |elapsed_ms, wall_ms| Now { monotonic_ms: correct.monotonic_ms + elapsed_ms, wall_ms };
     cluster.now = later(1_500, correct.wall_ms + YEARS_MS);
-    cluster.step(owner, Input::Wake);
+    cluster.step(owner, Event::Wake);
     assert_eq!(cluster.peer(owner).store().keys(), 1, "a clock jump reclaims nothing");
     cluster.machines[owner].peer = None;
     cluster.start(owner);
     for elapsed_ms in [3_000, 5_000, 70_000] {
         cluster.now = later(elapsed_ms, correct.wall_ms + YEARS_MS + elapsed_ms);
-        cluster.step(owner, Input::Wake);
+        cluster.step(owner, Event::Wake);
         assert_eq!(cluster.peer(owner).store().keys(), 1, "no handshake since startup");
     }
     cluster.now = later(70_000, correct.wall_ms + 70_000);
@@ -179,7 +179,7 @@ fn run_timers(cluster: &mut TestCluster, ms: u64) {
     {
         let elapsed = due_ms.saturating_sub(cluster.now.monotonic_ms);
         cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + elapsed, wall_ms: cluster.now.wall_ms + elapsed };
-        cluster.step(node, Input::Wake);
+        cluster.step(node, Event::Wake);
         cluster.run();
     }
 }

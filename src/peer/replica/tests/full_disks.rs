@@ -187,7 +187,7 @@ fn shutdown_on_a_full_disk_finishes_once_space_returns_despite_a_frozen_wall_clo
     assert!(next > cluster.now.monotonic_ms && !cluster.peer(full).is_drained());
     cluster.machines[full].disk.set_full(false);
     cluster.now = Now { monotonic_ms: next, ..cluster.now };
-    cluster.step(full, Input::Wake);
+    cluster.step(full, Event::Wake);
     cluster.run();
     assert!(cluster.peer(full).is_drained());
 }

@@ -14,7 +14,7 @@ impl TestCluster {
         let peer = self.machines[node].peer.as_mut().expect("the peer is up");
         peer.replica.store_mut().set_bounds(StoreBounds { memory_bytes: MEMORY_BYTES, ..StoreBounds::default() });
         peer.set_memory_overhead(overhead);
-        self.step(node, Input::Wake);
+        self.step(node, Event::Wake);
     }
 }
 

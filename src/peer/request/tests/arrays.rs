@@ -45,15 +45,20 @@ fn request_without(cluster: &mut TestCluster, stale: usize, node: usize, request
 fn write_concurrently<const N: usize>(cluster: &mut TestCluster, requests: [(usize, Request); N]) {
     let ids = requests.map(|(node, request)| {
         cluster.requests += 1;
-        cluster.step(node, Input::Request { from: Origin { client: 1, request: cluster.requests }, request });
+        cluster.step(node, requested(Origin { client: 1, request: cluster.requests }, request));
         cluster.requests
     });
     while !cluster.network.is_empty() {
         for (to, (from, start), message) in std::mem::take(&mut cluster.network) {
             let Machine { peer, held, .. } = &mut cluster.machines[to];
-            peer.as_mut().unwrap().handle(cluster.now, &mut Input::Message { from, start, message }, &[], held);
+            peer.as_mut().unwrap().handle_event(
+                cluster.now,
+                &mut received(from, start, message),
+                &mut LookupHints::default(),
+                held,
+            );
         }
-        (0..3).for_each(|node| cluster.step(node, Input::Wake));
+        (0..3).for_each(|node| cluster.step(node, Event::Wake));
     }
     for id in ids {
         written(cluster.replies.remove(&id).expect("a reply"));
@@ -173,7 +178,7 @@ fn a_retried_delete_removes_one_element() {
         let attempt = |first| Request::Remove(Remove { retry: Some(Retry { session: 9, number: 1, first }), ..remove.clone() });
         // A duplicate during the first attempt's read, a retry after it, and one after a restart.
         for request in [100, 101] {
-            cluster.step(0, Input::Request { from: Origin { client: 1, request }, request: attempt(None) });
+            cluster.step(0, requested(Origin { client: 1, request }, attempt(None)));
         }
         cluster.run();
         let first = Some(written(cluster.replies.remove(&100).unwrap()).coordinator);

@@ -113,13 +113,13 @@ fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
     let hashes = vec![(partition, hash), (partition, hash ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
     cluster.sent_log = Some(Vec::new());
     let message = Message::Confirm(Confirm { operation: OperationId(7), sums: hashes });
-    cluster.step(1, Input::Message { from, start, message });
+    cluster.step(1, received(from, start, message));
     let response = Message::Confirmed(Confirmed { operation: OperationId(7), others: vec![1, 2, 3] });
     assert_eq!(cluster.take_sent(), [(0, response)]);
     // Responses with an unknown id and an out-of-range index are ignored.
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
     for operation in [OperationId(0), OperationId(u64::MAX)] {
         let message = Message::Confirmed(Confirmed { operation, others: vec![u32::MAX] });
-        cluster.step(0, Input::Message { from, start, message });
+        cluster.step(0, received(from, start, message));
     }
 }

@@ -35,7 +35,7 @@ fn request_with_hints(cluster: &mut TestCluster, node: usize, request: Request, 
             let fetched =
                 Fetched { operation: fetch.operation, entry: pack(hint), mode: fetch.mode, complete: false, holding: None };
             let (from, start) = (identity.member, identity.start);
-            cluster.step(node, Input::Message { from, start, message: Message::Fetched(fetched) });
+            cluster.step(node, received(from, start, Message::Fetched(fetched)));
         }
         cluster.run();
     }

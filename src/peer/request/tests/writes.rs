@@ -415,7 +415,12 @@ fn writes_without_a_probe_are_applied_locally_before_their_batch_ends() {
     let (now, peer) = (cluster.now, cluster.peer_mut(0));
     for request in [put("k", "2", &context), put_with_ttl("k", "{}", 9_000), set("k", "a", "3", &NONE), remove("k", "a", &NONE)] {
         let before = peer.store().appended();
-        peer.handle(now, &mut Input::Request { from: Origin { client: 1, request: 99 }, request }, &[], &mut Vec::new());
+        peer.handle_event(
+            now,
+            &mut requested(Origin { client: 1, request: 99 }, request),
+            &mut LookupHints::default(),
+            &mut Vec::new(),
+        );
         assert!(peer.store().appended() > before);
     }
 }

@@ -1,0 +1,168 @@
+//! The admission of calls, whatever their kind and frontend, and the delivery of their responses.
+
+use super::objects::refuse_manifest;
+use super::ring::{LOCAL_CLIENT_ID, departure_failure};
+use super::{Driver, FRONTEND_CLIENT_ID, Phase, slot_key};
+use crate::auth::Action;
+use crate::limits;
+use crate::membership::{AdminRequest, PROTOCOL};
+use crate::message::{Failure, FailureKind, Reply, Request, TransactionReply};
+use crate::peer::{Call, Event, Origin, Response};
+use crate::wire::{self, ExtensionKind, WireError};
+use bytes::BytesMut;
+
+impl Driver {
+    /// Queues a native client's request or transaction.
+    #[inline]
+    pub(in crate::server) fn on_client_call(&mut self, client: u64, id: u64, call: Call) {
+        let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
+        state.in_flight += 1;
+        let (from, protocol) = (Origin { client, request: id }, state.protocol);
+        let authorized = match &call {
+            Call::Request(request) => state.principal.authorize(Action::of_request(request)),
+            Call::Transaction(transaction) => state.principal.authorize_transaction(transaction),
+            Call::Admin(request) => state.principal.authorize(Action::of_admin_request(request)),
+        };
+        if let (Ok(()), Call::Request(Request::Form(_))) = (&authorized, &call) {
+            tracing::info!(by = %state.principal.name(), address = %state.connection.address, "cluster formation requested");
+        }
+        match authorized.and_then(|()| self.check_call(&call, protocol)) {
+            Ok(()) => self.enqueue(Event::Call { from, call }),
+            Err(failure) => self.refuse(from, &call, failure),
+        }
+    }
+
+    /// Queues a call from the HTTP or RESP frontend, which has authorized it.
+    #[inline]
+    pub(in crate::server) fn on_frontend_call(&mut self, id: u64, frontend: &'static str, call: Call) {
+        let from = Origin { client: FRONTEND_CLIENT_ID, request: id };
+        match self.check_call(&call, PROTOCOL) {
+            Ok(()) => self.enqueue_from(frontend, Event::Call { from, call }),
+            Err(failure) => self.refuse(from, &call, failure),
+        }
+    }
+
+    /// Fails if the peer is about to exit, and so starts no transaction or upload.
+    pub(in crate::server) fn check_admission(&self) -> Result<(), Failure> {
+        match self.phase {
+            Phase::Serving if self.peer.is_departing() => Err(departure_failure(FailureKind::Unavailable)),
+            Phase::Serving => Ok(()),
+            Phase::Draining | Phase::Stopping => Err(shutdown_failure()),
+        }
+    }
+
+    /// Like `check_admission`, with the exceptions for each kind of call. `protocol` is the client's version.
+    #[inline]
+    pub(super) fn check_call(&self, call: &Call, protocol: u16) -> Result<(), Failure> {
+        match call {
+            Call::Request(request) if self.phase == Phase::Serving => self.redirection(request, protocol).map_or(Ok(()), Err),
+            Call::Request(_) | Call::Transaction(_) => self.check_admission(),
+            Call::Admin(request) => {
+                let is_refused = self.phase == Phase::Draining && matches!(**request, AdminRequest::Propose(_));
+                if self.is_running() && !is_refused { Ok(()) } else { Err(shutdown_failure()) }
+            }
+        }
+    }
+
+    /// Fails a call, bypassing the peer.
+    #[cold]
+    pub(super) fn refuse(&mut self, from: Origin, call: &Call, failure: Failure) {
+        self.deliver(from, &mut call.fail(failure));
+        self.signals.request_flush();
+    }
+
+    /// Responds to a native client's frame that never became a call.
+    pub(in crate::server) fn answer(&mut self, client: u64, id: u64, mut response: Response) {
+        self.begin_request(client);
+        self.deliver(Origin { client, request: id }, &mut response);
+        self.signals.request_flush();
+    }
+
+    /// Like `answer`, with a failure.
+    pub(in crate::server) fn fail_request(&mut self, client: u64, id: u64, failure: Failure) {
+        self.answer(client, id, Response::Request(Reply::Failed(failure)));
+    }
+
+    /// Counts a client's request that the server answers itself, with `end_request`.
+    pub(in crate::server) fn begin_request(&mut self, client: u64) {
+        if let Some(state) = self.clients.get_mut(slot_key(client)) {
+            state.in_flight += 1;
+        }
+    }
+
+    pub(in crate::server) fn end_request(&mut self, client: u64, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) {
+        self.queue_reply(client, |out| {
+            if let Err(error) = encode(out) {
+                tracing::error!(%error, "dropped a reply that exceeds the frame size limit");
+            }
+        });
+        self.signals.request_flush();
+    }
+
+    /// Passes a response to its caller. May leave a placeholder in `response`.
+    pub(super) fn deliver(&mut self, to: Origin, response: &mut Response) {
+        if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
+            return self.frontends.respond(to, std::mem::replace(response, Response::Request(Reply::Formed)));
+        }
+        match response {
+            Response::Request(reply) => self.deliver_reply(to, reply),
+            Response::Transaction(reply) => self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out)),
+            Response::Admin(reply) if to.client == LOCAL_CLIENT_ID => {
+                if let Some(responder) = self.local_admins.remove(slot_key(to.request)) {
+                    // The caller may have stopped waiting.
+                    drop(responder.send((**reply).clone()));
+                }
+            }
+            Response::Admin(reply) => self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out)),
+        }
+    }
+
+    fn deliver_reply(&mut self, to: Origin, reply: &mut Reply) {
+        let Some(state) = self.clients.get(slot_key(to.client)) else { return };
+        state.principal.redact(reply);
+        if let Reply::Found(found) = reply
+            && !ExtensionKind::StreamRequest.is_in(state.protocol)
+            && let Some(failure) = refuse_manifest(found)
+        {
+            *reply = Reply::Failed(failure);
+        }
+        self.queue_reply(to.client, |out| encode_reply(to.request, reply, out));
+    }
+
+    /// Ends one of a native client's requests with the frame that `encode` writes.
+    fn queue_reply(&mut self, client: u64, encode: impl FnOnce(&mut BytesMut)) {
+        let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
+        let paused = state.in_flight >= limits::CLIENT_IN_FLIGHT_MAX;
+        state.in_flight = state.in_flight.saturating_sub(1);
+        let connection = &state.connection;
+        if connection.queue(encode) {
+            self.unflushed.push(connection.clone());
+        }
+        if paused {
+            connection.resume();
+        }
+    }
+}
+
+fn shutdown_failure() -> Failure {
+    let message = "this peer is stopping; nothing was done; try another peer".to_string();
+    Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 }
+}
+
+/// Replaces a response that exceeds the frame limit with a `TooLarge` failure.
+fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) {
+    if let Err(error) = wire::encode_reply(id, reply, out) {
+        let message = format!("cannot send the response: {error}; read a path of the document, or a smaller page");
+        let failed = Reply::Failed(Failure { kind: FailureKind::TooLarge, message, retry_after_ms: 0 });
+        wire::encode_reply(id, &failed, out).expect("a short failure fits a frame");
+    }
+}
+
+/// Like `encode_reply`, but `TooLarge` would claim that nothing was written.
+fn encode_transaction_reply(id: u64, reply: &TransactionReply, out: &mut BytesMut) {
+    if let Err(error) = wire::encode_transaction_reply(id, reply, out) {
+        let message = format!("cannot send the response: {error}; the transaction may have taken effect");
+        let failed = Err(Failure { kind: FailureKind::Unknown, message, retry_after_ms: 0 });
+        wire::encode_transaction_reply(id, &failed, out).expect("a short failure fits a frame");
+    }
+}

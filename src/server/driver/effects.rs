@@ -1,0 +1,112 @@
+//! Executes the peer's effects.
+
+use super::Driver;
+use crate::message::Recipients;
+use crate::peer::{Effect, Origin, PeerMessage, Response};
+use crate::ring::MemberId;
+use crate::server::connection::queue_for_all;
+use crate::wire::{self, ExtensionKind, WireError};
+use bytes::BytesMut;
+
+impl Driver {
+    /// Executes the held effects whose LSN is now durable, and then those of the latest batch.
+    pub(super) fn execute_effects(&mut self) {
+        self.request_metrics.refresh_clock();
+        let durable = self.peer.durable_lsn();
+        while let Some((to, message)) = self.held_messages.pop_durable(durable) {
+            self.send(&to, &message);
+        }
+        while let Some((to, mut response)) = self.held_replies.pop_durable(durable) {
+            self.respond(to, &mut response);
+        }
+        let mut outbox = std::mem::take(&mut self.outbox);
+        for effect in &mut outbox {
+            // Most effects are encoded in place, which avoids moving them.
+            match effect {
+                Effect::Send { to, message, after } if *after <= durable => self.send(to, message),
+                Effect::Respond { to, response, after } if *after <= durable => self.respond(*to, response),
+                _ => self.execute(std::mem::replace(effect, Effect::MembersChanged)),
+            }
+        }
+        outbox.clear();
+        self.outbox = outbox;
+        self.signals.request_flush();
+    }
+
+    /// Holds a message or response until its LSN is durable, or executes any other effect.
+    fn execute(&mut self, effect: Effect) {
+        match effect {
+            Effect::Send { to, message, after } => self.held_messages.push(after, (to, message)),
+            Effect::Respond { to, response, after } => {
+                self.request_metrics.mark_ready(to);
+                self.held_replies.push(after, (to, response));
+            }
+            Effect::Disk(job) => {
+                if !self.disk.as_mut().is_some_and(|disk| disk.run(job)) {
+                    self.signals.halt("a disk thread exited; restart the peer".to_string());
+                }
+            }
+            Effect::MembersChanged => self.follow_members(),
+            Effect::DisconnectAll => self.disconnect_all(),
+            Effect::Removed => {
+                tracing::info!("this peer is no longer a member of its cluster: stopping");
+                self.signals.stop.notify_one();
+            }
+            Effect::Restart { reason } => self.signals.request_restart(reason),
+            Effect::StaleCopy { reason } => self.signals.halt_stale(reason),
+            Effect::Halt { reason } => self.signals.halt(reason),
+        }
+    }
+
+    /// May leave a placeholder in `response`.
+    fn respond(&mut self, to: Origin, response: &mut Response) {
+        if let Some(from) = self.request_metrics.end(to, response) {
+            self.deliver(from, response);
+        }
+    }
+
+    fn send(&mut self, to: &[MemberId], message: &PeerMessage) {
+        match message {
+            PeerMessage::Data(message) => self.send_frame(to, |out| wire::encode_message(message, out)),
+            PeerMessage::PartialFetch(partial) => {
+                self.send_extension(ExtensionKind::PartialFetch, to, &|out| wire::encode_partial_fetch(partial, out))
+            }
+            PeerMessage::Consensus(message) => {
+                self.send_extension(ExtensionKind::Consensus, to, &|out| wire::encode_consensus(message, out))
+            }
+            PeerMessage::Control(message) => {
+                self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))
+            }
+        }
+    }
+
+    /// Skips members whose protocol lacks this kind of frame. A link may have been replaced since the peer last heard of it.
+    pub(super) fn send_extension(
+        &mut self,
+        kind: ExtensionKind,
+        to: &[MemberId],
+        encode: &dyn Fn(&mut BytesMut) -> Result<(), WireError>,
+    ) {
+        let mut to = Recipients::from_slice(to);
+        to.retain(|member| self.links.get(member).is_some_and(|link| kind.is_in(link.protocol)));
+        self.send_frame(&to, encode);
+    }
+
+    /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
+    fn send_frame(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
+        let links = to.iter().filter_map(|member| Some((member, &self.links.get(member)?.connection)));
+        queue_for_all(
+            links.clone().map(|(_, connection)| connection),
+            |out| {
+                if let Err(error) = encode(out) {
+                    tracing::error!(%error, ?to, "dropped a message that exceeds the frame size limit");
+                }
+            },
+            |connection| self.unflushed.push(connection.clone()),
+        );
+        for (member, connection) in links.filter(|(_, connection)| connection.queued_bytes() > self.link_queue_bytes_max) {
+            tracing::warn!(%member, "closed a link: the peer is not reading its messages");
+            connection.close();
+        }
+    }
+}
