@@ -1,6 +1,6 @@
 //! The checks that a transaction passes at the peer that receives it, and at its proposer.
 
-use super::outbox::{Outbox, can_take_part};
+use super::in_flight::{InFlight, can_take_part};
 use crate::consensus::{PROTOCOL_TRANSACTIONS, Votes};
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{
@@ -19,7 +19,7 @@ use crate::storage::LookupHint;
 pub(super) fn validate(
     cluster: &Cluster,
     (replica, requests): (&Replica, &Requests),
-    outbox: &Outbox,
+    in_flight: &InFlight,
     transaction: &Transaction,
 ) -> Result<PartitionId, Failure> {
     let (count, bytes) = (transaction.operations.len(), transaction.bytes());
@@ -46,7 +46,7 @@ pub(super) fn validate(
             ));
         }
     }
-    if outbox.is_overloaded() {
+    if in_flight.is_overloaded() {
         let message = format!("{} has too many transactions in flight: try again shortly", cluster.config().name);
         return Err(Failure::new(FailureKind::Overloaded, message));
     }

@@ -6,7 +6,7 @@
 mod acceptor;
 mod admit;
 mod commit;
-mod outbox;
+mod in_flight;
 mod queue;
 mod read;
 mod recovery;
@@ -36,7 +36,7 @@ use crate::storage::Store;
 use crate::vclock::Generation;
 use acceptor::{ReadServer, is_voter, respond, vote};
 use admit::{check_access, check_proposer, validate};
-use outbox::{Call, Caller, Outbox};
+use in_flight::{Caller, InFlight, PendingCall};
 use recovery::Recovery;
 use rounds::Rounds;
 use router::Router;
@@ -46,7 +46,7 @@ use sweep::Sweep;
 /// This peer's part in transactions, as forwarder, proposer and acceptor.
 #[derive(Default, Debug)]
 pub(super) struct Transactions {
-    outbox: Outbox,
+    in_flight: InFlight,
     router: Router,
     schedule: Schedule,
     reads: ReadServer,
@@ -60,28 +60,28 @@ impl Transactions {
         // The driver logs the request under this id.
         cx.next_operation_id();
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
-        let call = self.outbox.open_call(Caller::Client(from), transaction, deadline_ms);
+        let call = self.in_flight.open_call(Caller::Client(from), transaction, deadline_ms);
         match check_access(cx.cluster, from, &call.transaction) {
             Ok(()) => self.start(cx, replica, requests, call),
-            Err(failure) => self.outbox.reply(cx, call, Err(failure)),
+            Err(failure) => self.in_flight.reply(cx, call, Err(failure)),
         }
     }
 
     /// Routes the transactions that this peer has declined, and the plain requests that have to be ordered.
     pub fn reroute(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
-        for (call, failure) in self.outbox.take_declined() {
+        for (call, failure) in self.in_flight.take_declined() {
             self.route(cx, replica, requests, call, Some(failure));
         }
         for (caller, transaction) in requests.take_diverted() {
-            let call = self.outbox.open_call(Caller::Request(caller.to), transaction, caller.deadline_ms);
+            let call = self.in_flight.open_call(Caller::Request(caller.to), transaction, caller.deadline_ms);
             self.start(cx, replica, requests, call);
         }
     }
 
-    fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: Call) {
-        match validate(cx.cluster, (replica, requests), &self.outbox, &call.transaction) {
+    fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: PendingCall) {
+        match validate(cx.cluster, (replica, requests), &self.in_flight, &call.transaction) {
             Ok(_) => self.route(cx, replica, requests, call, None),
-            Err(failure) => self.outbox.reply(cx, call, Err(failure)),
+            Err(failure) => self.in_flight.reply(cx, call, Err(failure)),
         }
     }
 
@@ -98,21 +98,21 @@ impl Transactions {
             ConsensusMessage::Forward { id, transaction } if self.router.is_new(from, (generation, id)) => {
                 requests.postpone_drain();
                 let deadline_ms = deadline(cx.now, transaction.deadline_ms);
-                let call = self.outbox.open_call(Caller::Peer(from, id), transaction, deadline_ms);
-                let partition = validate(cx.cluster, (replica, requests), &self.outbox, &call.transaction);
+                let call = self.in_flight.open_call(Caller::Peer(from, id), transaction, deadline_ms);
+                let partition = validate(cx.cluster, (replica, requests), &self.in_flight, &call.transaction);
                 match partition.and_then(|partition| check_proposer(cx, replica, partition, &call.transaction).map(|()| partition))
                 {
                     Ok(partition) => self.schedule.get_or_create(partition, replica.store()).push(call),
-                    Err(failure) => self.outbox.decline(cx, call, failure),
+                    Err(failure) => self.in_flight.decline(cx, call, failure),
                 }
             }
             ConsensusMessage::Forwarded { id, reply } => {
                 if let Some(call) = self.router.take(id) {
                     if reply.as_ref().is_ok_and(|outcome| !outcome.answers(&call.transaction)) {
                         let may_take_effect = !call.transaction.is_read_only();
-                        return self.outbox.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
+                        return self.in_flight.give_up(cx, call, may_take_effect, "an owner of the key sent a malformed response");
                     }
-                    self.outbox.reply(cx, call, reply);
+                    self.in_flight.reply(cx, call, reply);
                 }
             }
             ConsensusMessage::Declined { id, failure } => {
@@ -126,7 +126,7 @@ impl Transactions {
 
     /// Handles a message between the holders of a partition.
     fn on_replica_message(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, message: ConsensusMessage) {
-        let (cluster, outbox) = (cx.cluster, &mut self.outbox);
+        let (cluster, in_flight) = (cx.cluster, &mut self.in_flight);
         self.sweep.arm(cx);
         match message {
             ConsensusMessage::Prepare { partition, ballot } => _ = vote(cx, replica, from, (PartitionId(partition), ballot), None),
@@ -146,7 +146,7 @@ impl Transactions {
             | ConsensusMessage::ReadResult(ReadResponse { partition, .. })
             | ConsensusMessage::ReadPartsResult(ReadResponse { partition, .. }, _) => {
                 if let Some(rounds) = self.schedule.get(PartitionId(partition)) {
-                    rounds.on_response(cx, outbox, from, message);
+                    rounds.on_response(cx, in_flight, from, message);
                 }
             }
             ConsensusMessage::Survey { partition, id, epoch } => {
@@ -171,8 +171,8 @@ impl Transactions {
         }
     }
 
-    fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: Call, refusal: Option<Failure>) {
-        if let Some(call) = self.router.route(cx, (replica, requests), &mut self.outbox, call, refusal) {
+    fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: PendingCall, refusal: Option<Failure>) {
+        if let Some(call) = self.router.route(cx, (replica, requests), &mut self.in_flight, call, refusal) {
             self.schedule.get_or_create(call.partition(cx.cluster), replica.store()).push(call);
         }
     }
@@ -200,7 +200,7 @@ impl Transactions {
         for call in self.router.take_sent_to(member) {
             match call.transaction.is_read_only() {
                 true => self.route(cx, replica, requests, call, None),
-                false => self.outbox.give_up(
+                false => self.in_flight.give_up(
                     cx,
                     call,
                     true,
@@ -240,7 +240,9 @@ impl Transactions {
     /// True if [`Transactions::poll`] has work.
     #[inline]
     pub fn is_due(&self, now: Now) -> bool {
-        self.schedule.is_dirty() || self.outbox.has_declined() || self.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms)
+        self.schedule.is_dirty()
+            || self.in_flight.has_declined()
+            || self.next_wake().is_some_and(|due_ms| due_ms <= now.monotonic_ms)
     }
 
     #[inline]
@@ -254,7 +256,7 @@ impl Transactions {
     /// Acts on the events of a batch and on due timers.
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, anti_entropy: &mut AntiEntropy) {
         let now_ms = cx.now.monotonic_ms;
-        self.router.expire(cx, &mut self.outbox);
+        self.router.expire(cx, &mut self.in_flight);
         if self.recovery.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
             self.recovery.poll(cx, replica, anti_entropy, &mut self.schedule);
             self.sweep.arm(cx);
@@ -262,7 +264,7 @@ impl Transactions {
         if self.sweep.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
             self.sweep.run(cx, replica.store_mut(), &mut self.schedule);
         }
-        for partition in self.schedule.poll(cx, replica, &mut self.outbox) {
+        for partition in self.schedule.poll(cx, replica, &mut self.in_flight) {
             if self.recovery.on_barrier(partition) {
                 anti_entropy.resume_sealing(cx, replica, partition);
             }
@@ -272,14 +274,14 @@ impl Transactions {
     /// The number of transactions that this peer has yet to answer.
     #[inline]
     pub fn in_flight(&self) -> usize {
-        self.outbox.calls()
+        self.in_flight.len()
     }
 
     pub fn stats(&self, cluster: &Cluster, store: &Store) -> TransactionStats {
         TransactionStats {
             recovering_partitions: cluster.partitions().filter(|id| cluster.is_owner(*id) && !is_voter(store, *id)).count() as u64,
             unsettled_partitions: cluster.partitions().filter(|id| !store.register(*id).unsettled().is_empty()).count() as u64,
-            ..self.outbox.stats
+            ..self.in_flight.stats
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The transactions of one partition at their proposer, from arrival to reply.
 
-use super::outbox::{Call, Outbox};
+use super::in_flight::{InFlight, PendingCall};
 use crate::coordinator::Evaluator;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::{Acks, TransactionReply};
@@ -10,17 +10,17 @@ use std::collections::VecDeque;
 /// Calls move from waiting to reading to evaluated, and back if their round is lost.
 #[derive(Default, Debug)]
 pub(super) struct CallQueue {
-    waiting: VecDeque<Call>,
+    waiting: VecDeque<PendingCall>,
     /// They arrived before the current read began.
-    reading: Vec<Call>,
+    reading: Vec<PendingCall>,
     /// Their replies hold if the proposed batch is chosen.
-    evaluated: Vec<(Call, TransactionReply)>,
+    evaluated: Vec<(PendingCall, TransactionReply)>,
     /// No call has an earlier deadline.
     earliest_deadline_ms: u64,
 }
 
 impl CallQueue {
-    pub fn push(&mut self, call: Call) {
+    pub fn push(&mut self, call: PendingCall) {
         self.earliest_deadline_ms = self.next_deadline().map_or(call.deadline_ms, |earliest| earliest.min(call.deadline_ms));
         self.waiting.push_back(call);
     }
@@ -34,7 +34,7 @@ impl CallQueue {
     }
 
     /// Selects the calls of the next round, starting with any that the last one left.
-    pub fn begin_read(&mut self) -> &[Call] {
+    pub fn begin_read(&mut self) -> &[PendingCall] {
         let mut operations: usize = self.reading.iter().map(|call| call.transaction.operations.len()).sum();
         while let Some(call) =
             self.waiting.pop_front_if(|call| operations + call.transaction.operations.len() <= TRANSACTION_OPERATIONS_MAX)
@@ -46,11 +46,11 @@ impl CallQueue {
     }
 
     /// Ends the calls whose read has failed. If some need space, the others get another try without them.
-    pub fn fail_read(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, reason: &str) {
+    pub fn fail_read(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
         let adds_data = self.reading.iter().any(|call| call.transaction.adds_data());
         self.reading
             .extract_if(.., |call| call.transaction.adds_data() == adds_data)
-            .for_each(|call| outbox.give_up(cx, call, false, reason));
+            .for_each(|call| in_flight.give_up(cx, call, false, reason));
     }
 
     /// Evaluates the first call that was read for, and as many more as fit.
@@ -64,11 +64,11 @@ impl CallQueue {
     }
 
     /// Sends the replies of the evaluated calls.
-    pub fn confirm(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, acks: &Acks) {
+    pub fn confirm(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, acks: &Acks) {
         for (call, mut reply) in std::mem::take(&mut self.evaluated) {
             let results = reply.iter_mut().filter(|outcome| outcome.fencing_token != 0).flat_map(|outcome| &mut outcome.results);
             results.filter_map(|result| result.receipt.as_mut()).for_each(|receipt| receipt.acks.clone_from(acks));
-            outbox.reply(cx, call, reply);
+            in_flight.reply(cx, call, reply);
         }
     }
 
@@ -78,29 +78,31 @@ impl CallQueue {
     }
 
     /// Ends the calls that wrote to a batch whose fate is unknown, and retries the others.
-    pub fn abandon_batch(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, reason: &str) {
-        self.evaluated.extract_if(.., |(_, reply)| has_written(reply)).for_each(|(call, _)| outbox.give_up(cx, call, true, reason));
+    pub fn abandon_batch(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
+        self.evaluated
+            .extract_if(.., |(_, reply)| has_written(reply))
+            .for_each(|(call, _)| in_flight.give_up(cx, call, true, reason));
         self.retry();
     }
 
     /// Ends all calls.
-    pub fn give_up(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, reason: &str) {
-        self.give_up_until(cx, outbox, u64::MAX, reason);
+    pub fn give_up(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, reason: &str) {
+        self.give_up_until(cx, in_flight, u64::MAX, reason);
     }
 
     /// Ends the calls whose deadline is at or before `now_ms`.
-    pub fn give_up_until(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, now_ms: u64, reason: &str) {
+    pub fn give_up_until(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, now_ms: u64, reason: &str) {
         if self.next_deadline().is_none_or(|deadline_ms| deadline_ms > now_ms) {
             return;
         }
         for (call, reply) in self.evaluated.extract_if(.., |(call, _)| call.deadline_ms <= now_ms) {
-            outbox.give_up(cx, call, has_written(&reply), reason);
+            in_flight.give_up(cx, call, has_written(&reply), reason);
         }
-        let (overdue, waiting): (VecDeque<Call>, _) = self.waiting.drain(..).partition(|call| call.deadline_ms <= now_ms);
+        let (overdue, waiting): (VecDeque<PendingCall>, _) = self.waiting.drain(..).partition(|call| call.deadline_ms <= now_ms);
         self.reading
             .extract_if(.., |call| call.deadline_ms <= now_ms)
             .chain(overdue)
-            .for_each(|call| outbox.give_up(cx, call, false, reason));
+            .for_each(|call| in_flight.give_up(cx, call, false, reason));
         self.waiting = waiting;
         let calls = self.waiting.iter().chain(&self.reading).chain(self.evaluated.iter().map(|(call, _)| call));
         self.earliest_deadline_ms = calls.map(|call| call.deadline_ms).min().unwrap_or(0);

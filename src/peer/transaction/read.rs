@@ -2,7 +2,7 @@
 //!
 //! Of a collection it reads only the part that the transactions need, as long as that is the same at every replica.
 
-use super::outbox::{Call, can_take_part};
+use super::in_flight::{PendingCall, can_take_part};
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadRequest, ReadResponse, Votes};
 use crate::coordinator::{MergedKey, select_operation};
@@ -30,7 +30,7 @@ pub(super) struct QuorumRead {
 }
 
 impl QuorumRead {
-    pub fn new(id: OperationId, partition: PartitionId, ballot: Ballot, calls: &[Call], store: &Store) -> QuorumRead {
+    pub fn new(id: OperationId, partition: PartitionId, ballot: Ballot, calls: &[PendingCall], store: &Store) -> QuorumRead {
         let mut distinct = BTreeSet::new();
         let keys = calls.iter().flat_map(|call| &call.transaction.operations).map(|operation| &operation.key);
         let keys: Vec<_> = keys.filter(|key| distinct.insert(*key)).map(|key| (key.clone(), None)).collect();
@@ -154,7 +154,7 @@ impl QuorumRead {
 }
 
 /// The part of a key that the calls need; `None` for all of it. A transaction on several keys writes back their whole contexts.
-fn selection_of(key: &Bytes, calls: &[Call]) -> Option<Selection> {
+fn selection_of(key: &Bytes, calls: &[PendingCall]) -> Option<Selection> {
     let mut selection = Selection::default();
     let transactions = calls.iter().map(|call| &call.transaction.operations);
     for operation in transactions.filter(|operations| operations.iter().any(|operation| operation.key == *key)).flatten() {

@@ -6,7 +6,7 @@
 //!   barrier is skipped, and a cluster without transactions stores no registers.
 
 use super::acceptor::is_voter;
-use super::outbox::can_take_part;
+use super::in_flight::can_take_part;
 use super::schedule::Schedule;
 use crate::broken::mutant;
 use crate::consensus::{Batch, ConsensusMessage};

@@ -3,7 +3,7 @@
 use super::acceptor::vote;
 use super::admit::{describe_missing, has_quorum};
 use super::commit::Commit;
-use super::outbox::{Call, Outbox, can_take_part};
+use super::in_flight::{InFlight, PendingCall, can_take_part};
 use super::queue::CallQueue;
 use super::read::{QuorumRead, TOO_FEW_VOTERS};
 use crate::broken::mutant;
@@ -76,7 +76,7 @@ impl Rounds {
         }
     }
 
-    pub fn push(&mut self, call: Call) {
+    pub fn push(&mut self, call: PendingCall) {
         self.calls.push(call);
     }
 
@@ -135,7 +135,7 @@ impl Rounds {
     }
 
     /// Handles a replica's response.
-    pub fn on_response(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox, from: MemberId, response: ConsensusMessage) {
+    pub fn on_response(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight, from: MemberId, response: ConsensusMessage) {
         let route = cx.cluster.route(self.partition);
         match (response, &mut self.read) {
             (ConsensusMessage::Promise { votes, is_voter, .. }, _) => self.proposer.on_promise(from, &votes, is_voter, route),
@@ -143,7 +143,7 @@ impl Rounds {
             (ConsensusMessage::ReadResult(response), Some(read)) => read.on_response(cx, from, response, &[]),
             (ConsensusMessage::ReadPartsResult(response, omitted), Some(read)) => read.on_response(cx, from, response, &omitted),
             (ConsensusMessage::Rejected { promised, .. }, _) if self.proposer.on_rejected(promised) => {
-                outbox.stats.preemptions += 1;
+                in_flight.stats.preemptions += 1;
                 self.reset();
                 self.back_off(cx);
             }
@@ -152,10 +152,10 @@ impl Rounds {
     }
 
     /// Does all that can be done now. Returns when to poll again without an input.
-    pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Option<u64> {
-        self.calls.give_up_until(cx, outbox, cx.now.monotonic_ms, "the key's owners did not agree in time");
+    pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Option<u64> {
+        self.calls.give_up_until(cx, in_flight, cx.now.monotonic_ms, "the key's owners did not agree in time");
         let wake_ms = loop {
-            if let Break(wake_ms) = self.step(cx, replica, outbox) {
+            if let Break(wake_ms) = self.step(cx, replica, in_flight) {
                 break wake_ms;
             }
         };
@@ -168,7 +168,7 @@ impl Rounds {
         [wake_ms, self.calls.next_deadline(), self.unsettled.map(|(_, due_ms)| due_ms)].into_iter().flatten().min()
     }
 
-    fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+    fn step(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         let has_work =
             self.has_calls() || self.undecided.is_some() || matches!(self.barrier, Barrier::Requested | Barrier::Reading);
         match self.proposer.stage() {
@@ -181,31 +181,31 @@ impl Rounds {
                 self.read = None;
                 Break(None)
             }
-            _ if !self.check_route(cx, outbox) => Break(None),
+            _ if !self.check_route(cx, in_flight) => Break(None),
             _ if cx.now.monotonic_ms < self.paused_until_ms => Break(Some(self.paused_until_ms)),
             Stage::Idle => {
-                outbox.stats.prepares += 1;
+                in_flight.stats.prepares += 1;
                 self.proposer.prepare(replica.store().register(self.partition));
                 Continue(())
             }
-            Stage::Preparing | Stage::Accepting => self.request_votes(cx, replica, outbox),
-            Stage::Committing => self.drive_commit(cx, replica, outbox),
+            Stage::Preparing | Stage::Accepting => self.request_votes(cx, replica, in_flight),
+            Stage::Committing => self.drive_commit(cx, replica, in_flight),
             Stage::Ready if !self.calls.is_empty() && !cx.cluster.is_clock_trusted(cx.now) => {
                 Break(Some(cx.now.monotonic_ms + CLOCK_POLL_MS))
             }
-            Stage::Ready => self.drive_read(cx, replica, outbox),
+            Stage::Ready => self.drive_read(cx, replica, in_flight),
         }
     }
 
     /// Ends all calls and returns false if no round can succeed. A change of members or of the ring triggers another poll.
-    fn check_route(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox) -> bool {
+    fn check_route(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) -> bool {
         let cluster = cx.cluster;
         if !cluster.is_holder(self.partition) || !cluster.is_member(cluster.me()) {
-            outbox.stats.undecided += u64::from(self.undecided.take().is_some());
+            in_flight.stats.undecided += u64::from(self.undecided.take().is_some());
             self.barrier = Barrier::None;
-            self.calls.give_up(cx, outbox, "the key has moved to other owners");
+            self.calls.give_up(cx, in_flight, "the key has moved to other owners");
         } else if !has_quorum(cluster, self.partition) {
-            self.calls.give_up(cx, outbox, &describe_missing(cluster, self.partition));
+            self.calls.give_up(cx, in_flight, &describe_missing(cluster, self.partition));
         } else {
             return true;
         }
@@ -213,17 +213,17 @@ impl Rounds {
         false
     }
 
-    fn request_votes(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+    fn request_votes(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         self.wait_to_send(cx)?;
         let (cluster, me, ballot, votes) = (cx.cluster, cx.cluster.me(), self.proposer.ballot(), self.proposer.votes());
         let route = cluster.route(self.partition);
         if votes.contains(me) && route.writers().all(|member| votes.contains(member) || !can_take_part(cluster, member)) {
-            self.calls.give_up(cx, outbox, TOO_FEW_VOTERS);
+            self.calls.give_up(cx, in_flight, TOO_FEW_VOTERS);
         }
         let batch = (self.proposer.stage() == Stage::Accepting).then(|| self.proposer.batch().clone());
         if !vote(cx, replica, me, (self.partition, ballot), batch.clone()) {
             if replica.store().is_full() || replica.store().is_out_of_memory() {
-                self.calls.give_up(cx, outbox, &format!("{} is out of space", cluster.config().name));
+                self.calls.give_up(cx, in_flight, &format!("{} is out of space", cluster.config().name));
             }
             self.reset();
             self.back_off(cx);
@@ -239,7 +239,7 @@ impl Rounds {
         Continue(())
     }
 
-    fn drive_commit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+    fn drive_commit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         let route = cx.cluster.route(self.partition);
         let Some(acks) = self.commit.get_or_insert_with(|| Commit::new(cx, self.proposer.batch())).result(route) else {
             self.wait_to_send(cx)?;
@@ -249,14 +249,14 @@ impl Rounds {
         let bytes: usize = self.proposer.batch().deltas().iter().map(|delta| delta.key.len() + delta.entry.len()).sum();
         let delay_ms = if bytes <= LAZY_SETTLE_BYTES_MAX { CHECK_MS } else { 0 };
         self.unsettled = (bytes > 0).then_some((self.proposer.ballot(), cx.now.monotonic_ms + delay_ms));
-        self.decide(cx, replica, outbox, &acks);
+        self.decide(cx, replica, in_flight, &acks);
         self.commit = None;
         self.proposer.on_committed();
         Continue(())
     }
 
     /// Resolves this peer's last batch, now that it or a batch under a higher ballot is committed.
-    fn decide(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox, acks: &Acks) {
+    fn decide(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight, acks: &Acks) {
         let Some((ballot, dots)) = self.undecided.take() else { return };
         mutant!(
             PreemptedRerun,
@@ -267,7 +267,7 @@ impl Rounds {
         match self.proposer.batch().includes(ballot) {
             Some(true) => {
                 self.backoff_ms = 0;
-                self.calls.confirm(cx, outbox, acks);
+                self.calls.confirm(cx, in_flight, acks);
             }
             Some(false) => {
                 // These dots will never be live, and would otherwise remain a hole in the clocks.
@@ -275,13 +275,13 @@ impl Rounds {
                 self.calls.retry();
             }
             None => {
-                outbox.stats.undecided += 1;
-                self.calls.abandon_batch(cx, outbox, "other owners took over the key's partition");
+                in_flight.stats.undecided += 1;
+                self.calls.abandon_batch(cx, in_flight, "other owners took over the key's partition");
             }
         }
     }
 
-    fn drive_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Flow {
+    fn drive_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Flow {
         if self.read.is_none() {
             let (id, calls) = (cx.next_operation_id(), self.calls.begin_read());
             self.read = Some(QuorumRead::new(id, self.partition, self.proposer.ballot(), calls, replica.store()));
@@ -292,9 +292,9 @@ impl Rounds {
             self.resend();
         } else if let Some(read) = self.read.take_if(|read| read.is_done(cx.cluster)) {
             self.advance_barrier(Barrier::Reading, Barrier::Passed);
-            self.evaluate(cx, replica.store_mut(), outbox, read);
+            self.evaluate(cx, replica.store_mut(), in_flight, read);
         } else if let Some(reason) = self.read.as_ref().and_then(|read| read.failure(cx.cluster)) {
-            self.calls.fail_read(cx, outbox, reason);
+            self.calls.fail_read(cx, in_flight, reason);
             self.read = None;
             if self.barrier != Barrier::None {
                 self.back_off(cx);
@@ -307,7 +307,7 @@ impl Rounds {
     }
 
     /// Evaluates the calls, and proposes their writes. Without any, the read has already shown that their results are current.
-    fn evaluate(&mut self, cx: &mut Cx<'_>, store: &mut Store, outbox: &mut Outbox, read: QuorumRead) {
+    fn evaluate(&mut self, cx: &mut Cx<'_>, store: &mut Store, in_flight: &mut InFlight, read: QuorumRead) {
         let first_dot = store.issue_dots(self.partition, 0);
         let env = Environment {
             wall_ms: cx.now.wall_ms,
@@ -322,16 +322,16 @@ impl Rounds {
         let (Changes { deltas, dots, .. }, fencing_token) = evaluator.finish();
         if deltas.is_empty() {
             self.backoff_ms = 0;
-            self.calls.confirm(cx, outbox, &Acks::new());
+            self.calls.confirm(cx, in_flight, &Acks::new());
         } else if store.can_issue_dots(self.partition, dots) {
             store.issue_dots(self.partition, dots);
             let dots = (first_dot.counter..).take(dots as usize).map(|counter| Dot { counter, ..first_dot }).collect();
             self.undecided = Some((self.proposer.ballot(), dots));
             self.proposer.propose(fencing_token, deltas);
-            outbox.stats.batches += 1;
+            in_flight.stats.batches += 1;
         } else {
             self.calls.retry();
-            self.calls.give_up(cx, outbox, &format!("{} is out of version ids and is restarting", cx.cluster.config().name));
+            self.calls.give_up(cx, in_flight, &format!("{} is out of version ids and is restarting", cx.cluster.config().name));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Finds a proposer for each transaction. All peers prefer the first live owner, so proposers rarely compete.
 
 use super::admit::{check_proposer, no_quorum};
-use super::outbox::{Call, Outbox, can_take_part};
+use super::in_flight::{InFlight, PendingCall, can_take_part};
 use crate::consensus::ConsensusMessage;
 use crate::message::{
     Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Recipients, Transaction,
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default, Debug)]
 pub(super) struct Router {
-    forwarded: BTreeMap<OperationId, Call>,
+    forwarded: BTreeMap<OperationId, PendingCall>,
     deadlines: BTreeSet<(u64, OperationId)>,
     /// The last transaction that each member has forwarded here.
     received: BTreeMap<MemberId, (Generation, OperationId)>,
@@ -27,10 +27,10 @@ impl Router {
         &mut self,
         cx: &mut Cx<'_>,
         (replica, requests): (&Replica, &Requests),
-        outbox: &mut Outbox,
-        mut call: Call,
+        in_flight: &mut InFlight,
+        mut call: PendingCall,
         mut refusal: Option<Failure>,
-    ) -> Option<Call> {
+    ) -> Option<PendingCall> {
         let (cluster, partition) = (cx.cluster, call.partition(cx.cluster));
         let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
         let mut owners = Recipients::from_slice(cluster.owners_of(partition));
@@ -64,30 +64,30 @@ impl Router {
                 Err(failure) => refusal = Some(failure),
             }
         }
-        outbox.reply(cx, call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));
+        in_flight.reply(cx, call, Err(refusal.unwrap_or_else(|| no_quorum(cluster, partition))));
         None
     }
 
     /// Removes a forwarded transaction.
-    pub fn take(&mut self, id: OperationId) -> Option<Call> {
+    pub fn take(&mut self, id: OperationId) -> Option<PendingCall> {
         self.forwarded.remove(&id).inspect(|call| _ = self.deadlines.remove(&(call.deadline_ms, id)))
     }
 
     /// Removes the transactions that were forwarded to a member.
-    pub fn take_sent_to(&mut self, member: MemberId) -> Vec<Call> {
+    pub fn take_sent_to(&mut self, member: MemberId) -> Vec<PendingCall> {
         let ids: Vec<OperationId> =
             self.forwarded.iter().filter(|(_, call)| call.tried.last() == Some(&member)).map(|(id, _)| *id).collect();
         ids.into_iter().filter_map(|id| self.take(id)).collect()
     }
 
     /// Ends the forwarded transactions whose time is up.
-    pub fn expire(&mut self, cx: &mut Cx<'_>, outbox: &mut Outbox) {
+    pub fn expire(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) {
         while let Some((_, id)) = self.deadlines.first().copied().filter(|first| first.0 <= cx.now.monotonic_ms) {
             let call = self.take(id).expect("each deadline has a transaction");
             let reason =
                 format!("{}, an owner of the key, did not respond in time", cx.cluster.name_of(call.tried[call.tried.len() - 1]));
             let may_take_effect = !call.transaction.is_read_only();
-            outbox.give_up(cx, call, may_take_effect, &reason);
+            in_flight.give_up(cx, call, may_take_effect, &reason);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The partitions in which this peer has proposed, indexed so that idle ones cost nothing.
 
-use super::outbox::Outbox;
+use super::in_flight::InFlight;
 use super::rounds::Rounds;
 use crate::message::{Applied, OperationId};
 use crate::peer::env::Cx;
@@ -72,13 +72,13 @@ impl Schedule {
     }
 
     /// Polls the partitions that are due, and returns those whose barrier has passed.
-    pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, outbox: &mut Outbox) -> Vec<PartitionId> {
+    pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, in_flight: &mut InFlight) -> Vec<PartitionId> {
         let now_ms = cx.now.monotonic_ms;
         self.dirty.extend(self.timers.iter().take_while(|timer| timer.0 <= now_ms).map(|timer| timer.1));
         let mut passed = Vec::new();
         while let Some(partition) = self.dirty.pop_first() {
             let slot = self.slots.get_mut(&partition).expect("slots are never removed");
-            let wake_ms = slot.rounds.poll(cx, replica, outbox);
+            let wake_ms = slot.rounds.poll(cx, replica, in_flight);
             // An early poll is harmless, so a pending timer is only ever moved forward.
             let timer_ms = slot.timer_ms.filter(|timer_ms| *timer_ms > now_ms).into_iter().chain(wake_ms).min();
             if timer_ms != slot.timer_ms {

@@ -19,9 +19,9 @@ pub(super) enum Caller {
     Request(ReplyTo),
 }
 
-/// A transaction in flight. It must end in [`Outbox::reply`] or [`Outbox::decline`].
+/// A transaction in flight. It must end in [`InFlight::reply`] or [`InFlight::decline`].
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct PendingCall {
     caller: Caller,
     pub transaction: Transaction,
     /// Monotonic milliseconds.
@@ -30,7 +30,7 @@ pub(super) struct Call {
     pub tried: Recipients,
 }
 
-impl Call {
+impl PendingCall {
     /// Requires: the transaction is valid.
     pub fn partition(&self, cluster: &Cluster) -> PartitionId {
         cluster.partition_of(&self.transaction.operations[0].key)
@@ -38,9 +38,9 @@ impl Call {
 }
 
 #[derive(Default, Debug)]
-pub(super) struct Outbox {
+pub(super) struct InFlight {
     /// Calls of this peer's clients that it could not propose itself.
-    declined: Vec<(Call, Failure)>,
+    declined: Vec<(PendingCall, Failure)>,
     calls: usize,
     call_bytes: usize,
     pub stats: TransactionStats,
@@ -51,14 +51,14 @@ pub(super) fn can_take_part(cluster: &Cluster, member: MemberId) -> bool {
     cluster.is_live(member) && cluster.protocol_of(member) >= Some(PROTOCOL_TRANSACTIONS)
 }
 
-impl Outbox {
-    pub fn open_call(&mut self, caller: Caller, transaction: Transaction, deadline_ms: u64) -> Call {
+impl InFlight {
+    pub fn open_call(&mut self, caller: Caller, transaction: Transaction, deadline_ms: u64) -> PendingCall {
         self.calls += 1;
         self.call_bytes += transaction.bytes();
-        Call { caller, transaction, deadline_ms, tried: Recipients::new() }
+        PendingCall { caller, transaction, deadline_ms, tried: Recipients::new() }
     }
 
-    pub fn calls(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.calls
     }
 
@@ -66,7 +66,7 @@ impl Outbox {
         self.calls > REQUESTS_IN_FLIGHT_MAX || self.call_bytes > TRANSACTION_BYTES_IN_FLIGHT_MAX
     }
 
-    pub fn reply(&mut self, cx: &mut Cx<'_>, call: Call, reply: TransactionReply) {
+    pub fn reply(&mut self, cx: &mut Cx<'_>, call: PendingCall, reply: TransactionReply) {
         match self.close_call(call) {
             Caller::Client(to) => {
                 self.stats.count(&reply);
@@ -78,7 +78,7 @@ impl Outbox {
     }
 
     /// Returns a call that has had no effect to the peer that received it, which will try another owner.
-    pub fn decline(&mut self, cx: &mut Cx<'_>, call: Call, failure: Failure) {
+    pub fn decline(&mut self, cx: &mut Cx<'_>, call: PendingCall, failure: Failure) {
         let Caller::Peer(to, id) = call.caller else { return self.declined.push((call, failure)) };
         self.close_call(call);
         cx.send_consensus([to], ConsensusMessage::Declined { id, failure });
@@ -89,12 +89,12 @@ impl Outbox {
         !self.declined.is_empty()
     }
 
-    pub fn take_declined(&mut self) -> Vec<(Call, Failure)> {
+    pub fn take_declined(&mut self) -> Vec<(PendingCall, Failure)> {
         std::mem::take(&mut self.declined)
     }
 
     /// Ends a call that cannot be completed.
-    pub fn give_up(&mut self, cx: &mut Cx<'_>, call: Call, may_take_effect: bool, reason: &str) {
+    pub fn give_up(&mut self, cx: &mut Cx<'_>, call: PendingCall, may_take_effect: bool, reason: &str) {
         match may_take_effect {
             true => {
                 let message = format!("{reason}. The write may or may not take effect: check with a linearizable read");
@@ -106,7 +106,7 @@ impl Outbox {
         }
     }
 
-    fn close_call(&mut self, call: Call) -> Caller {
+    fn close_call(&mut self, call: PendingCall) -> Caller {
         self.calls -= 1;
         self.call_bytes -= call.transaction.bytes();
         call.caller
