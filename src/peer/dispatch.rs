@@ -1,6 +1,6 @@
 //! Routes calls, messages and resumed per-key tasks to the components.
 
-use super::objects::check_request;
+use super::objects::check_access;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::Task;
@@ -18,16 +18,21 @@ impl Peer {
     /// Handles a client's call, and may move out of it. `lookup` is the prefetched lookup of its key.
     #[inline]
     pub(super) fn on_call(&mut self, now: Now, from: Origin, call: &mut Call, lookup: LookupHint, outbox: &mut Vec<Effect>) {
+        if self.state != State::Running && !matches!(call, Call::Admin(_)) {
+            return;
+        }
+        if let Err(failure) = check_access(&self.env.cluster, from, call) {
+            if matches!(call, Call::Transaction(_)) {
+                self.transactions.count_refusal();
+            }
+            return outbox.push(Effect::Respond { to: from, response: call.fail(failure), after: Lsn(0) });
+        }
         match call {
+            Call::Request(request) => self.on_request(now, ReplyTo::Client(from), request, lookup, outbox),
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
-            _ if self.state != State::Running => {}
-            Call::Request(request) => match check_request(from, request) {
-                Ok(()) => self.on_request(now, ReplyTo::Client(from), request, lookup, outbox),
-                Err(failure) => outbox.push(Effect::Respond { to: from, response: call.fail(failure), after: Lsn(0) }),
-            },
             Call::Transaction(transaction) => {
                 let transaction = std::mem::replace(transaction, Transaction::new([]));
-                self.transactions.on_request(&mut self.env.cx(now, outbox), &self.replica, &self.requests, from, transaction);
+                self.transactions.on_request(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, from, transaction);
             }
         }
     }

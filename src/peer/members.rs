@@ -112,7 +112,7 @@ impl Peer {
         self.repair.anti_entropy.stop_exchanges_with(now, &mut self.replica, member);
         self.requests.on_link_lost(&mut self.env.cx(now, outbox), &mut self.replica, member);
         self.repair.anti_entropy.on_member_down(now, member);
-        self.transactions.on_member_down(&mut self.env.cx(now, outbox), &self.replica, &self.requests, member);
+        self.transactions.on_member_down(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, member);
     }
 
     pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Effect>) {

@@ -301,7 +301,11 @@ impl Peer {
         }
         self.wake_gossip(now, outbox);
         let cx = &mut self.env.cx(now, outbox);
-        self.requests.check_operations(cx, &mut self.replica);
+        while let Some(id) = self.requests.pop_due_check(now) {
+            if !self.transactions.check(cx, &mut self.requests, id) {
+                self.requests.check(cx, &mut self.replica, id);
+            }
+        }
         self.repair.anti_entropy.wake_pulls(cx, &mut self.replica);
         self.requests.hedge(cx);
         self.requests.wake_digest_reads(cx, &mut self.replica);

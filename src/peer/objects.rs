@@ -1,8 +1,12 @@
 //! The peer's support for large objects (`crate::object`): it lists internal keys for the collector, and keeps clients from them.
 
-use super::{Origin, Peer};
+use super::cluster::Cluster;
+use super::{Call, Origin, Peer};
+use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Expire, Failure, Get, Remove, Request, Update, Why, check_unreserved};
+use crate::message::{
+    Expire, Failure, FailureKind, Get, KeyOperation, Mutation, Remove, Request, Update, Why, check_no_manifest, check_unreserved,
+};
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
 
@@ -34,17 +38,37 @@ impl Peer {
     }
 }
 
-/// Refuses a client's request that names an internal key or forges a manifest.
+/// Keeps clients from internal keys and from forging manifests.
 #[inline]
-pub(super) fn check_request(from: Origin, request: &Request) -> Result<(), Failure> {
-    match request {
+pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Result<(), Failure> {
+    match call {
+        Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if from.client == Origin::OBJECTS_CLIENT => Ok(()),
-        Request::Put(put) => check_unreserved(&put.key, Some(&put.body)),
-        Request::Get(Get { key, .. })
-        | Request::Remove(Remove { key, .. })
-        | Request::Update(Update { key, .. })
-        | Request::Expire(Expire { key, .. })
-        | Request::Why(Why { key, .. }) => check_unreserved(key, None),
-        Request::List(_) | Request::Ring | Request::Status | Request::Describe | Request::Form(_) => Ok(()),
+        Call::Request(Request::Put(put)) => check_unreserved(&put.key, Some(&put.body)),
+        Call::Request(
+            Request::Get(Get { key, .. })
+            | Request::Remove(Remove { key, .. })
+            | Request::Update(Update { key, .. })
+            | Request::Expire(Expire { key, .. })
+            | Request::Why(Why { key, .. }),
+        ) => check_unreserved(key, None),
+        Call::Transaction(transaction) => transaction.operations.iter().try_for_each(check_operation),
+        Call::Request(Request::List(_) | Request::Ring | Request::Status | Request::Describe | Request::Form(_))
+        | Call::Admin(_) => Ok(()),
     }
+}
+
+fn check_operation(operation: &KeyOperation) -> Result<(), Failure> {
+    if let Some(Mutation::Restore(packed, _)) = &operation.mutation {
+        check_no_manifest(packed)?;
+    }
+    check_unreserved(&operation.key, operation.mutation.as_ref().and_then(Mutation::body))
+}
+
+/// Suspends the object layer while an older peer is linked, which would expose internal keys and accept forged manifests.
+fn check_links_support_objects(cluster: &Cluster) -> Result<(), Failure> {
+    let is_older = |member: &&MemberId| cluster.protocol_of(**member) < Some(PROTOCOL_TRANSACTIONS);
+    let Some(older) = cluster.links().keys().find(is_older) else { return Ok(()) };
+    let message = format!("{} runs a version without large values: upgrade every peer first", cluster.name_of(*older));
+    Err(Failure::new(FailureKind::Unavailable, message))
 }

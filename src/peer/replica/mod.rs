@@ -176,6 +176,12 @@ impl Replica {
         self.store.is_complete(partition)
     }
 
+    /// Whether there is disk space to coordinate a change. A full disk still accepts deletes for a while, since they free space.
+    #[inline]
+    pub fn has_disk_space(&self, adds_data: bool) -> bool {
+        if adds_data { !self.store.is_full() } else { self.store.accepts_deletes() }
+    }
+
     /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
     /// including clocks merged by anti-entropy. The whole WAL must then be synced. So must a chunk, which a synced manifest
     /// will name.

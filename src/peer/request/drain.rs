@@ -101,7 +101,7 @@ impl Requests {
     }
 
     /// True if another member has announced that it is stopping, and has not restarted since.
-    pub fn is_draining(&self, cluster: &Cluster, member: MemberId) -> bool {
+    pub(super) fn is_draining(&self, cluster: &Cluster, member: MemberId) -> bool {
         self.drain
             .others
             .get(&member)

@@ -19,6 +19,14 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 
+/// The kind of call that an owner is chosen for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum Purpose {
+    Read,
+    Write,
+    Transaction,
+}
+
 /// A forwarded request.
 #[derive(Debug)]
 pub(in crate::peer) struct Forwarding {
@@ -60,32 +68,34 @@ impl Forwarding {
 }
 
 impl Requests {
-    /// The first reachable owner. A write avoids those that are cut off. Slow ones are chosen only if there is no other, and
-    /// draining ones last of all.
-    fn best_owner(
+    /// The owner that should serve a call: the first that is reachable and eligible, unless a later one is in better condition.
+    /// Draining owners come last of all.
+    pub fn best_owner(
         &self,
         cx: &Cx<'_>,
         partition: PartitionId,
-        mut is_write: bool,
+        purpose: Purpose,
         is_eligible: impl Fn(MemberId) -> bool,
     ) -> Option<MemberId> {
-        mutant!(CutOffOwnerWrites, is_write = false);
-        let is_avoided = |owner| is_write && self.cut_off.contains(owner, cx.now.monotonic_ms);
-        let ranked = cx.classify_owners(partition).into_iter();
-        let best = ranked
-            .filter(|(owner, responsiveness)| *responsiveness != Responsiveness::Down && is_eligible(*owner))
-            .min_by_key(|(owner, responsiveness)| (self.is_draining(cx.cluster, *owner), *responsiveness, is_avoided(*owner)));
-        best.map(|(owner, _)| owner)
+        let rank = |(owner, responsiveness): &(MemberId, Responsiveness)| {
+            // Peers disagree about who is slow, and proposers that they chose differently would preempt each other.
+            let is_slow = purpose != Purpose::Transaction && *responsiveness == Responsiveness::Slow;
+            let mut is_cut_off = purpose == Purpose::Write && self.cut_off.contains(*owner, cx.now.monotonic_ms);
+            mutant!(CutOffOwnerWrites, is_cut_off = false);
+            (self.is_draining(cx.cluster, *owner), is_slow, is_cut_off)
+        };
+        let is_candidate = |(owner, responsiveness): &(MemberId, _)| *responsiveness != Responsiveness::Down && is_eligible(*owner);
+        cx.classify_owners(partition).into_iter().filter(is_candidate).min_by_key(rank).map(|(owner, _)| owner)
     }
 
     /// An owner that has not been asked yet.
     pub(super) fn another_owner(&self, cx: &Cx<'_>, forwarding: &Forwarding) -> Option<MemberId> {
-        let key = match forwarding.request.as_deref()? {
-            Request::Get(get) => &get.key,
-            write => WriteRequest::from_request(write)?.key,
+        let (key, purpose) = match forwarding.request.as_deref()? {
+            Request::Get(get) => (&get.key, Purpose::Read),
+            write => (WriteRequest::from_request(write)?.key, Purpose::Write),
         };
         let is_new = |owner| owner != cx.cluster.me() && forwarding.targets.iter().all(|(target, _)| *target != owner);
-        self.best_owner(cx, cx.cluster.partition_of(key), forwarding.is_write(), is_new)
+        self.best_owner(cx, cx.cluster.partition_of(key), purpose, is_new)
     }
 
     /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
@@ -121,6 +131,7 @@ impl Requests {
     ) -> Result<Option<MemberId>, Rejection> {
         let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
         let is_write = write.is_some();
+        let purpose = if is_write { Purpose::Write } else { Purpose::Read };
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
         let mut first = retry.and_then(|retry| self.first_coordinator(cx.cluster, replica, &retry));
         mutant!(RetryElsewhere, first = None);
@@ -147,7 +158,7 @@ impl Requests {
         }
         if !cx.cluster.is_confirmed() {
             // Its quorums may be those of an outdated ring.
-            let other = self.best_owner(cx, partition, is_write, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
+            let other = self.best_owner(cx, partition, purpose, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded);
             return other.map(Some).ok_or_else(|| unconfirmed(cx.cluster));
         }
         if retry.is_some_and(|retry| self.dedup.get(retry.session, retry.number).is_some()) {
@@ -158,12 +169,12 @@ impl Requests {
         // The forwarding peer may be on the other side of the switch from one layout to the next.
         if cx.cluster.is_owner(partition) || (was_forwarded && cx.cluster.is_writer(partition)) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
-            return match has_space_for(replica, write) {
+            return match write.is_none_or(|write| replica.has_disk_space(!write.is_delete)) {
                 true => Ok(None),
                 false => self.other_coordinator(cx, partition, was_forwarded || was_tried),
             };
         }
-        let live = self.best_owner(cx, partition, is_write, |_| true);
+        let live = self.best_owner(cx, partition, purpose, |_| true);
         if is_write && !strict && live.is_none() {
             return fallback_coordinator(cx.cluster, replica, partition, retry, was_forwarded);
         }
@@ -232,7 +243,7 @@ impl Requests {
 
     /// Selects another owner to coordinate a write because the local disk is full.
     fn other_coordinator(&self, cx: &Cx<'_>, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
-        match self.best_owner(cx, partition, true, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
+        match self.best_owner(cx, partition, Purpose::Write, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
             Some(other) => Ok(Some(other)),
             None => Err(disk_is_full(cx.cluster)),
         }
@@ -373,12 +384,6 @@ fn fallback_coordinator(
         _ if replica.store().is_full() => Err(disk_is_full(cluster)),
         _ => Ok(None),
     }
-}
-
-/// Whether there is disk space for the request. A full disk still accepts deletes for a while, since they free space.
-fn has_space_for(replica: &Replica, write: Option<&WriteRequest<'_>>) -> bool {
-    let store = replica.store();
-    write.is_none_or(|write| if write.is_delete { store.accepts_deletes() } else { !store.is_full() })
 }
 
 fn disk_is_full(cluster: &Cluster) -> Rejection {

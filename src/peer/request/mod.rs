@@ -7,7 +7,7 @@ pub(super) mod admit;
 mod cut_off;
 mod digest_read;
 mod drain;
-mod forward;
+pub(super) mod forward;
 mod hedge;
 pub(super) mod operation;
 mod prepare;
@@ -44,7 +44,7 @@ use table::OperationTable;
 #[derive(Debug)]
 pub(super) struct Requests {
     operations: OperationTable,
-    /// When each operation is next checked for a timeout or a retransmission, earliest first.
+    /// When each operation or forwarded transaction is next checked for a timeout or a retransmission, earliest first.
     checks: VecDeque<(u64, OperationId)>,
     /// Retransmission budget.
     resend_budget: Budget,

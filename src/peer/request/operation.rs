@@ -179,7 +179,7 @@ impl Requests {
     }
 
     /// Ends an operation at its deadline. Otherwise resends its unanswered requests, if the retransmission budget allows.
-    fn check(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+    pub fn check(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         self.prune_stragglers(cx, replica, id);
         let Some(operation) = self.operations.get(&id) else { return };
         let is_quorum_impossible = matches!(&operation.machine, Machine::Write { write, .. } if write.is_quorum_impossible());
@@ -195,9 +195,7 @@ impl Requests {
             _ => {}
         }
         let Some(operation) = self.operations.get(&id) else { return };
-        let next = (cx.now.monotonic_ms + CHECK_MS).min(operation.deadline_ms);
-        let index = self.checks.partition_point(|check| check.0 <= next);
-        self.checks.insert(index, (next, id));
+        self.schedule_check(cx.now, id, operation.deadline_ms);
         // Reachability may have changed without any response arriving: a link came up, or a member was marked dead.
         self.refresh_read_targets(cx, replica, id);
     }
@@ -335,12 +333,16 @@ impl Requests {
         overdue.into_iter().for_each(|id| self.end_without_quorum(cx, replica, id));
     }
 
-    /// Runs the periodic checks that are due.
-    pub fn check_operations(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
-        while self.checks.front().is_some_and(|check| check.0 <= cx.now.monotonic_ms) {
-            let Some((_, id)) = self.checks.pop_front() else { break };
-            self.check(cx, replica, id);
-        }
+    /// Schedules the next check of an operation or a forwarded transaction, at its deadline at the latest.
+    pub fn schedule_check(&mut self, now: Now, id: OperationId, deadline_ms: u64) {
+        let next = (now.monotonic_ms + CHECK_MS).min(deadline_ms);
+        self.checks.insert(self.checks.partition_point(|check| check.0 <= next), (next, id));
+    }
+
+    /// Removes a check that is due. Its operation may have ended.
+    #[inline]
+    pub fn pop_due_check(&mut self, now: Now) -> Option<OperationId> {
+        self.checks.pop_front_if(|check| check.0 <= now.monotonic_ms).map(|check| check.1)
     }
 }
 

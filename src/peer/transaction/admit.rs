@@ -1,14 +1,11 @@
 //! The checks that a transaction passes at the peer that receives it, and at its proposer.
 
 use super::in_flight::{InFlight, can_take_part};
-use crate::consensus::{PROTOCOL_TRANSACTIONS, Votes};
+use crate::consensus::Votes;
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::message::{
-    Failure, FailureKind, KeyOperation, Mutation, Transaction, check_no_manifest, check_unreserved, is_record_key,
-};
+use crate::message::{Failure, FailureKind, KeyOperation, Transaction, is_record_key};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
-use crate::peer::interface::Origin;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
 use crate::peer::request::admit::unconfirmed;
@@ -67,7 +64,7 @@ pub(super) fn check_proposer(
         Err(unconfirmed(cluster).into())
     } else if !cluster.is_writer(partition) {
         refuse(FailureKind::Unavailable, "does not own the key")
-    } else if !store.accepts_deletes() || (store.is_full() && transaction.adds_data()) {
+    } else if !replica.has_disk_space(transaction.adds_data()) {
         refuse(FailureKind::Storage, "has a full disk")
     } else if store.is_short_of_memory() && transaction.operations.iter().any(is_new_key) {
         refuse(FailureKind::OutOfMemory, "has no memory left for new keys: start it with a larger --memory, or remove keys")
@@ -99,21 +96,4 @@ pub(super) fn describe_missing(cluster: &Cluster, partition: PartitionId) -> Str
     let missing: Vec<String> =
         cluster.route(partition).writers().filter(|member| !can_take_part(cluster, *member)).map(describe).collect();
     format!("a conditional operation needs a majority of the key's owners, and {}", missing.join(", "))
-}
-
-/// Keeps clients from internal keys and from forging manifests, and suspends the object layer while an older peer, which would
-/// expose both, is linked.
-pub(super) fn check_access(cluster: &Cluster, from: Origin, transaction: &Transaction) -> Result<(), Failure> {
-    if from.client != Origin::OBJECTS_CLIENT {
-        return transaction.operations.iter().try_for_each(|operation| {
-            if let Some(Mutation::Restore(packed, _)) = &operation.mutation {
-                check_no_manifest(packed)?;
-            }
-            check_unreserved(&operation.key, operation.mutation.as_ref().and_then(Mutation::body))
-        });
-    }
-    let is_older = |member: &&MemberId| cluster.protocol_of(**member) < Some(PROTOCOL_TRANSACTIONS);
-    let Some(older) = cluster.links().keys().find(is_older) else { return Ok(()) };
-    let message = format!("{} runs a version without large values: upgrade every peer first", cluster.name_of(*older));
-    Err(Failure::new(FailureKind::Unavailable, message))
 }

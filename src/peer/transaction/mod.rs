@@ -35,7 +35,7 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
 use acceptor::{ReadServer, is_voter, respond, vote};
-use admit::{check_access, check_proposer, validate};
+use admit::{check_proposer, validate};
 use in_flight::{Caller, InFlight, PendingCall};
 use recovery::Recovery;
 use rounds::Rounds;
@@ -55,16 +55,25 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    pub fn on_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, from: Origin, transaction: Transaction) {
+    pub fn on_request(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        requests: &mut Requests,
+        from: Origin,
+        transaction: Transaction,
+    ) {
         cx.stats.count_transaction();
         // The driver logs the request under this id.
         cx.next_operation_id();
         let deadline_ms = deadline(cx.now, transaction.deadline_ms);
         let call = self.in_flight.open_call(Caller::Client(from), transaction, deadline_ms);
-        match check_access(cx.cluster, from, &call.transaction) {
-            Ok(()) => self.start(cx, replica, requests, call),
-            Err(failure) => self.in_flight.reply(cx, call, Err(failure)),
-        }
+        self.start(cx, replica, requests, call);
+    }
+
+    /// Counts a transaction that was refused before it got here.
+    pub fn count_refusal(&mut self) {
+        self.in_flight.stats.failed += 1;
     }
 
     /// Routes the transactions that this peer has declined, and the plain requests that have to be ordered.
@@ -78,7 +87,7 @@ impl Transactions {
         }
     }
 
-    fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: PendingCall) {
+    fn start(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, call: PendingCall) {
         match validate(cx.cluster, (replica, requests), &self.in_flight, &call.transaction) {
             Ok(_) => self.route(cx, replica, requests, call, None),
             Err(failure) => self.in_flight.reply(cx, call, Err(failure)),
@@ -171,10 +180,16 @@ impl Transactions {
         }
     }
 
-    fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, call: PendingCall, refusal: Option<Failure>) {
-        if let Some(call) = self.router.route(cx, (replica, requests), &mut self.in_flight, call, refusal) {
+    fn route(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, call: PendingCall, refusal: Option<Failure>) {
+        if let Some(call) = self.router.route(cx, replica, requests, &mut self.in_flight, call, refusal) {
             self.schedule.get_or_create(call.partition(cx.cluster), replica.store()).push(call);
         }
+    }
+
+    /// Runs a periodic check. Returns false if the id belongs to no forwarded transaction.
+    #[inline]
+    pub fn check(&mut self, cx: &mut Cx<'_>, requests: &mut Requests, id: OperationId) -> bool {
+        self.router.check(cx, requests, &mut self.in_flight, id)
     }
 
     /// Returns false if the ack belongs to no commit.
@@ -195,7 +210,7 @@ impl Transactions {
     }
 
     /// Fails over the reads that were forwarded to a member. A write may already have been proposed there.
-    pub fn on_member_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &Requests, member: MemberId) {
+    pub fn on_member_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, member: MemberId) {
         self.schedule.for_each(Rounds::resend);
         for call in self.router.take_sent_to(member) {
             match call.transaction.is_read_only() {
@@ -247,16 +262,12 @@ impl Transactions {
 
     #[inline]
     pub fn next_wake(&self) -> Option<u64> {
-        [self.router.next_wake(), self.schedule.next_wake(), self.recovery.next_wake(), self.sweep.next_wake()]
-            .into_iter()
-            .flatten()
-            .min()
+        [self.schedule.next_wake(), self.recovery.next_wake(), self.sweep.next_wake()].into_iter().flatten().min()
     }
 
     /// Acts on the events of a batch and on due timers.
     pub fn poll(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, anti_entropy: &mut AntiEntropy) {
         let now_ms = cx.now.monotonic_ms;
-        self.router.expire(cx, &mut self.in_flight);
         if self.recovery.next_wake().is_some_and(|due_ms| due_ms <= now_ms) {
             self.recovery.poll(cx, replica, anti_entropy, &mut self.schedule);
             self.sweep.arm(cx);

@@ -3,20 +3,18 @@
 use super::admit::{check_proposer, no_quorum};
 use super::in_flight::{InFlight, PendingCall, can_take_part};
 use crate::consensus::ConsensusMessage;
-use crate::message::{
-    Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Recipients, Transaction,
-};
+use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
+use crate::peer::request::forward::Purpose;
 use crate::ring::MemberId;
 use crate::vclock::Generation;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[derive(Default, Debug)]
 pub(super) struct Router {
     forwarded: BTreeMap<OperationId, PendingCall>,
-    deadlines: BTreeSet<(u64, OperationId)>,
     /// The last transaction that each member has forwarded here.
     received: BTreeMap<MemberId, (Generation, OperationId)>,
 }
@@ -26,17 +24,19 @@ impl Router {
     pub fn route(
         &mut self,
         cx: &mut Cx<'_>,
-        (replica, requests): (&Replica, &Requests),
+        replica: &Replica,
+        requests: &mut Requests,
         in_flight: &mut InFlight,
         mut call: PendingCall,
         mut refusal: Option<Failure>,
     ) -> Option<PendingCall> {
         let (cluster, partition) = (cx.cluster, call.partition(cx.cluster));
         let left_ms = call.deadline_ms.saturating_sub(cx.now.monotonic_ms);
-        let mut owners = Recipients::from_slice(cluster.owners_of(partition));
-        owners.retain(|owner| left_ms > 0 && can_take_part(cluster, *owner) && !call.tried.contains(owner));
-        owners.sort_by_key(|owner| requests.is_draining(cluster, *owner));
-        for owner in owners {
+        while left_ms > 0
+            && let Some(owner) = requests.best_owner(cx, partition, Purpose::Transaction, |owner| {
+                can_take_part(cluster, owner) && !call.tried.contains(&owner)
+            })
+        {
             call.tried.push(owner);
             if call.transaction.uses_snapshots() && cluster.protocol_of(owner) < Some(PROTOCOL_SNAPSHOTS) {
                 // It would close the link on a message that it cannot decode.
@@ -55,7 +55,7 @@ impl Router {
                 let transaction = Transaction { deadline_ms: (left_ms - left_ms / 8) as u32, ..call.transaction.clone() };
                 let id = cx.next_operation_id();
                 cx.send_consensus([owner], ConsensusMessage::Forward { id, transaction });
-                self.deadlines.insert((call.deadline_ms, id));
+                requests.schedule_check(cx.now, id, call.deadline_ms);
                 self.forwarded.insert(id, call);
                 return None;
             }
@@ -70,30 +70,27 @@ impl Router {
 
     /// Removes a forwarded transaction.
     pub fn take(&mut self, id: OperationId) -> Option<PendingCall> {
-        self.forwarded.remove(&id).inspect(|call| _ = self.deadlines.remove(&(call.deadline_ms, id)))
+        self.forwarded.remove(&id)
     }
 
     /// Removes the transactions that were forwarded to a member.
     pub fn take_sent_to(&mut self, member: MemberId) -> Vec<PendingCall> {
-        let ids: Vec<OperationId> =
-            self.forwarded.iter().filter(|(_, call)| call.tried.last() == Some(&member)).map(|(id, _)| *id).collect();
-        ids.into_iter().filter_map(|id| self.take(id)).collect()
+        self.forwarded.extract_if(.., |_, call| call.tried.last() == Some(&member)).map(|(_, call)| call).collect()
     }
 
-    /// Ends the forwarded transactions whose time is up.
-    pub fn expire(&mut self, cx: &mut Cx<'_>, in_flight: &mut InFlight) {
-        while let Some((_, id)) = self.deadlines.first().copied().filter(|first| first.0 <= cx.now.monotonic_ms) {
-            let call = self.take(id).expect("each deadline has a transaction");
+    /// Ends a forwarded transaction at its deadline. Returns false if the id belongs to none.
+    #[inline]
+    pub fn check(&mut self, cx: &mut Cx<'_>, requests: &mut Requests, in_flight: &mut InFlight, id: OperationId) -> bool {
+        let Some(deadline_ms) = self.forwarded.get(&id).map(|call| call.deadline_ms) else { return false };
+        if cx.now.monotonic_ms < deadline_ms {
+            requests.schedule_check(cx.now, id, deadline_ms);
+        } else if let Some(call) = self.take(id) {
             let reason =
                 format!("{}, an owner of the key, did not respond in time", cx.cluster.name_of(call.tried[call.tried.len() - 1]));
             let may_take_effect = !call.transaction.is_read_only();
             in_flight.give_up(cx, call, may_take_effect, &reason);
         }
-    }
-
-    #[inline]
-    pub fn next_wake(&self) -> Option<u64> {
-        self.deadlines.first().map(|first| first.0)
+        true
     }
 
     /// Records a transaction forwarded to this peer. Returns false if it may be a duplicate; links deliver in order.
