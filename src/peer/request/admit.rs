@@ -3,8 +3,9 @@
 use super::Requests;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
+use super::read_mode::ReadMode;
 use super::retry::WriteId;
-use super::write_request::WriteRequest;
+use super::write_request::{WriteExpiry, WriteRequest};
 use crate::broken::mutant;
 use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern, capped_quorum_size, quorum_size};
 use crate::limits::{
@@ -18,8 +19,7 @@ use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId, routing_key};
 use crate::storage::LookupHint;
-use crate::vclock::{Path, Selection, SignedContext};
-use std::sync::Arc;
+use crate::vclock::SignedContext;
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
 pub(in crate::peer) struct Rejection(pub FailureKind, pub String, pub u32);
@@ -111,8 +111,8 @@ impl Requests {
         let (count, intent) = match request {
             Request::Put(put) => (&mut counts.puts, Intent::put(&put.body)),
             Request::Remove(remove) => (&mut counts.removes, Intent::remove(&remove.path)),
-            Request::Update(update) => (&mut counts.updates, Intent::update(&update.patch, update.ttl_ms > 0)),
-            _ => (&mut counts.updates, Ok(Intent::Expire { never: write.expiry_ms == Some(0) })),
+            Request::Update(update) => (&mut counts.updates, Intent::update(&update.patch, write.expiry.is_set())),
+            _ => (&mut counts.updates, Ok(Intent::Expire { never: write.expiry == WriteExpiry::Clear })),
         };
         *count += 1;
         let intent = intent.map_err(|error| rejection(error.into()))?;
@@ -140,8 +140,7 @@ impl Requests {
         if first_attempt.is_none() {
             check_memory(cx.cluster, replica, partition, write, &intent)?;
         }
-        check_ttl(cx, write.ttl_ms, write.expiry_ms.is_some())?;
-        let expiry_ms = expiry_of(cx.now, write)?;
+        let expiry_ms = resolve_expiry(cx, write.expiry)?;
         let caller =
             Caller { resumed: None, to, deadline_ms: deadline(cx.now, write.deadline_ms), wants_context: write.wants_context };
         let key = write.key.clone();
@@ -235,15 +234,7 @@ pub(super) fn read_params(
 ) -> Result<ReadParams, Rejection> {
     let r = quorum(cx.cluster, get.r, partition, "R")?;
     check_read_quorum(cx, partition, r)?;
-    let snapshot_bytes_max = get.snapshot_bytes_max();
-    let (path, sample) = match get.path.is_empty() || snapshot_bytes_max.is_some() {
-        true => (Path::ROOT, None),
-        false => {
-            let parsed = Selection::parse_path(&get.path);
-            let (path, sample) = parsed.map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
-            (path, sample.map(Arc::new))
-        }
-    };
+    let (mode, path) = ReadMode::decode(get).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
     let must_see = optional_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
     Ok(ReadParams {
         id: cx.next_operation_id(),
@@ -257,8 +248,7 @@ pub(super) fn read_params(
         path,
         last_writer_wins: get.last_writer_wins,
         wants_context: get.wants_context,
-        sample,
-        snapshot_bytes_max,
+        mode,
     })
 }
 
@@ -275,8 +265,7 @@ fn check_memory(
         return Ok(());
     }
     let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.may_contain(partition, write.key);
-    let sets_expiry = write.ttl_ms > 0 || write.expiry_ms.is_some_and(|expiry_ms| expiry_ms > 0);
-    if !is_new_key && (!sets_expiry || store.expires(partition, write.key)) {
+    if !is_new_key && (!write.expiry.is_set() || store.expires(partition, write.key)) {
         return Ok(());
     }
     let advice = match store.has_oversized_partition() {
@@ -291,33 +280,23 @@ fn check_memory(
     Err(Rejection(FailureKind::OutOfMemory, message, 0))
 }
 
-/// A write's expiry time (Unix milliseconds), or 0 for none.
-fn expiry_of(now: Now, write: &WriteRequest<'_>) -> Result<u64, Rejection> {
-    match write.expiry_ms {
-        Some(expiry_ms) if expiry_ms > now.wall_ms.saturating_add(TTL_MS_MAX) => Err(rejection(PrepareError::TtlTooLong)),
-        Some(expiry_ms) => Ok(expiry_ms),
-        None if write.ttl_ms == 0 => Ok(0),
-        None => Ok(now.wall_ms.saturating_add(write.ttl_ms)),
+/// A write's expiry time (Unix milliseconds), or 0 for none. Rejects one that is too far away.
+#[inline]
+fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
+    let expiry_ms = match expiry {
+        WriteExpiry::Unset => return Ok(0),
+        WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(rejection(PrepareError::TtlTooLong)),
+        WriteExpiry::After(ttl_ms) => cx.now.wall_ms.saturating_add(ttl_ms),
+        WriteExpiry::At(time_ms) => time_ms,
+        WriteExpiry::Clear => 0,
+    };
+    // A skewed coordinator could expire values early on every replica, and cannot tell which values have already expired and must
+    // not get a new expiry.
+    if let Some(skew) = cx.cluster.clock_skew_warning(cx.now) {
+        let message = format!("{} cannot set an expiry: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
+        return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
     }
-}
-
-/// Rejects an excessive TTL, and any expiry while the wall clock is skewed. A skewed coordinator could expire values early on
-/// every replica, and cannot tell which values have already expired and must not get a new expiry.
-fn check_ttl(cx: &Cx<'_>, ttl_ms: u64, is_absolute: bool) -> Result<(), Rejection> {
-    if ttl_ms > TTL_MS_MAX && !is_absolute {
-        return Err(rejection(PrepareError::TtlTooLong));
-    }
-    if ttl_ms == 0 && !is_absolute {
-        return Ok(());
-    }
-    match cx.cluster.clock_skew_warning(cx.now) {
-        Some(skew) => {
-            let message =
-                format!("{} cannot set an expiry: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
-            Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS))
-        }
-        None => Ok(()),
-    }
+    if expiry_ms > cx.now.wall_ms.saturating_add(TTL_MS_MAX) { Err(rejection(PrepareError::TtlTooLong)) } else { Ok(expiry_ms) }
 }
 
 #[inline(always)]

@@ -11,6 +11,7 @@
 use super::Requests;
 use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
 use super::operation::{ReadParams, send_reply};
+use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::{Merged, Responsiveness, found_or_missing, plain_found, sample_reply, snapshot_reply};
 use crate::limits::DIGEST_READ_IDLE_MS;
@@ -305,7 +306,7 @@ fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams,
     let answered = params.r as u8;
     if params.path.is_root()
         && !params.wants_context
-        && params.snapshot_bytes_max.is_none()
+        && !matches!(params.mode, ReadMode::Snapshot { .. })
         && let Some((plain, value)) = replica.read_local_plain(cx.cluster, params.partition, &params.key, lookup)
         && let Some(reply) = plain_found(&plain, value, answered, cx.now.wall_ms)
     {
@@ -316,10 +317,12 @@ fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams,
     let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key, selection.as_deref()) else { return false };
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
     let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());
-    let reply = match params.snapshot_bytes_max {
-        None if params.sample.is_some() => sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins),
-        None => found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys),
-        Some(bytes_max) => snapshot_reply(&merged, cx.now.wall_ms, bytes_max),
+    let reply = match params.mode {
+        ReadMode::Sample(_) => sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins),
+        ReadMode::Value => {
+            found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys)
+        }
+        ReadMode::Snapshot { bytes_max } => snapshot_reply(&merged, cx.now.wall_ms, bytes_max),
     };
     send_reply(cx, params.to, reply, Lsn(0));
     true

@@ -12,6 +12,7 @@ mod hedge;
 pub(super) mod operation;
 mod prepare;
 mod read;
+mod read_mode;
 mod retry;
 mod table;
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use super::Requests;
 use super::forward::Forwarding;
 use super::read::read_failure;
+use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_AFTER_MS;
@@ -133,22 +134,21 @@ pub(in crate::peer) struct ReadParams {
     /// Dots that the result must have seen. Boxed because most reads have none.
     pub must_see: Option<Box<DotSet>>,
     pub path: Path,
-    /// Lets the response omit the other members of a collection.
-    pub sample: Option<Arc<Selection>>,
+    pub mode: ReadMode,
     pub last_writer_wins: bool,
     pub wants_context: bool,
-    /// Present if the response is a snapshot; see `Get::snapshot`.
-    pub snapshot_bytes_max: Option<u32>,
 }
 
 impl ReadParams {
     /// The part to read, if the local replica shows that it costs less than the whole.
     #[inline]
     pub fn selection(&self, cluster: &Cluster, replica: &Replica) -> Option<Arc<Selection>> {
-        let is_partial = (self.sample.is_some() || !self.path.is_root())
-            && cluster.is_owner(self.partition)
-            && replica.store().is_collection(self.partition, &self.key);
-        is_partial.then(|| self.sample.clone().unwrap_or_else(|| Arc::new(Selection::of(&self.path))))
+        let is_collection = || cluster.is_owner(self.partition) && replica.store().is_collection(self.partition, &self.key);
+        match &self.mode {
+            ReadMode::Sample(selection) if is_collection() => Some(selection.clone()),
+            ReadMode::Value if !self.path.is_root() && is_collection() => Some(Arc::new(Selection::of(&self.path))),
+            _ => None,
+        }
     }
 }
 
@@ -157,9 +157,7 @@ impl ReadParams {
 pub(in crate::peer) struct ReplyOptions {
     pub path: Path,
     pub last_writer_wins: bool,
-    pub is_sample: bool,
-    /// Present if the response is a snapshot; see `Get::snapshot`.
-    pub snapshot_bytes_max: Option<u32>,
+    pub mode: ReadMode,
     /// The parameters of a partial read, which may have to start over for the whole key.
     pub partial: Option<Box<ReadParams>>,
 }

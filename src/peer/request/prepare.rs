@@ -5,6 +5,7 @@
 use super::Requests;
 use super::admit::Rejection;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
+use super::read_mode::ReadMode;
 use super::retry::plan_retry;
 use crate::broken::mutant;
 use crate::coordinator::{
@@ -326,10 +327,9 @@ impl Requests {
             is_strict,
             must_see: must_see.map(Box::new),
             path,
-            sample: None,
+            mode: ReadMode::Value,
             last_writer_wins: false,
             wants_context: false,
-            snapshot_bytes_max: None,
         };
         self.begin_read(cx, replica, params);
     }

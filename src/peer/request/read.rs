@@ -3,6 +3,7 @@
 use super::Requests;
 use super::hedge::{probe_slow_owners, read_targets, record_unanswered};
 use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo, send_reply};
+use super::read_mode::ReadMode;
 use crate::broken::mutant;
 use crate::coordinator::{
     Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, found_or_missing, repair, sample_reply, snapshot_reply,
@@ -47,13 +48,7 @@ impl Requests {
             read.require_owners();
         }
         let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.effects());
-        let options = ReplyOptions {
-            path,
-            last_writer_wins,
-            is_sample: params.sample.is_some(),
-            snapshot_bytes_max: params.snapshot_bytes_max,
-            partial,
-        };
+        let options = ReplyOptions { path, last_writer_wins, mode: params.mode, partial };
         let machine = Machine::Read { read, options };
         self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
         if let Outcome::Done(merged) = outcome {
@@ -115,7 +110,7 @@ impl Requests {
         let Machine::Read { read, options } = &operation.machine else { return };
         record_unanswered(cx, read);
         let mut partial = options.partial.as_deref();
-        mutant!(PartRepairs, partial = partial.filter(|params| params.sample.is_some()));
+        mutant!(PartRepairs, partial = partial.filter(|params| matches!(params.mode, ReadMode::Sample(_))));
         match partial {
             None => {
                 cx.stats.record_read(merged.behind.len(), merged.stood_in > 0);
@@ -161,10 +156,10 @@ impl Requests {
             to => {
                 let lww = options.last_writer_wins;
                 let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
-                let reply = match options.snapshot_bytes_max {
-                    None if options.is_sample => sample_reply(merged, read.key(), cx.now.wall_ms, lww),
-                    None => found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys),
-                    Some(bytes_max) => snapshot_reply(merged, cx.now.wall_ms, bytes_max),
+                let reply = match options.mode {
+                    ReadMode::Sample(_) => sample_reply(merged, read.key(), cx.now.wall_ms, lww),
+                    ReadMode::Value => found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys),
+                    ReadMode::Snapshot { bytes_max } => snapshot_reply(merged, cx.now.wall_ms, bytes_max),
                 };
                 send_reply(cx, to, reply, Lsn(0));
             }
@@ -229,10 +224,9 @@ impl Requests {
                         is_strict: false,
                         must_see: None,
                         path: Path::ROOT,
-                        sample: None,
+                        mode: ReadMode::Value,
                         last_writer_wins: false,
                         wants_context: false,
-                        snapshot_bytes_max: None,
                     };
                     self.begin_read(cx, replica, params);
                 }

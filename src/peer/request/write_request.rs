@@ -13,39 +13,63 @@ pub(in crate::peer) struct WriteRequest<'a> {
     pub deadline_ms: u32,
     pub retry: Option<Retry>,
     pub strict: bool,
-    pub ttl_ms: u64,
-    /// The absolute expiry time, if the request sets one (Unix milliseconds; 0 means never).
-    pub expiry_ms: Option<u64>,
+    pub expiry: WriteExpiry,
     /// True for a delete.
     pub is_delete: bool,
     pub wants_context: bool,
+}
+
+/// The expiry that a write asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum WriteExpiry {
+    /// The write mentions none.
+    Unset,
+    /// After this many milliseconds, by the coordinator's clock.
+    After(u64),
+    /// At this time, in Unix milliseconds.
+    At(u64),
+    /// The key's current expiry is removed.
+    Clear,
+}
+
+impl WriteExpiry {
+    /// On the wire, the top bit of a TTL marks an absolute time, and 0 stands for none.
+    #[inline]
+    fn decode(request: &Request) -> WriteExpiry {
+        match request {
+            Request::Expire(Expire { expiry_ms: 0, .. }) => WriteExpiry::Clear,
+            Request::Expire(expire) => WriteExpiry::At(expire.expiry_ms),
+            // A counter's TTL hides only earlier amounts, so an increment would outlive a time in the past.
+            Request::Update(Update { patch: PatchBody::Increment { .. }, ttl_ms: ttl_ms @ 1.., .. }) => WriteExpiry::After(*ttl_ms),
+            Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) => match *ttl_ms {
+                0 => WriteExpiry::Unset,
+                1..=TTL_ABSOLUTE => WriteExpiry::After(*ttl_ms),
+                _ => WriteExpiry::At(absolute_expiry(*ttl_ms)),
+            },
+            _ => WriteExpiry::Unset,
+        }
+    }
+
+    /// True if the written values will expire.
+    pub fn is_set(self) -> bool {
+        matches!(self, WriteExpiry::After(_) | WriteExpiry::At(_))
+    }
 }
 
 impl WriteRequest<'_> {
     /// Returns `None` if the request is not a write.
     #[inline]
     pub fn from_request(request: &Request) -> Option<WriteRequest<'_>> {
-        let ttl_ms = match request {
-            Request::Put(put) => put.ttl_ms,
-            Request::Update(update) => update.ttl_ms,
-            _ => 0,
-        };
         match request {
             Request::Put(Put { key, context, w, deadline_ms, retry, strict, .. })
             | Request::Remove(Remove { key, context, w, deadline_ms, retry, strict, .. })
             | Request::Update(Update { key, context, w, deadline_ms, retry, strict, .. })
             | Request::Expire(Expire { key, context, w, deadline_ms, retry, strict, .. }) => {
                 let (w, deadline_ms, retry, strict) = (*w, *deadline_ms, *retry, *strict);
-                let expiry_ms = match request {
-                    Request::Expire(expire) => Some(expire.expiry_ms),
-                    // A counter's TTL hides only earlier amounts, so an increment would outlive a time in the past.
-                    Request::Update(Update { patch: PatchBody::Increment { .. }, .. }) => None,
-                    _ if ttl_ms <= TTL_ABSOLUTE => None,
-                    _ => Some(absolute_expiry(ttl_ms)),
-                };
+                let expiry = WriteExpiry::decode(request);
                 let is_delete = matches!(request, Request::Remove(_));
                 let wants_context = if let Request::Put(put) = request { put.wants_context } else { true };
-                Some(WriteRequest { key, context, w, deadline_ms, retry, strict, ttl_ms, expiry_ms, is_delete, wants_context })
+                Some(WriteRequest { key, context, w, deadline_ms, retry, strict, expiry, is_delete, wants_context })
             }
             _ => None,
         }
@@ -69,7 +93,8 @@ impl WriteRequest<'_> {
         }
         match request {
             Request::Remove(remove) => hasher.write(remove.path.as_bytes()),
-            _ => hasher.write_u64(self.ttl_ms),
+            Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) => hasher.write_u64(*ttl_ms),
+            _ => hasher.write_u64(0),
         }
         match request {
             Request::Put(Put { body: Body::Bytes(bytes) | Body::Json(bytes), .. }) => hasher.write(bytes),
