@@ -5,6 +5,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod apply;
 mod compat;
 mod counter_compaction;
 mod dedup;

@@ -13,7 +13,7 @@
 
 use super::{Effects, Outcome};
 use crate::broken::mutant;
-use crate::message::{Agreed, Apply, DotReport, Fetch, FetchMode, Fetched, Message, OperationId, PartialFetch};
+use crate::message::{Agreed, Apply, Fetch, FetchMode, Fetched, Message, OperationId, PartialFetch};
 use crate::ring::MemberId;
 use crate::vclock::{Dot, DotSet, Entry, Kind, Path, Selection, Totals, Version, pack, pack_without_values, unpack};
 use bytes::Bytes;
@@ -663,7 +663,7 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
             entry = pack(&Entry::new(vec![newest.clone()], context));
         }
     );
-    let apply = Apply { operation, key: key.clone(), entry, naming: DotReport::Nothing, owed: Vec::new(), relief: false };
+    let apply = Apply::new(operation, key.clone(), entry);
     effects.send_to_all(merged.behind.iter().copied().collect(), Message::Apply(apply));
 }
 

@@ -218,14 +218,10 @@ impl WhyQuery {
             // Whether the value is plain depends on the whole key, regardless of the path.
             let whole: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| presence.is_live_among(mask)).collect();
             let is_plain = matches!(whole.as_slice(), [only] if is_plain_version(only.version));
-            let result = match verdict((is_visible, is_plain), (complete, others), r) {
-                Verdict::Found => Says::Found,
-                Verdict::Missing => Says::Missing,
-                Verdict::Unreachable => Says::Unreachable,
-            };
-            let same = result != Says::Unreachable && live.iter().map(dot_of).eq(all.iter().map(dot_of));
+            let verdict = verdict((is_visible, is_plain), (complete, others), r);
+            let same = verdict != Verdict::Unreachable && live.iter().map(dot_of).eq(all.iter().map(dot_of));
             let members = chosen().map(|(member, ..)| *member).chain(empty_members.iter().copied()).collect();
-            Choice { members, says: result, same }
+            Choice { members, says: verdict.into(), same }
         };
         masks.into_iter().map(choice).collect()
     }
@@ -245,6 +241,16 @@ fn live_state(versions: &[&VersionPresence<'_>]) -> Entry {
 
 fn state_of<'a>(versions: impl Iterator<Item = &'a Version>) -> Entry {
     Entry::new(versions.cloned().collect::<Vec<_>>(), DotSet::new())
+}
+
+impl From<Verdict> for Says {
+    fn from(verdict: Verdict) -> Says {
+        match verdict {
+            Verdict::Found => Says::Found,
+            Verdict::Missing => Says::Missing,
+            Verdict::Unreachable => Says::Unreachable,
+        }
+    }
 }
 
 fn dot_of(presence: &&VersionPresence<'_>) -> Dot {

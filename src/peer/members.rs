@@ -6,7 +6,7 @@ use super::repair::completeness::incomplete;
 use super::{Effect, HandshakeVerdict, NodeIdentity, Now, Peer};
 use crate::gossip::{ClockReading, Event, GossipOutput, Swim};
 use crate::message::Gossip;
-use crate::ring::{Founder, MemberId};
+use crate::ring::{MemberId, MemberInfo};
 use crate::vclock::Generation;
 
 impl Peer {
@@ -48,7 +48,7 @@ impl Peer {
     }
 
     /// All members, including this one. Empty until the cluster is formed.
-    pub fn members(&self) -> &[Founder] {
+    pub fn members(&self) -> &[MemberInfo] {
         self.env.cluster.members()
     }
 

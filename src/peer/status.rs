@@ -5,7 +5,7 @@ use super::{Now, Peer};
 use crate::anti_entropy::PartnerStatus;
 use crate::membership::{Agent, MemberReport, RingReport, Snapshot};
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
-use crate::ring::{Change, Founder, MemberId, Placement};
+use crate::ring::{Change, MemberId, MemberInfo, Placement};
 
 /// A peer's in-flight work and temporary state. `limits` defines the bounds.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -83,7 +83,7 @@ impl Peer {
             scrub_damage: scrubbed.damaged,
         };
         let others = self.env.cluster.members().iter().filter(|known| known.member != self.env.cluster.me());
-        let link = |known: &Founder| LinkStatus {
+        let link = |known: &MemberInfo| LinkStatus {
             member: known.member,
             name: known.name.clone(),
             address: self.env.cluster.address_of(known.member).unwrap_or(&known.address).to_string(),
@@ -125,7 +125,7 @@ impl Peer {
     }
 
     pub(super) fn description(&self) -> Description {
-        let me = Founder {
+        let me = MemberInfo {
             member: self.env.cluster.me(),
             name: self.env.cluster.config().name.clone(),
             address: self.env.cluster.config().address.clone(),
@@ -147,7 +147,7 @@ impl Peer {
         let (cluster, store) = (&self.env.cluster, self.replica.store());
         // No member can finish while another lacks the configuration, so only the latter count as awaited then.
         let can_finish = self.ring.agent().is_some_and(Agent::is_known_to_all);
-        let report = |member: &Founder| {
+        let report = |member: &MemberInfo| {
             let status = self.ring.agent().and_then(|agent| agent.status_of(member.member));
             MemberReport {
                 member: self.with_current_address(member),
@@ -171,9 +171,9 @@ impl Peer {
     }
 
     /// A member's entry in the ring configuration, with its current address.
-    fn with_current_address(&self, known: &Founder) -> Founder {
+    fn with_current_address(&self, known: &MemberInfo) -> MemberInfo {
         let address = self.env.cluster.address_of(known.member).unwrap_or(&known.address).to_string();
-        Founder { address, ..known.clone() }
+        MemberInfo { address, ..known.clone() }
     }
 
     pub(super) fn ring_table(&self) -> Option<RingTable> {

@@ -45,6 +45,9 @@ pub enum Change {
     },
 }
 
+/// A member's entry in a ring configuration, whether or not it was there from the start.
+pub(crate) type MemberInfo = Founder;
+
 /// A founding member.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Founder {

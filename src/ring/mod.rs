@@ -22,6 +22,7 @@ mod tests;
 
 pub use balance::Balance;
 pub use compat::*;
+pub(crate) use member::MemberInfo;
 pub use member::{Change, ClusterId, Founder, MemberId, MemberIndex};
 pub use partition::{PartitionId, partition_of, routing_hash, routing_key};
 pub use placement::{Placement, PlacementError, validate_changes};

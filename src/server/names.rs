@@ -1,14 +1,14 @@
 //! Unique display names. Member names are fixed when they join the cluster and may repeat.
 
 use crate::message::Status;
-use crate::ring::{Founder, MemberId};
+use crate::ring::{MemberId, MemberInfo};
 use std::collections::BTreeMap;
 
 /// A distinct name for each member, the same on every peer: a shared name gets the start of the member id appended.
 pub(crate) struct DisplayNames(BTreeMap<MemberId, String>);
 
 impl DisplayNames {
-    pub(crate) fn new(members: &[Founder]) -> DisplayNames {
+    pub(crate) fn new(members: &[MemberInfo]) -> DisplayNames {
         let mut names: BTreeMap<MemberId, String> = members.iter().map(|known| (known.member, known.name.clone())).collect();
         // The second pass, with whole ids, resolves collisions that the first one leaves.
         for digits in [8, 32] {
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn only_shared_names_change_and_all_end_up_distinct() {
-        let members = [(9, "solo"), (0xa << 124, "data"), (1, "data"), (2, "data")].map(|(id, name)| Founder {
+        let members = [(9, "solo"), (0xa << 124, "data"), (1, "data"), (2, "data")].map(|(id, name)| MemberInfo {
             member: MemberId(id),
             name: name.into(),
             address: String::new(),

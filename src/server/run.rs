@@ -22,7 +22,7 @@ use super::{check_with, data_dir, refusal};
 use crate::limits;
 use crate::message::{Form, Request};
 use crate::peer::{Call, Event, Origin, Peer, PeerConfig};
-use crate::ring::{Change, ClusterId, Founder};
+use crate::ring::{Change, ClusterId, MemberInfo};
 use crate::storage::{
     DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace, replace_in,
 };
@@ -299,7 +299,7 @@ fn bootstrap_single_member(driver: &SharedDriver, config: &Config) {
         return;
     }
     let identity = driver.peer.identity();
-    let founder = Founder {
+    let founder = MemberInfo {
         member: identity.member,
         name: identity.name,
         address: identity.address,

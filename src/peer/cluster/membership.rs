@@ -3,7 +3,7 @@
 use super::handshake::KnownGeneration;
 use super::{Cluster, Link};
 use crate::broken::mutant;
-use crate::ring::{ClusterId, Founder, MemberId, Placement};
+use crate::ring::{ClusterId, MemberId, MemberInfo, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation, SigningKey, SigningKeys};
 
@@ -128,7 +128,7 @@ impl Cluster {
     }
 
     /// See [`Peer::members`](crate::peer::Peer::members).
-    pub fn members(&self) -> &[Founder] {
+    pub fn members(&self) -> &[MemberInfo] {
         &self.members
     }
 

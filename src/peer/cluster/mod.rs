@@ -10,7 +10,7 @@ mod tests;
 
 use super::{Now, PeerConfig};
 use crate::membership::{Phase, Topology};
-use crate::ring::{Founder, MemberId, Placement};
+use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation};
 use handshake::KnownGeneration;
@@ -33,7 +33,7 @@ pub(super) struct Cluster {
     /// `None` until this peer belongs to a cluster.
     topology: Option<Topology>,
     /// The participants, sorted by id. Empty once this peer has been removed.
-    members: Vec<Founder>,
+    members: Vec<MemberInfo>,
     /// This peer's role in each partition.
     roles: Vec<Role>,
     /// False while this peer's store has been rebuilt and its configuration may be outdated.

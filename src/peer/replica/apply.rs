@@ -60,7 +60,9 @@ impl Replica {
         dedup_entry: Option<&DedupEntry>,
     ) -> Option<WriteAck> {
         // Checked again when a queued write resumes, because the ring may have changed.
-        if (!cx.cluster.is_holder(partition) || !apply.owed.is_empty()) && !self.accepts_hint(cx.cluster, partition, &apply.owed) {
+        if (!cx.cluster.is_holder(partition) || !apply.hint_targets().is_empty())
+            && !self.accepts_hint(cx.cluster, partition, apply.hint_targets())
+        {
             self.reject_write(
                 cx,
                 from,
@@ -128,7 +130,7 @@ impl Replica {
                 Some(outcome) => outcome,
                 None => apply_general(cx, (store, started_ms), partition, apply, dedup_entry)?,
             },
-            false => store.store_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
+            false => store.store_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)?,
         };
         if !cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
             self.next_warning_ms = cx.now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
@@ -154,7 +156,7 @@ impl Replica {
         if to == cx.cluster.me() {
             return self.send_loopback(cx, Message::Applied(applied), after);
         }
-        let can_coalesce = applied.uncovered.is_empty() && !apply.relief && !is_internal_key(&apply.key);
+        let can_coalesce = applied.uncovered.is_empty() && !apply.needs_sync() && !is_internal_key(&apply.key);
         cx.outgoing.queue_ack(to, applied, after, can_coalesce);
     }
 

@@ -182,14 +182,14 @@ impl Replica {
         if adds_data { !self.store.is_full() } else { self.store.accepts_deletes() }
     }
 
-    /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
+    /// The LSN that an ack waits for. A sender that asks for a sync will drop its copy, so it relies on all state behind the ack,
     /// including clocks merged by anti-entropy. The whole WAL must then be synced. So must a chunk, which a synced manifest
     /// will name.
     fn ack_barrier(&mut self, apply: &Apply, outcome: &ApplyOutcome) -> Lsn {
         let store = &mut self.store;
         let mut is_chunk = is_internal_key(&apply.key);
         mutant!(ChunkUnsynced, is_chunk = false);
-        if !apply.relief && !is_chunk {
+        if !apply.needs_sync() && !is_chunk {
             return store.ack_barrier(outcome.position);
         }
         store.want_sync(store.appended());

@@ -43,7 +43,7 @@ impl Requests {
     /// Checks an owner's response to a forwarded write for hints to owners that this peer reaches.
     pub(super) fn check_forwarded_write(&mut self, cx: &Cx<'_>, owner: MemberId, reply: &Reply) {
         if let Reply::Written(receipt) = reply
-            && receipt.stood_in.iter().flat_map(|fallback| &fallback.owed).any(|target| cx.cluster.is_live(*target))
+            && receipt.stood_in.iter().flat_map(|fallback| fallback.hint_targets()).any(|target| cx.cluster.is_live(*target))
         {
             self.cut_off.insert(owner, cx.now.monotonic_ms);
         }

@@ -9,7 +9,7 @@ use crate::coordinator::{
     Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, found_or_missing, repair, sample_reply, snapshot_reply,
 };
 use crate::limits::COLLECTION_REPAIR_MS;
-use crate::message::{Agreed, Apply, DotReport, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
+use crate::message::{Agreed, Apply, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
@@ -141,15 +141,7 @@ impl Requests {
             }
             ReplyTo::Write(write) => {
                 // Apply the merged versions and context locally before preparing the write.
-                let entry = pack(&merged.entry);
-                let apply = Apply {
-                    operation: OperationId(0),
-                    key: read.key().clone(),
-                    entry,
-                    naming: DotReport::Nothing,
-                    owed: Vec::new(),
-                    relief: false,
-                };
+                let apply = Apply::new(OperationId(0), read.key().clone(), pack(&merged.entry));
                 replica.apply_all(cx, cx.cluster.me(), (&[apply], &[]));
                 self.resume_write(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
             }

@@ -9,7 +9,7 @@ use crate::message::{Explained, FailureKind, Lsn, OperationId, Reply, Why};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
-use crate::ring::{Founder, MemberId, routing_hash, routing_key};
+use crate::ring::{MemberId, MemberInfo, routing_hash, routing_key};
 use crate::vclock::{Actor, Path};
 use bytes::Bytes;
 
@@ -59,7 +59,7 @@ impl Requests {
         let members = owners.iter().map(|owner| (owner, true)).chain(others.iter().map(|other| (other, false)));
         let describe = |((member, is_owner), held): ((&MemberId, bool), _)| {
             let known = cx.cluster.members().iter().find(|known| known.member == *member);
-            let text = |field: fn(&Founder) -> &String| known.map(field).cloned().unwrap_or_default();
+            let text = |field: fn(&MemberInfo) -> &String| known.map(field).cloned().unwrap_or_default();
             crate::message::Replica {
                 member: *member,
                 name: text(|known| &known.name),

@@ -3,7 +3,7 @@
 use crate::broken::mutant;
 use crate::consensus::{Batch, Votes};
 use crate::membership::Route;
-use crate::message::{Ack, Acks, Applied, Apply, DotReport, Message, OperationId};
+use crate::message::{Ack, Acks, Applied, Apply, Message, OperationId};
 use crate::peer::env::Cx;
 use crate::ring::MemberId;
 
@@ -26,8 +26,7 @@ impl Commit {
     /// Sends each delta to the replicas that have not acknowledged it.
     pub fn send(&self, cx: &mut Cx<'_>, route: &Route, batch: &Batch) {
         for ((id, votes), delta) in self.deltas.iter().zip(batch.deltas()) {
-            let (key, entry) = (delta.key.clone(), delta.entry.clone());
-            let apply = Apply { operation: *id, key, entry, naming: DotReport::Nothing, owed: Vec::new(), relief: true };
+            let apply = Apply::synced(*id, delta.key.clone(), delta.entry.clone());
             cx.outgoing
                 .effects()
                 .send_to_all(route.writers().filter(|writer| !votes.contains(*writer)).collect(), Message::Apply(apply));

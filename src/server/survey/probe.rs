@@ -2,7 +2,7 @@
 
 use crate::limits::SURVEY_TIMEOUT_MS;
 use crate::message::{Reply, Request, Status};
-use crate::ring::Founder;
+use crate::ring::MemberInfo;
 use crate::server::handshake::{Credentials, Established, dial_as_client};
 use crate::wire::{decode_reply, encode_request};
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) struct Probe {
 
 impl Probe {
     /// Starts a request, unless one is in flight.
-    pub(super) fn ask(&mut self, member: &Founder, credentials: &Credentials) {
+    pub(super) fn ask(&mut self, member: &MemberInfo, credentials: &Credentials) {
         self.collect();
         self.is_prompt = self.in_flight.is_empty() && !matches!(self.latest, Some(Err(_)));
         if self.in_flight.is_empty() {
@@ -62,7 +62,7 @@ impl Probe {
 
 async fn fetch_status(
     idle: Option<Established>,
-    member: Founder,
+    member: MemberInfo,
     credentials: Credentials,
 ) -> Result<(Status, Established), String> {
     // A member that has restarted since the last request has closed the connection, but is not down.

@@ -1,0 +1,37 @@
+//! Builds and reads the released types of replication in the terms of hinted handoff, whose field names predate them.
+
+use crate::message::{Apply, DotReport, OperationId, StoodIn};
+use crate::ring::MemberId;
+use bytes::Bytes;
+
+impl Apply {
+    /// Has an owner apply a packed entry, and acknowledge it as its sync mode prescribes.
+    #[inline]
+    pub(crate) fn new(operation: OperationId, key: Bytes, entry: Bytes) -> Apply {
+        Apply { operation, key, entry, naming: DotReport::Nothing, owed: Vec::new(), relief: false }
+    }
+
+    /// Like [`Apply::new`], but the recipient syncs before it acknowledges, in every sync mode.
+    pub(crate) fn synced(operation: OperationId, key: Bytes, entry: Bytes) -> Apply {
+        Apply { relief: true, ..Apply::new(operation, key, entry) }
+    }
+
+    /// True if the recipient must sync before it acknowledges.
+    #[inline]
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.relief
+    }
+
+    /// The owners for which the recipient stores a hint. Empty if it applies the entry as an owner.
+    #[inline]
+    pub(crate) fn hint_targets(&self) -> &[MemberId] {
+        &self.owed
+    }
+}
+
+impl StoodIn {
+    /// The owners for which this fallback node has stored a hint.
+    pub(crate) fn hint_targets(&self) -> &[MemberId] {
+        &self.owed
+    }
+}
