@@ -4,8 +4,8 @@ use super::access::Access;
 use super::driver::{Driver, SharedDriver};
 use super::lifecycle::Lifecycle;
 use super::local_client::{LocalClient, Query};
-use super::mailbox::{Admitted, Completion, Mailbox};
 use super::objects::Objects;
+use super::port::{Admitted, Completion, Port};
 use crate::limits;
 use crate::message::{Reply, TransactionReply};
 use crate::peer::{Origin, Response};
@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The driver's state for all frontends, including their pending responses.
 pub(super) struct Frontends {
-    mailbox: Arc<Mailbox>,
+    port: Arc<Port>,
     /// The pending calls of the object layer.
     object_replies: HashMap<u64, oneshot::Sender<Reply>>,
     object_transactions: HashMap<u64, oneshot::Sender<TransactionReply>>,
@@ -31,23 +31,23 @@ pub(super) struct Frontends {
 
 /// The receiving end of all frontends' clients. Dropping it fails their calls.
 pub(super) struct Calls {
-    mailbox: Arc<Mailbox>,
+    port: Arc<Port>,
     queries: mpsc::Receiver<Query>,
 }
 
 impl Drop for Calls {
     fn drop(&mut self) {
-        self.mailbox.close();
+        self.port.close();
     }
 }
 
 impl Frontends {
     /// `bytes_max` is the connection memory limit per frontend, in bytes.
     pub(super) fn new(bytes_max: usize, lifecycle: Lifecycle, objects: Objects, access: Arc<Access>) -> (Calls, Frontends) {
-        let (mailbox, (sender, queries)) = (Arc::new(Mailbox::default()), mpsc::channel(limits::FRAMES_PER_BATCH_MAX));
+        let (port, (sender, queries)) = (Arc::new(Port::default()), mpsc::channel(limits::FRAMES_PER_BATCH_MAX));
         let frontends = Frontends {
-            template: LocalClient::new((mailbox.clone(), sender), lifecycle.watch(), objects.clone(), access.clone(), bytes_max),
-            mailbox: mailbox.clone(),
+            template: LocalClient::new((port.clone(), sender), lifecycle.watch(), objects.clone(), access.clone(), bytes_max),
+            port: port.clone(),
             object_replies: HashMap::new(),
             object_transactions: HashMap::new(),
             last_id: 0,
@@ -56,7 +56,7 @@ impl Frontends {
             access,
             registered: Vec::new(),
         };
-        (Calls { mailbox, queries }, frontends)
+        (Calls { port, queries }, frontends)
     }
 
     /// Registers a frontend and returns its client.
@@ -102,7 +102,7 @@ impl Frontends {
     #[inline]
     pub(super) fn respond(&mut self, to: Origin, response: Response) {
         match response {
-            _ if to.client != Origin::OBJECTS_CLIENT => self.mailbox.complete(to.request, Completion::Response(response)),
+            _ if to.client != Origin::OBJECTS_CLIENT => self.port.complete(to.request, Completion::Response(response)),
             Response::Request(reply) => drop(self.object_replies.remove(&to.request).map(|responder| responder.send(reply))),
             Response::Transaction(reply) => {
                 drop(self.object_transactions.remove(&to.request).map(|responder| responder.send(reply)))
@@ -113,7 +113,7 @@ impl Frontends {
 
     /// Whether no response is pending.
     pub(super) fn is_empty(&self) -> bool {
-        self.mailbox.is_idle() && self.object_replies.is_empty() && self.object_transactions.is_empty()
+        self.port.is_idle() && self.object_replies.is_empty() && self.object_transactions.is_empty()
     }
 
     /// Signals the frontends to stop accepting clients.
@@ -123,7 +123,7 @@ impl Frontends {
 
     /// Signals the frontends to close all connections.
     pub(super) fn disconnect_all(&mut self) {
-        self.mailbox.fail_all();
+        self.port.fail_all();
         self.object_replies.clear();
         self.object_transactions.clear();
         self.lifecycle.disconnect();
@@ -137,7 +137,7 @@ pub(super) async fn serve_frontends(driver: SharedDriver, mut calls: Calls) {
         tokio::select! {
             biased;
             Some(query) = calls.queries.recv() => answer(&mut driver.borrow_mut(), query),
-            () = poll_fn(|context| calls.mailbox.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)) => {
+            () = poll_fn(|context| calls.port.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)) => {
                 let mut driver = driver.borrow_mut();
                 for Admitted { id, frontend, call } in batch.drain(..) {
                     driver.on_frontend_call(id, frontend, call);

@@ -5,8 +5,8 @@
 
 use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
-use super::mailbox::{Completion, LaneId, Mailbox, Ticket};
 use super::objects::Objects;
+use super::port::{Completion, LaneId, Port, Ticket};
 use super::survey::Survey;
 use crate::auth::Action;
 use crate::membership::RingReport;
@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 #[derive(Clone, Debug)]
 pub struct LocalClient {
     name: &'static str,
-    mailbox: Arc<Mailbox>,
+    port: Arc<Port>,
     lane: LaneId,
     queries: mpsc::Sender<Query>,
     lifecycle: LifecycleWatch,
@@ -123,14 +123,14 @@ pub type Serve = Box<dyn FnOnce(TcpListener, LocalClient, usize) -> Pin<Box<dyn 
 impl LocalClient {
     /// A client with the rights of the principal of `objects`.
     pub(super) fn new(
-        (mailbox, queries): (Arc<Mailbox>, mpsc::Sender<Query>),
+        (port, queries): (Arc<Port>, mpsc::Sender<Query>),
         lifecycle: LifecycleWatch,
         objects: Objects,
         access: Arc<Access>,
         bytes_max: usize,
     ) -> LocalClient {
         let (lane, open) = (LaneId::default(), Arc::default());
-        LocalClient { name: "", mailbox, lane, queries, lifecycle, objects, access, open, bytes_max }
+        LocalClient { name: "", port, lane, queries, lifecycle, objects, access, open, bytes_max }
     }
 
     /// A client for the frontend of this name, with its own count of connections.
@@ -140,7 +140,7 @@ impl LocalClient {
 
     /// A client that, with its clones, has at most `count` calls in the peer. Others wait, and are cancelled if they are dropped.
     pub(crate) fn limited_to(self, count: usize) -> LocalClient {
-        LocalClient { lane: self.mailbox.add_lane(count), ..self }
+        LocalClient { lane: self.port.add_lane(count), ..self }
     }
 
     pub(super) fn connections(&self) -> usize {
@@ -162,7 +162,7 @@ impl LocalClient {
         }
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
-        let ticket = self.mailbox.submit(self.lane, self.name, Call::Request(request));
+        let ticket = self.port.submit(self.lane, self.name, Call::Request(request));
         PendingReply(Pending::Submitted { ticket, principal, is_write })
     }
 
@@ -170,7 +170,7 @@ impl LocalClient {
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
-        let mut ticket = self.mailbox.submit(self.lane, self.name, Call::Transaction(transaction));
+        let mut ticket = self.port.submit(self.lane, self.name, Call::Transaction(transaction));
         match poll_fn(|context| ticket.poll(context)).await {
             Completion::Response(Response::Transaction(reply)) => reply,
             Completion::Rejected => Err(not_submitted()),

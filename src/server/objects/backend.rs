@@ -3,12 +3,12 @@
 //! The channels are unbounded so that calls start without waiting. The memory budget bounds what streams put in them.
 
 use super::Objects;
-use super::congestion::CongestionWindow;
 use crate::message::{Failure, InternalKey, Reply, Request, Transaction, TransactionReply};
 use crate::object::{Backend, Collector, Settings};
 use crate::ring::PartitionId;
 use crate::server::driver::{Driver, SharedDriver};
 use crate::server::local_client::{not_submitted, unanswered};
+use crate::server::port::congestion::CongestionWindow;
 use bytes::Bytes;
 use std::pin::Pin;
 use std::time::Duration;

@@ -3,7 +3,6 @@
 
 mod backend;
 mod budget;
-mod congestion;
 mod download;
 mod ledger;
 mod source;

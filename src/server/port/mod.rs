@@ -3,13 +3,15 @@
 //! A call occupies one slot from its submission until its caller takes the response. It allocates nothing, and the caller's future
 //! holds only a ticket. With thousands of calls in flight, a channel for each would not fit the CPU cache.
 
+pub(super) mod congestion;
+
 use crate::peer::{Call, Response};
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// An empty mailbox with more slots than this frees them, so that a burst does not hold memory for good.
+/// An empty port with more slots than this frees them, so that a burst does not hold memory for good.
 const IDLE_SLOTS_MAX: usize = 16_384;
 
 /// How a call ended.
@@ -23,7 +25,7 @@ pub(super) enum Completion {
     Lost,
 }
 
-/// A call that the driver must run and then [`Mailbox::complete`].
+/// A call that the driver must run and then [`Port::complete`].
 pub(super) struct Admitted {
     pub id: u64,
     pub frontend: &'static str,
@@ -35,7 +37,7 @@ pub(super) struct Admitted {
 pub(super) struct LaneId(usize);
 
 #[derive(Debug)]
-pub(super) struct Mailbox(Mutex<State>);
+pub(super) struct Port(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
@@ -75,7 +77,7 @@ enum Stage {
 /// A caller's claim to a response. Dropping it cancels the call only if that is still queued in a limited lane.
 #[derive(Debug)]
 pub(super) struct Ticket<'a> {
-    mailbox: &'a Mailbox,
+    port: &'a Port,
     /// Null once the response has been taken.
     key: DefaultKey,
 }
@@ -90,14 +92,14 @@ impl Lane {
     }
 }
 
-impl Default for Mailbox {
-    fn default() -> Mailbox {
+impl Default for Port {
+    fn default() -> Port {
         let lanes = vec![Lane::new(usize::MAX)];
-        Mailbox(Mutex::new(State { slots: SlotMap::new(), id_offset: 0, lanes, driver: None, is_closed: false }))
+        Port(Mutex::new(State { slots: SlotMap::new(), id_offset: 0, lanes, driver: None, is_closed: false }))
     }
 }
 
-impl Mailbox {
+impl Port {
     /// Adds a lane that runs at most this many calls at a time. Its callers must bound the number that they queue.
     pub(super) fn add_lane(&self, running_max: usize) -> LaneId {
         let mut state = self.lock();
@@ -116,7 +118,7 @@ impl Mailbox {
         let driver = state.driver_to_wake(lane);
         drop(state);
         driver.into_iter().for_each(Waker::wake);
-        Ticket { mailbox: self, key }
+        Ticket { port: self, key }
     }
 
     /// Moves up to `count` calls of each lane to `batch`. Pending if there are none.
@@ -221,7 +223,7 @@ impl Ticket<'_> {
     /// Takes the response. Must not be called again after that.
     #[inline]
     pub(super) fn poll(&mut self, context: &Context<'_>) -> Poll<Completion> {
-        let mut state = self.mailbox.lock();
+        let mut state = self.port.lock();
         let slot = &mut state.slots[self.key];
         if !matches!(slot.stage, Stage::Done(_)) {
             if !slot.caller.as_ref().is_some_and(|caller| caller.will_wake(context.waker())) {
@@ -237,7 +239,7 @@ impl Ticket<'_> {
 
     #[cold]
     fn abandon(&self) {
-        let state = &mut *self.mailbox.lock();
+        let state = &mut *self.port.lock();
         let slot = &mut state.slots[self.key];
         let lane = slot.lane;
         let is_cancelled = matches!(slot.stage, Stage::Queued(..)) && state.lanes[lane].running_max != usize::MAX;
