@@ -3,24 +3,16 @@
 use super::access::Access;
 use super::driver::{Driver, SharedDriver};
 use super::lifecycle::Lifecycle;
-use super::local_client::{LocalClient, Query};
+use super::local_client::LocalClient;
 use super::objects::Objects;
-use super::port::{Admitted, Completion, Port};
+use super::port::{Admitted, Port, Query};
 use crate::limits;
-use crate::message::{Reply, TransactionReply};
-use crate::peer::{Origin, Response};
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
 
-/// The driver's state for all frontends, including their pending responses.
+/// The driver's state for all frontends.
 pub(super) struct Frontends {
-    port: Arc<Port>,
-    /// The pending calls of the object layer.
-    object_replies: HashMap<u64, oneshot::Sender<Reply>>,
-    object_transactions: HashMap<u64, oneshot::Sender<TransactionReply>>,
-    last_id: u64,
+    pub(super) port: Arc<Port>,
     lifecycle: Lifecycle,
     objects: Objects,
     access: Arc<Access>,
@@ -29,34 +21,26 @@ pub(super) struct Frontends {
     registered: Vec<LocalClient>,
 }
 
-/// The receiving end of all frontends' clients. Dropping it fails their calls.
-pub(super) struct Calls {
-    port: Arc<Port>,
-    queries: mpsc::Receiver<Query>,
-}
+/// The receiving end of the port. Dropping it fails all calls.
+pub(super) struct Calls(Arc<Port>);
 
 impl Drop for Calls {
     fn drop(&mut self) {
-        self.port.close();
+        self.0.close();
     }
 }
 
 impl Frontends {
     /// `bytes_max` is the connection memory limit per frontend, in bytes.
-    pub(super) fn new(bytes_max: usize, lifecycle: Lifecycle, objects: Objects, access: Arc<Access>) -> (Calls, Frontends) {
-        let (port, (sender, queries)) = (Arc::new(Port::default()), mpsc::channel(limits::FRAMES_PER_BATCH_MAX));
-        let frontends = Frontends {
-            template: LocalClient::new((port.clone(), sender), lifecycle.watch(), objects.clone(), access.clone(), bytes_max),
-            port: port.clone(),
-            object_replies: HashMap::new(),
-            object_transactions: HashMap::new(),
-            last_id: 0,
-            lifecycle,
-            objects,
-            access,
-            registered: Vec::new(),
-        };
-        (Calls { port, queries }, frontends)
+    pub(super) fn new(
+        port: Arc<Port>,
+        bytes_max: usize,
+        lifecycle: Lifecycle,
+        objects: Objects,
+        access: Arc<Access>,
+    ) -> (Calls, Frontends) {
+        let template = LocalClient::new(port.clone(), lifecycle.watch(), objects.clone(), access.clone(), bytes_max);
+        (Calls(port.clone()), Frontends { port, lifecycle, objects, access, template, registered: Vec::new() })
     }
 
     /// Registers a frontend and returns its client.
@@ -84,38 +68,6 @@ impl Frontends {
         self.registered.iter().map(|client| (client.name(), client.connections()))
     }
 
-    /// Registers a request of the object layer.
-    pub(super) fn add_object_request(&mut self, responder: oneshot::Sender<Reply>) -> Origin {
-        self.last_id += 1;
-        self.object_replies.insert(self.last_id, responder);
-        Origin { client: Origin::OBJECTS_CLIENT, request: self.last_id }
-    }
-
-    /// Registers a transaction of the object layer.
-    pub(super) fn add_object_transaction(&mut self, responder: oneshot::Sender<TransactionReply>) -> Origin {
-        self.last_id += 1;
-        self.object_transactions.insert(self.last_id, responder);
-        Origin { client: Origin::OBJECTS_CLIENT, request: self.last_id }
-    }
-
-    /// Delivers a response if its caller is still waiting.
-    #[inline]
-    pub(super) fn respond(&mut self, to: Origin, response: Response) {
-        match response {
-            _ if to.client != Origin::OBJECTS_CLIENT => self.port.complete(to.request, Completion::Response(response)),
-            Response::Request(reply) => drop(self.object_replies.remove(&to.request).map(|responder| responder.send(reply))),
-            Response::Transaction(reply) => {
-                drop(self.object_transactions.remove(&to.request).map(|responder| responder.send(reply)))
-            }
-            Response::Admin(_) => {}
-        }
-    }
-
-    /// Whether no response is pending.
-    pub(super) fn is_empty(&self) -> bool {
-        self.port.is_idle() && self.object_replies.is_empty() && self.object_transactions.is_empty()
-    }
-
     /// Signals the frontends to stop accepting clients.
     pub(super) fn begin_drain(&self) {
         self.lifecycle.stop();
@@ -124,24 +76,21 @@ impl Frontends {
     /// Signals the frontends to close all connections.
     pub(super) fn disconnect_all(&mut self) {
         self.port.fail_all();
-        self.object_replies.clear();
-        self.object_transactions.clear();
         self.lifecycle.disconnect();
     }
 }
 
-/// Forwards the frontends' calls to the driver, for as long as the server runs.
-pub(super) async fn serve_frontends(driver: SharedDriver, mut calls: Calls) {
+/// Passes the port's calls and queries to the driver, for as long as the server runs.
+pub(super) async fn serve_port(driver: SharedDriver, calls: Calls) {
     let mut batch = Vec::new();
     loop {
-        tokio::select! {
-            biased;
-            Some(query) = calls.queries.recv() => answer(&mut driver.borrow_mut(), query),
-            () = poll_fn(|context| calls.port.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)) => {
-                let mut driver = driver.borrow_mut();
-                for Admitted { id, frontend, call } in batch.drain(..) {
-                    driver.on_frontend_call(id, frontend, call);
-                }
+        for query in poll_fn(|context| calls.0.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)).await {
+            answer(&mut driver.borrow_mut(), query);
+        }
+        {
+            let mut driver = driver.borrow_mut();
+            for Admitted { from, frontend, call } in batch.drain(..) {
+                driver.admit(from, frontend, call);
             }
         }
         // Callers on other threads could otherwise keep this task from ever yielding.
@@ -156,5 +105,10 @@ fn answer(driver: &mut Driver, query: Query) {
         Query::Usage(responder) => drop(responder.send(driver.usage())),
         Query::RingReport(responder) => drop(responder.send(driver.peer.ring_report())),
         Query::Survey(responder) => driver.surveys.push(responder),
+        Query::Admission(responder) => drop(responder.send(driver.check_admission())),
+        Query::ObjectUsage(responder) => drop(responder.send(driver.object_usage)),
+        Query::HttpAddressOfOwner(key, responder) => drop(responder.send(driver.http_address_of_owner(&key))),
+        Query::PartitionsToCollect(responder) => drop(responder.send(driver.peer.partitions_to_collect())),
+        Query::ListInternal(partition, after, responder) => drop(responder.send(driver.list_internal(partition, &after))),
     }
 }

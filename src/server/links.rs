@@ -77,8 +77,7 @@ fn submit_frames(
             driver.enqueue(received(PeerMessage::PartialFetch(decode_partial_fetch(&frame).map_err(|error| error.to_string())?)));
         } else if ExtensionKind::Control.matches(&frame, protocol) {
             let message = decode_control(&frame).map_err(|error| error.to_string())?;
-            driver.run_batch();
-            driver.step(received(PeerMessage::Control(Box::new(message))));
+            driver.step_alone(received(PeerMessage::Control(Box::new(message))));
         } else if ExtensionKind::HttpAddress.matches(&frame, protocol) {
             driver.on_http_address(member, decode_http_address(&frame).map_err(|error| error.to_string())?);
         } else if ExtensionKind::TokenSync.matches(&frame, protocol) {

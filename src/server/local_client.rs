@@ -6,11 +6,11 @@
 use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
 use super::objects::Objects;
-use super::port::{Completion, LaneId, Port, Ticket};
+use super::port::{Completion, LaneId, Port, Query, Ticket};
 use super::survey::Survey;
 use crate::auth::Action;
 use crate::membership::RingReport;
-use crate::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Reply, Request, Transaction, TransactionReply};
 use crate::peer::{Call, Response};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot};
 
 /// A frontend's client for the coordinator in this process. It checks each call against the rights of its principal.
 #[derive(Clone, Debug)]
@@ -26,7 +25,6 @@ pub struct LocalClient {
     name: &'static str,
     port: Arc<Port>,
     lane: LaneId,
-    queries: mpsc::Sender<Query>,
     lifecycle: LifecycleWatch,
     objects: Objects,
     access: Arc<Access>,
@@ -42,7 +40,7 @@ pub(crate) struct PendingReply<'a>(Pending<'a>);
 #[derive(Debug)]
 enum Pending<'a> {
     Ready(Option<Box<Reply>>),
-    Submitted { ticket: Ticket<'a>, principal: &'a Principal, is_write: bool },
+    Submitted { ticket: Ticket<&'a Port>, principal: &'a Principal, is_write: bool },
 }
 
 impl From<Reply> for PendingReply<'_> {
@@ -63,8 +61,7 @@ impl Future for PendingReply<'_> {
                     principal.redact(&mut reply);
                     reply
                 }
-                Completion::Rejected => Reply::Failed(not_submitted()),
-                Completion::Lost | Completion::Response(_) => Reply::Failed(unanswered(*is_write)),
+                unanswered => Reply::Failed(unanswered.failure(*is_write)),
             },
         })
     }
@@ -78,19 +75,6 @@ impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-/// A frontend's query for the state of the server, with its response channel.
-#[derive(Debug)]
-pub(super) enum Query {
-    /// This peer's metrics.
-    Metrics(oneshot::Sender<String>),
-    /// This peer's memory use and key counts.
-    Usage(oneshot::Sender<Usage>),
-    /// This peer's view of the membership.
-    RingReport(oneshot::Sender<RingReport>),
-    /// The status of every member.
-    Survey(oneshot::Sender<Arc<Survey>>),
 }
 
 /// Memory use and key counts of one peer.
@@ -123,14 +107,14 @@ pub type Serve = Box<dyn FnOnce(TcpListener, LocalClient, usize) -> Pin<Box<dyn 
 impl LocalClient {
     /// A client with the rights of the principal of `objects`.
     pub(super) fn new(
-        (port, queries): (Arc<Port>, mpsc::Sender<Query>),
+        port: Arc<Port>,
         lifecycle: LifecycleWatch,
         objects: Objects,
         access: Arc<Access>,
         bytes_max: usize,
     ) -> LocalClient {
-        let (lane, open) = (LaneId::default(), Arc::default());
-        LocalClient { name: "", port, lane, queries, lifecycle, objects, access, open, bytes_max }
+        let (lane, open) = (LaneId::DEFAULT, Arc::default());
+        LocalClient { name: "", port, lane, lifecycle, objects, access, open, bytes_max }
     }
 
     /// A client for the frontend of this name, with its own count of connections.
@@ -162,7 +146,7 @@ impl LocalClient {
         }
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
-        let ticket = self.port.submit(self.lane, self.name, Call::Request(request));
+        let ticket = self.port.batch(self.lane).push(self.name, Call::Request(request));
         PendingReply(Pending::Submitted { ticket, principal, is_write })
     }
 
@@ -170,12 +154,8 @@ impl LocalClient {
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
-        let mut ticket = self.port.submit(self.lane, self.name, Call::Transaction(transaction));
-        match poll_fn(|context| ticket.poll(context)).await {
-            Completion::Response(Response::Transaction(reply)) => reply,
-            Completion::Rejected => Err(not_submitted()),
-            Completion::Lost | Completion::Response(_) => Err(unanswered(is_write)),
-        }
+        let mut ticket = self.port.batch(self.lane).push(self.name, Call::Transaction(transaction));
+        poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(is_write)
     }
 
     /// A client with the rights of `principal`.
@@ -205,30 +185,22 @@ impl LocalClient {
 
     /// This peer's metrics, as OpenMetrics text. `None` once it has stopped.
     pub async fn metrics(&self) -> Option<String> {
-        let (responder, metrics) = oneshot::channel();
-        self.queries.send(Query::Metrics(responder)).await.ok()?;
-        metrics.await.ok()
+        self.port.query(Query::Metrics).await
     }
 
     /// This peer's memory use and key counts. `None` once it has stopped.
     pub async fn usage(&self) -> Option<Usage> {
-        let (responder, usage) = oneshot::channel();
-        self.queries.send(Query::Usage(responder)).await.ok()?;
-        usage.await.ok()
+        self.port.query(Query::Usage).await
     }
 
     /// This peer's view of the membership. `None` once it has stopped.
     pub async fn ring_report(&self) -> Option<RingReport> {
-        let (responder, report) = oneshot::channel();
-        self.queries.send(Query::RingReport(responder)).await.ok()?;
-        report.await.ok()
+        self.port.query(Query::RingReport).await
     }
 
     /// A recent survey of all members. `None` once this peer has stopped.
     pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
-        let (responder, survey) = oneshot::channel();
-        self.queries.send(Query::Survey(responder)).await.ok()?;
-        survey.await.ok()
+        self.port.query(Query::Survey).await
     }
 
     /// Memory limit for all of this frontend's connections together, in bytes.
@@ -252,19 +224,4 @@ impl LocalClient {
     pub fn disconnected(&self) -> impl Future<Output = ()> + use<> {
         self.lifecycle.disconnected()
     }
-}
-
-pub(super) fn not_submitted() -> Failure {
-    stopping(FailureKind::Unavailable, "nothing was done")
-}
-
-pub(super) fn unanswered(is_write: bool) -> Failure {
-    match is_write {
-        true => stopping(FailureKind::Unknown, "it is not known whether the write took effect"),
-        false => stopping(FailureKind::Unavailable, "no result is available"),
-    }
-}
-
-fn stopping(kind: FailureKind, outcome: &str) -> Failure {
-    Failure { kind, message: format!("this peer is stopping; {outcome}; try another peer"), retry_after_ms: 0 }
 }

@@ -8,14 +8,15 @@ use super::disk::DiskThreads;
 use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
 use super::fd_limit::connection_limits;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
-use super::frontends::{Frontends, serve_frontends};
+use super::frontends::{Frontends, serve_port};
 use super::handshake::Credentials;
 use super::lifecycle::Lifecycle;
 use super::links::maintain_links;
 use super::listener::{ReservedPort, accept_loop, reserve, reserve_frontend};
 use super::local_client::Gateway;
 use super::metrics::RequestMetrics;
-use super::objects::{Objects, serve_objects};
+use super::objects::{Objects, collect_garbage};
+use super::port::Port;
 use super::seeds::spawn_seed_dialers;
 use super::survey::serve_surveys;
 use super::{check_with, data_dir, refusal};
@@ -95,9 +96,15 @@ async fn serve_local(
     let signals = Rc::new(Signals::default());
     let identity = peer.identity();
     let lifecycle = Lifecycle::default();
-    let (objects, object_calls) =
-        Objects::new(options.object_settings(), config.memory_bytes, lifecycle.watch(), access.unrestricted().clone());
-    let (calls, frontends) = Frontends::new(buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
+    let port = Arc::new(Port::default());
+    let objects = Objects::new(
+        port.clone(),
+        options.object_settings(),
+        config.memory_bytes,
+        lifecycle.watch(),
+        access.unrestricted().clone(),
+    );
+    let (calls, frontends) = Frontends::new(port, buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
     let request_metrics = RequestMetrics::new(config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address;
@@ -112,8 +119,8 @@ async fn serve_local(
     spawn_seed_dialers(&driver, &credentials, &options.seeds);
     spawn_local(maintain_links(driver.clone(), credentials.clone()));
     let accepting = spawn_local(accept_loop(driver.clone(), listener, credentials, connections.native));
-    spawn_local(serve_frontends(driver.clone(), calls));
-    spawn_local(serve_objects(driver.clone(), object_calls));
+    spawn_local(serve_port(driver.clone(), calls));
+    spawn_local(collect_garbage(driver.clone()));
     let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
     tracing::info!(name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(), "ready");
     ready();

@@ -1,13 +1,15 @@
 //! Exchanges ring snapshots with a peer that has no link. A joiner learns of its cluster this way, a removed peer of its removal,
 //! and a member that was down of new members.
 
-use super::driver::SharedDriver;
+use super::driver::{NATIVE, SharedDriver};
 use super::handshake::{self, Credentials, Established};
+use super::port::{Completion, LaneId};
 use crate::limits::CONNECT_TIMEOUT_MS;
 use crate::membership::{AdminReply, AdminRequest, Snapshot};
-use crate::peer::NodeIdentity;
+use crate::peer::{Call, NodeIdentity, Response};
 use crate::ring::Change;
 use crate::wire::{ExtensionKind, decode_admin_reply, encode_admin_request};
+use std::future::poll_fn;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -44,8 +46,10 @@ fn may_receive(remote: &NodeIdentity, snapshot: &Snapshot) -> bool {
 }
 
 async fn exchange_locally(driver: &SharedDriver, offered: Option<Snapshot>) -> Option<Snapshot> {
-    let reply = driver.borrow_mut().local_admin(AdminRequest::Exchange(offered));
-    if let Ok(AdminReply::Snapshot(snapshot)) = reply.await { snapshot } else { None }
+    let port = driver.borrow().frontends.port.clone();
+    let mut ticket = port.batch(LaneId::DEFAULT).push(NATIVE, Call::Admin(Box::new(AdminRequest::Exchange(offered))));
+    let Completion::Response(Response::Admin(reply)) = poll_fn(|context| ticket.poll(context)).await else { return None };
+    if let AdminReply::Snapshot(snapshot) = *reply { snapshot } else { None }
 }
 
 async fn call(mut established: Established, request: AdminRequest) -> Result<AdminReply, String> {

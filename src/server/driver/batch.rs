@@ -35,8 +35,14 @@ impl Driver {
         self.run_batch();
     }
 
+    /// Runs the pending batch, and then an event that must be alone in its batch.
+    pub(in crate::server) fn step_alone(&mut self, event: Event) {
+        self.run_batch();
+        self.step(event);
+    }
+
     /// Runs one batch: the peer handles each pending event in order, and then their effects are executed together.
-    pub(in crate::server) fn run_batch(&mut self) {
+    pub(super) fn run_batch(&mut self) {
         let mut inbox = std::mem::take(&mut self.inbox);
         let batch_size = std::mem::take(&mut self.batch_size);
         if self.phase == Phase::Stopping {

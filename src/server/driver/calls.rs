@@ -1,7 +1,7 @@
 //! The admission of calls, whatever their kind and frontend, and the delivery of their responses.
 
 use super::objects::refuse_manifest;
-use super::ring::{LOCAL_CLIENT_ID, departure_failure};
+use super::ring::departure_failure;
 use super::{Driver, FRONTEND_CLIENT_ID, Phase, slot_key};
 use crate::auth::Action;
 use crate::limits;
@@ -26,17 +26,17 @@ impl Driver {
         if let (Ok(()), Call::Request(Request::Form(_))) = (&authorized, &call) {
             tracing::info!(by = %state.principal.name(), address = %state.connection.address, "cluster formation requested");
         }
-        match authorized.and_then(|()| self.check_call(&call, protocol)) {
+        match authorized.and_then(|()| self.check_call(from, &call, protocol)) {
             Ok(()) => self.enqueue(Event::Call { from, call }),
             Err(failure) => self.refuse(from, &call, failure),
         }
     }
 
-    /// Queues a call from the HTTP or RESP frontend, which has authorized it.
+    /// Passes a call that has been authorized to the peer, or refuses it.
     #[inline]
-    pub(in crate::server) fn on_frontend_call(&mut self, id: u64, frontend: &'static str, call: Call) {
-        let from = Origin { client: FRONTEND_CLIENT_ID, request: id };
-        match self.check_call(&call, PROTOCOL) {
+    pub(in crate::server) fn admit(&mut self, from: Origin, frontend: &'static str, call: Call) {
+        match self.check_call(from, &call, PROTOCOL) {
+            Ok(()) if matches!(call, Call::Admin(_)) => self.step_alone(Event::Call { from, call }),
             Ok(()) => self.enqueue_from(frontend, Event::Call { from, call }),
             Err(failure) => self.refuse(from, &call, failure),
         }
@@ -53,15 +53,19 @@ impl Driver {
 
     /// Like `check_admission`, with the exceptions for each kind of call. `protocol` is the client's version.
     #[inline]
-    pub(super) fn check_call(&self, call: &Call, protocol: u16) -> Result<(), Failure> {
-        match call {
-            Call::Request(request) if self.phase == Phase::Serving => self.redirection(request, protocol).map_or(Ok(()), Err),
-            Call::Request(_) | Call::Transaction(_) => self.check_admission(),
-            Call::Admin(request) => {
-                let is_refused = self.phase == Phase::Draining && matches!(**request, AdminRequest::Propose(_));
-                if self.is_running() && !is_refused { Ok(()) } else { Err(shutdown_failure()) }
+    fn check_call(&self, from: Origin, call: &Call, protocol: u16) -> Result<(), Failure> {
+        let is_accepted = match call {
+            // Uploads must be published or aborted while the peer drains.
+            _ if from.client == Origin::OBJECTS_CLIENT => self.is_running(),
+            Call::Request(request) if self.phase == Phase::Serving => {
+                return self.redirection(request, protocol).map_or(Ok(()), Err);
             }
-        }
+            Call::Request(_) | Call::Transaction(_) => return self.check_admission(),
+            Call::Admin(request) => {
+                self.is_running() && (self.phase == Phase::Serving || !matches!(**request, AdminRequest::Propose(_)))
+            }
+        };
+        if is_accepted { Ok(()) } else { Err(shutdown_failure()) }
     }
 
     /// Fails a call, bypassing the peer.
@@ -102,17 +106,11 @@ impl Driver {
     /// Passes a response to its caller. May leave a placeholder in `response`.
     pub(super) fn deliver(&mut self, to: Origin, response: &mut Response) {
         if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
-            return self.frontends.respond(to, std::mem::replace(response, Response::Request(Reply::Formed)));
+            return self.frontends.port.complete(to.request, std::mem::replace(response, Response::Request(Reply::Formed)));
         }
         match response {
             Response::Request(reply) => self.deliver_reply(to, reply),
             Response::Transaction(reply) => self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out)),
-            Response::Admin(reply) if to.client == LOCAL_CLIENT_ID => {
-                if let Some(responder) = self.local_admins.remove(slot_key(to.request)) {
-                    // The caller may have stopped waiting.
-                    drop(responder.send((**reply).clone()));
-                }
-            }
             Response::Admin(reply) => self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out)),
         }
     }

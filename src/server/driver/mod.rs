@@ -17,9 +17,9 @@ use super::disk::DiskThreads;
 use super::frontends::Frontends;
 use super::local_client::Usage;
 use super::metrics::{self, Queues, RequestMetrics, slot_key};
+use super::port::FRONTEND_CLIENT_ID;
 use super::survey::SurveyRequests;
 use crate::limits;
-use crate::membership::AdminReply;
 use crate::message::Recipients;
 use crate::object::ObjectUsage;
 use crate::peer::{DurabilityQueue, Effect, Event, HandshakeVerdict, NodeIdentity, Origin, Peer, PeerMessage, Response};
@@ -31,7 +31,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 
 /// The driver, shared by the tasks of one thread. Never borrow it across an await.
 pub(super) type SharedDriver = Rc<RefCell<Driver>>;
@@ -59,8 +58,6 @@ pub(super) struct Driver {
     pub(super) http_address: Option<String>,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
-    /// Pending admin requests of the server's own tasks.
-    local_admins: SlotMap<DefaultKey, oneshot::Sender<AdminReply>>,
     held_replies: DurabilityQueue<(Origin, Response)>,
     held_messages: DurabilityQueue<(Recipients, PeerMessage)>,
     /// Connections with queued data for the flusher.
@@ -141,7 +138,6 @@ impl Driver {
             http_address: None,
             links: BTreeMap::new(),
             next_link: 0,
-            local_admins: SlotMap::new(),
             held_replies: DurabilityQueue::default(),
             held_messages: DurabilityQueue::default(),
             unflushed: Vec::new(),
@@ -334,7 +330,7 @@ impl Driver {
 
     /// True if neither a client nor another peer is waiting for a reply.
     pub(super) fn is_idle(&self) -> bool {
-        self.clients.values().all(|state| state.in_flight == 0) && self.frontends.is_empty() && self.peer.is_ready_to_stop()
+        self.clients.values().all(|state| state.in_flight == 0) && self.frontends.port.is_idle() && self.peer.is_ready_to_stop()
     }
 
     /// Closes the WAL, after which only its final writes run. Also closes the links, so that other peers stop relying on this one.
@@ -373,10 +369,7 @@ const MEMORY_SAMPLE_INTERVAL_MS: u64 = 1_000;
 const CONNECTION_BYTES: usize = 24 << 10;
 
 /// Metrics label of the native protocol frontend.
-const NATIVE: &str = "native";
-
-/// The client ID shared by all HTTP and RESP requests. No connection gets this ID.
-const FRONTEND_CLIENT_ID: u64 = u64::MAX - 1;
+pub(super) const NATIVE: &str = "native";
 
 /// Number of refusal reasons remembered, so that repeats are not logged every second.
 const LOGGED_REFUSALS_MAX: usize = 256;

@@ -1,36 +1,15 @@
-//! The driver's part in large objects: the object layer's calls, native streams, and the peers' HTTP addresses.
+//! The driver's part in large objects: the collector's listings, native streams, and the peers' HTTP addresses.
 
 use super::{Driver, NATIVE, slot_key};
-use crate::message::{Failure, FailureKind, Found, Reply, Request, Transaction, TransactionReply};
-use crate::peer::{Call, Event};
+use crate::message::{Failure, FailureKind, Found};
+use crate::peer::Event;
 use crate::ring::{MemberId, PartitionId};
 use crate::server::LocalClient;
 use crate::server::address::check_http_address;
 use crate::wire::{self, ExtensionKind};
 use bytes::Bytes;
-use tokio::sync::oneshot;
 
 impl Driver {
-    /// Queues a privileged request. These are accepted while the peer drains, so that uploads can be published or aborted.
-    pub(in crate::server) fn on_object_request(&mut self, request: Request, responder: oneshot::Sender<Reply>) {
-        if self.is_running() {
-            let from = self.frontends.add_object_request(responder);
-            self.enqueue(Event::Call { from, call: Call::Request(request) });
-        }
-    }
-
-    /// Like `on_object_request`, for a transaction.
-    pub(in crate::server) fn on_object_transaction(
-        &mut self,
-        transaction: Transaction,
-        responder: oneshot::Sender<TransactionReply>,
-    ) {
-        if self.is_running() {
-            let from = self.frontends.add_object_transaction(responder);
-            self.enqueue(Event::Call { from, call: Call::Transaction(transaction) });
-        }
-    }
-
     /// `Peer::list_internal`, with the step that starts loading the partition's index.
     pub(in crate::server) fn list_internal(&mut self, partition: PartitionId, after: &[u8]) -> Option<Vec<(Bytes, u64)>> {
         let page = self.peer.list_internal(partition, after);

@@ -1,17 +1,12 @@
 //! The driver's part in ring changes: admin requests, and the departure of members.
 
-use super::{Driver, Phase, slot_key};
+use super::{Driver, NATIVE, Phase, slot_key};
 use crate::auth::Action;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL, PROTOCOL_RING_CHANGES};
+use crate::membership::{AdminRequest, PROTOCOL_RING_CHANGES};
 use crate::message::{Expire, Failure, FailureKind, Put, Remove, Request, Update};
-use crate::peer::{Call, Event, Origin};
+use crate::peer::{Call, Origin};
 use crate::ring::MemberId;
 use crate::wire::printable;
-use slotmap::Key;
-use tokio::sync::oneshot;
-
-/// The client ID of the server's own admin requests. No connection gets this ID.
-pub(super) const LOCAL_CLIENT_ID: u64 = u64::MAX - 2;
 
 impl Driver {
     /// Handles a client's admin request, after the events that arrived before it.
@@ -31,24 +26,7 @@ impl Driver {
             let command = printable(&format!("{:?}", proposal.command));
             tracing::info!(by = %principal.name(), %address, epoch = proposal.epoch, %command, "membership change requested");
         }
-        self.run_admin(from, request);
-    }
-
-    /// Like `on_admin`, for the server's own tasks.
-    pub(in crate::server) fn local_admin(&mut self, request: AdminRequest) -> oneshot::Receiver<AdminReply> {
-        self.run_batch();
-        let (responder, reply) = oneshot::channel();
-        let id = self.local_admins.insert(responder).data().as_ffi();
-        self.run_admin(Origin { client: LOCAL_CLIENT_ID, request: id }, request);
-        reply
-    }
-
-    fn run_admin(&mut self, from: Origin, request: AdminRequest) {
-        let call = Call::Admin(Box::new(request));
-        match self.check_call(&call, PROTOCOL) {
-            Ok(()) => self.step(Event::Call { from, call }),
-            Err(failure) => self.refuse(from, &call, failure),
-        }
+        self.admit(from, NATIVE, Call::Admin(Box::new(request)));
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -13,10 +13,11 @@ pub use download::{DownloadWatch, ObjectStream, limit_unsent};
 pub use source::Source;
 pub use upload::{Stored, UploadError};
 
-pub(super) use backend::{ObjectCalls, serve_objects};
+pub(super) use backend::collect_garbage;
 
 use super::access::Principal;
 use super::lifecycle::LifecycleWatch;
+use super::port::{Port, Query};
 use crate::auth::Action;
 use crate::message::{Failure, FailureKind, Manifest, ObjectId};
 use crate::object::{Backend, Download, ObjectUsage, Publication, RENEWALS_PER_LEASE, Settings, lease_renewal};
@@ -25,6 +26,7 @@ use budget::Budget;
 use bytes::Bytes;
 use source::ObjectSource;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A stream that has waited this long for one chunk closes its window. From then on it checks its lease at this interval.
@@ -43,13 +45,13 @@ pub struct Objects {
 impl Objects {
     /// `memory_bytes` is the limit of the whole process.
     pub(super) fn new(
+        port: Arc<Port>,
         settings: Settings,
         memory_bytes: usize,
         lifecycle: LifecycleWatch,
         principal: Principal,
-    ) -> (Objects, ObjectCalls) {
-        let (backend, calls) = PeerBackend::new(settings);
-        (Objects { backend, budget: Budget::new(memory_bytes), lifecycle, principal }, calls)
+    ) -> Objects {
+        Objects { backend: PeerBackend::new(port, settings), budget: Budget::new(memory_bytes), lifecycle, principal }
     }
 
     /// Reads a value to its end, and stores it if it is too large for an ordinary one. With such a declared length, the source is
@@ -91,12 +93,12 @@ impl Objects {
     /// this peer should serve the request: it is an owner itself, or no live owner has an HTTP listener.
     pub async fn http_address_of_owner(&self, key: &[u8]) -> Option<String> {
         let key = Bytes::copy_from_slice(key);
-        self.backend.with_driver(move |driver| driver.http_address_of_owner(&key)).await?
+        self.backend.port.query(|responder| Query::HttpAddressOfOwner(key, responder)).await?
     }
 
     /// The result of this peer's last garbage collection pass.
     pub async fn usage(&self) -> ObjectUsage {
-        self.backend.with_driver(|driver| driver.object_usage).await.unwrap_or_default()
+        self.backend.port.query(Query::ObjectUsage).await.unwrap_or_default()
     }
 
     /// The number of open streams, and the bytes reserved for them.

@@ -10,7 +10,7 @@ const IN_FLIGHT_MAX: usize = 2 * OBJECT_WINDOW_CHUNKS;
 const LATENCY_TOLERATED: Duration = Duration::from_millis(8);
 
 #[derive(Debug)]
-pub(in crate::server) struct CongestionWindow {
+pub(super) struct CongestionWindow {
     size: usize,
     /// The latency without queueing.
     base: Duration,

@@ -1,18 +1,30 @@
-//! Carries requests from the frontends to the driver, and the responses back.
+//! The one way into the driver for frontends, the object layer and the server's own tasks, from any thread. Calls wait in lanes,
+//! each with its own concurrency limit, and enter and leave in batches.
 //!
 //! A call occupies one slot from its submission until its caller takes the response. It allocates nothing, and the caller's future
 //! holds only a ticket. With thousands of calls in flight, a channel for each would not fit the CPU cache.
 
-pub(super) mod congestion;
+mod congestion;
+mod query;
 
-use crate::peer::{Call, Response};
+pub(super) use query::Query;
+
+use crate::message::{Failure, FailureKind, Reply, TransactionReply};
+use crate::peer::{Call, Origin, Response};
+use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// An empty port with more slots than this frees them, so that a burst does not hold memory for good.
 const IDLE_SLOTS_MAX: usize = 16_384;
+
+/// The client ID shared by all calls except the object layer's. No connection gets this ID.
+pub(super) const FRONTEND_CLIENT_ID: u64 = u64::MAX - 1;
 
 /// How a call ended.
 #[derive(Debug)]
@@ -27,14 +39,25 @@ pub(super) enum Completion {
 
 /// A call that the driver must run and then [`Port::complete`].
 pub(super) struct Admitted {
-    pub id: u64,
+    pub from: Origin,
     pub frontend: &'static str,
     pub call: Call,
 }
 
-/// A queue of calls with its own concurrency limit. The default lane has none.
-#[derive(Clone, Copy, Default, Debug)]
+/// A queue of calls with its own concurrency limit.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct LaneId(usize);
+
+impl LaneId {
+    /// The unlimited lane of the frontends and the server's tasks.
+    pub(super) const DEFAULT: LaneId = LaneId(0);
+    /// The unlimited lane of the object layer. The memory budget bounds what streams put in this lane and the next two.
+    pub(super) const OBJECTS: LaneId = LaneId(1);
+    /// The chunk writes of all streams, limited by a congestion window.
+    pub(super) const CHUNK_WRITES: LaneId = LaneId(2);
+    /// Their chunk reads, with a window of their own.
+    pub(super) const CHUNK_READS: LaneId = LaneId(3);
+}
 
 #[derive(Debug)]
 pub(super) struct Port(Mutex<State>);
@@ -45,6 +68,7 @@ struct State {
     /// Added to a slot's key to give the call's id. Grows when the slots are freed, so that an old id matches no new slot.
     id_offset: u64,
     lanes: Vec<Lane>,
+    queries: Vec<Query>,
     /// Wakes the task that admits calls.
     driver: Option<Waker>,
     is_closed: bool,
@@ -52,10 +76,14 @@ struct State {
 
 #[derive(Debug)]
 struct Lane {
+    /// The `client` under which the peer sees its calls.
+    client: u64,
     /// Oldest first. May include cancelled calls, whose slots are gone.
     queue: VecDeque<DefaultKey>,
     running: usize,
     running_max: usize,
+    /// Sets `running_max`, if present.
+    window: Option<CongestionWindow>,
 }
 
 #[derive(Debug)]
@@ -70,21 +98,88 @@ struct Slot {
 #[derive(Debug)]
 enum Stage {
     Queued(&'static str, Call),
-    Running,
+    /// In a lane with a window, holds when the call was admitted and how many were running then.
+    Running(Option<(Instant, usize)>),
     Done(Completion),
 }
 
 /// A caller's claim to a response. Dropping it cancels the call only if that is still queued in a limited lane.
 #[derive(Debug)]
-pub(super) struct Ticket<'a> {
-    port: &'a Port,
+pub(super) struct Ticket<P: Deref<Target = Port>> {
+    port: P,
     /// Null once the response has been taken.
     key: DefaultKey,
 }
 
+/// Calls that enter a lane together, with one lock and one wake-up of the driver. No ticket may be polled or dropped until the
+/// batch is.
+pub(super) struct Batch<'a> {
+    port: &'a Port,
+    lane: usize,
+    state: MutexGuard<'a, State>,
+    /// Dropped after `state`, so that the driver finds the port unlocked.
+    driver: WakeOnDrop,
+}
+
+struct WakeOnDrop(Option<Waker>);
+
+impl Drop for WakeOnDrop {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(waker) = self.0.take() {
+            waker.wake();
+        }
+    }
+}
+
+impl<'a> Batch<'a> {
+    /// Adds a call, which metrics count under the name of its frontend.
+    #[inline]
+    pub(super) fn push(&mut self, frontend: &'static str, call: Call) -> Ticket<&'a Port> {
+        let (state, lane) = (&mut *self.state, self.lane);
+        let stage = if state.is_closed { Stage::Done(Completion::Rejected) } else { Stage::Queued(frontend, call) };
+        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage });
+        if !state.is_closed {
+            state.lanes[lane].queue.push_back(key);
+        }
+        if let Some(driver) = state.driver_to_wake(lane) {
+            self.driver.0 = Some(driver);
+        }
+        Ticket { port: self.port, key }
+    }
+}
+
+impl Completion {
+    /// The reply to a request, or the failure that stands for none.
+    pub(super) fn into_reply(self, is_write: bool) -> Reply {
+        if let Completion::Response(Response::Request(reply)) = self { reply } else { Reply::Failed(self.failure(is_write)) }
+    }
+
+    /// Like `into_reply`, for a transaction.
+    pub(super) fn into_transaction_reply(self, is_write: bool) -> TransactionReply {
+        if let Completion::Response(Response::Transaction(reply)) = self { reply } else { Err(self.failure(is_write)) }
+    }
+
+    /// Describes a call that got no response.
+    pub(super) fn failure(&self, is_write: bool) -> Failure {
+        let (kind, outcome) = match self {
+            Completion::Rejected => (FailureKind::Unavailable, "nothing was done"),
+            _ if is_write => (FailureKind::Unknown, "it is not known whether the write took effect"),
+            _ => (FailureKind::Unavailable, "no result is available"),
+        };
+        Failure::new(kind, format!("this peer is stopping; {outcome}; try another peer"))
+    }
+}
+
 impl Lane {
-    fn new(running_max: usize) -> Lane {
-        Lane { queue: VecDeque::new(), running: 0, running_max }
+    fn new(client: u64, running_max: usize) -> Lane {
+        Lane { client, queue: VecDeque::new(), running: 0, running_max, window: None }
+    }
+
+    fn for_chunks() -> Lane {
+        let window = CongestionWindow::new();
+        let running_max = window.size();
+        Lane { window: Some(window), ..Lane::new(Origin::OBJECTS_CLIENT, running_max) }
     }
 
     fn can_admit(&self) -> bool {
@@ -94,8 +189,13 @@ impl Lane {
 
 impl Default for Port {
     fn default() -> Port {
-        let lanes = vec![Lane::new(usize::MAX)];
-        Port(Mutex::new(State { slots: SlotMap::new(), id_offset: 0, lanes, driver: None, is_closed: false }))
+        let lanes = vec![
+            Lane::new(FRONTEND_CLIENT_ID, usize::MAX),
+            Lane::new(Origin::OBJECTS_CLIENT, usize::MAX),
+            Lane::for_chunks(),
+            Lane::for_chunks(),
+        ];
+        Port(Mutex::new(State { slots: SlotMap::new(), id_offset: 0, lanes, queries: Vec::new(), driver: None, is_closed: false }))
     }
 }
 
@@ -103,61 +203,75 @@ impl Port {
     /// Adds a lane that runs at most this many calls at a time. Its callers must bound the number that they queue.
     pub(super) fn add_lane(&self, running_max: usize) -> LaneId {
         let mut state = self.lock();
-        state.lanes.push(Lane::new(running_max));
+        state.lanes.push(Lane::new(FRONTEND_CLIENT_ID, running_max));
         LaneId(state.lanes.len() - 1)
     }
 
+    /// Starts a batch of calls, which is submitted when it is dropped.
     #[inline]
-    pub(super) fn submit(&self, LaneId(lane): LaneId, frontend: &'static str, call: Call) -> Ticket<'_> {
-        let mut state = self.lock();
-        let stage = if state.is_closed { Stage::Done(Completion::Rejected) } else { Stage::Queued(frontend, call) };
-        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage });
-        if !state.is_closed {
-            state.lanes[lane].queue.push_back(key);
-        }
-        let driver = state.driver_to_wake(lane);
-        drop(state);
-        driver.into_iter().for_each(Waker::wake);
-        Ticket { port: self, key }
+    pub(super) fn batch(&self, LaneId(lane): LaneId) -> Batch<'_> {
+        Batch { port: self, lane, state: self.lock(), driver: WakeOnDrop(None) }
     }
 
-    /// Moves up to `count` calls of each lane to `batch`. Pending if there are none.
-    pub(super) fn poll_admit(&self, context: &Context<'_>, batch: &mut Vec<Admitted>, count: usize) -> Poll<()> {
-        let State { slots, id_offset, lanes, driver, .. } = &mut *self.lock();
+    /// Submits the query that `ask` builds, and waits for the answer. `None` once the server has stopped.
+    pub(super) async fn query<T>(&self, ask: impl FnOnce(oneshot::Sender<T>) -> Query) -> Option<T> {
+        let (responder, answer) = oneshot::channel();
+        let driver = {
+            let mut state = Some(self.lock()).filter(|state| !state.is_closed)?;
+            state.queries.push(ask(responder));
+            state.driver.take()
+        };
+        drop(WakeOnDrop(driver));
+        answer.await.ok()
+    }
+
+    /// Moves up to `count` calls of each lane to `batch`, and returns the queries. Pending if there are neither.
+    pub(super) fn poll_admit(&self, context: &Context<'_>, batch: &mut Vec<Admitted>, count: usize) -> Poll<Vec<Query>> {
+        let State { slots, id_offset, lanes, queries, driver, .. } = &mut *self.lock();
         for lane in lanes {
-            let end = batch.len() + count.min(lane.running_max - lane.running);
+            let end = batch.len() + count.min(lane.running_max.saturating_sub(lane.running));
             while batch.len() < end
                 && let Some(key) = lane.queue.pop_front()
             {
+                let sent = lane.window.as_ref().map(|_| (Instant::now(), lane.running));
                 if let Some(slot) = slots.get_mut(key)
-                    && let Stage::Queued(frontend, call) = std::mem::replace(&mut slot.stage, Stage::Running)
+                    && let Stage::Queued(frontend, call) = std::mem::replace(&mut slot.stage, Stage::Running(sent))
                 {
                     lane.running += 1;
-                    batch.push(Admitted { id: key.data().as_ffi().wrapping_add(*id_offset), frontend, call });
+                    let from = Origin { client: lane.client, request: key.data().as_ffi().wrapping_add(*id_offset) };
+                    batch.push(Admitted { from, frontend, call });
                 }
             }
         }
-        if batch.is_empty() {
+        if batch.is_empty() && queries.is_empty() {
             *driver = Some(context.waker().clone());
             return Poll::Pending;
         }
-        Poll::Ready(())
+        Poll::Ready(std::mem::take(queries))
     }
 
     /// Ends a running call. Does nothing if it has already ended.
     #[inline]
-    pub(super) fn complete(&self, id: u64, completion: Completion) {
-        let mut state = self.lock();
+    pub(super) fn complete(&self, id: u64, response: Response) {
+        let mut guard = self.lock();
+        let state = &mut *guard;
         let key = DefaultKey::from(KeyData::from_ffi(id.wrapping_sub(state.id_offset)));
-        let Some(slot) = state.slots.get_mut(key).filter(|slot| matches!(slot.stage, Stage::Running)) else { return };
-        slot.stage = Stage::Done(completion);
+        let Some(slot) = state.slots.get_mut(key) else { return };
+        let Stage::Running(sent) = &slot.stage else { return };
+        if let Some((sent_at, ahead)) = *sent
+            && let Lane { window: Some(window), running_max, .. } = &mut state.lanes[slot.lane]
+        {
+            window.record(sent_at.elapsed(), ahead);
+            *running_max = window.size();
+        }
+        slot.stage = Stage::Done(Completion::Response(response));
         let (lane, caller) = (slot.lane, slot.caller.take());
         if slot.is_abandoned {
             state.remove(key);
         }
         state.lanes[lane].running -= 1;
         let driver = state.driver_to_wake(lane);
-        drop(state);
+        drop(guard);
         caller.into_iter().chain(driver).for_each(Waker::wake);
     }
 
@@ -173,20 +287,21 @@ impl Port {
         state.slots.retain(|_, slot| {
             match slot.stage {
                 Stage::Queued(..) => slot.stage = Stage::Done(Completion::Rejected),
-                Stage::Running => slot.stage = Stage::Done(Completion::Lost),
+                Stage::Running(_) => slot.stage = Stage::Done(Completion::Lost),
                 Stage::Done(_) => {}
             }
             callers.extend(slot.caller.take());
             !slot.is_abandoned
         });
-        state.lanes.iter_mut().for_each(|lane| *lane = Lane::new(lane.running_max));
+        state.lanes.iter_mut().for_each(|lane| (lane.queue, lane.running) = (VecDeque::new(), 0));
         drop(state);
         callers.into_iter().for_each(Waker::wake);
     }
 
-    /// Ends all calls, and rejects later ones.
+    /// Ends all calls and queries, and rejects later ones.
     pub(super) fn close(&self) {
         self.lock().is_closed = true;
+        self.lock().queries.clear();
         self.fail_all();
     }
 
@@ -219,7 +334,7 @@ impl State {
     }
 }
 
-impl Ticket<'_> {
+impl<P: Deref<Target = Port>> Ticket<P> {
     /// Takes the response. Must not be called again after that.
     #[inline]
     pub(super) fn poll(&mut self, context: &Context<'_>) -> Poll<Completion> {
@@ -235,6 +350,11 @@ impl Ticket<'_> {
             Some(Slot { stage: Stage::Done(completion), .. }) => Poll::Ready(completion),
             _ => unreachable!("the slot was just seen to be done"),
         }
+    }
+
+    /// A ticket that keeps its port alive. `port` must be the one that issued it.
+    pub(super) fn into_owned(mut self, port: Arc<Port>) -> Ticket<Arc<Port>> {
+        Ticket { port, key: std::mem::take(&mut self.key) }
     }
 
     #[cold]
@@ -256,7 +376,7 @@ impl Ticket<'_> {
     }
 }
 
-impl Drop for Ticket<'_> {
+impl<P: Deref<Target = Port>> Drop for Ticket<P> {
     #[inline]
     fn drop(&mut self) {
         if !self.key.is_null() {

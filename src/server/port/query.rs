@@ -1,0 +1,33 @@
+//! Questions about the state of the server, which the driver answers at once, outside a batch.
+
+use crate::membership::RingReport;
+use crate::message::Failure;
+use crate::object::ObjectUsage;
+use crate::ring::PartitionId;
+use crate::server::{Survey, Usage};
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::oneshot::Sender;
+
+/// A query, with the channel for its answer.
+#[derive(Debug)]
+pub(in crate::server) enum Query {
+    /// This peer's metrics.
+    Metrics(Sender<String>),
+    /// This peer's memory use and key counts.
+    Usage(Sender<Usage>),
+    /// This peer's view of the membership.
+    RingReport(Sender<RingReport>),
+    /// The status of every member.
+    Survey(Sender<Arc<Survey>>),
+    /// Whether the peer takes new work.
+    Admission(Sender<Result<(), Failure>>),
+    /// The garbage collector's last report.
+    ObjectUsage(Sender<ObjectUsage>),
+    /// See `Objects::http_address_of_owner`.
+    HttpAddressOfOwner(Bytes, Sender<Option<String>>),
+    /// See `Peer::partitions_to_collect`.
+    PartitionsToCollect(Sender<Vec<(PartitionId, bool)>>),
+    /// See `Peer::list_internal`.
+    ListInternal(PartitionId, Bytes, Sender<Option<Vec<(Bytes, u64)>>>),
+}
