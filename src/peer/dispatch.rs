@@ -183,7 +183,7 @@ impl Peer {
         self.env.outgoing.loopback_mut().release(durable);
         loop {
             let cx = &mut self.env.cx(now, outbox);
-            cx.flush_effects();
+            cx.send_queued();
             while let Some((to, message)) = cx.outgoing.pop_durable_vote(durable) {
                 cx.send_consensus([to], message);
             }

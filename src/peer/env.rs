@@ -66,7 +66,7 @@ impl Cx<'_> {
 
     /// Sends the messages queued by the state machines.
     #[inline]
-    pub fn flush_effects(&mut self) {
+    pub fn send_queued(&mut self) {
         self.outgoing.flush(self.cluster, self.latency, self.now.monotonic_ms, self.outbox);
     }
 

@@ -27,7 +27,7 @@ pub(super) struct Outgoing {
     loopback: Loopback,
     /// Write acks to send at the end of this batch.
     acks: Vec<PendingAck>,
-    effects: Effects,
+    messages: Effects,
     /// An acceptor's responses that wait for the WAL.
     held_votes: DurabilityQueue<(MemberId, ConsensusMessage)>,
 }
@@ -35,8 +35,8 @@ pub(super) struct Outgoing {
 impl Outgoing {
     /// The buffer in which state machines queue messages until [`Outgoing::flush`].
     #[inline]
-    pub fn effects(&mut self) -> &mut Effects {
-        &mut self.effects
+    pub fn messages(&mut self) -> &mut Effects {
+        &mut self.messages
     }
 
     #[inline]
@@ -52,10 +52,10 @@ impl Outgoing {
     /// Sends the messages queued by the state machines. Those for this peer use the loopback queue; those for members without a
     /// link are dropped.
     pub fn flush(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
-        if !self.effects.sends.is_empty() {
+        if !self.messages.sends.is_empty() {
             self.flush_sends(cluster, latency, now_ms, outbox);
         }
-        if !self.effects.partial_fetches.is_empty() {
+        if !self.messages.partial_fetches.is_empty() {
             self.flush_partial_fetches(cluster, latency, now_ms, outbox);
         }
     }
@@ -88,7 +88,7 @@ impl Outgoing {
     }
 
     fn flush_sends(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
-        for (mut to, message) in self.effects.sends.drain(..) {
+        for (mut to, message) in self.messages.sends.drain(..) {
             let includes_self = to.contains(&cluster.me());
             to.retain(|member| *member != cluster.me() && cluster.links().contains_key(member));
             if to.is_empty() {
@@ -122,7 +122,7 @@ impl Outgoing {
 
     /// A member that predates partial fetches is asked for the whole key.
     fn flush_partial_fetches(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
-        for (to, partial) in self.effects.partial_fetches.drain(..) {
+        for (to, partial) in self.messages.partial_fetches.drain(..) {
             let message = match cluster.protocol_of(to) {
                 None => continue,
                 Some(PROTOCOL_PARTIAL_READS..) => PeerMessage::PartialFetch(partial),

@@ -34,8 +34,8 @@ impl AntiEntropy {
         if self.gap_sealing.is_due(cx.now.monotonic_ms) {
             self.find_gaps(cx, replica);
         }
-        self.gap_sealing.send_fence_requests(cx.now.monotonic_ms, cx.outgoing.effects());
-        cx.flush_effects();
+        self.gap_sealing.send_fence_requests(cx.now.monotonic_ms, cx.outgoing.messages());
+        cx.send_queued();
         self.seal_pulled_gaps(cx, replica);
     }
 
@@ -86,7 +86,7 @@ impl AntiEntropy {
         }
         let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != cx.cluster.me()).collect();
         for (to, actor) in self.orphans.track(&candidates, &others) {
-            cx.outgoing.effects().send(to, Message::ActorAsk(ActorAsk { actor }));
+            cx.outgoing.messages().send(to, Message::ActorAsk(ActorAsk { actor }));
         }
     }
 

@@ -170,13 +170,13 @@ impl RecordRepairs {
             // Non-owners may hold a hint for the key.
             let others = cx.cluster.members().iter().map(|member| member.member);
             for member in others.filter(|member| *member != cx.cluster.me()) {
-                cx.outgoing.effects().send(member, Message::Fetch(fetch.clone()));
+                cx.outgoing.messages().send(member, Message::Fetch(fetch.clone()));
             }
             if cx.now.monotonic_ms >= repair.started_ms + TASKS_WAIT_MS {
                 timed_out.push(key_id.clone());
             }
         }
-        cx.flush_effects();
+        cx.send_queued();
         timed_out
     }
 

@@ -211,7 +211,7 @@ impl Requests {
             too_few_replicas(cx.cluster, live, r, "owner", cx.cluster.owners_of(PartitionId(partition)))
         })?;
         let id = cx.next_operation_id();
-        scan.send(id, cx.outgoing.effects());
+        scan.send(id, cx.outgoing.messages());
         let operation = Operation {
             to,
             deadline_ms: deadline(cx.now, list.deadline_ms),

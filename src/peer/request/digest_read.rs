@@ -193,7 +193,7 @@ impl Requests {
         for mut round in std::mem::take(&mut self.digest_reads.unsent) {
             let hashes = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
             let confirm = Message::Confirm(Confirm { operation: round.id(), sums: hashes });
-            cx.outgoing.effects().send_to_all(round.waits_for.iter().copied().collect(), confirm);
+            cx.outgoing.messages().send_to_all(round.waits_for.iter().copied().collect(), confirm);
             round.sent_ms = cx.now.monotonic_ms;
             round.due_ms = cx.latency.plan_shared_hedge(&round.waits_for, cx.now.monotonic_ms);
             self.digest_reads.sent.push_back(round);

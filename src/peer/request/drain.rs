@@ -83,18 +83,18 @@ impl Requests {
         for member in cx.cluster.links().keys() {
             round.acknowledged.entry(*member).or_insert_with(|| {
                 cx.outgoing
-                    .effects()
+                    .messages()
                     .send(*member, Message::Forward(Box::new(Forward { operation: DRAIN_NOTICE, request: Request::Ring })));
                 false
             });
         }
         self.drain.round = Some(round);
-        cx.flush_effects();
+        cx.send_queued();
     }
 
     pub(super) fn on_drain_notice(&mut self, cx: &mut Cx<'_>, from: MemberId) {
         // The acknowledgement must follow the forwards of this batch.
-        cx.flush_effects();
+        cx.send_queued();
         if let Some(link) = cx.cluster.links().get(&from) {
             self.drain.others.insert(from, link.generation);
         }

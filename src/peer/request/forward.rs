@@ -265,7 +265,7 @@ impl Requests {
         let forwarding = Forwarding { targets: vec![(target, Some(cx.now.monotonic_ms))], request: kept, write_id };
         let is_read = !forwarding.is_write();
         self.begin(cx.now, id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
-        cx.outgoing.effects().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
+        cx.outgoing.messages().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
         if is_read {
             self.plan_hedge(cx, id);
         }
@@ -287,7 +287,7 @@ impl Requests {
             return false;
         }
         forwarding.targets.push((another, Some(cx.now.monotonic_ms)));
-        cx.outgoing.effects().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
+        cx.outgoing.messages().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
         true
     }
 

@@ -64,7 +64,7 @@ impl Requests {
             let is_overdue = self.waits_for_overdue(cx, id);
             if cx.latency.take_hedge(is_overdue) {
                 if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-                    read.query_next_owner(id, cx.now.monotonic_ms, cx.outgoing.effects());
+                    read.query_next_owner(id, cx.now.monotonic_ms, cx.outgoing.messages());
                 } else {
                     self.forward_to_next(cx, id);
                 }
@@ -106,7 +106,7 @@ pub(super) fn probe_slow_owners(cx: &mut Cx<'_>, key: &Bytes, owners: &[(MemberI
     for (owner, _) in owners.iter().filter(|(_, responsiveness)| *responsiveness == Responsiveness::Slow) {
         if cx.latency.take_probe(*owner, cx.now.monotonic_ms) {
             let fetch = Fetch { operation: OperationId(0), key: key.clone(), mode: FetchMode::Dots, hash: 0 };
-            cx.outgoing.effects().send(*owner, Message::Fetch(fetch));
+            cx.outgoing.messages().send(*owner, Message::Fetch(fetch));
         }
     }
 }

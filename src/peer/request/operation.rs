@@ -205,10 +205,10 @@ impl Requests {
             _ => PreferenceList::default(),
         };
         match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            Some(Machine::Write { write, .. }) => write.send(id, &preference_list, cx.outgoing.effects()),
-            Some(Machine::Read { read, .. }) => read.resend(id, cx.now.monotonic_ms, cx.outgoing.effects()),
-            Some(Machine::Scan(scan)) => scan.send(id, cx.outgoing.effects()),
-            Some(Machine::Why { query, .. }) => query.send(id, cx.outgoing.effects()),
+            Some(Machine::Write { write, .. }) => write.send(id, &preference_list, cx.outgoing.messages()),
+            Some(Machine::Read { read, .. }) => read.resend(id, cx.now.monotonic_ms, cx.outgoing.messages()),
+            Some(Machine::Scan(scan)) => scan.send(id, cx.outgoing.messages()),
+            Some(Machine::Why { query, .. }) => query.send(id, cx.outgoing.messages()),
             Some(Machine::PendingWrite(_) | Machine::Forward(_)) | None => {}
         }
     }

@@ -47,7 +47,7 @@ impl Requests {
         if params.is_strict {
             read.require_owners();
         }
-        let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.effects());
+        let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.messages());
         let options = ReplyOptions { path, last_writer_wins, mode: params.mode, partial };
         let machine = Machine::Read { read, options };
         self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
@@ -70,7 +70,7 @@ impl Requests {
         }
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.set_wall_time(cx.now.wall_ms);
-        let outcome = read.on_fetched(id, cx.now.monotonic_ms, (from, fetched), cx.outgoing.effects());
+        let outcome = read.on_fetched(id, cx.now.monotonic_ms, (from, fetched), cx.outgoing.messages());
         self.advance_read(cx, replica, id, outcome);
     }
 
@@ -82,7 +82,7 @@ impl Requests {
             return;
         };
         read.set_wall_time(cx.now.wall_ms);
-        let outcome = read.on_digest_match(cx.now.monotonic_ms, (from, agreed), cx.outgoing.effects());
+        let outcome = read.on_digest_match(cx.now.monotonic_ms, (from, agreed), cx.outgoing.messages());
         self.advance_read(cx, replica, id, outcome);
     }
 
@@ -114,7 +114,7 @@ impl Requests {
         match partial {
             None => {
                 cx.stats.record_read(merged.behind.len(), merged.stood_in > 0);
-                repair(read.key(), merged, OperationId(0), cx.outgoing.effects());
+                repair(read.key(), merged, OperationId(0), cx.outgoing.messages());
             }
             Some(params) => {
                 let is_stale_writer = matches!(params.to, ReplyTo::Write(_)) && !read.is_current(cx.cluster.me(), merged);
@@ -195,7 +195,7 @@ impl Requests {
                 let Some(operation) = self.operations.remove(&id) else { return };
                 let new_id = self.renumber(cx, id);
                 if let Machine::Scan(scan) = &operation.machine {
-                    scan.send(new_id, cx.outgoing.effects());
+                    scan.send(new_id, cx.outgoing.messages());
                 }
                 self.begin(cx.now, new_id, operation);
             }
@@ -244,7 +244,7 @@ impl Requests {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.set_wall_time(cx.now.wall_ms);
-        let outcome = read.update_targets(id, cx.now.monotonic_ms, &targets, cx.outgoing.effects());
+        let outcome = read.update_targets(id, cx.now.monotonic_ms, &targets, cx.outgoing.messages());
         self.advance_read(cx, replica, id, outcome);
     }
 

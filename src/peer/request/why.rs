@@ -30,7 +30,7 @@ impl Requests {
         let filter = ReadFilter { path, wall_ms: cx.now.wall_ms };
         let query = WhyQuery::new((why.key.clone(), filter), (members, count), |member| cx.cluster.is_live(member));
         let id = cx.next_operation_id();
-        query.send(id, cx.outgoing.effects());
+        query.send(id, cx.outgoing.messages());
         let is_done = query.is_done();
         let machine = Machine::Why { query, path: why.path.clone() };
         self.begin(cx.now, id, Operation { to, deadline_ms: deadline(cx.now, why.deadline_ms), machine, wants_context: false });

@@ -25,7 +25,7 @@ impl Requests {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         let me = cx.cluster.me();
         let local =
-            write.start((me, cx.cluster.is_holder(partition)), id, &cx.cluster.preference_list(partition), cx.outgoing.effects());
+            write.start((me, cx.cluster.is_holder(partition)), id, &cx.cluster.preference_list(partition), cx.outgoing.messages());
         self.register(cx.now, id, is_resumed, operation);
         let Some(apply) = local else { return };
         mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Lsn(0)));
@@ -92,7 +92,7 @@ impl Requests {
         };
         let preference_list = cx.cluster.preference_list(cx.cluster.partition_of(write.key()));
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            write.send_to_new(id, &preference_list, cx.outgoing.effects());
+            write.send_to_new(id, &preference_list, cx.outgoing.messages());
         }
     }
 

@@ -28,7 +28,7 @@ impl Commit {
         for ((id, votes), delta) in self.deltas.iter().zip(batch.deltas()) {
             let apply = Apply::synced(*id, delta.key.clone(), delta.entry.clone());
             cx.outgoing
-                .effects()
+                .messages()
                 .send_to_all(route.writers().filter(|writer| !votes.contains(*writer)).collect(), Message::Apply(apply));
         }
     }
