@@ -161,7 +161,7 @@ fn submit_request(driver: &mut Driver, frame: &Frame, client: u64, protocol: u16
         }
     } else if ExtensionKind::AdminRequest.matches(frame, protocol) {
         match decode_admin_request(frame) {
-            Ok(request) => driver.on_admin(client, frame.id(), request),
+            Ok(request) => driver.on_client_call(client, frame.id(), Call::Admin(Box::new(request))),
             Err(error) => driver.fail_request(client, frame.id(), bad_request(error)),
         }
     } else {

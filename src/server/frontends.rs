@@ -7,6 +7,7 @@ use super::local_client::LocalClient;
 use super::objects::Objects;
 use super::port::{Admitted, Port, Query};
 use crate::limits;
+use crate::membership::PROTOCOL;
 use std::future::poll_fn;
 use std::sync::Arc;
 
@@ -90,7 +91,7 @@ pub(super) async fn serve_port(driver: SharedDriver, calls: Calls) {
         {
             let mut driver = driver.borrow_mut();
             for Admitted { from, frontend, call } in batch.drain(..) {
-                driver.admit(from, frontend, call);
+                driver.admit(from, frontend, PROTOCOL, call);
             }
         }
         // Callers on other threads could otherwise keep this task from ever yielding.

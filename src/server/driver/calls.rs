@@ -2,40 +2,48 @@
 
 use super::objects::refuse_manifest;
 use super::ring::departure_failure;
-use super::{Driver, FRONTEND_CLIENT_ID, Phase, slot_key};
+use super::{Driver, FRONTEND_CLIENT_ID, NATIVE, Phase, slot_key};
 use crate::auth::Action;
 use crate::limits;
-use crate::membership::{AdminRequest, PROTOCOL};
+use crate::membership::AdminRequest;
 use crate::message::{Failure, FailureKind, Reply, Request, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::wire::{self, ExtensionKind, WireError};
 use bytes::BytesMut;
 
 impl Driver {
-    /// Queues a native client's request or transaction.
+    /// Authorizes and admits a native client's call.
     #[inline]
     pub(in crate::server) fn on_client_call(&mut self, client: u64, id: u64, call: Call) {
+        if matches!(call, Call::Admin(_)) {
+            // The pending batch may detect a long pause, after which this client's input must be discarded.
+            self.run_batch();
+        }
         let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
         state.in_flight += 1;
         let (from, protocol) = (Origin { client, request: id }, state.protocol);
         let authorized = match &call {
-            Call::Request(request) => state.principal.authorize(Action::of_request(request)),
+            Call::Request(request) => state.principal.authorize(Action::of_request(request)).inspect(|()| {
+                if matches!(request, Request::Form(_)) {
+                    tracing::info!(by = %state.principal.name(), address = %state.connection.address, "cluster formation requested");
+                }
+            }),
             Call::Transaction(transaction) => state.principal.authorize_transaction(transaction),
-            Call::Admin(request) => state.principal.authorize(Action::of_admin_request(request)),
+            Call::Admin(request) => {
+                let (principal, address) = (state.principal.clone(), state.connection.address.clone());
+                self.authorize_admin(&principal, &address, request)
+            }
         };
-        if let (Ok(()), Call::Request(Request::Form(_))) = (&authorized, &call) {
-            tracing::info!(by = %state.principal.name(), address = %state.connection.address, "cluster formation requested");
-        }
-        match authorized.and_then(|()| self.check_call(from, &call, protocol)) {
-            Ok(()) => self.enqueue(Event::Call { from, call }),
+        match authorized {
+            Ok(()) => self.admit(from, NATIVE, protocol, call),
             Err(failure) => self.refuse(from, &call, failure),
         }
     }
 
-    /// Passes a call that has been authorized to the peer, or refuses it.
-    #[inline]
-    pub(in crate::server) fn admit(&mut self, from: Origin, frontend: &'static str, call: Call) {
-        match self.check_call(from, &call, PROTOCOL) {
+    /// Passes a call that has been authorized to the peer, or refuses it. `protocol` is the caller's version.
+    #[inline(always)]
+    pub(in crate::server) fn admit(&mut self, from: Origin, frontend: &'static str, protocol: u16, call: Call) {
+        match self.check_call(from, &call, protocol) {
             Ok(()) if matches!(call, Call::Admin(_)) => self.step_alone(Event::Call { from, call }),
             Ok(()) => self.enqueue_from(frontend, Event::Call { from, call }),
             Err(failure) => self.refuse(from, &call, failure),
@@ -51,7 +59,7 @@ impl Driver {
         }
     }
 
-    /// Like `check_admission`, with the exceptions for each kind of call. `protocol` is the client's version.
+    /// Like `check_admission`, with the exceptions for each kind of call.
     #[inline]
     fn check_call(&self, from: Origin, call: &Call, protocol: u16) -> Result<(), Failure> {
         let is_accepted = match call {
@@ -70,7 +78,7 @@ impl Driver {
 
     /// Fails a call, bypassing the peer.
     #[cold]
-    pub(super) fn refuse(&mut self, from: Origin, call: &Call, failure: Failure) {
+    fn refuse(&mut self, from: Origin, call: &Call, failure: Failure) {
         self.deliver(from, &mut call.fail(failure));
         self.signals.request_flush();
     }

@@ -1,32 +1,25 @@
 //! The driver's part in ring changes: admin requests, and the departure of members.
 
-use super::{Driver, NATIVE, Phase, slot_key};
+use super::{Driver, Phase};
 use crate::auth::Action;
 use crate::membership::{AdminRequest, PROTOCOL_RING_CHANGES};
 use crate::message::{Expire, Failure, FailureKind, Put, Remove, Request, Update};
-use crate::peer::{Call, Origin};
 use crate::ring::MemberId;
+use crate::server::access::Principal;
 use crate::wire::printable;
 
 impl Driver {
-    /// Handles a client's admin request, after the events that arrived before it.
-    pub(in crate::server) fn on_admin(&mut self, client: u64, id: u64, request: AdminRequest) {
-        self.run_batch();
-        let Some(state) = self.clients.get_mut(slot_key(client)) else { return };
-        state.in_flight += 1;
-        let (from, principal, address) =
-            (Origin { client, request: id }, state.principal.clone(), state.connection.address.clone());
-        if let Err(failure) = self.authorize_management(&principal, &address, Action::of_admin_request(&request)) {
-            return self.refuse(from, &Call::Admin(Box::new(request)), failure);
-        }
+    /// Authorizes a client's admin request, and logs a proposal.
+    pub(super) fn authorize_admin(&mut self, principal: &Principal, address: &str, request: &AdminRequest) -> Result<(), Failure> {
+        self.authorize_management(principal, address, Action::of_admin_request(request))?;
         if matches!(request, AdminRequest::Exchange(Some(_))) {
             self.signals.introduced.notify_waiters();
         }
-        if let AdminRequest::Propose(proposal) = &request {
+        if let AdminRequest::Propose(proposal) = request {
             let command = printable(&format!("{:?}", proposal.command));
             tracing::info!(by = %principal.name(), %address, epoch = proposal.epoch, %command, "membership change requested");
         }
-        self.admit(from, NATIVE, Call::Admin(Box::new(request)));
+        Ok(())
     }
 
     pub(super) fn is_running(&self) -> bool {
