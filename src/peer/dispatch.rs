@@ -180,17 +180,13 @@ impl Peer {
     /// their messages, so that the writes of a batch are replicated together.
     pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         let (me, generation, durable) = (self.env.cluster.me(), self.replica.store().generation(), self.durable_lsn());
-        self.env.outgoing.loopback_mut().release(durable);
         loop {
-            let cx = &mut self.env.cx(now, outbox);
-            cx.send_queued();
-            while let Some((to, message)) = cx.outgoing.pop_durable_vote(durable) {
-                cx.send_consensus([to], message);
-            }
-            if self.env.outgoing.loopback().is_idle() {
+            self.env.outgoing.release(&self.env.cluster, durable, outbox);
+            self.env.cx(now, outbox).send_queued();
+            if self.env.outgoing.loopback.is_empty() {
                 return;
             }
-            while let Some(message) = self.env.outgoing.loopback_mut().pop() {
+            while let Some(message) = self.env.outgoing.loopback.pop_front() {
                 self.on_message(now, me, generation, message, outbox);
             }
         }

@@ -2,7 +2,6 @@
 
 mod acks;
 mod durability_queue;
-mod loopback;
 
 pub(crate) use durability_queue::DurabilityQueue;
 
@@ -14,8 +13,8 @@ use crate::coordinator::Effects;
 use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, Recipients, Request};
 use crate::ring::MemberId;
 use acks::PendingAck;
-use loopback::Loopback;
 use smallvec::smallvec;
+use std::collections::VecDeque;
 
 /// While this many votes wait for a stalled disk, further ones are dropped. Their requests will be repeated.
 const HELD_VOTES_MAX: usize = 16_384;
@@ -23,8 +22,10 @@ const HELD_VOTES_MAX: usize = 16_384;
 /// Messages that have been produced but not yet passed to the driver or handled locally.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
-    /// Loopback queue.
-    loopback: Loopback,
+    /// Messages between a coordinator or proposer and its local replica, to handle in order before the batch ends.
+    pub loopback: VecDeque<PeerMessage>,
+    /// The local replica's acks and read responses that wait for the WAL.
+    held_loopback: DurabilityQueue<Message>,
     /// Write acks to send at the end of this batch.
     acks: Vec<PendingAck>,
     messages: Effects,
@@ -39,14 +40,21 @@ impl Outgoing {
         &mut self.messages
     }
 
+    /// Sends a response to this peer itself, once the WAL is durable up to `after`.
     #[inline]
-    pub fn loopback(&self) -> &Loopback {
-        &self.loopback
+    pub fn send_loopback(&mut self, message: Message, after: Lsn, durable: Lsn) {
+        if after <= durable { self.loopback.push_back(PeerMessage::Data(message)) } else { self.held_loopback.push(after, message) }
     }
 
+    /// Sends the held messages whose LSN is durable.
     #[inline]
-    pub fn loopback_mut(&mut self) -> &mut Loopback {
-        &mut self.loopback
+    pub fn release(&mut self, cluster: &Cluster, durable: Lsn, outbox: &mut Vec<Effect>) {
+        while let Some(message) = self.held_loopback.pop_durable(durable) {
+            self.loopback.push_back(PeerMessage::Data(message));
+        }
+        while let Some((to, message)) = self.held_votes.pop_durable(durable) {
+            self.send_consensus(cluster, smallvec![to], message, outbox);
+        }
     }
 
     /// Sends the messages queued by the state machines. Those for this peer use the loopback queue; those for members without a
@@ -64,10 +72,10 @@ impl Outgoing {
     pub fn send_consensus(&mut self, cluster: &Cluster, mut to: Recipients, message: ConsensusMessage, outbox: &mut Vec<Effect>) {
         let message = PeerMessage::Consensus(Box::new(message));
         if to[..] == [cluster.me()] {
-            return self.loopback.push(message);
+            return self.loopback.push_back(message);
         }
         if to.contains(&cluster.me()) {
-            self.loopback.push(message.clone());
+            self.loopback.push_back(message.clone());
         }
         to.retain(|member| *member != cluster.me() && cluster.protocol_of(*member) >= Some(PROTOCOL_TRANSACTIONS));
         if !to.is_empty() {
@@ -82,23 +90,18 @@ impl Outgoing {
         }
     }
 
-    #[inline]
-    pub fn pop_durable_vote(&mut self, durable: Lsn) -> Option<(MemberId, ConsensusMessage)> {
-        self.held_votes.pop_durable(durable)
-    }
-
     fn flush_sends(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Effect>) {
         for (mut to, message) in self.messages.sends.drain(..) {
             let includes_self = to.contains(&cluster.me());
             to.retain(|member| *member != cluster.me() && cluster.links().contains_key(member));
             if to.is_empty() {
                 if includes_self {
-                    self.loopback.push(PeerMessage::Data(message));
+                    self.loopback.push_back(PeerMessage::Data(message));
                 }
                 continue;
             }
             if includes_self {
-                self.loopback.push(PeerMessage::Data(message.clone()));
+                self.loopback.push_back(PeerMessage::Data(message.clone()));
             }
             // `None` if latency tracking expects no response.
             let is_read = match &message {
@@ -129,7 +132,7 @@ impl Outgoing {
                 Some(_) => PeerMessage::Data(Message::Fetch(partial.fetch)),
             };
             if to == cluster.me() {
-                self.loopback.push(message);
+                self.loopback.push_back(message);
             } else {
                 latency.on_read_sent(to, now_ms);
                 outbox.push(Effect::Send { to: smallvec![to], message, after: Lsn(0) });

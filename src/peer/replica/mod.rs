@@ -9,7 +9,7 @@ mod maintenance;
 mod tests;
 
 use super::env::Cx;
-use super::{Effect, Now, PeerMessage};
+use super::{Effect, Now};
 use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
 use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk, is_internal_key};
@@ -253,10 +253,7 @@ impl Replica {
 
     /// Queues a loopback message for delivery once the WAL is durable up to `after`.
     pub fn send_loopback(&self, cx: &mut Cx<'_>, message: Message, after: Lsn) {
-        match after <= self.store().durable() {
-            true => cx.outgoing.loopback_mut().push(PeerMessage::Data(message)),
-            false => cx.outgoing.loopback_mut().hold(message, after),
-        }
+        cx.outgoing.send_loopback(message, after, self.store.durable());
     }
 
     /// Queues a task that cannot run now. If waiting would not help, returns the reason to reject it with.
