@@ -1,11 +1,9 @@
 //! String commands that read and write atomically, such as SET NX and APPEND. Each takes effect in one transaction.
 
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::database::Database;
 use super::expiry::clamp;
 use super::objects::{self, execute};
-use super::queue::CommandFuture;
 use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::{GetexOptions, SetOptions};
 use super::strings::distinct_pairs;
@@ -15,7 +13,6 @@ use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
 use crate::ring::routing_key;
 use bytes::Bytes;
-use std::rc::Rc;
 
 const DELETE: Mutation = Mutation::Delete(String::new());
 
@@ -54,81 +51,71 @@ pub(super) async fn set(db: &Database<impl RedisBackend>, key: &Bytes, value: &B
 }
 
 /// `SETNX key value`.
-pub(super) fn setnx(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { Ok(execute(&db, create(&args[1], &args[2])).await?.flag()) })
+pub(super) async fn setnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(execute(db, create(&args[1], &args[2])).await?.flag())
 }
 
 /// `MSETNX key value …`. Keys that share a partition only by chance are refused too, so that the result is the same on any cluster.
-pub(super) fn msetnx(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let pairs = distinct_pairs(&args[1..], "msetnx")?;
-        let tag = routing_key(&args[1]);
-        if pairs.keys().any(|key| routing_key(key) != tag) {
-            return Err(Response::error("CROSSSLOT Keys in request don't hash to the same slot"));
+pub(super) async fn msetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let pairs = distinct_pairs(&args[1..], "msetnx")?;
+    let tag = routing_key(&args[1]);
+    if pairs.keys().any(|key| routing_key(key) != tag) {
+        return Err(Response::error("CROSSSLOT Keys in request don't hash to the same slot"));
+    }
+    if let Some((key, value)) = pairs.iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {
+        if pairs.len() > 1 {
+            return Err(Response::error(format!(
+                "ERR a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or MSET"
+            )));
         }
-        if let Some((key, value)) = pairs.iter().find(|(_, value)| value.len() > VALUE_BYTES_MAX) {
-            if pairs.len() > 1 {
-                return Err(Response::error(format!(
-                    "ERR a value above {VALUE_BYTES_MAX} bytes cannot be written atomically with other keys: use SETNX or MSET"
-                )));
-            }
-            return Ok(execute(&db, create(key, value)).await?.flag());
-        }
-        let transaction = Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value)));
-        let outcome = db.transact(transaction).await?;
-        Ok(Response::Integer(outcome.succeeded().into()))
-    })
+        return Ok(execute(db, create(key, value)).await?.flag());
+    }
+    let transaction = Transaction::new(pairs.into_iter().map(|(key, value)| create(key, value)));
+    let outcome = db.transact(transaction).await?;
+    Ok(Response::Integer(outcome.succeeded().into()))
 }
 
 /// `GETSET key value`.
-pub(super) fn getset(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { exchange(&db, on_string(&args[1]).then(put(&args[2], Expiry::Never))).await })
+pub(super) async fn getset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    exchange(db, on_string(&args[1]).then(put(&args[2], Expiry::Never))).await
 }
 
 /// `GETDEL key`.
-pub(super) fn getdel(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { exchange(&db, on_string(&args[1]).then(DELETE)).await })
+pub(super) async fn getdel(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    exchange(db, on_string(&args[1]).then(DELETE)).await
 }
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`. Without options it is a plain read.
-pub(super) fn getex(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        match GetexOptions::parse(&args[2..])?.expiry {
-            None => text_reply(db.get(&args[1]).await?),
-            Some(Ok(expiry)) => exchange(&db, on_string(&args[1]).then(Mutation::Expire(clamp(expiry, db.wall_ms())))).await,
-            Some(Err(invalid)) => get_text(&db, &args[1]).await?.map_or(Ok(Response::Null), |_| Err(invalid)),
-        }
-    })
+pub(super) async fn getex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    match GetexOptions::parse(&args[2..])?.expiry {
+        None => text_reply(db.get(&args[1]).await?),
+        Some(Ok(expiry)) => exchange(db, on_string(&args[1]).then(Mutation::Expire(clamp(expiry, db.wall_ms())))).await,
+        Some(Err(invalid)) => get_text(db, &args[1]).await?.map_or(Ok(Response::Null), |_| Err(invalid)),
+    }
 }
 
 /// `APPEND key value`.
-pub(super) fn append(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let operation = on_string(&args[1]).then(Mutation::Append(args[2].clone()));
-        match db.apply(operation).await {
-            Err(failure) if failure.kind == FailureKind::TooLarge => Box::pin(objects::append(&db, &args[1], &args[2])).await,
-            outcome => outcome?.check_type()?.number(),
-        }
-    })
+pub(super) async fn append(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let operation = on_string(&args[1]).then(Mutation::Append(args[2].clone()));
+    match db.apply(operation).await {
+        Err(failure) if failure.kind == FailureKind::TooLarge => Box::pin(objects::append(db, &args[1], &args[2])).await,
+        outcome => outcome?.check_type()?.number(),
+    }
 }
 
 /// Valkey's `DELIFEQ key value`.
-pub(super) fn delifeq(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let operation = on_string(&args[1]).when(Condition::Equals(args[2].clone())).then(DELETE);
-        Ok(execute(&db, operation).await?.check_type()?.flag())
-    })
+pub(super) async fn delifeq(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let operation = on_string(&args[1]).when(Condition::Equals(args[2].clone())).then(DELETE);
+    Ok(execute(db, operation).await?.check_type()?.flag())
 }
 
 /// `DELEX key [IFEQ value | IFNE value]`.
-pub(super) fn delex(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        match &args[1..] {
-            [key] => Ok(execute(&db, KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.flag()),
-            [key, option, value] => compare_and_delete(&db, key, option, value).await,
-            _ => Err(wrong_arity("delex")),
-        }
-    })
+pub(super) async fn delex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    match &args[1..] {
+        [key] => Ok(execute(db, KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.flag()),
+        [key, option, value] => compare_and_delete(db, key, option, value).await,
+        _ => Err(wrong_arity("delex")),
+    }
 }
 
 async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, option: &[u8], value: &Bytes) -> CommandResult {

@@ -6,39 +6,34 @@
 //! A number that was written as a string stays a string, and each increment is a transaction.
 
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::database::Database;
 use super::hashes::is_hash;
-use super::queue::CommandFuture;
 use super::response::{CommandResult, Response, wrong_type};
 use super::strings::parse_integer;
 use crate::message::{Condition, Expiry, KeyOperation, Mutation, Value};
 use crate::ops::Change;
 use crate::vclock::counter_add;
 use bytes::Bytes;
-use std::rc::Rc;
 
 /// `INCR key`.
-pub(super) fn incr(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { add(&db, &args[1], 1).await })
+pub(super) async fn incr(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    add(db, &args[1], 1).await
 }
 
 /// `DECR key`.
-pub(super) fn decr(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { add(&db, &args[1], -1).await })
+pub(super) async fn decr(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    add(db, &args[1], -1).await
 }
 
 /// `INCRBY key amount`.
-pub(super) fn incrby(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { add(&db, &args[1], parse_integer(&args[2])?).await })
+pub(super) async fn incrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    add(db, &args[1], parse_integer(&args[2])?).await
 }
 
 /// `DECRBY key amount`.
-pub(super) fn decrby(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let amount = parse_integer(&args[2])?.checked_neg().ok_or_else(|| Response::error("ERR decrement would overflow"))?;
-        add(&db, &args[1], amount).await
-    })
+pub(super) async fn decrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let amount = parse_integer(&args[2])?.checked_neg().ok_or_else(|| Response::error("ERR decrement would overflow"))?;
+    add(db, &args[1], amount).await
 }
 
 async fn add(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> CommandResult {

@@ -1,17 +1,14 @@
 //! Key expiry: SET's time options and the EXPIRE and TTL commands.
 
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::database::{Database, Mode};
 use super::keys::remove;
-use super::queue::CommandFuture;
-use super::response::Response;
+use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
 use crate::limits::TTL_MS_MAX;
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, ValueType};
 use crate::ops::{Change, Written};
 use bytes::Bytes;
-use std::rc::Rc;
 
 /// Parses the argument of `EX`, `PX`, `EXAT` or `PXAT`, which must be positive, as in Redis.
 pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
@@ -52,50 +49,49 @@ pub(super) fn remaining_ms(expiry_ms: u64, now_ms: u64) -> u64 {
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`.
-pub(super) fn expire(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    set(db, args, 1_000, true, "expire")
+pub(super) async fn expire(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    set(db, args, 1_000, true, "expire").await
 }
 
 /// `PEXPIRE key milliseconds [NX | XX | GT | LT]`.
-pub(super) fn pexpire(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    set(db, args, 1, true, "pexpire")
+pub(super) async fn pexpire(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    set(db, args, 1, true, "pexpire").await
 }
 
 /// `EXPIREAT key seconds [NX | XX | GT | LT]`.
-pub(super) fn expireat(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    set(db, args, 1_000, false, "expireat")
+pub(super) async fn expireat(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    set(db, args, 1_000, false, "expireat").await
 }
 
 /// `PEXPIREAT key milliseconds [NX | XX | GT | LT]`.
-pub(super) fn pexpireat(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    set(db, args, 1, false, "pexpireat")
+pub(super) async fn pexpireat(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    set(db, args, 1, false, "pexpireat").await
 }
 
-fn set(db: Rc<Database<impl RedisBackend>>, args: Args, factor: i64, from_now: bool, command: &'static str) -> CommandFuture {
-    Box::pin(async move {
-        let options = ExpireOptions::parse(&args[3..])?;
-        let base_ms = if from_now { i64::try_from(db.wall_ms()).unwrap_or(i64::MAX) } else { 0 };
-        let at = parse_integer(&args[2])?
-            .checked_mul(factor)
-            .and_then(|time| time.checked_add(base_ms))
-            .ok_or_else(|| invalid(command))?;
-        if options != ExpireOptions::default() {
-            let expiry = match from_now {
-                _ if at <= base_ms => Expiry::At(1),
-                true => Expiry::After(at.abs_diff(base_ms)),
-                false => Expiry::At(at.unsigned_abs()),
-            };
-            let operation = KeyOperation { conditions: options.conditions(expiry), ..KeyOperation::new(args[1].clone()) };
-            return Ok(db.apply(operation.then(Mutation::Expire(expiry))).await?.flag());
-        }
-        // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
-        let existed = if at <= base_ms {
-            remove(&db, &args[1]).await?
-        } else {
-            set_expiry(&db, &args[1], Expiry::At(at.unsigned_abs())).await?
+async fn set(
+    db: &Database<impl RedisBackend>,
+    args: &[Bytes],
+    factor: i64,
+    from_now: bool,
+    command: &'static str,
+) -> CommandResult {
+    let options = ExpireOptions::parse(&args[3..])?;
+    let base_ms = if from_now { i64::try_from(db.wall_ms()).unwrap_or(i64::MAX) } else { 0 };
+    let at =
+        parse_integer(&args[2])?.checked_mul(factor).and_then(|time| time.checked_add(base_ms)).ok_or_else(|| invalid(command))?;
+    if options != ExpireOptions::default() {
+        let expiry = match from_now {
+            _ if at <= base_ms => Expiry::At(1),
+            true => Expiry::After(at.abs_diff(base_ms)),
+            false => Expiry::At(at.unsigned_abs()),
         };
-        Ok(Response::Integer(existed.into()))
-    })
+        let operation = KeyOperation { conditions: options.conditions(expiry), ..KeyOperation::new(args[1].clone()) };
+        return Ok(db.apply(operation.then(Mutation::Expire(expiry))).await?.flag());
+    }
+    // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
+    let existed =
+        if at <= base_ms { remove(db, &args[1]).await? } else { set_expiry(db, &args[1], Expiry::At(at.unsigned_abs())).await? };
+    Ok(Response::Integer(existed.into()))
 }
 
 /// The options of the EXPIRE commands.
@@ -146,14 +142,12 @@ async fn set_expiry(db: &Database<impl RedisBackend>, key: &Bytes, expiry: Expir
 }
 
 /// `PERSIST key`: returns 1 if the key had an expiry. Afterwards none of its members has one.
-pub(super) fn persist(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let Some(found) = db.current_sample(&args[1], &[]).await? else { return Ok(Response::Integer(0)) };
-        let expires = found.expiry_ms != 0;
-        let must_clear = expires || may_expire_in_part(&db, &args[1], &found).await?;
-        let is_cleared = must_clear && set_expiry(&db, &args[1], Expiry::Never).await?;
-        Ok(Response::Integer((expires && is_cleared).into()))
-    })
+pub(super) async fn persist(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let Some(found) = db.current_sample(&args[1], &[]).await? else { return Ok(Response::Integer(0)) };
+    let expires = found.expiry_ms != 0;
+    let must_clear = expires || may_expire_in_part(db, &args[1], &found).await?;
+    let is_cleared = must_clear && set_expiry(db, &args[1], Expiry::Never).await?;
+    Ok(Response::Integer((expires && is_cleared).into()))
 }
 
 /// False if no member of a permanent key has an expiry of its own.
@@ -167,23 +161,23 @@ async fn may_expire_in_part(db: &Database<impl RedisBackend>, key: &Bytes, sampl
 }
 
 /// `TTL key`.
-pub(super) fn ttl(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    report_expiry(db, args, |expiry_ms, now_ms| to_seconds(expiry_ms.saturating_sub(now_ms)))
+pub(super) async fn ttl(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    report_expiry(db, args, |expiry_ms, now_ms| to_seconds(expiry_ms.saturating_sub(now_ms))).await
 }
 
 /// `PTTL key`.
-pub(super) fn pttl(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    report_expiry(db, args, u64::saturating_sub)
+pub(super) async fn pttl(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    report_expiry(db, args, u64::saturating_sub).await
 }
 
 /// `EXPIRETIME key`.
-pub(super) fn expiretime(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    report_expiry(db, args, |expiry_ms, _| to_seconds(expiry_ms))
+pub(super) async fn expiretime(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    report_expiry(db, args, |expiry_ms, _| to_seconds(expiry_ms)).await
 }
 
 /// `PEXPIRETIME key`.
-pub(super) fn pexpiretime(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    report_expiry(db, args, |expiry_ms, _| expiry_ms)
+pub(super) async fn pexpiretime(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    report_expiry(db, args, |expiry_ms, _| expiry_ms).await
 }
 
 /// The nearest whole number of seconds.
@@ -192,14 +186,12 @@ fn to_seconds(ms: u64) -> u64 {
 }
 
 /// Reports a key's expiry as a function of that time and the current one, or -2 if the key is missing and -1 if it has no expiry.
-fn report_expiry(db: Rc<Database<impl RedisBackend>>, args: Args, convert: fn(u64, u64) -> u64) -> CommandFuture {
-    Box::pin(async move {
-        Ok(Response::Integer(match db.sample(&args[1], &[]).await?.map(|found| found.expiry_ms) {
-            None => -2,
-            Some(0) => -1,
-            Some(expiry_ms) => i64::try_from(convert(expiry_ms, db.wall_ms())).unwrap_or(i64::MAX),
-        }))
-    })
+async fn report_expiry(db: &Database<impl RedisBackend>, args: &[Bytes], convert: fn(u64, u64) -> u64) -> CommandResult {
+    Ok(Response::Integer(match db.sample(&args[1], &[]).await?.map(|found| found.expiry_ms) {
+        None => -2,
+        Some(0) => -1,
+        Some(expiry_ms) => i64::try_from(convert(expiry_ms, db.wall_ms())).unwrap_or(i64::MAX),
+    }))
 }
 
 #[cfg(test)]

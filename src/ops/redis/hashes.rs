@@ -3,12 +3,10 @@
 //! Names and values that are not UTF-8 are escaped like set members. A member that is not a string reads as its JSON text.
 
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::database::{Database, contended, swap_attempts};
 use super::expiry::kept_expiry;
 use super::member_scan;
-use super::queue::CommandFuture;
-use super::response::{Response, wrong_arity, wrong_type};
+use super::response::{CommandResult, Response, wrong_arity, wrong_type};
 use super::scan::parse_cursor;
 use super::shape::{Attempt, Shape};
 use super::strings::{bounded, parse_integer};
@@ -19,7 +17,6 @@ use crate::vclock::{Path, element_member, element_name};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 /// All or some of a hash's fields. A missing key is an empty hash.
 #[derive(Default)]
@@ -77,16 +74,16 @@ fn to_json(value: &[u8]) -> serde_json::Value {
 }
 
 /// `HSET key field value …`: returns the number of new fields.
-pub(super) fn hset(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { set_fields(&db, &args, "hset").await.map(Response::count) })
+pub(super) async fn hset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    set_fields(db, args, "hset").await.map(Response::count)
 }
 
 /// `HMSET key field value …`.
-pub(super) fn hmset(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { set_fields(&db, &args, "hmset").await.map(|_| Response::OK) })
+pub(super) async fn hmset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    set_fields(db, args, "hmset").await.map(|_| Response::OK)
 }
 
-async fn set_fields(db: &Database<impl RedisBackend>, args: &Args, command: &str) -> Result<usize, Response> {
+async fn set_fields(db: &Database<impl RedisBackend>, args: &[Bytes], command: &str) -> Result<usize, Response> {
     let (key, pairs) = (&args[1], &args[2..]);
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_arity(command));
@@ -102,118 +99,112 @@ async fn set_fields(db: &Database<impl RedisBackend>, args: &Args, command: &str
 }
 
 /// `HSETNX key field value`.
-pub(super) fn hsetnx(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let path = field_path(&args[2])?;
-        let set = Mutation::Set(path.clone(), to_json(&args[3]).to_string().into(), Expiry::Keep);
-        let create = KeyOperation::new(args[1].clone()).at(path).when(Condition::Absent).then(set);
-        let (mut shape, mut attempts) = (Shape::Object, swap_attempts());
-        while attempts.next(db.runtime()).await {
-            match shape.transact(&db, &args[1], vec![create.clone()]).await? {
-                Attempt::Applied => return Ok(Response::Integer(1)),
-                Attempt::Unmet(_) => return Ok(Response::Integer(0)),
-                Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
-                Attempt::OtherShape(actual) => shape = actual,
-            }
+pub(super) async fn hsetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let path = field_path(&args[2])?;
+    let set = Mutation::Set(path.clone(), to_json(&args[3]).to_string().into(), Expiry::Keep);
+    let create = KeyOperation::new(args[1].clone()).at(path).when(Condition::Absent).then(set);
+    let (mut shape, mut attempts) = (Shape::Object, swap_attempts());
+    while attempts.next(db.runtime()).await {
+        match shape.transact(db, &args[1], vec![create.clone()]).await? {
+            Attempt::Applied => return Ok(Response::Integer(1)),
+            Attempt::Unmet(_) => return Ok(Response::Integer(0)),
+            Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
+            Attempt::OtherShape(actual) => shape = actual,
         }
-        Err(contended())
-    })
+    }
+    Err(contended())
 }
 
 /// `HINCRBY key field amount`.
-pub(super) fn hincrby(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let (key, amount, path) = (&args[1], parse_integer(&args[3])?, field_path(&args[2])?);
-        let hash = Hash::part(&db, key, &args[2..3]).await?;
-        let operation = KeyOperation::new(key.clone()).at(path.clone()).when(Condition::NotACounter);
-        let outcome = db.apply(operation.then(Mutation::AddToField(path.clone(), amount))).await?;
-        if outcome.failed.is_none() {
-            return outcome.number();
-        }
-        // Another frontend has made the field a counter. A string would conflict with its further increments.
-        let before = hash.fields.get(&args[2]).map_or(Ok(0), |digits| parse_integer(digits))?;
-        db.write(key, Change::Increment { path, amount }, Expiry::Never).await?;
-        Ok(Response::Integer(before.checked_add(amount).ok_or_else(unexpected_reply)?))
-    })
+pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let (key, amount, path) = (&args[1], parse_integer(&args[3])?, field_path(&args[2])?);
+    let hash = Hash::part(db, key, &args[2..3]).await?;
+    let operation = KeyOperation::new(key.clone()).at(path.clone()).when(Condition::NotACounter);
+    let outcome = db.apply(operation.then(Mutation::AddToField(path.clone(), amount))).await?;
+    if outcome.failed.is_none() {
+        return outcome.number();
+    }
+    // Another frontend has made the field a counter. A string would conflict with its further increments.
+    let before = hash.fields.get(&args[2]).map_or(Ok(0), |digits| parse_integer(digits))?;
+    db.write(key, Change::Increment { path, amount }, Expiry::Never).await?;
+    Ok(Response::Integer(before.checked_add(amount).ok_or_else(unexpected_reply)?))
 }
 
 /// `HDEL key field …`: returns the number of fields removed.
-pub(super) fn hdel(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let hash = Hash::of(db.current_sample(&args[1], &args[2..]).await?)?;
-        let names: BTreeSet<Bytes> = args[2..].iter().filter(|name| hash.fields.contains_key(*name)).cloned().collect();
-        let count = names.len();
-        if count > 0 {
-            // Unlike the delete of a path, this leaves no empty object, so the key disappears with its last field.
-            let change = Change::Elements { path: String::new(), add: Vec::new(), remove: names.into_iter().collect() };
-            db.write(&args[1], change, Expiry::Never).await?;
-        }
-        Ok(Response::count(count))
-    })
+pub(super) async fn hdel(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let hash = Hash::of(db.current_sample(&args[1], &args[2..]).await?)?;
+    let names: BTreeSet<Bytes> = args[2..].iter().filter(|name| hash.fields.contains_key(*name)).cloned().collect();
+    let count = names.len();
+    if count > 0 {
+        // Unlike the delete of a path, this leaves no empty object, so the key disappears with its last field.
+        let change = Change::Elements { path: String::new(), add: Vec::new(), remove: names.into_iter().collect() };
+        db.write(&args[1], change, Expiry::Never).await?;
+    }
+    Ok(Response::count(count))
 }
 
 /// Replies with a function of the value of one field.
-fn read_field(db: Rc<Database<impl RedisBackend>>, args: Args, reply: fn(Option<Bytes>) -> Response) -> CommandFuture {
-    Box::pin(async move { Ok(reply(Hash::part(&db, &args[1], &args[2..]).await?.fields.remove(&args[2]))) })
+async fn read_field(db: &Database<impl RedisBackend>, args: &[Bytes], reply: fn(Option<Bytes>) -> Response) -> CommandResult {
+    Ok(reply(Hash::part(db, &args[1], &args[2..]).await?.fields.remove(&args[2])))
 }
 
 /// `HGET key field`.
-pub(super) fn hget(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    read_field(db, args, |value| value.map_or(Response::Null, Response::Bulk))
+pub(super) async fn hget(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    read_field(db, args, |value| value.map_or(Response::Null, Response::Bulk)).await
 }
 
 /// `HEXISTS key field`.
-pub(super) fn hexists(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    read_field(db, args, |value| Response::Integer(value.is_some().into()))
+pub(super) async fn hexists(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    read_field(db, args, |value| Response::Integer(value.is_some().into())).await
 }
 
 /// `HSTRLEN key field`.
-pub(super) fn hstrlen(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    read_field(db, args, |value| Response::count(value.map_or(0, |value| value.len())))
+pub(super) async fn hstrlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    read_field(db, args, |value| Response::count(value.map_or(0, |value| value.len()))).await
 }
 
 /// `HMGET key field …`.
-pub(super) fn hmget(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let hash = Hash::part(&db, &args[1], &args[2..]).await?;
-        // A field may be named any number of times.
-        bounded(Response::Array(args[2..].iter().map(|name| hash.reply(name)).collect()))
-    })
+pub(super) async fn hmget(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let hash = Hash::part(db, &args[1], &args[2..]).await?;
+    // A field may be named any number of times.
+    bounded(Response::Array(args[2..].iter().map(|name| hash.reply(name)).collect()))
 }
 
 /// Replies with a function of all fields.
-fn read_all(db: Rc<Database<impl RedisBackend>>, args: Args, reply: fn(BTreeMap<Bytes, Bytes>) -> Response) -> CommandFuture {
-    Box::pin(async move { Ok(reply(Hash::whole(&db, &args[1]).await?.fields)) })
+async fn read_all(
+    db: &Database<impl RedisBackend>,
+    args: &[Bytes],
+    reply: fn(BTreeMap<Bytes, Bytes>) -> Response,
+) -> CommandResult {
+    Ok(reply(Hash::whole(db, &args[1]).await?.fields))
 }
 
 /// `HGETALL key`.
-pub(super) fn hgetall(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
+pub(super) async fn hgetall(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     read_all(db, args, |fields| {
         Response::Map(fields.into_iter().map(|(name, value)| (Response::Bulk(name), Response::Bulk(value))).collect())
     })
+    .await
 }
 
 /// `HKEYS key`.
-pub(super) fn hkeys(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    read_all(db, args, |fields| Response::Array(fields.into_keys().map(Response::Bulk).collect()))
+pub(super) async fn hkeys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    read_all(db, args, |fields| Response::Array(fields.into_keys().map(Response::Bulk).collect())).await
 }
 
 /// `HVALS key`.
-pub(super) fn hvals(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    read_all(db, args, |fields| Response::Array(fields.into_values().map(Response::Bulk).collect()))
+pub(super) async fn hvals(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    read_all(db, args, |fields| Response::Array(fields.into_values().map(Response::Bulk).collect())).await
 }
 
 /// `HLEN key`.
-pub(super) fn hlen(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    read_all(db, args, |fields| Response::count(fields.len()))
+pub(super) async fn hlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    read_all(db, args, |fields| Response::count(fields.len())).await
 }
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
-pub(super) fn hscan(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let cursor = parse_cursor(&args[2])?;
-        let fields = Hash::whole(&db, &args[1]).await?.fields;
-        member_scan::page(db.runtime(), fields.into_iter().map(|(name, value)| (name, Some(value))).collect(), cursor, &args[3..])
-            .await
-    })
+pub(super) async fn hscan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let cursor = parse_cursor(&args[2])?;
+    let fields = Hash::whole(db, &args[1]).await?.fields;
+    member_scan::page(db.runtime(), fields.into_iter().map(|(name, value)| (name, Some(value))).collect(), cursor, &args[3..]).await
 }

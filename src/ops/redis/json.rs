@@ -1,10 +1,8 @@
 //! JSON.GET, JSON.SET and JSON.DEL on documents, with the replies of RedisJSON. Each write is one transaction.
 
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::database::{Database, contended, swap_attempts};
 use super::json_path::JsonPath;
-use super::queue::CommandFuture;
 use super::response::{CommandResult, Response, syntax_error, wrong_arity, wrong_type};
 use super::shape::{Attempt, Shape};
 use super::strings::response_too_large;
@@ -14,7 +12,6 @@ use crate::ops::Part;
 use crate::vclock::{Path, bytes_text, leaves_from_json};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 fn parse_path(text: &[u8]) -> Result<JsonPath, Response> {
     JsonPath::parse(text).map_err(|error| Response::error(format!("ERR invalid JSON path: {error}")))
@@ -33,61 +30,57 @@ async fn read(db: &Database<impl RedisBackend>, key: &Bytes, path: &Path) -> Res
 }
 
 /// `JSON.GET key [NOESCAPE] [path …]`. Several paths give an object with a member for each.
-pub(super) fn get(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let mut paths = BTreeMap::new();
-        for arg in &args[2..] {
-            match &arg.to_ascii_uppercase()[..] {
-                b"NOESCAPE" => {}
-                b"INDENT" | b"NEWLINE" | b"SPACE" | b"FORMAT" => {
-                    return Err(Response::error("ERR JSON.GET has no formatting options: format the reply in the client"));
-                }
-                _ => drop(paths.insert(String::from_utf8_lossy(arg), parse_path(arg)?)),
+pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let mut paths = BTreeMap::new();
+    for arg in &args[2..] {
+        match &arg.to_ascii_uppercase()[..] {
+            b"NOESCAPE" => {}
+            b"INDENT" | b"NEWLINE" | b"SPACE" | b"FORMAT" => {
+                return Err(Response::error("ERR JSON.GET has no formatting options: format the reply in the client"));
             }
+            _ => drop(paths.insert(String::from_utf8_lossy(arg), parse_path(arg)?)),
         }
-        if paths.is_empty() {
-            paths.insert(".".into(), parse_path(b".")?);
+    }
+    if paths.is_empty() {
+        paths.insert(".".into(), parse_path(b".")?);
+    }
+    if Shape::of(db.sample(&args[1], &[]).await?.as_ref())? == Shape::Missing {
+        return Ok(Response::Null);
+    }
+    let is_legacy = paths.values().all(|path| path.is_legacy);
+    let (mut members, mut bytes) = (Vec::new(), 0);
+    for (text, JsonPath { path, .. }) in &paths {
+        let json = match read(db, &args[1], path).await? {
+            json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
+            Some(json) => json,
+            None if path.is_root() => return Ok(Response::Null),
+            None => return Err(Response::error(format!("ERR Path '{text}' does not exist"))),
+        };
+        if paths.len() == 1 {
+            return Ok(Response::Bulk(json.into()));
         }
-        if Shape::of(db.sample(&args[1], &[]).await?.as_ref())? == Shape::Missing {
-            return Ok(Response::Null);
+        bytes += json.len();
+        if bytes > RESP_RESPONSE_BYTES_MAX {
+            return Err(response_too_large("ask for fewer paths at a time"));
         }
-        let is_legacy = paths.values().all(|path| path.is_legacy);
-        let (mut members, mut bytes) = (Vec::new(), 0);
-        for (text, JsonPath { path, .. }) in &paths {
-            let json = match read(&db, &args[1], path).await? {
-                json if !is_legacy => format!("[{}]", json.unwrap_or_default()),
-                Some(json) => json,
-                None if path.is_root() => return Ok(Response::Null),
-                None => return Err(Response::error(format!("ERR Path '{text}' does not exist"))),
-            };
-            if paths.len() == 1 {
-                return Ok(Response::Bulk(json.into()));
-            }
-            bytes += json.len();
-            if bytes > RESP_RESPONSE_BYTES_MAX {
-                return Err(response_too_large("ask for fewer paths at a time"));
-            }
-            members.push(format!("{}:{json}", serde_json::Value::from(&text[..])));
-        }
-        Ok(Response::Bulk(format!("{{{}}}", members.join(",")).into()))
-    })
+        members.push(format!("{}:{json}", serde_json::Value::from(&text[..])));
+    }
+    Ok(Response::Bulk(format!("{{{}}}", members.join(",")).into()))
 }
 
 /// `JSON.SET key path json [NX | XX]`. The key keeps its expiry.
-pub(super) fn set(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let (key, path, json) = (&args[1], parse_path(&args[2])?.path, args[3].clone());
-        let (may_create, may_replace) = match &args[4..] {
-            [] => (true, true),
-            [option] if option.eq_ignore_ascii_case(b"NX") => (true, false),
-            [option] if option.eq_ignore_ascii_case(b"XX") => (false, true),
-            _ => return Err(syntax_error()),
-        };
-        // Invalid JSON is an error even if nothing would be written.
-        leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
-        let is_element = JsonPath::ends_with_index(&args[2]);
-        SetCommand { db: &db, key, path, is_element, json, may_create, may_replace }.run().await
-    })
+pub(super) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let (key, path, json) = (&args[1], parse_path(&args[2])?.path, args[3].clone());
+    let (may_create, may_replace) = match &args[4..] {
+        [] => (true, true),
+        [option] if option.eq_ignore_ascii_case(b"NX") => (true, false),
+        [option] if option.eq_ignore_ascii_case(b"XX") => (false, true),
+        _ => return Err(syntax_error()),
+    };
+    // Invalid JSON is an error even if nothing would be written.
+    leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
+    let is_element = JsonPath::ends_with_index(&args[2]);
+    SetCommand { db: db, key, path, is_element, json, may_create, may_replace }.run().await
 }
 
 struct SetCommand<'a, B> {
@@ -154,24 +147,22 @@ impl<B: RedisBackend> SetCommand<'_, B> {
 }
 
 /// `JSON.DEL key [path]`: returns 1 if there was a value. Deleting the last member or element of the root deletes the key.
-pub(super) fn del(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let (key, path) = match &args[1..] {
-            [key] => (key, Path::ROOT),
-            [key, path] => (key, parse_path(path)?.path),
-            _ => return Err(wrong_arity("json.del")),
-        };
-        let (mut shape, mut rest, mut attempts) = (Shape::Object, Rest::OnlyMembers, swap_attempts());
-        while attempts.next(db.runtime()).await {
-            match shape.transact(&db, key, deletion(key, &path, shape, rest)).await? {
-                Attempt::Applied => return Ok(Response::Integer(1)),
-                Attempt::Unmet(0) | Attempt::OtherShape(Shape::Missing) => return Ok(Response::Integer(0)),
-                Attempt::Unmet(_) => rest = if rest == Rest::Empty { Rest::NotEmpty } else { Rest::Empty },
-                Attempt::OtherShape(actual) => shape = actual,
-            }
+pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let (key, path) = match &args[1..] {
+        [key] => (key, Path::ROOT),
+        [key, path] => (key, parse_path(path)?.path),
+        _ => return Err(wrong_arity("json.del")),
+    };
+    let (mut shape, mut rest, mut attempts) = (Shape::Object, Rest::OnlyMembers, swap_attempts());
+    while attempts.next(db.runtime()).await {
+        match shape.transact(db, key, deletion(key, &path, shape, rest)).await? {
+            Attempt::Applied => return Ok(Response::Integer(1)),
+            Attempt::Unmet(0) | Attempt::OtherShape(Shape::Missing) => return Ok(Response::Integer(0)),
+            Attempt::Unmet(_) => rest = if rest == Rest::Empty { Rest::NotEmpty } else { Rest::Empty },
+            Attempt::OtherShape(actual) => shape = actual,
         }
-        Err(contended())
-    })
+    }
+    Err(contended())
 }
 
 /// The root of a document after one of its members or elements is deleted.

@@ -1,19 +1,16 @@
 //! Commands for keys of any type, such as DEL, EXISTS and TYPE.
 
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::concurrent::for_each_concurrent;
 use super::database::Database;
 use super::hashes::is_hash;
-use super::queue::CommandFuture;
-use super::response::Response;
+use super::response::{CommandResult, Response};
 use super::strings::Failures;
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Expiry, Value};
 use crate::ops::{Change, Part};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 /// Refuses an invalid key, so that a write of several keys can fail before it has changed any.
 pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
@@ -24,17 +21,15 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
 }
 
 /// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
-pub(super) fn del(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        args[1..].iter().try_for_each(|key| check_key(key))?;
-        let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
-        let (mut removed, mut failures) = (0, Failures::default());
-        for_each_concurrent(keys.into_iter().map(|key| remove(&db, key)), |_, done| {
-            failures.record(done.map(|existed| removed += usize::from(existed)))
-        })
-        .await;
-        failures.outcome(Response::count(removed))
+pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    args[1..].iter().try_for_each(|key| check_key(key))?;
+    let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
+    let (mut removed, mut failures) = (0, Failures::default());
+    for_each_concurrent(keys.into_iter().map(|key| remove(db, key)), |_, done| {
+        failures.record(done.map(|existed| removed += usize::from(existed)))
     })
+    .await;
+    failures.outcome(Response::count(removed))
 }
 
 /// Deletes a key. Returns true if it existed.
@@ -46,24 +41,22 @@ pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
 }
 
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
-pub(super) fn exists(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let (mut existing, mut failure) = (0, None);
-        for_each_concurrent(args[1..].iter().map(|key| db.sample(key, &[])), |_, found| {
-            match found {
-                Ok(found) => existing += usize::from(found.is_some()),
-                Err(error) => failure = Some(error),
-            }
-            failure.is_none()
-        })
-        .await;
-        failure.map_or(Ok(Response::count(existing)), Err)
+pub(super) async fn exists(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let (mut existing, mut failure) = (0, None);
+    for_each_concurrent(args[1..].iter().map(|key| db.sample(key, &[])), |_, found| {
+        match found {
+            Ok(found) => existing += usize::from(found.is_some()),
+            Err(error) => failure = Some(error),
+        }
+        failure.is_none()
     })
+    .await;
+    failure.map_or(Ok(Response::count(existing)), Err)
 }
 
 /// `TYPE key`.
-pub(super) fn kind(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { Ok(Response::Simple(type_name(&db, &args[1]).await?)) })
+pub(super) async fn kind(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(Response::Simple(type_name(db, &args[1]).await?))
 }
 
 /// The Redis type name of a key's value.

@@ -1,19 +1,16 @@
 //! SCAN, KEYS, DBSIZE and FLUSHDB. They list keys in order from a read quorum of each partition.
 
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::concurrent::for_each_concurrent;
 use super::database::Database;
 use super::glob::Pattern;
 use super::keys::{remove, type_name};
-use super::queue::CommandFuture;
-use super::response::{Response, syntax_error};
+use super::response::{CommandResult, Response, syntax_error};
 use super::strings::{Failures, parse_integer, response_too_large};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{Failure, Reply, Request};
 use crate::ops::{Page, Runtime, Scan, unexpected};
 use bytes::Bytes;
-use std::rc::Rc;
 
 /// Default SCAN page size. Every page queries all partitions, so small pages are inefficient.
 pub(super) const COUNT_DEFAULT: usize = 100;
@@ -67,33 +64,31 @@ pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Response> {
 }
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
-pub(super) fn scan(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let cursor = parse_cursor(&args[1])?;
-        let scan = ScanOptions::parse(&args[2..])?;
-        let after = match cursor {
-            0 => Bytes::new(),
-            _ => db.shared.cursors.borrow_mut().resume_key(cursor).ok_or_else(|| {
-                Response::error(
-                    "ERR invalid cursor: it has expired, predates a restart or belongs to another peer; restart the scan at 0 \
+pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let cursor = parse_cursor(&args[1])?;
+    let scan = ScanOptions::parse(&args[2..])?;
+    let after = match cursor {
+        0 => Bytes::new(),
+        _ => db.shared.cursors.borrow_mut().resume_key(cursor).ok_or_else(|| {
+            Response::error(
+                "ERR invalid cursor: it has expired, predates a restart or belongs to another peer; restart the scan at 0 \
                      and stay on one peer",
-                )
-            })?,
-        };
-        let page = fetch_page(&db, &scan.scan_after(after)).await?;
-        let next = if let Some(next) = page.next {
-            db.shared.cursors.borrow_mut().advance(cursor, next.after)
-        } else {
-            db.shared.cursors.borrow_mut().finish(cursor);
-            0
-        };
-        let mut keys = scan.filter(db.runtime(), page.keys).await;
-        if let Some(kind) = &scan.kind {
-            keys = filter_by_type(&db, keys, kind).await?;
-        }
-        let keys = keys.into_iter().map(Response::Bulk).collect();
-        Ok(Response::Array(vec![Response::Bulk(next.to_string().into()), Response::Array(keys)]))
-    })
+            )
+        })?,
+    };
+    let page = fetch_page(db, &scan.scan_after(after)).await?;
+    let next = if let Some(next) = page.next {
+        db.shared.cursors.borrow_mut().advance(cursor, next.after)
+    } else {
+        db.shared.cursors.borrow_mut().finish(cursor);
+        0
+    };
+    let mut keys = scan.filter(db.runtime(), page.keys).await;
+    if let Some(kind) = &scan.kind {
+        keys = filter_by_type(db, keys, kind).await?;
+    }
+    let keys = keys.into_iter().map(Response::Bulk).collect();
+    Ok(Response::Array(vec![Response::Bulk(next.to_string().into()), Response::Array(keys)]))
 }
 
 /// Filters keys by value type.
@@ -115,70 +110,64 @@ async fn filter_by_type(db: &Database<impl RedisBackend>, keys: Vec<Bytes>, kind
 }
 
 /// `KEYS pattern`.
-pub(super) fn keys(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let scan = ScanOptions { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
-        let (mut keys, mut bytes, mut rest) = (Vec::new(), 0, Some(scan.scan_after(Bytes::new())));
-        while let Some(position) = rest {
-            let page = fetch_page(&db, &position).await?;
-            for key in scan.filter(db.runtime(), page.keys).await {
-                // Include the per-element memory overhead.
-                bytes += key.len() + size_of::<Response>();
-                keys.push(Response::Bulk(key));
-            }
-            if bytes > RESP_RESPONSE_BYTES_MAX {
-                return Err(response_too_large("use SCAN"));
-            }
-            rest = page.next;
+pub(super) async fn keys(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let scan = ScanOptions { pattern: Some(Pattern::new(&args[1])?), count: SCAN_PAGE_KEYS_MAX, kind: None };
+    let (mut keys, mut bytes, mut rest) = (Vec::new(), 0, Some(scan.scan_after(Bytes::new())));
+    while let Some(position) = rest {
+        let page = fetch_page(db, &position).await?;
+        for key in scan.filter(db.runtime(), page.keys).await {
+            // Include the per-element memory overhead.
+            bytes += key.len() + size_of::<Response>();
+            keys.push(Response::Bulk(key));
         }
-        Ok(Response::Array(keys))
-    })
+        if bytes > RESP_RESPONSE_BYTES_MAX {
+            return Err(response_too_large("use SCAN"));
+        }
+        rest = page.next;
+    }
+    Ok(Response::Array(keys))
 }
 
 /// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that estimates from this peer's key count.
-pub(super) fn dbsize(db: Rc<Database<impl RedisBackend>>, _: Args) -> CommandFuture {
-    Box::pin(async move {
-        let (mut count, mut scan) = (0, Scan::of(Bytes::new()));
-        while count <= RESP_COUNTED_KEYS_MAX {
-            let page = fetch_page(&db, &scan).await?;
-            count += page.keys.len();
-            let Some(next) = page.next else { return Ok(Response::count(count)) };
-            scan = next;
-        }
-        let status = match db.backend.call(Request::Status).await {
-            Reply::Status(status) => status.member,
-            other => return Err(unexpected(other).into()),
-        };
-        let partitions = match db.backend.call(Request::Ring).await {
-            Reply::Ring(ring) => ring.owners.len(),
-            other => return Err(unexpected(other).into()),
-        };
-        Ok(Response::count(count.max(estimate(status.keys, status.partitions, partitions))))
-    })
+pub(super) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> CommandResult {
+    let (mut count, mut scan) = (0, Scan::of(Bytes::new()));
+    while count <= RESP_COUNTED_KEYS_MAX {
+        let page = fetch_page(db, &scan).await?;
+        count += page.keys.len();
+        let Some(next) = page.next else { return Ok(Response::count(count)) };
+        scan = next;
+    }
+    let status = match db.backend.call(Request::Status).await {
+        Reply::Status(status) => status.member,
+        other => return Err(unexpected(other).into()),
+    };
+    let partitions = match db.backend.call(Request::Ring).await {
+        Reply::Ring(ring) => ring.owners.len(),
+        other => return Err(unexpected(other).into()),
+    };
+    Ok(Response::count(count.max(estimate(status.keys, status.partitions, partitions))))
 }
 
 /// `FLUSHDB [ASYNC | SYNC]` and `FLUSHALL`: deletes the keys that a scan finds. It replies when done, also with ASYNC.
-pub(super) fn flush(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        match &args[1..] {
-            [] => {}
-            [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
-            _ => return Err(syntax_error()),
-        }
-        tracing::info!(by = db.backend.user(), "deleting all keys for a Redis client");
-        let (mut scan, mut failures) = (Scan::of(Bytes::new()), Failures::default());
-        loop {
-            let page = match fetch_page(&db, &scan).await {
-                Err(Response::Error(error)) if !scan.after.is_empty() => {
-                    return Err(Response::error(format!("UNKNOWN the flush stopped halfway, so repeat it: {error}")));
-                }
-                page => page?,
-            };
-            for_each_concurrent(page.keys.iter().map(|key| remove(&db, key)), |_, done| failures.record(done.map(drop))).await;
-            let Some(next) = page.next.filter(|_| failures.is_empty()) else { return failures.outcome(Response::OK) };
-            scan = next;
-        }
-    })
+pub(super) async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    match &args[1..] {
+        [] => {}
+        [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
+        _ => return Err(syntax_error()),
+    }
+    tracing::info!(by = db.backend.user(), "deleting all keys for a Redis client");
+    let (mut scan, mut failures) = (Scan::of(Bytes::new()), Failures::default());
+    loop {
+        let page = match fetch_page(db, &scan).await {
+            Err(Response::Error(error)) if !scan.after.is_empty() => {
+                return Err(Response::error(format!("UNKNOWN the flush stopped halfway, so repeat it: {error}")));
+            }
+            page => page?,
+        };
+        for_each_concurrent(page.keys.iter().map(|key| remove(db, key)), |_, done| failures.record(done.map(drop))).await;
+        let Some(next) = page.next.filter(|_| failures.is_empty()) else { return failures.outcome(Response::OK) };
+        scan = next;
+    }
 }
 
 /// Extrapolates the local key count to all partitions, assuming a uniform distribution.

@@ -2,25 +2,22 @@
 //! concurrent remove.
 
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::database::Database;
 use super::expiry::kept_expiry;
 use super::member_scan;
-use super::queue::CommandFuture;
-use super::response::{Response, wrong_type};
+use super::response::{CommandResult, Response, wrong_type};
 use super::scan::parse_cursor;
 use crate::message::{Expiry, Found, Value};
 use crate::ops::Change;
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 async fn members(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<BTreeSet<Bytes>, Response> {
     as_set(db.get(key).await?)
 }
 
 /// Like [`members`], but may omit those that the command does not name.
-async fn named_members(db: &Database<impl RedisBackend>, args: &Args) -> Result<BTreeSet<Bytes>, Response> {
+async fn named_members(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Result<BTreeSet<Bytes>, Response> {
     as_set(db.sample(&args[1], &args[2..]).await?)
 }
 
@@ -37,46 +34,40 @@ fn change(add: BTreeSet<Bytes>, remove: BTreeSet<Bytes>) -> Change {
 }
 
 /// `SADD key member …`: returns the number of new members. Existing members are rewritten so that they survive a concurrent remove.
-pub(super) fn sadd(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let found = db.sample(&args[1], &args[2..]).await?;
-        let (expiry, existing) = (kept_expiry(found.as_ref())?, as_set(found)?);
-        let added: BTreeSet<Bytes> = args[2..].iter().cloned().collect();
-        let new = added.difference(&existing).count();
-        db.write_until(&args[1], change(added, BTreeSet::new()), expiry).await?;
-        Ok(Response::count(new))
-    })
+pub(super) async fn sadd(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let found = db.sample(&args[1], &args[2..]).await?;
+    let (expiry, existing) = (kept_expiry(found.as_ref())?, as_set(found)?);
+    let added: BTreeSet<Bytes> = args[2..].iter().cloned().collect();
+    let new = added.difference(&existing).count();
+    db.write_until(&args[1], change(added, BTreeSet::new()), expiry).await?;
+    Ok(Response::count(new))
 }
 
 /// `SREM key member …`: returns the number of members removed.
-pub(super) fn srem(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let existing = as_set(db.current_sample(&args[1], &args[2..]).await?)?;
-        let removed: BTreeSet<Bytes> = args[2..].iter().filter(|member| existing.contains(*member)).cloned().collect();
-        let count = removed.len();
-        if count > 0 {
-            db.write(&args[1], change(BTreeSet::new(), removed), Expiry::Never).await?;
-        }
-        Ok(Response::count(count))
-    })
+pub(super) async fn srem(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let existing = as_set(db.current_sample(&args[1], &args[2..]).await?)?;
+    let removed: BTreeSet<Bytes> = args[2..].iter().filter(|member| existing.contains(*member)).cloned().collect();
+    let count = removed.len();
+    if count > 0 {
+        db.write(&args[1], change(BTreeSet::new(), removed), Expiry::Never).await?;
+    }
+    Ok(Response::count(count))
 }
 
 /// `SMEMBERS key`.
-pub(super) fn smembers(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { Ok(Response::Set(members(&db, &args[1]).await?.into_iter().map(Response::Bulk).collect())) })
+pub(super) async fn smembers(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(Response::Set(members(db, &args[1]).await?.into_iter().map(Response::Bulk).collect()))
 }
 
 /// `SISMEMBER key member`.
-pub(super) fn sismember(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { Ok(is_member(&named_members(&db, &args).await?, &args[2])) })
+pub(super) async fn sismember(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(is_member(&named_members(db, args).await?, &args[2]))
 }
 
 /// `SMISMEMBER key member …`.
-pub(super) fn smismember(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let existing = named_members(&db, &args).await?;
-        Ok(Response::Array(args[2..].iter().map(|member| is_member(&existing, member)).collect()))
-    })
+pub(super) async fn smismember(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let existing = named_members(db, args).await?;
+    Ok(Response::Array(args[2..].iter().map(|member| is_member(&existing, member)).collect()))
 }
 
 fn is_member(members: &BTreeSet<Bytes>, member: &Bytes) -> Response {
@@ -84,15 +75,13 @@ fn is_member(members: &BTreeSet<Bytes>, member: &Bytes) -> Response {
 }
 
 /// `SCARD key`.
-pub(super) fn scard(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { Ok(Response::count(members(&db, &args[1]).await?.len())) })
+pub(super) async fn scard(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(Response::count(members(db, &args[1]).await?.len()))
 }
 
 /// `SSCAN key cursor [MATCH pattern] [COUNT count]`.
-pub(super) fn sscan(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let cursor = parse_cursor(&args[2])?;
-        let existing = members(&db, &args[1]).await?;
-        member_scan::page(db.runtime(), existing.into_iter().map(|member| (member, None)).collect(), cursor, &args[3..]).await
-    })
+pub(super) async fn sscan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let cursor = parse_cursor(&args[2])?;
+    let existing = members(db, &args[1]).await?;
+    member_scan::page(db.runtime(), existing.into_iter().map(|member| (member, None)).collect(), cursor, &args[3..]).await
 }

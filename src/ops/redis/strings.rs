@@ -2,12 +2,10 @@
 
 use super::atomic;
 use super::backend::RedisBackend;
-use super::command::Args;
 use super::concurrent::for_each_concurrent;
 use super::database::Database;
 use super::expiry::{self, parse_expiry};
 use super::keys::check_key;
-use super::queue::CommandFuture;
 use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::SetOptions;
 use super::text::{Text, get_text, text_reply};
@@ -17,42 +15,39 @@ use crate::ops::Change;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::rc::Rc;
 
 /// `GET key`.
-pub(super) fn get(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { text_reply(db.get(&args[1]).await?) })
+pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    text_reply(db.get(&args[1]).await?)
 }
 
 /// `MGET key …`. Non-string values are returned as null, as in Redis.
-pub(super) fn mget(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let mut reads = args[1..].iter().map(|key| (key, db.start_get(key)));
-        let mut window: VecDeque<_> = reads.by_ref().take(limits::RESP_CONCURRENT_KEYS).collect();
-        let (mut values, mut bytes) = (Vec::with_capacity(args.len() - 1), 0);
-        while let Some((key, read)) = window.pop_front() {
-            let found = match read {
-                Some(read) => db.finish_get(read.await)?,
-                None => db.get(key).await?,
-            };
-            // A set is returned as null, but it has been read.
-            if let Some(Found { value: Some(Value::Set(members)), .. }) = &found {
-                bytes += members.as_packed().len();
-            }
-            values.push(match found.map(Text::of) {
-                Some(Ok(text)) => {
-                    bytes += text.len() as usize;
-                    text.reply()?
-                }
-                Some(Err(_)) | None => Response::Null,
-            });
-            if bytes > limits::RESP_RESPONSE_BYTES_MAX {
-                return Err(response_too_large("ask for fewer keys at a time"));
-            }
-            window.extend(reads.next());
+pub(super) async fn mget(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let mut reads = args[1..].iter().map(|key| (key, db.start_get(key)));
+    let mut window: VecDeque<_> = reads.by_ref().take(limits::RESP_CONCURRENT_KEYS).collect();
+    let (mut values, mut bytes) = (Vec::with_capacity(args.len() - 1), 0);
+    while let Some((key, read)) = window.pop_front() {
+        let found = match read {
+            Some(read) => db.finish_get(read.await)?,
+            None => db.get(key).await?,
+        };
+        // A set is returned as null, but it has been read.
+        if let Some(Found { value: Some(Value::Set(members)), .. }) = &found {
+            bytes += members.as_packed().len();
         }
-        Ok(Response::Array(values))
-    })
+        values.push(match found.map(Text::of) {
+            Some(Ok(text)) => {
+                bytes += text.len() as usize;
+                text.reply()?
+            }
+            Some(Err(_)) | None => Response::Null,
+        });
+        if bytes > limits::RESP_RESPONSE_BYTES_MAX {
+            return Err(response_too_large("ask for fewer keys at a time"));
+        }
+        window.extend(reads.next());
+    }
+    Ok(Response::Array(values))
 }
 
 /// The error for a response that is too large to buffer.
@@ -70,46 +65,43 @@ pub(super) fn bounded(response: Response) -> CommandResult {
 }
 
 /// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
-pub(super) fn set(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        match SetOptions::parse(&args[3..])? {
-            SetOptions { condition: None, returns_previous: false, expiry } => {
-                put(&db, &args[1], &args[2], expiry).await.map(|()| Response::OK)
-            }
-            // Boxed, so that the future of a plain SET stays small.
-            options => Box::pin(atomic::set(&db, &args[1], &args[2], options)).await,
+pub(super) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    match SetOptions::parse(&args[3..])? {
+        SetOptions { condition: None, returns_previous: false, expiry } => {
+            put(db, &args[1], &args[2], expiry).await.map(|()| Response::OK)
         }
-    })
+        // Boxed, so that the future of a plain SET stays small.
+        options => Box::pin(atomic::set(db, &args[1], &args[2], options)).await,
+    }
 }
 
 /// `SETEX key seconds value`.
-pub(super) fn setex(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    set_with_ttl(db, args, b"EX", "setex")
+pub(super) async fn setex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    set_with_ttl(db, args, b"EX", "setex").await
 }
 
 /// `PSETEX key milliseconds value`.
-pub(super) fn psetex(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    set_with_ttl(db, args, b"PX", "psetex")
+pub(super) async fn psetex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    set_with_ttl(db, args, b"PX", "psetex").await
 }
 
-fn set_with_ttl(db: Rc<Database<impl RedisBackend>>, args: Args, unit: &'static [u8], command: &'static str) -> CommandFuture {
-    Box::pin(async move {
-        let expiry = parse_expiry(unit, &args[2], command)?;
-        put(&db, &args[1], &args[3], expiry).await.map(|()| Response::OK)
-    })
+async fn set_with_ttl(
+    db: &Database<impl RedisBackend>,
+    args: &[Bytes],
+    unit: &'static [u8],
+    command: &'static str,
+) -> CommandResult {
+    let expiry = parse_expiry(unit, &args[2], command)?;
+    put(db, &args[1], &args[3], expiry).await.map(|()| Response::OK)
 }
 
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
-pub(super) fn mset(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let last = distinct_pairs(&args[1..], "mset")?;
-        let mut failures = Failures::default();
-        for_each_concurrent(last.into_iter().map(|(key, value)| put(&db, key, value, Expiry::Never)), |_, done| {
-            failures.record(done)
-        })
+pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let last = distinct_pairs(&args[1..], "mset")?;
+    let mut failures = Failures::default();
+    for_each_concurrent(last.into_iter().map(|(key, value)| put(db, key, value, Expiry::Never)), |_, done| failures.record(done))
         .await;
-        failures.outcome(Response::OK)
-    })
+    failures.outcome(Response::OK)
 }
 
 /// Validates alternating keys and values, and keeps the last value of each key.
@@ -176,18 +168,16 @@ async fn put(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expir
 }
 
 /// `STRLEN key`.
-pub(super) fn strlen(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move { Ok(Response::Integer(get_text(&db, &args[1]).await?.map_or(0, |text| text.len() as i64))) })
+pub(super) async fn strlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    Ok(Response::Integer(get_text(db, &args[1]).await?.map_or(0, |text| text.len() as i64)))
 }
 
 /// `GETRANGE key start end`, and `SUBSTR`, its old name.
-pub(super) fn getrange(db: Rc<Database<impl RedisBackend>>, args: Args) -> CommandFuture {
-    Box::pin(async move {
-        let (start, end) = (parse_integer(&args[2])?, parse_integer(&args[3])?);
-        let text = get_text(&db, &args[1]).await?.unwrap_or_default();
-        let wanted = range(text.len(), start, end);
-        text.reply_with(wanted)
-    })
+pub(super) async fn getrange(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    let (start, end) = (parse_integer(&args[2])?, parse_integer(&args[3])?);
+    let text = get_text(db, &args[1]).await?.unwrap_or_default();
+    let wanted = range(text.len(), start, end);
+    text.reply_with(wanted)
 }
 
 /// The inclusive range from `start` to `end`. Negative offsets count from the end; -1 is the last byte.
