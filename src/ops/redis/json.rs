@@ -80,7 +80,7 @@ pub(super) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
     // Invalid JSON is an error even if nothing would be written.
     leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
     let is_element = JsonPath::ends_with_index(&args[2]);
-    SetCommand { db: db, key, path, is_element, json, may_create, may_replace }.run().await
+    SetCommand { db, key, path, is_element, json, may_create, may_replace }.run().await
 }
 
 struct SetCommand<'a, B> {
