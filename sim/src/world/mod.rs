@@ -25,6 +25,7 @@ mod restarts;
 mod ring;
 mod stats;
 mod streams;
+pub(crate) mod tasks;
 mod transactions;
 mod triggers;
 
@@ -38,6 +39,7 @@ pub use phases::Report;
 use ring::{Ring, RingEvent};
 pub use stats::{Stats, TransactionCounts};
 use streams::{LinkRngs, Stream};
+use tasks::Tasks;
 use transactions::Transactions;
 
 use crate::history::crdt::{self, CrdtHistory};
@@ -167,6 +169,7 @@ pub struct World {
     pub(crate) placement: Option<Placement>,
     pub(crate) clients: Vec<Client>,
     calls: Calls,
+    tasks: Tasks,
     /// The keys that have no [`KeyId`]. A workload adds each before its first use, for the oracles that inspect replicas.
     named_keys: BTreeSet<Bytes>,
     transactions: Transactions,
@@ -246,6 +249,7 @@ impl World {
             placement: None,
             clients: Vec::new(),
             calls: Calls::default(),
+            tasks: Tasks::default(),
             named_keys: BTreeSet::new(),
             transactions: Transactions::default(),
             objects: Objects::default(),

@@ -1,9 +1,10 @@
 //! Oracle o, after healing: every visible object is whole, and nothing else takes space.
 
 use super::operations::USER;
-use super::{DownloadSpec, Task, object_key};
+use super::{DownloadSpec, object_key};
 use crate::oracle::Violation;
 use crate::world::World;
+use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
 use henge::message::{Failure, FetchMode, KeyOperation, Mutation, Quorum, Reply, Request, Transaction, is_internal_key};
@@ -38,7 +39,7 @@ impl World {
             Ok(task.query(|world| world.internal_keys() == 0).await)
         });
         self.objects.is_collecting = false;
-        self.objects.tasks.kill_all();
+        self.tasks.kill_all();
     }
 
     /// Repeats a check, at one member after the other, until it returns true.

@@ -1,39 +1,12 @@
-//! Connects a task to its peer. Calls take the path of any client's, so they may also be delayed and reordered.
+//! Connects uploads, downloads and collectors to their peer.
 
-use super::{Promise, Task};
-use crate::world::calls::{Call, Response};
+use crate::world::tasks::{Promise, Task};
 use bytes::Bytes;
-use henge::limits::REQUEST_DEADLINE_MS;
 use henge::message::{Reply, Request, Transaction, TransactionReply};
 use henge::object::{Backend, Settings};
 use henge::peer::{Origin, Peer};
 use henge::ring::PartitionId;
 use henge::unstable::Event as PeerEvent;
-
-impl Task {
-    pub(super) fn request_as(&self, client: u64, request: Request) -> Promise<Reply> {
-        self.send(client, Call::Request(request), Response::into_reply)
-    }
-
-    pub(super) fn transact_as(&self, client: u64, transaction: Transaction) -> Promise<TransactionReply> {
-        self.send(client, Call::Transaction(transaction), Response::into_transaction_reply)
-    }
-
-    fn send<T: 'static>(&self, client: u64, call: Call, convert: fn(Response) -> T) -> Promise<T> {
-        let node = self.node;
-        self.promise(move |world, resolver| {
-            match &call {
-                Call::Request(Request::Put(put)) => _ = world.named_keys.insert(put.key.clone()),
-                Call::Request(Request::Remove(remove)) => _ = world.named_keys.insert(remove.key.clone()),
-                Call::Request(_) => {}
-                Call::Transaction(it) => world.named_keys.extend(it.operations.iter().map(|operation| operation.key.clone())),
-            }
-            world.call(client, node, &call, REQUEST_DEADLINE_MS as u32, move |world, response| {
-                resolver.resolve(world, convert(response));
-            });
-        })
-    }
-}
 
 impl Backend for Task {
     type Call = Promise<Reply>;
@@ -67,7 +40,7 @@ impl Backend for Task {
     }
 
     fn now_ms(&self) -> u64 {
-        self.monotonic_ms()
+        self.now().monotonic_ms
     }
 
     fn random(&self) -> u128 {

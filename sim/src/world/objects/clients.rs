@@ -1,8 +1,9 @@
 //! Clients that run random operations on large objects at random members, one at a time.
 
-use super::{DownloadSpec, Task, UploadSpec, object_key};
+use super::{DownloadSpec, UploadSpec, object_key};
 use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
+use crate::world::tasks::Task;
 use crate::world::{Event, World};
 use bytes::Bytes;
 use henge::message::{Condition, Expiry, Failure, FailureKind, Quorum};

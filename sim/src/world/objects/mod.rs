@@ -4,10 +4,8 @@ mod audit;
 mod backend;
 mod clients;
 mod operations;
-mod tasks;
 
 pub(crate) use operations::{DownloadSpec, UploadEnd, UploadSpec};
-pub(crate) use tasks::{Promise, Task};
 
 use super::{Event, World};
 use crate::oracle::objects::Uploads;
@@ -15,7 +13,6 @@ use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::message::SyncMode;
 use henge::object::Collector;
-use tasks::Tasks;
 
 const KEY_PREFIX: &str = "object";
 /// The time between attempts to start a peer's collector (microseconds).
@@ -24,7 +21,6 @@ const RESTART_DELAY: u64 = 300_000;
 /// The state of the workload.
 #[derive(Default)]
 pub(super) struct Objects {
-    tasks: Tasks,
     uploads: Uploads,
     /// The RNG of each client, until it stops.
     clients: Vec<Option<SimRng>>,

@@ -1,7 +1,7 @@
 //! Client operations on objects. Each operation reports to oracle o.
 
-use super::Task;
 use crate::oracle::Violation;
+use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::message::{
     Body, Condition, Expire, Expiry, Failure, FailureKind, Get, KeyOperation, List, Manifest, Put, Quorum, Remove, Reply, Request,

@@ -3,9 +3,13 @@
 //! A future cannot borrow the world, so it queues effects, which run after each poll. A task dies with its process, and the effects
 //! of its destructors are then discarded.
 
+use super::calls::{Call, Response};
+use super::{Event, World};
 use crate::rng::SimRng;
-use crate::world::{Event, World};
+use henge::limits::REQUEST_DEADLINE_MS;
+use henge::message::{Reply, Request, Transaction, TransactionReply};
 use henge::object::Settings;
+use henge::peer::Now;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -50,7 +54,8 @@ struct Shared {
     rng: RefCell<SimRng>,
     /// The true time of the current poll (microseconds).
     time: Cell<u64>,
-    monotonic_ms: Cell<u64>,
+    /// The clocks of the machine at that time.
+    now: Cell<Now>,
 }
 
 /// A value that a later event provides.
@@ -106,7 +111,7 @@ impl Task {
     }
 
     /// Waits for at least this many microseconds.
-    pub(super) async fn wait(&self, length: u64) {
+    pub(crate) async fn wait(&self, length: u64) {
         let (id, end) = (self.id, self.shared.time.get() + length);
         self.effect(move |world| world.wake_task(length.max(world.idle_until.saturating_sub(world.time).min(IDLE_SLEEP)), id));
         poll_fn(|_| if self.shared.time.get() >= end { Poll::Ready(()) } else { Poll::Pending }).await;
@@ -116,8 +121,33 @@ impl Task {
         self.shared.rng.borrow_mut()
     }
 
-    pub(super) fn monotonic_ms(&self) -> u64 {
-        self.shared.monotonic_ms.get()
+    pub(super) fn now(&self) -> Now {
+        self.shared.now.get()
+    }
+
+    /// Calls take the path of any client's, so they may also be delayed and reordered.
+    pub(super) fn request_as(&self, client: u64, request: Request) -> Promise<Reply> {
+        self.send(client, Call::Request(request), Response::into_reply)
+    }
+
+    pub(super) fn transact_as(&self, client: u64, transaction: Transaction) -> Promise<TransactionReply> {
+        self.send(client, Call::Transaction(transaction), Response::into_transaction_reply)
+    }
+
+    fn send<T: 'static>(&self, client: u64, call: Call, convert: fn(Response) -> T) -> Promise<T> {
+        let node = self.node;
+        self.promise(move |world, resolver| {
+            match &call {
+                Call::Request(Request::Put(put)) => _ = world.named_keys.insert(put.key.clone()),
+                Call::Request(Request::Update(update)) => _ = world.named_keys.insert(update.key.clone()),
+                Call::Request(Request::Remove(remove)) => _ = world.named_keys.insert(remove.key.clone()),
+                Call::Request(_) => {}
+                Call::Transaction(it) => world.named_keys.extend(it.operations.iter().map(|operation| operation.key.clone())),
+            }
+            world.call(client, node, &call, REQUEST_DEADLINE_MS as u32, move |world, response| {
+                resolver.resolve(world, convert(response));
+            });
+        })
     }
 }
 
@@ -129,11 +159,12 @@ impl World {
         body: impl AsyncFnOnce(Task) + 'static,
         on_end: impl FnOnce(&mut World) + 'static,
     ) {
-        let tasks = &mut self.objects.tasks;
+        let tasks = &mut self.tasks;
         tasks.spawned += 1;
-        let (id, settings) = (tasks.spawned, self.plan.objects.expect("the plan has objects").settings);
+        let (id, settings) = (tasks.spawned, self.plan.objects.map(|plan| plan.settings).unwrap_or_default());
         let rng = RefCell::new(SimRng::new(self.plan.seed, STREAM + id as u64));
-        let shared = Rc::new(Shared { effects: RefCell::default(), rng, time: Cell::new(0), monotonic_ms: Cell::new(0) });
+        let now = Cell::new(self.nodes[node].now(self.time));
+        let shared = Rc::new(Shared { effects: RefCell::default(), rng, time: Cell::new(0), now });
         let task = Task { id, node, settings, shared };
         let future = Box::pin(body(task.clone()));
         tasks.running.insert(id, Running { task, incarnation: self.nodes[node].incarnation, future, on_end: Box::new(on_end) });
@@ -165,21 +196,21 @@ impl World {
     }
 
     fn poll_task(&mut self, id: usize) {
-        let Some(Running { task, incarnation, future, .. }) = self.objects.tasks.running.get_mut(&id) else { return };
+        let Some(Running { task, incarnation, future, .. }) = self.tasks.running.get_mut(&id) else { return };
         let node = &self.nodes[task.node];
         if node.incarnation == *incarnation && node.peer.is_some() && !node.is_halted {
             if node.paused_until > self.time {
                 return self.wake_task((node.paused_until - self.time).min(PAUSE_POLL), id);
             }
             task.shared.time.set(self.time);
-            task.shared.monotonic_ms.set(node.now(self.time).monotonic_ms);
+            task.shared.now.set(node.now(self.time));
             let poll = future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             task.shared.effects.take().into_iter().for_each(|effect| effect(self));
             if poll.is_pending() {
                 return;
             }
         }
-        if let Some(ended) = self.objects.tasks.running.remove(&id) {
+        if let Some(ended) = self.tasks.running.remove(&id) {
             (ended.on_end)(self);
         }
     }
