@@ -6,7 +6,7 @@
 //! Linearizability is local, so each group of keys that transactions connect is checked alone. The search is exponential in the
 //! concurrency within a group: use a few clients, and move to new keys after some dozens of transactions, as [`Workload`] does.
 
-mod search;
+pub(crate) mod search;
 mod spec;
 #[cfg(test)]
 mod tests;
@@ -16,12 +16,10 @@ pub use workload::Workload;
 
 use bytes::Bytes;
 use henge::message::{FailureKind, Transaction, TransactionOutcome, TransactionReply};
-use search::{Tokens, Verdict};
+use search::{Operation, STEPS_MAX, Verdict};
+use spec::State;
 use std::collections::BTreeMap;
 use std::fmt;
-
-/// The default search budget for one group of keys.
-const STEPS_MAX: u64 = 5_000_000;
 
 /// Invocations and replies, in real-time order.
 #[derive(Clone, Debug, Default)]
@@ -73,6 +71,42 @@ enum Status {
     },
 }
 
+#[derive(Clone, Copy)]
+enum Tokens {
+    Checked,
+    Ignored,
+}
+
+impl Operation for (&Call, Tokens) {
+    type State = State;
+
+    fn invoked_at(&self) -> u64 {
+        self.0.invoked_at
+    }
+
+    fn returned_at(&self) -> Option<u64> {
+        self.0.returned().map(|(at, _)| at)
+    }
+
+    fn apply(&self, state: &State) -> Option<State> {
+        let transaction = &self.0.transaction;
+        match (self.0.returned(), self.1) {
+            (Some((_, outcome)), Tokens::Checked) => state.after(transaction, outcome)?.with_token(transaction, outcome),
+            (Some((_, outcome)), Tokens::Ignored) => state.after(transaction, outcome),
+            (None, _) => state.after_unknown(transaction),
+        }
+    }
+}
+
+fn judge(calls: &[&Call], tokens: Tokens, steps: u64) -> Verdict {
+    let matters = |call: &&&Call| match call.status {
+        Status::Returned { .. } => true,
+        Status::Unknown => !call.transaction.is_read_only(),
+        Status::Failed(_) => false,
+    };
+    search::run(&Vec::from_iter(calls.iter().filter(matters).map(|call| (*call, tokens))), steps)
+}
+
 impl Recorder {
     /// Records a transaction that is about to be sent. Its outcome is unknown until [`Recorder::reply`] is called, if ever.
     pub fn invoke(&mut self, transaction: &Transaction) -> CallId {
@@ -111,11 +145,11 @@ impl Recorder {
             }
         }
         for (key, calls) in self.groups() {
-            match search::run(&calls, Tokens::Checked, steps) {
+            match judge(&calls, Tokens::Checked, steps) {
                 Verdict::Linearizable => report.linearizable += 1,
                 Verdict::Undecided => report.undecided += 1,
                 Verdict::Violated { at } => {
-                    let problem = match search::run(&calls, Tokens::Ignored, steps) {
+                    let problem = match judge(&calls, Tokens::Ignored, steps) {
                         Verdict::Linearizable => "wrong fencing token",
                         _ => "not linearizable",
                     };

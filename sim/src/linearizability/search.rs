@@ -6,8 +6,6 @@
 //! The tester does not let it reject the step of a call that never returns. Such a call therefore returns, with any result, after
 //! the last event. That is equivalent: taking effect after everything else cannot be told from never taking effect.
 
-use super::spec::State;
-use super::{Call, Status};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +16,24 @@ const CALLS_MAX: usize = 512;
 /// The longest run of unknown calls that a restricted search tries.
 const UNKNOWN_RUN_MAX: usize = 6;
 
-#[derive(Clone, Copy)]
-pub(super) enum Tokens {
-    Checked,
-    Ignored,
+/// The default search budget for one group of keys.
+pub(crate) const STEPS_MAX: u64 = 5_000_000;
+
+/// A call that took effect or may have, with its sequential specification. Times are distinct event numbers.
+pub(crate) trait Operation {
+    /// The default is the initial state.
+    type State: Default + Ord;
+
+    fn invoked_at(&self) -> u64;
+
+    /// `None` if the outcome is unknown.
+    fn returned_at(&self) -> Option<u64>;
+
+    /// The next state; `None` if the call cannot have its outcome in this one, or is unknown and would have no effect.
+    fn apply(&self, state: &Self::State) -> Option<Self::State>;
 }
 
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Linearizable,
     Undecided,
     /// No order explains the replies up to this event.
@@ -37,27 +46,25 @@ pub(super) enum Verdict {
 type CallSet = BTreeSet<usize>;
 
 /// A set of calls that have been ordered, and the state that they lead to.
-type Position = (CallSet, Rc<State>);
+type Position<O> = (CallSet, Rc<<O as Operation>::State>);
 
 /// The data that all branches share.
-struct Search<'a> {
+struct Search<'a, O: Operation> {
     /// The calls that returned, in that order, followed by the unknown ones.
-    calls: Vec<&'a Call>,
-    tokens: Tokens,
+    calls: Vec<&'a O>,
     steps_left: Cell<u64>,
     /// How many unknown calls may take effect in a row.
     unknown_run_max: usize,
     /// The longest prefix of `calls` that a branch has ordered.
     explained: Cell<usize>,
     /// For each combination of remaining calls and state, the sets of unknown calls with which it was reached.
-    visited: RefCell<BTreeMap<Position, Vec<CallSet>>>,
+    visited: RefCell<BTreeMap<Position<O>, Vec<CallSet>>>,
 }
 
 /// The tester's reference object: the result of one partial order.
-#[derive(Clone)]
-struct Branch<'a> {
-    search: &'a Search<'a>,
-    state: Rc<State>,
+struct Branch<'a, O: Operation> {
+    search: &'a Search<'a, O>,
+    state: Rc<O::State>,
     /// Calls that returned and are not ordered yet.
     remaining: CallSet,
     /// Unknown calls that took effect.
@@ -66,32 +73,32 @@ struct Branch<'a> {
     unknown_run: usize,
 }
 
+impl<O: Operation> Clone for Branch<'_, O> {
+    fn clone(&self) -> Self {
+        Branch { state: self.state.clone(), remaining: self.remaining.clone(), assumed: self.assumed.clone(), ..*self }
+    }
+}
+
 /// A full search can spend all its steps on permuting unknown calls. It is then repeated with only short runs of them, which may
 /// find an order but cannot show that there is none.
-pub(super) fn run(group: &[&Call], tokens: Tokens, steps: u64) -> Verdict {
-    let finds_order = |unknown_run_max: usize| matches!(search(group, tokens, steps, unknown_run_max), Verdict::Linearizable);
-    match search(group, tokens, steps, usize::MAX) {
+pub(crate) fn run(group: &[impl Operation], steps: u64) -> Verdict {
+    let finds_order = |unknown_run_max: usize| matches!(search(group, steps, unknown_run_max), Verdict::Linearizable);
+    match search(group, steps, usize::MAX) {
         Verdict::Undecided if (1..=UNKNOWN_RUN_MAX).any(finds_order) => Verdict::Linearizable,
         verdict => verdict,
     }
 }
 
-fn search(group: &[&Call], tokens: Tokens, steps: u64, unknown_run_max: usize) -> Verdict {
-    let mut returned: Vec<(u64, &Call)> = group.iter().filter_map(|&call| Some((call.returned()?.0, call))).collect();
+fn search<O: Operation>(group: &[O], steps: u64, unknown_run_max: usize) -> Verdict {
+    let mut returned: Vec<(u64, &O)> = group.iter().filter_map(|call| Some((call.returned_at()?, call))).collect();
     returned.sort_by_key(|&(at, _)| at);
-    let unknown = group.iter().filter(|call| matches!(call.status, Status::Unknown) && !call.transaction.is_read_only());
-    let calls: Vec<&Call> = returned.iter().map(|&(_, call)| call).chain(unknown.copied()).collect();
+    let unknown = group.iter().filter(|call| call.returned_at().is_none());
+    let calls: Vec<&O> = returned.iter().map(|&(_, call)| call).chain(unknown).collect();
     if calls.len() > CALLS_MAX {
         return Verdict::Undecided;
     }
-    let search = Search {
-        calls,
-        tokens,
-        steps_left: Cell::new(steps),
-        unknown_run_max,
-        explained: Cell::new(0),
-        visited: RefCell::default(),
-    };
+    let search =
+        Search { calls, steps_left: Cell::new(steps), unknown_run_max, explained: Cell::new(0), visited: RefCell::default() };
     let root = Branch {
         search: &search,
         state: Rc::default(),
@@ -109,18 +116,18 @@ fn search(group: &[&Call], tokens: Tokens, steps: u64, unknown_run_max: usize) -
 }
 
 /// Replays the history on few threads. The tester tries threads in order, so unknown calls get the last ones.
-fn tester(root: Branch<'_>) -> LinearizabilityTester<usize, Branch<'_>> {
+fn tester<O: Operation>(root: Branch<'_, O>) -> LinearizabilityTester<usize, Branch<'_, O>> {
     let mut busy_until: Vec<u64> = Vec::new();
     let mut events = Vec::new();
     for (index, call) in root.search.calls.iter().enumerate() {
-        let returned_at = call.returned().map(|(at, _)| at);
-        let idle = returned_at.and_then(|_| busy_until.iter().position(|&until| until < call.invoked_at));
+        let returned_at = call.returned_at();
+        let idle = returned_at.and_then(|_| busy_until.iter().position(|&until| until < call.invoked_at()));
         let thread = idle.unwrap_or_else(|| {
             busy_until.push(0);
             busy_until.len() - 1
         });
         busy_until[thread] = returned_at.unwrap_or(u64::MAX);
-        events.extend([(call.invoked_at, thread, Some(index)), (busy_until[thread], thread, None)]);
+        events.extend([(call.invoked_at(), thread, Some(index)), (busy_until[thread], thread, None)]);
     }
     events.sort_unstable();
     let mut tester = LinearizabilityTester::new(root);
@@ -134,20 +141,15 @@ fn tester(root: Branch<'_>) -> LinearizabilityTester<usize, Branch<'_>> {
     tester
 }
 
-impl Branch<'_> {
+impl<O: Operation> Branch<'_, O> {
     fn step(&mut self, index: usize) -> Option<()> {
-        let Search { calls, tokens, steps_left, unknown_run_max, explained, .. } = self.search;
+        let Search { calls, steps_left, unknown_run_max, explained, .. } = self.search;
         self.unknown_run = if self.remaining.contains(&index) { 0 } else { self.unknown_run + 1 };
         if self.unknown_run > *unknown_run_max {
             return None;
         }
         steps_left.set(steps_left.get().checked_sub(1)?);
-        let transaction = &calls[index].transaction;
-        self.state = Rc::new(match (calls[index].returned(), tokens) {
-            (Some((_, outcome)), Tokens::Checked) => self.state.after(transaction, outcome)?.with_token(transaction, outcome)?,
-            (Some((_, outcome)), Tokens::Ignored) => self.state.after(transaction, outcome)?,
-            (None, _) => self.state.after_unknown(transaction)?,
-        });
+        self.state = Rc::new(calls[index].apply(&self.state)?);
         if !self.remaining.remove(&index) {
             self.assumed.insert(index);
         }
@@ -169,7 +171,7 @@ impl Branch<'_> {
     }
 }
 
-impl SequentialSpec for Branch<'_> {
+impl<O: Operation> SequentialSpec for Branch<'_, O> {
     type Op = usize;
     type Ret = ();
 
