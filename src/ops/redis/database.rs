@@ -4,14 +4,14 @@ use super::backend::RedisBackend;
 use super::cursors::Cursors;
 use super::expiry::remaining_ms;
 use super::feature::Feature;
-use super::multi::{Stage, Watches};
+use super::multi::{self, Stage, Watches};
 use super::response::{CommandResult, Response, wrong_type};
 use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Reply, Transaction, TransactionOutcome, TransactionReply,
 };
 use crate::ops::attempts::{Attempts, Backoff};
-use crate::ops::{Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
+use crate::ops::{Change, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
 use crate::vclock::{Path, element_name};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -82,8 +82,14 @@ impl<B: RedisBackend> Database<B> {
     }
 
     async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
-        let read = Read { part, consistency: Consistency::Linearizable, ..read_of(key) };
-        Ok(read.send(&self.backend).await?.into_found().inspect(|_| watches.on_found(key)))
+        let tag = watches.contains(key).then(|| multi::operation(key, &whole_sample()));
+        let operations = [multi::operation(key, &part).returning_value()].into_iter().chain(tag);
+        let mut results = self.backend.transact(Transaction::new(operations)).await?.results.into_iter();
+        let read = results.next().ok_or_else(unexpected_reply)?;
+        if let Some(whole) = results.next() {
+            watches.on_read(key, whole.previous_etag);
+        }
+        Ok(read.previous)
     }
 
     /// A read whose value the client does not see. It is not ordered with watches, and counts no siblings.

@@ -47,7 +47,7 @@ struct Staged {
 }
 
 /// An operation that reports a key's tag and expiry, with siblings resolved as in other commands.
-pub(super) fn operation(key: &Bytes, sample: &Part) -> KeyOperation {
+pub(in crate::ops::redis) fn operation(key: &Bytes, sample: &Part) -> KeyOperation {
     KeyOperation { last_writer_wins: true, ..sample.of(key) }
 }
 

@@ -20,6 +20,7 @@ use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_RESPO
 use crate::message::Transaction;
 use crate::ring::routing_key;
 use atomic::NotRun;
+pub(super) use atomic::operation;
 use bytes::Bytes;
 pub(super) use stage::Stage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -205,7 +206,7 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
     // Ordered like a write: a pipelined GET that overtook it could return a value older than the tag.
     let (db, access) = (session.db.clone(), KeyAccess::keys(new.keys().map(|key| &key[..]), true));
     let read = async move {
-        let outcome = db.transact(Transaction::new(new.keys().map(|key| atomic::operation(key, &whole_sample())))).await?;
+        let outcome = db.transact(Transaction::new(new.keys().map(|key| operation(key, &whole_sample())))).await?;
         new.values().zip(outcome.results).for_each(|(watch, result)| watch.set(Watch::Seen(result.previous_etag)));
         Ok(Response::OK)
     };
@@ -283,7 +284,7 @@ async fn run<B: RedisBackend>(
         for (key, watch) in &watches.0 {
             match watch.get() {
                 Watch::Pending => return Err(failed_watch()),
-                Watch::Created => return Ok(Response::NullArray),
+                Watch::Tripped => return Ok(Response::NullArray),
                 Watch::Seen(tag) => tags.insert(key, tag),
             };
         }

@@ -1,8 +1,8 @@
 //! The keys that a connection watches.
 //!
 //! EXEC compares each key's tag with the one that WATCH saw. That protects the client only if its reads in between returned that
-//! same state, which a plain read need not. So they run as transactions too: a linearizable read between two equal tags returns the
-//! state that the tags identify.
+//! same state, which a plain read need not. So they run as transactions too. Each also checks the tag, because that returns to its
+//! old value if a key or member is created and deleted again.
 
 use crate::message::ETag;
 use crate::ring::routing_key;
@@ -23,8 +23,8 @@ pub(super) enum Watch {
     Pending,
     /// The key's tag, or `None` if it was absent.
     Seen(Option<ETag>),
-    /// It was absent, and a later read found it. EXEC could not tell if it were deleted again.
-    Created,
+    /// A later read found another tag.
+    Tripped,
 }
 
 impl Watches {
@@ -33,10 +33,15 @@ impl Watches {
         self.0.keys().next().is_some_and(|watched| routing_key(watched) == routing_key(key))
     }
 
-    /// Records that a linearizable read has found the key.
-    pub(in crate::ops::redis) fn on_found(&self, key: &[u8]) {
-        if let Some(watch) = self.0.get(key).filter(|watch| watch.get() == Watch::Seen(None)) {
-            watch.set(Watch::Created);
+    /// True if this very key is watched.
+    pub(in crate::ops::redis) fn contains(&self, key: &[u8]) -> bool {
+        self.0.contains_key(key)
+    }
+
+    /// Records the tag that a key had when it was read.
+    pub(in crate::ops::redis) fn on_read(&self, key: &[u8], tag: Option<ETag>) {
+        if let Some(watch) = self.0.get(key).filter(|watch| matches!(watch.get(), Watch::Seen(seen) if seen != tag)) {
+            watch.set(Watch::Tripped);
         }
     }
 }
