@@ -203,8 +203,8 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
     if new.is_empty() {
         return Ok(Step::Response(Response::OK));
     }
-    // Ordered like a write: a pipelined GET that overtook it could return a value older than the tag.
-    let (db, access) = (session.db.clone(), KeyAccess::keys(new.keys().map(|key| &key[..]), true));
+    // A barrier: a pipelined read of any key with this hash tag could otherwise overtake it, and return an older value.
+    let (db, access) = (session.db.clone(), KeyAccess::All);
     let read = async move {
         let outcome = db.transact(Transaction::new(new.keys().map(|key| operation(key, &whole_sample())))).await?;
         new.values().zip(outcome.results).for_each(|(watch, result)| watch.set(Watch::Seen(result.previous_etag)));
