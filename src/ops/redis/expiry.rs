@@ -157,7 +157,13 @@ async fn may_expire_in_part(db: &Database<impl RedisBackend>, key: &Bytes, sampl
         return Ok(sample.value.as_ref().is_some_and(|value| ValueType::of(value) != ValueType::String));
     }
     // A sample omits members only if they all have the same expiry.
-    Ok(sample.dots.len() > 1 && db.get(key).await?.is_some_and(|found| found.expiry_ms != 0))
+    if sample.dots.len() <= 1 {
+        return Ok(false);
+    }
+    // A stale replica may lack a member's expiry.
+    let Some(whole) = db.get(key).await? else { return Ok(false) };
+    whole.require_owners()?;
+    Ok(whole.expiry_ms != 0)
 }
 
 /// `TTL key`.
