@@ -346,6 +346,27 @@ pub enum Rule {
     SloppyAtStartup = 234,
     /// The expiry of a key is that of its first member to expire.
     KeyExpiresEarly = 235,
+    // Redis commands
+    /// A read between WATCH and EXEC is a plain read.
+    WatchedReadSloppy = 100,
+    /// A watch misses a key or member that was created, read by its connection, and deleted again.
+    WatchMissesCreation = 101,
+    /// EXEC runs although a watched key has changed.
+    WatchIgnored = 102,
+    /// EXEC commits its writes without the condition that its keys are unchanged.
+    ExecUnguarded = 103,
+    /// HSET, SADD and KEEPTTL take the earliest expiry of any member as that of the key.
+    KeptExpiryEarliest = 104,
+    /// HSET, SADD and KEEPTTL take their expiry from a read that fallback nodes completed.
+    KeptExpiryStale = 105,
+    /// PERSIST leaves a permanent key alone although some of its members expire.
+    PersistSkipsMembers = 106,
+    /// SREM, HDEL and PERSIST skip their write after a read that fallback nodes completed.
+    StaleSampleTrusted = 107,
+    /// Pipelined commands on one key run concurrently.
+    PipelineUnordered = 108,
+    /// A pipelined read of another key with the same hash tag may overtake a WATCH.
+    WatchOvertaken = 109,
 }
 
 impl Rule {
@@ -511,6 +532,16 @@ impl Rule {
         ("cut_off_owner_writes", "peer", Rule::CutOffOwnerWrites),
         ("sloppy_at_startup", "peer", Rule::SloppyAtStartup),
         ("key_expires_early", "coordinator", Rule::KeyExpiresEarly),
+        ("watched_read_sloppy", "ops", Rule::WatchedReadSloppy),
+        ("watch_misses_creation", "ops", Rule::WatchMissesCreation),
+        ("watch_ignored", "ops", Rule::WatchIgnored),
+        ("exec_unguarded", "ops", Rule::ExecUnguarded),
+        ("kept_expiry_earliest", "ops", Rule::KeptExpiryEarliest),
+        ("kept_expiry_stale", "ops", Rule::KeptExpiryStale),
+        ("persist_skips_members", "ops", Rule::PersistSkipsMembers),
+        ("stale_sample_trusted", "ops", Rule::StaleSampleTrusted),
+        ("pipeline_unordered", "ops", Rule::PipelineUnordered),
+        ("watch_overtaken", "ops", Rule::WatchOvertaken),
     ];
 }
 

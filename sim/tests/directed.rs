@@ -1,6 +1,7 @@
 //! Runs the directed scenarios without mutants. `cargo sim mutants` checks that each one catches its mutant.
 
 use sim::scenarios::directed::DIRECTED;
+use sim::scenarios::large_string;
 
 #[test]
 fn directed_runs_pass_without_mutants() {
@@ -10,4 +11,9 @@ fn directed_runs_pass_without_mutants() {
             assert!(violations.is_empty(), "{}, from seed {seed}: {violations:#?}", directed.name);
         }
     }
+}
+
+#[test]
+fn redis_commands_store_large_strings_as_objects() {
+    assert_eq!(large_string(0), []);
 }

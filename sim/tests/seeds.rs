@@ -13,6 +13,7 @@ fn fifty_seeds_pass() {
     let transactions = summary.stats.transactions;
     assert!(transactions.succeeded > 0 && transactions.condition_failed > 0 && transactions.unknown > 0, "{transactions:?}");
     assert!(summary.stats.uploads > 0 && summary.stats.downloads > 0, "no large object was streamed");
+    assert!(summary.stats.redis_replies > 0, "no Redis command ran");
     assert!(summary.stats.expiring > 0 && summary.stats.dropped > 0, "too few values expired");
 }
 

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 92] = [
+    const QUICK: [&str; 102] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -182,6 +182,16 @@ mod enabled {
         "cut_off_owner_writes",
         "sloppy_at_startup",
         "key_expires_early",
+        "watched_read_sloppy",
+        "watch_misses_creation",
+        "watch_ignored",
+        "exec_unguarded",
+        "kept_expiry_earliest",
+        "kept_expiry_stale",
+        "persist_skips_members",
+        "stale_sample_trusted",
+        "pipeline_unordered",
+        "watch_overtaken",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

@@ -17,6 +17,7 @@
 //! | n | no acknowledged increment is lost or counted twice; a set member is present from its addition to its removal | for every response and after healing (`crdts`) |
 //! | o | a download returns the bytes of one upload or an error; a failed upload is never visible; visible objects are whole; garbage is collected; scans and key counts omit internal keys | for every operation (`objects`) and after healing (`world::objects`) |
 //! | r | one ring configuration per epoch; peers are at most one phase apart; new owners hold the data before reads switch and before replicas are dropped; changes end, removed peers stop and former owners hold nothing; without faults no request fails | at every epoch (`epochs`) and after healing (`world::ring`) |
+//! | s | atomic Redis commands, blocks and reads under WATCH are linearizable; pipelines keep their order on a key; no acknowledged INCRBY, SADD or HSET is lost; a key with one client has exactly the members and expiries that were acknowledged | for every reply and after healing (`redis`) |
 //! | t | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
 //! | x | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); a and b check the effect on other values |
 
@@ -32,6 +33,7 @@ pub mod placement;
 pub mod promises;
 pub mod reads;
 pub mod receipts;
+pub mod redis;
 pub mod siblings;
 pub mod transactions;
 pub mod views;

@@ -6,6 +6,7 @@
 
 pub mod disk_faults;
 pub mod objects;
+pub mod redis;
 pub mod ring;
 pub mod schedule;
 pub mod transactions;
@@ -16,6 +17,7 @@ use crate::rng::SimRng;
 use disk_faults::DiskFaultPlan;
 use henge::message::SyncMode;
 use objects::ObjectPlan;
+use redis::RedisPlan;
 use ring::RingPlan;
 use schedule::{Kind, Selection};
 use transactions::TransactionPlan;
@@ -110,6 +112,8 @@ pub struct Plan {
     pub transactions: Option<TransactionPlan>,
     /// The large-object workload, if enabled.
     pub objects: Option<ObjectPlan>,
+    /// The Redis workload, if enabled.
+    pub redis: Option<RedisPlan>,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -336,16 +340,19 @@ impl Plan {
         Plan::draw_selected(seed, env_bug, &Selection::default())
     }
 
-    /// The plan of a seed, without ring changes, transactions or objects if `selection` denies them.
+    /// The plan of a seed, without ring changes, transactions, objects or Redis clients if `selection` denies them.
     pub fn draw_selected(seed: u64, env_bug: EnvBug, selection: &Selection) -> Plan {
         let allows = |kind| env_bug == EnvBug::None && !selection.denies(kind);
         let plan = Plan::with_fixed_ring(seed, env_bug);
         let plan = if allows(Kind::RingChange) && ring::changes_ring(seed) { plan.with_ring_changes() } else { plan };
         let plan = if allows(Kind::Transactions) && transactions::has_transactions(seed) { plan.with_transactions() } else { plan };
-        if allows(Kind::Objects) && objects::has_objects(seed) { plan.with_objects() } else { plan }
+        if objects::has_objects(seed) {
+            return if allows(Kind::Objects) { plan.with_objects() } else { plan };
+        }
+        if allows(Kind::Redis) && redis::has_redis(seed) { plan.with_redis() } else { plan }
     }
 
-    /// The plan of a seed, without ring changes, transactions or objects.
+    /// The plan of a seed, without ring changes, transactions, objects or Redis clients.
     pub fn with_fixed_ring(seed: u64, env_bug: EnvBug) -> Plan {
         let rng = &mut SimRng::new(seed, 0);
         let peers = rng.between(3, 7) as usize;
@@ -423,6 +430,7 @@ impl Plan {
             ring: None,
             transactions: None,
             objects: None,
+            redis: None,
         }
     }
 

@@ -1,11 +1,12 @@
 //! The large-object workload of a run.
 
 use super::Plan;
+use super::redis::REDIS_SEEDS;
 use super::transactions::{TRANSACTION_SEEDS, TransactionPlan};
 use crate::rng::SimRng;
 use henge::object::Settings;
 
-/// Every seed from this one up has large objects. Below it, one in 31 does.
+/// Adding this to a seed gives one with large objects. Of the others, one in 31 has them.
 pub const OBJECT_SEEDS: u64 = 2 * TRANSACTION_SEEDS;
 const STREAM: u64 = 43;
 
@@ -23,7 +24,7 @@ pub struct ObjectPlan {
 }
 
 pub(super) fn has_objects(seed: u64) -> bool {
-    seed >= OBJECT_SEEDS || seed % 31 == 9
+    seed / OBJECT_SEEDS % 2 == 1 || (seed % 31 == 9 && seed < REDIS_SEEDS)
 }
 
 impl Plan {

@@ -69,11 +69,13 @@ pub enum Kind {
     Transactions,
     /// The large-object workload, likewise.
     Objects,
+    /// The Redis workload, likewise.
+    Redis,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 29] = [
+    pub const ALL: [(&'static str, Kind); 30] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -103,6 +105,7 @@ impl Kind {
         ("ring-change", Kind::RingChange),
         ("transactions", Kind::Transactions),
         ("objects", Kind::Objects),
+        ("redis", Kind::Redis),
     ];
 
     /// The command-line name.

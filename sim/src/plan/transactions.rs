@@ -37,7 +37,12 @@ pub(super) fn has_transactions(seed: u64) -> bool {
 impl Plan {
     /// Whether healing must correct the wall clocks. A skewed peer neither purges expired values nor proposes transactions.
     pub fn needs_correct_clocks(&self) -> bool {
-        self.expiry.is_some() || self.transactions.is_some()
+        self.expiry.is_some() || self.checks_linearizability()
+    }
+
+    /// Whether a workload with shared keys relies on transactions.
+    pub fn checks_linearizability(&self) -> bool {
+        self.transactions.is_some() || self.redis.is_some()
     }
 
     /// Whether every acknowledged write is synced. Transactions are, in every sync mode.

@@ -206,6 +206,7 @@ impl Summary {
         );
         row("large objects", format!("{} uploaded, {} downloaded", stats.uploads, stats.downloads));
         row("collections", format!("{} reads checked, {} expiry changes", stats.collection_reads, stats.expiry_changes));
+        row("Redis commands and blocks", format!("{} ended, {} ran", stats.redis_requests, stats.redis_replies));
         row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
         row(
@@ -238,6 +239,8 @@ impl Stats {
         self.transactions.add(&other.transactions);
         self.collection_reads += other.collection_reads;
         self.expiry_changes += other.expiry_changes;
+        self.redis_requests += other.redis_requests;
+        self.redis_replies += other.redis_replies;
         self.uploads += other.uploads;
         self.downloads += other.downloads;
         self.retried += other.retried;

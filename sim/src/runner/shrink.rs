@@ -118,11 +118,12 @@ impl Search<'_> {
         Some(happened)
     }
 
-    /// Keeps `--without ring-change,transactions,objects`, which selects the plan.
+    /// Keeps `--without ring-change,transactions,objects,redis`, which selects the plan.
     fn selection_of(&self, names: &[OccurrenceId]) -> Selection {
         let mut selection = selection_of(names);
-        let denied =
-            [Kind::RingChange, Kind::Transactions, Kind::Objects].into_iter().filter(|kind| self.case.selection.denies(*kind));
+        let denied = [Kind::RingChange, Kind::Transactions, Kind::Objects, Kind::Redis]
+            .into_iter()
+            .filter(|kind| self.case.selection.denies(*kind));
         selection.without.extend(denied.map(|kind| (kind, Numbers::All)));
         selection
     }

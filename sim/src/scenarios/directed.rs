@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{objects, prior_reads, replica_repair, rewrites, ring_changes, transactions};
+use super::{objects, prior_reads, redis, replica_repair, rewrites, ring_changes, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,19 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 65] = [
+pub const DIRECTED: [Directed; 73] = [
+    Directed { rule: Rule::WatchedReadSloppy, name: "a stale owner reads under WATCH", run: redis::watch_at_a_stale_owner },
+    Directed { rule: Rule::WatchMissesCreation, name: "a new key is read and deleted", run: redis::key_is_read_and_deleted },
+    Directed { rule: Rule::WatchMissesCreation, name: "a new member is read and removed", run: redis::member_is_read_and_removed },
+    Directed {
+        rule: Rule::KeptExpiryEarliest,
+        name: "HSET and SADD beside a member with a TTL",
+        run: redis::add_beside_short_lived_member,
+    },
+    Directed { rule: Rule::KeptExpiryStale, name: "an owner has missed a PERSIST", run: redis::add_after_missed_persist },
+    Directed { rule: Rule::PersistSkipsMembers, name: "only one member has a TTL", run: redis::persist_short_lived_member },
+    Directed { rule: Rule::StaleSampleTrusted, name: "an owner has missed a member", run: redis::remove_missed_member },
+    Directed { rule: Rule::StaleSampleTrusted, name: "an owner has missed an expiry", run: redis::persist_missed_expiry },
     Directed { rule: Rule::SloppyReadKept, name: "the first owner is cut off", run: prior_reads::requests_through_another_peer },
     Directed { rule: Rule::CutOffOwnerWrites, name: "the first owner is cut off", run: prior_reads::requests_through_another_peer },
     Directed { rule: Rule::SloppyAtStartup, name: "a stale owner restarts", run: prior_reads::read_at_a_starting_owner },

@@ -3,10 +3,13 @@
 pub mod directed;
 mod objects;
 mod prior_reads;
+mod redis;
 mod replica_repair;
 mod rewrites;
 mod ring_changes;
 mod transactions;
+
+pub use redis::large_string;
 
 use crate::network::CutShape;
 use crate::node::Down;

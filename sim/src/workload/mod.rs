@@ -3,6 +3,7 @@
 pub mod collections;
 pub mod crdt;
 pub mod leases;
+pub mod redis;
 
 use crate::history::{KeyId, Scope, Target, ValueId, key_name};
 use crate::plan::ExpiryPlan;

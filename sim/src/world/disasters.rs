@@ -22,7 +22,7 @@ impl World {
     /// True if a disk may be lost.
     pub(super) fn is_ready_for_disaster(&self) -> bool {
         self.all_owners_complete()
-            && (self.plan.transactions.is_none() || self.all_owners_vote())
+            && (!self.plan.checks_linearizability() || self.all_owners_vote())
             && self.no_hints_pending()
             && self
                 .members()

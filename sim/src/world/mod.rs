@@ -21,6 +21,7 @@ mod links;
 pub(crate) mod objects;
 mod observer;
 mod phases;
+pub(crate) mod redis;
 mod restarts;
 mod ring;
 mod stats;
@@ -36,6 +37,7 @@ pub use faults::Fault;
 pub(crate) use interceptor::Action;
 use objects::Objects;
 pub use phases::Report;
+use redis::Redis;
 use ring::{Ring, RingEvent};
 pub use stats::{Stats, TransactionCounts};
 use streams::{LinkRngs, Stream};
@@ -174,6 +176,7 @@ pub struct World {
     named_keys: BTreeSet<Bytes>,
     transactions: Transactions,
     objects: Objects,
+    redis: Redis,
     collections: Vec<CollectionClient>,
     pub(crate) stats: Stats,
     /// The bootstrap membership change (change 0).
@@ -253,6 +256,7 @@ impl World {
             named_keys: BTreeSet::new(),
             transactions: Transactions::default(),
             objects: Objects::default(),
+            redis: Redis::default(),
             collections: Vec::new(),
             stats: Stats::default(),
             change: None,

@@ -148,9 +148,11 @@ impl World {
         self.finish_transactions();
         self.finish_objects();
         self.finish_collections();
+        self.finish_redis_clients();
         self.await_settled_registers();
         self.wait_until("all hints are delivered after healing", |world| world.no_hints_pending());
         self.converge();
+        self.audit_plain_redis_keys();
         self.poll_until(CONVERGENCE, "r", "former owners hold nothing", World::only_owners_hold_data);
         self.poll_until(CONVERGENCE, "m", "membership views converge", |world| world.find_stale_view().is_none());
         if self.violations.last().is_some_and(|last| last.oracle == "m") {
@@ -201,7 +203,7 @@ impl World {
 
     /// Waits for matching Merkle roots, since owners may purge a recently expired value at different times.
     fn expect_roots(&mut self) {
-        if self.plan.expiry.is_some() {
+        if self.plan.has_expiries() {
             self.poll_until(PURGE_LAG_MAX, "c", "all owners purge the same expired values", World::roots_are_equal);
         }
     }
@@ -234,7 +236,7 @@ impl World {
             let busy: Vec<String> = busy.map(|(name, load)| format!("{name}: {load:?}")).collect();
             violation.what = format!("{}; {}", violation.what, busy.join("; "));
         }
-        let has_expiries = self.plan.expiry.is_some();
+        let has_expiries = self.plan.has_expiries();
         self.wait_until("the cluster is quiescent and converged", |world| {
             world.is_idle() && world.is_quiet() && (!has_expiries || world.roots_are_equal())
         });

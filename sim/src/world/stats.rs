@@ -46,6 +46,10 @@ pub struct Stats {
     pub uploads: u64,
     /// Downloads that completed.
     pub downloads: u64,
+    /// Redis commands and blocks that ended.
+    pub redis_requests: u64,
+    /// Those that were neither refused nor unknown.
+    pub redis_replies: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
 }

@@ -6,6 +6,7 @@ use super::expiry::remaining_ms;
 use super::feature::Feature;
 use super::multi::{self, Stage, Watches};
 use super::response::{CommandResult, Response, wrong_type};
+use crate::broken::mutant;
 use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Reply, Transaction, TransactionOutcome, TransactionReply,
@@ -82,6 +83,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     async fn read_watched(&self, watches: &Watches, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
+        mutant!(WatchedReadSloppy, return self.peek(key, part).await);
         let tag = watches.contains(key).then(|| multi::operation(key, &whole_sample()));
         let operations = [multi::operation(key, &part).returning_value()].into_iter().chain(tag);
         let mut results = self.backend.transact(Transaction::new(operations)).await?.results.into_iter();
@@ -125,12 +127,14 @@ impl<B: RedisBackend> Database<B> {
     /// Like [`Database::get`], but a large set or document may lack members other than these. Only this read reports the key's
     /// expiry.
     pub(super) fn sample(&self, key: &Bytes, members: &[Bytes]) -> impl Future<Output = Result<Option<Found>, Response>> {
+        mutant!(KeptExpiryEarliest, return self.read(key, Part::Whole));
         self.read(key, sample_of(members))
     }
 
     /// A sample for a command that would skip its write on a stale value, and yet report success.
     pub(super) async fn current_sample(&self, key: &Bytes, members: &[Bytes]) -> Result<Option<Found>, Response> {
         let found = self.sample(key, members).await?;
+        mutant!(StaleSampleTrusted, return Ok(found));
         found.iter().try_for_each(Found::require_owners)?;
         Ok(found)
     }

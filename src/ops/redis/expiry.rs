@@ -5,6 +5,7 @@ use super::database::{Database, Mode};
 use super::keys::remove;
 use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
+use crate::broken::mutant;
 use crate::limits::TTL_MS_MAX;
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, ValueType};
 use crate::ops::{Change, Written};
@@ -39,6 +40,7 @@ fn invalid(command: &str) -> Response {
 /// write would then be lost.
 pub(super) fn kept_expiry(sample: Option<&Found>) -> Result<Expiry, Response> {
     let Some(found) = sample.filter(|found| found.expiry_ms != 0) else { return Ok(Expiry::Never) };
+    mutant!(KeptExpiryStale, return Ok(Expiry::At(found.expiry_ms)));
     found.require_owners()?;
     Ok(Expiry::At(found.expiry_ms))
 }
@@ -152,6 +154,7 @@ pub(super) async fn persist(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
 
 /// False if no member of a permanent key has an expiry of its own.
 async fn may_expire_in_part(db: &Database<impl RedisBackend>, key: &Bytes, sample: &Found) -> Result<bool, Response> {
+    mutant!(PersistSkipsMembers, return Ok(false));
     if matches!(db.mode, Mode::Staged(_)) {
         // The copy that a MULTI block runs on does not show that.
         return Ok(sample.value.as_ref().is_some_and(|value| ValueType::of(value) != ValueType::String));

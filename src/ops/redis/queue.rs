@@ -4,6 +4,7 @@
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
 
 use super::response::{CommandResult, Response};
+use crate::broken::mutant;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -80,6 +81,7 @@ enum State {
 
 impl<T> Slot<T> {
     fn blocks(&self, access: &KeyAccess) -> bool {
+        mutant!(PipelineUnordered, return false);
         !matches!(self.state, State::Done(_)) && self.access.conflicts_with(access)
     }
 }

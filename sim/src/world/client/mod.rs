@@ -117,6 +117,7 @@ impl World {
         self.start_transaction_clients();
         self.start_object_clients();
         self.start_collection_clients();
+        self.start_redis_clients();
     }
 
     /// Starts the counter and set clients.

@@ -86,17 +86,25 @@ impl World {
     /// Excuses, from now on, the partitions in which `victims` are a majority of the owners.
     pub(super) fn record_lost_majorities(&mut self, victims: &[MemberId]) {
         let is_lost = |owners: &[MemberId]| owners.iter().filter(|owner| victims.contains(owner)).count() > owners.len() / 2;
+        let mut newly_lost = Vec::new();
         for partition in self.partitions() {
             let topologies = self.ring.epochs.since(self.oldest_epoch());
             let mut routes = topologies.map(|topology| &topology.routes()[usize::from(partition.0)]);
-            if routes.any(|route| is_lost(route.owners()))
-                && self.transactions.excused.insert(partition)
-                && let Some(history) = self.transactions.histories.get(&partition)
-            {
+            if !routes.any(|route| is_lost(route.owners())) || !self.transactions.excused.insert(partition) {
+                continue;
+            }
+            if let Some(history) = self.transactions.histories.get(&partition) {
                 self.stats.count_fault("lost majority under transactions");
                 self.violations.extend(history.check());
             }
+            newly_lost.push(partition);
         }
+        self.check_atomic_groups(|_, partition| newly_lost.contains(&partition));
+    }
+
+    /// True if the partition has lost a majority of its owners at once.
+    pub(super) fn has_lost_majority(&self, partition: PartitionId) -> bool {
+        self.transactions.excused.contains(&partition)
     }
 
     /// Oracle t: the histories so far are linearizable.
@@ -111,6 +119,7 @@ impl World {
     pub(super) fn accounts_for_every_dot(&self, partition: PartitionId) -> bool {
         self.transactions.histories.contains_key(&partition)
             && self.plan.objects.is_none()
+            && self.plan.redis.is_none()
             && self.disks_lost == 0
             && self.history.writes().iter().all(|write| self.partition(write.key) != partition)
             && self.members().filter_map(|node| node.peer.as_ref()).all(|peer| peer.transaction_stats().undecided == 0)

@@ -10,6 +10,7 @@
 //! A block that only names members of one set or hash reads and guards a sample, so that its cost does not depend on the others.
 
 use super::{Item, Replies, Stage};
+use crate::broken::mutant;
 use crate::coordinator::DryRun;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
@@ -63,7 +64,9 @@ pub(super) async fn run<B: RedisBackend>(
     let mut attempts = Attempts::new(RESP_EXEC_ATTEMPTS_MAX, Backoff::UpTo(Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX)));
     while attempts.next(db.runtime()).await {
         let snapshot = read(db, keys, &sample).await?;
-        if watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag) {
+        let mut is_tripped = watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag);
+        mutant!(WatchIgnored, is_tripped = false);
+        if is_tripped {
             return Ok(Response::NullArray);
         }
         let Staged { replies, writes } = stage(db, items, &snapshot).await?;
@@ -184,6 +187,7 @@ async fn commit(
             Some(_) if guards_types && has_type.is_some() => Vec::from_iter(has_type),
             Some(tag) => has_type.into_iter().chain([Condition::Matches(vec![tag])]).collect(),
         };
+        mutant!(ExecUnguarded, guard.conditions.clear());
         guarded.push((key, first));
     }
     let mut outcome = db.transact(Transaction::new(operations)).await?;

@@ -16,6 +16,7 @@ use super::feature::Feature;
 use super::keys::check_key;
 use super::queue::{CommandFuture, KeyAccess};
 use super::response::{CommandResult, Response};
+use crate::broken::mutant;
 use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
 use crate::message::Transaction;
 use crate::ring::routing_key;
@@ -204,7 +205,8 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
         return Ok(Step::Response(Response::OK));
     }
     // A barrier: a pipelined read of any key with this hash tag could otherwise overtake it, and return an older value.
-    let (db, access) = (session.db.clone(), KeyAccess::All);
+    let (db, mut access) = (session.db.clone(), KeyAccess::All);
+    mutant!(WatchOvertaken, access = KeyAccess::keys(new.keys().map(|key| &key[..]), true));
     let read = async move {
         let outcome = db.transact(Transaction::new(new.keys().map(|key| operation(key, &whole_sample())))).await?;
         new.values().zip(outcome.results).for_each(|(watch, result)| watch.set(Watch::Seen(result.previous_etag)));

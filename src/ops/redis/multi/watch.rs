@@ -4,6 +4,7 @@
 //! same state, which a plain read need not. So they run as transactions too. Each also checks the tag, because that returns to its
 //! old value if a key or member is created and deleted again.
 
+use crate::broken::mutant;
 use crate::message::ETag;
 use crate::ring::routing_key;
 use bytes::Bytes;
@@ -40,6 +41,7 @@ impl Watches {
 
     /// Records the tag that a key had when it was read.
     pub(in crate::ops::redis) fn on_read(&self, key: &[u8], tag: Option<ETag>) {
+        mutant!(WatchMissesCreation, return);
         if let Some(watch) = self.0.get(key).filter(|watch| matches!(watch.get(), Watch::Seen(seen) if seen != tag)) {
             watch.set(Watch::Tripped);
         }

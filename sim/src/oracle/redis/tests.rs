@@ -1,0 +1,171 @@
+//! Each test has histories that differ in one fact, of which only one may pass.
+
+use super::additions::Additions;
+use super::atomic::History;
+use super::expiry::{Circumstances, Model};
+use super::{OK, Outcome};
+use crate::workload::redis::Request;
+use crate::workload::redis::expiry::{KeyType, Step};
+use henge::unstable::redis::Response;
+
+/// Parses a reply such as `OK`, `nil`, `:1`, `-UNKNOWN`, `text`, `tripped`, or `[OK,:1]`.
+fn reply(text: &str) -> Response {
+    match text {
+        "OK" => OK,
+        "nil" => Response::Null,
+        "tripped" => Response::NullArray,
+        _ if text.starts_with('[') => Response::Array(text.trim_matches(['[', ']']).split(',').map(reply).collect()),
+        _ if text.starts_with(':') => Response::Integer(text[1..].parse().unwrap()),
+        _ if text.starts_with('-') => Response::Error(format!("{} reason", &text[1..]).into()),
+        _ => Response::Bulk(text.to_string().into()),
+    }
+}
+
+/// Parses a command, or a block such as `[GET a,GET b]`.
+fn request(text: &str) -> Request {
+    match text.strip_prefix('[') {
+        Some(block) => Request::Block(block.trim_end_matches(']').split(',').map(String::from).collect()),
+        None => text.to_string().into(),
+    }
+}
+
+/// Requests without overlap, each with its connection and reply.
+fn passes(calls: &[(u64, &str, &str)]) -> bool {
+    let mut history = History::default();
+    for (connection, text, response) in calls {
+        let id = history.receive(*connection, request(text));
+        history.start(id);
+        history.end(id, reply(response));
+    }
+    history.check().is_ok()
+}
+
+#[test]
+fn only_an_unknown_write_may_or_may_not_apply() {
+    let reads = |outcome| ["nil", "1"].map(|value| passes(&[(1, "SET k 1 NX", outcome), (2, "GETDEL k", value)]));
+    assert_eq!(reads("OK"), [false, true]);
+    assert_eq!(reads("-UNKNOWN"), [true, true]);
+    assert_eq!(reads("-UNAVAILABLE"), [true, false]);
+    assert_eq!(reads("-WRONGTYPE"), [false, false]);
+}
+
+#[test]
+fn an_unknown_block_applies_whole_and_at_most_once() {
+    let reads = |values| passes(&[(1, "[INCRBY a 1,INCRBY b 1]", "-UNKNOWN"), (2, "[GET a,GET b]", values)]);
+    assert_eq!(["[1,1]", "[nil,nil]", "[1,nil]", "[2,2]"].map(reads), [true, true, false, false]);
+}
+
+#[test]
+fn concurrent_increments_get_distinct_sums() {
+    let passes = |sums: [&str; 2]| {
+        let mut history = History::default();
+        let ids = [1, 2].map(|connection| history.receive(connection, request("HINCRBY h f 1")));
+        ids.into_iter().for_each(|id| history.start(id));
+        ids.into_iter().zip(sums).for_each(|(id, sum)| history.end(id, reply(sum)));
+        history.check().is_ok()
+    };
+    assert_eq!([[":1", ":2"], [":2", ":1"], [":1", ":1"]].map(passes), [true, true, false]);
+}
+
+#[test]
+fn a_read_under_watch_is_current() {
+    let reads = |value| passes(&[(1, "[SET k 1]", "[OK]"), (1, "[SET k 2]", "[OK]"), (2, "WATCH k", "OK"), (2, "GET k", value)]);
+    assert_eq!(["2", "1"].map(reads), [true, false]);
+}
+
+#[test]
+fn a_watch_trips_on_a_change_unless_that_was_undone_unread() {
+    let commits_and_trips = |between: &[(u64, &'static str, &'static str)]| {
+        ["[OK]", "tripped"].map(|exec| passes(&[&[(1, "WATCH k", "OK")], between, &[(1, "[SET other 1]", exec)]].concat()))
+    };
+    let (create, read, delete) = ((2, "SETNX k 1", ":1"), (1, "GET k", "1"), (2, "GETDEL k", "1"));
+    assert_eq!(commits_and_trips(&[]), [true, false]);
+    assert_eq!(commits_and_trips(&[create]), [false, true]);
+    assert_eq!(commits_and_trips(&[create, delete]), [true, true]);
+    assert_eq!(commits_and_trips(&[create, read, delete]), [false, true]);
+}
+
+#[test]
+fn a_block_does_not_run_after_a_failed_watch() {
+    let passes = |exec| passes(&[(1, "WATCH k", "-UNAVAILABLE"), (1, "[SET k 1]", exec)]);
+    assert_eq!(["-EXECABORT", "[OK]"].map(passes), [true, false]);
+}
+
+#[test]
+fn pipelined_requests_overlap_only_on_different_keys_and_not_with_watch() {
+    let may_overlap = |requests: [&str; 2]| {
+        let mut history = History::default();
+        requests.map(|text| history.receive(1, request(text))).into_iter().for_each(|id| history.start(id));
+        history.check().is_ok()
+    };
+    let pairs = [["SETNX a 1", "GETDEL b"], ["MSETNX a 1 b 1", "GETDEL b"], ["WATCH a", "GET b"]];
+    assert_eq!(pairs.map(may_overlap), [true, false, false]);
+}
+
+fn set(names: &[&str]) -> Response {
+    Response::Set(names.iter().map(|name| reply(name)).collect())
+}
+
+/// One acknowledged, one unknown and one refused addition.
+fn additions(key_type: KeyType) -> Additions {
+    let mut additions = Additions::new("k".into(), key_type);
+    for response in [":1", "-UNKNOWN", "-UNAVAILABLE"] {
+        let (number, _) = additions.begin();
+        additions.end(number, reply(response));
+    }
+    additions
+}
+
+#[test]
+fn acknowledged_increments_count_once_and_refused_ones_never() {
+    let passes = |sum, is_disk_lost| additions(KeyType::String).check(&reply(sum), is_disk_lost).is_ok();
+    assert_eq!(
+        ["1", "5", "nil", "4", "17", "2", "65"].map(|sum| passes(sum, false)),
+        [true, true, false, false, false, false, false]
+    );
+    assert_eq!(["2", "4"].map(|sum| passes(sum, true)), [true, false]);
+}
+
+#[test]
+fn acknowledged_members_are_present_and_no_refused_or_foreign_ones() {
+    let passes = |names: &[&str]| additions(KeyType::Set).check(&set(names), false).is_ok();
+    assert!(passes(&["0"]) && passes(&["0", "1"]));
+    assert!(!passes(&["1"]) && !passes(&["0", "2"]) && !passes(&["0", "9"]));
+    let passes = |value| additions(KeyType::Hash).check(&Response::Map(vec![(reply("0"), reply(value))]), false).is_ok();
+    assert_eq!(["0", "1"].map(passes), [true, false]);
+}
+
+/// A set has the members `a` until 100 and `b` until 200, and gets one more step at 50. Returns whether it may later have these.
+fn may_have(step: &Step, response: &str, is_stale: bool, time_ms: u64, names: &[&str]) -> bool {
+    let at = |time_ms| Circumstances { start_ms: time_ms, end_ms: time_ms, ..Circumstances::default() };
+    let mut model = Model::new("k".into(), KeyType::Set);
+    for (name, expiry_ms) in [("a", 100), ("b", 200)] {
+        model.record(&Step::AddUntil(name.into(), String::new(), expiry_ms), &Outcome::Replied(OK), at(0)).unwrap();
+    }
+    model.record(step, &reply(response).into(), Circumstances { is_stale, is_hinted: is_stale, ..at(50) }).is_ok()
+        && model.record(&Step::ReadMembers, &Outcome::Replied(set(names)), at(time_ms)).is_ok()
+}
+
+#[test]
+fn a_new_member_lives_as_long_as_its_key() {
+    let add = &Step::Add("c".into(), String::new());
+    for is_stale in [false, true] {
+        assert!(may_have(add, ":1", is_stale, 150, &["b", "c"]) && !may_have(add, ":1", is_stale, 150, &["b"]));
+        assert!(may_have(add, ":1", is_stale, 250, &[]));
+        assert_eq!(may_have(add, ":1", is_stale, 250, &["c"]), is_stale);
+    }
+    assert!(may_have(add, "-UNKNOWN", false, 150, &["b"]) && !may_have(add, "-UNKNOWN", false, 150, &["c"]));
+    assert!(!may_have(add, "-UNAVAILABLE", false, 150, &["b", "c"]));
+}
+
+#[test]
+fn persist_and_removals_apply_even_after_a_stale_read() {
+    let (persist, remove) = (&Step::Persist, &Step::Remove("b".into()));
+    assert!(may_have(persist, ":0", true, 250, &["a", "b"]) && !may_have(persist, ":0", true, 250, &["b"]));
+    assert!(may_have(remove, ":0", true, 150, &[]) && !may_have(remove, ":0", true, 150, &["b"]));
+}
+
+#[test]
+fn the_expiry_of_a_key_is_that_of_its_last_member() {
+    assert_eq!([":200", ":100"].map(|time| may_have(&Step::ReadExpiry, time, false, 250, &[])), [true, false]);
+}

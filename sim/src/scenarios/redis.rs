@@ -1,0 +1,201 @@
+//! Directed runs for Redis commands on keys with one hash tag. Oracle s judges them.
+//!
+//! Of five peers, the keys' third owner takes the commands. Cut off from the other owners, it completes reads with a fallback node.
+
+use super::directed::{SECOND, start, wait};
+use super::ring_changes::{expect, finish};
+use super::transactions::{self, MOMENT, block_applies, sever};
+use crate::oracle::Violation;
+use crate::oracle::redis::OK;
+use crate::plan::Plan;
+use crate::plan::objects::ObjectPlan;
+use crate::plan::redis::RedisPlan;
+use crate::workload::redis::Request;
+use crate::workload::redis::atomic::{Watched, tag};
+use crate::workload::redis::expiry::{KeyType, Step};
+use crate::world::World;
+use crate::world::redis::{Connection, Form, Frontend};
+use henge::limits::VALUE_BYTES_MAX;
+use henge::object::Settings;
+use henge::unstable::redis::Response;
+use std::cell::Cell;
+use std::rc::Rc;
+
+const GROUP: u64 = 0;
+/// A TTL that ends after the scripted steps (milliseconds).
+const TTL_MS: u64 = 8_000;
+
+fn key(name: &str) -> String {
+    format!("{}{name}", tag(GROUP))
+}
+
+fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+    let world = start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, 5) }, print_trace);
+    let owners = world.owners_of(world.partition_of(tag(GROUP).as_bytes())).try_into().expect("there are three owners");
+    (world, owners)
+}
+
+/// From now on the third owner misses all writes.
+fn block_writes(world: &mut World, [.., stale]: [usize; 3]) {
+    block_applies(world, move |_, to, _| to == stale);
+}
+
+fn cut_off(world: &mut World, [first, second, stale]: [usize; 3]) {
+    sever(world, stale, first);
+    sever(world, stale, second);
+}
+
+/// Runs a block of one command.
+fn commit(world: &mut World, peer: usize, command: String) {
+    let recording = world.record_redis_connection(GROUP);
+    let response = world.run_task(peer, async |task| recording.connect(&task).send(Request::Block(vec![command])).await);
+    expect(world, "scenario", matches!(response, Some(Response::Array(_))), "a scripted block did not run");
+    wait(world, MOMENT);
+}
+
+/// Starts a WATCH, a read two seconds later, and a block after two more.
+fn begin_watch(world: &mut World, peer: usize, key: String, read: String) {
+    let recording = world.record_redis_connection(GROUP);
+    let block = vec![format!("INCRBY {} 1", self::key("number"))];
+    let watched = Watched { key, reads: vec![read], is_pipelined: false, pause: 2 * SECOND, increments: false, block };
+    world.spawn(peer, async |task| recording.connect(&task).run_watched(&task, watched).await);
+    wait(world, SECOND);
+}
+
+/// The client's peer has missed a write, and loses its links to the other owners between WATCH and GET.
+pub(super) fn watch_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
+    let number = key("number");
+    commit(&mut world, first, format!("SET {number} 1"));
+    block_writes(&mut world, owners);
+    commit(&mut world, first, format!("SET {number} 2"));
+    begin_watch(&mut world, stale, number.clone(), format!("GET {number}"));
+    cut_off(&mut world, owners);
+    wait(&mut world, 2 * SECOND);
+    finish(world)
+}
+
+/// Another client runs `add` before the read under a WATCH, and `remove` after it.
+fn undo_after_read(world: &mut World, peer: usize, key: &str, [add, read, remove]: [String; 3]) {
+    begin_watch(world, peer, key.into(), read);
+    commit(world, peer, add);
+    wait(world, 2 * SECOND);
+    commit(world, peer, remove);
+    wait(world, 2 * SECOND);
+}
+
+/// A watched key is created, read and deleted again.
+pub(super) fn key_is_read_and_deleted(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let ((mut world, [peer, ..]), text) = (start_owners(seed, print_trace), key("text"));
+    undo_after_read(&mut world, peer, &text, [format!("SET {text} 1"), format!("GET {text}"), format!("DEL {text}")]);
+    finish(world)
+}
+
+/// So are a field of a watched hash and a member of a watched set.
+pub(super) fn member_is_read_and_removed(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [peer, ..]) = start_owners(seed, print_trace);
+    let [hash, set] = ["hash", "set"].map(key);
+    commit(&mut world, peer, format!("HSET {hash} x 1"));
+    undo_after_read(&mut world, peer, &hash, [format!("HSET {hash} y 2"), format!("HGET {hash} y"), format!("HDEL {hash} y")]);
+    commit(&mut world, peer, format!("SADD {set} x"));
+    undo_after_read(&mut world, peer, &set, [format!("SADD {set} y"), format!("SMEMBERS {set}"), format!("SREM {set} y")]);
+    finish(world)
+}
+
+/// Keys of these types, each with the permanent member `old`.
+struct Keys(Vec<(usize, KeyType)>);
+
+impl Keys {
+    fn create(world: &mut World, peer: usize, types: &[KeyType]) -> Keys {
+        let keys = Keys(types.iter().map(|it| (world.add_expiring_key(key(&format!("{it:?}")), *it), *it)).collect());
+        keys.run(world, peer, "old", Step::Add);
+        keys
+    }
+
+    /// Runs a step on each key. `step` gets the name and the value of the member.
+    fn run(&self, world: &mut World, peer: usize, member: &str, step: impl Fn(String, String) -> Step) {
+        for &(model, key_type) in &self.0 {
+            let ((name, value), has_ended) = (key_type.member(member, member), Rc::new(Cell::new(false)));
+            let flag = has_ended.clone();
+            world.start_expiry_step(model, peer, step(name, value), Form::Plain, move |_| flag.set(true));
+            world.wait_until("the scripted command ends", |_| has_ended.get());
+            wait(world, MOMENT);
+        }
+    }
+}
+
+fn finish_after_ttl(mut world: World) -> Vec<Violation> {
+    wait(&mut world, TTL_MS * 1_000);
+    finish(world)
+}
+
+/// A permanent hash and set get a member with a TTL, and then one more step.
+fn beside_short_lived_member(seed: u64, print_trace: bool, step: fn(String, String) -> Step) -> Vec<Violation> {
+    let (mut world, [peer, ..]) = start_owners(seed, print_trace);
+    let (keys, expiry_ms) = (Keys::create(&mut world, peer, &[KeyType::Hash, KeyType::Set]), world.true_wall_ms() + TTL_MS);
+    keys.run(&mut world, peer, "brief", |name, value| Step::AddUntil(name, value, expiry_ms));
+    keys.run(&mut world, peer, "new", step);
+    finish_after_ttl(world)
+}
+
+pub(super) fn add_beside_short_lived_member(seed: u64, print_trace: bool) -> Vec<Violation> {
+    beside_short_lived_member(seed, print_trace, Step::Add)
+}
+
+pub(super) fn persist_short_lived_member(seed: u64, print_trace: bool) -> Vec<Violation> {
+    beside_short_lived_member(seed, print_trace, |_, _| Step::Persist)
+}
+
+/// HSET, SADD and SET KEEPTTL at an owner that has missed a PERSIST.
+pub(super) fn add_after_missed_persist(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
+    let (keys, expiry_ms) = (Keys::create(&mut world, first, &KeyType::ALL), world.true_wall_ms() + TTL_MS);
+    keys.run(&mut world, first, "", |_, _| Step::ExpireAt(expiry_ms));
+    block_writes(&mut world, owners);
+    keys.run(&mut world, first, "", |_, _| Step::Persist);
+    cut_off(&mut world, owners);
+    keys.run(&mut world, stale, "new", Step::Add);
+    finish_after_ttl(world)
+}
+
+/// HDEL and SREM at an owner that has missed the member.
+pub(super) fn remove_missed_member(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
+    let keys = Keys::create(&mut world, first, &[KeyType::Hash, KeyType::Set]);
+    block_writes(&mut world, owners);
+    keys.run(&mut world, first, "new", Step::Add);
+    cut_off(&mut world, owners);
+    keys.run(&mut world, stale, "new", |name, _| Step::Remove(name));
+    finish(world)
+}
+
+/// PERSIST at an owner that has missed the expiry.
+pub(super) fn persist_missed_expiry(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
+    let (keys, expiry_ms) = (Keys::create(&mut world, first, &KeyType::ALL), world.true_wall_ms() + TTL_MS);
+    block_writes(&mut world, owners);
+    keys.run(&mut world, first, "", |_, _| Step::ExpireAt(expiry_ms));
+    cut_off(&mut world, owners);
+    keys.run(&mut world, stale, "", |_, _| Step::Persist);
+    finish_after_ttl(world)
+}
+
+/// A string above the size of an ordinary value is set, appended to, and replaced on a condition. Oracle o then looks for garbage.
+pub fn large_string(seed: u64) -> Vec<Violation> {
+    let mut settings = Settings::default();
+    (settings.chunk_bytes, settings.lease_ms) = (256 << 10, 6_000);
+    let objects = Some(ObjectPlan { clients: 0, keys: 0, think_time: 0, settings });
+    let mut world = start(Plan { objects, ..transactions::plan(seed, 4) }, false);
+    world.start_collectors();
+    let large = "x".repeat(VALUE_BYTES_MAX + 1);
+    for (what, command, expected) in [
+        ("SET", format!("SET large {large}"), OK),
+        ("APPEND", "APPEND large y".into(), Response::Integer(large.len() as i64 + 1)),
+        ("a false IFEQ", format!("SET large small IFEQ {large}z"), Response::Null),
+        ("a true IFEQ", format!("SET large small IFEQ {large}y"), OK),
+    ] {
+        let response = world.run_task(0, async |task| Connection::new(&Frontend::new(task)).send(command).await);
+        expect(&mut world, "s", response == Some(expected), &format!("{what} on a large string got the reply {response:?}"));
+    }
+    finish(world)
+}

@@ -1,0 +1,120 @@
+//! Clients that race with atomic commands, blocks and WATCH loops. Each round has a new connection to a random member.
+
+use super::connection::{Connection, Progress};
+use super::{Frontend, violation};
+use crate::oracle::redis::atomic::History;
+use crate::oracle::redis::{OK, Outcome, members};
+use crate::rng::SimRng;
+use crate::workload::redis::Request;
+use crate::workload::redis::atomic::{Round, Watched, Workload, read_all, tag};
+use crate::world::World;
+use crate::world::tasks::Task;
+use henge::ring::PartitionId;
+use henge::unstable::redis::Response;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// The generator, and the history of each group of keys.
+#[derive(Default)]
+pub(super) struct Groups {
+    workload: Workload,
+    histories: BTreeMap<u64, Rc<RefCell<History>>>,
+    connections: u64,
+}
+
+/// The place of a connection in the history of a group.
+#[derive(Clone)]
+pub(crate) struct Recording {
+    history: Rc<RefCell<History>>,
+    connection: u64,
+}
+
+/// A connection that records its requests.
+pub(crate) struct Client {
+    connection: Connection,
+    recording: Recording,
+}
+
+impl Recording {
+    pub fn connect(self, task: &Task) -> Client {
+        Client { connection: Connection::new(&Frontend::new(task.clone())), recording: self }
+    }
+}
+
+impl Client {
+    pub async fn send(&mut self, request: impl Into<Request>) -> Response {
+        self.pipeline(&[request.into()]).await.remove(0)
+    }
+
+    pub async fn pipeline(&mut self, requests: &[Request]) -> Vec<Response> {
+        let Recording { history, connection } = self.recording.clone();
+        let ids: Vec<usize> = requests.iter().map(|request| history.borrow_mut().receive(connection, request.clone())).collect();
+        let record = move |index: usize, progress| match progress {
+            Progress::Started => history.borrow_mut().start(ids[index]),
+            Progress::Ended(response) => history.borrow_mut().end(ids[index], response),
+        };
+        self.connection.pipeline(requests, record).await
+    }
+
+    /// The block is sent even after a WATCH that failed, as by a client that pipelines it.
+    pub async fn run_watched(&mut self, task: &Task, watched: Watched) {
+        let Watched { key, reads, is_pipelined, pause, increments, mut block } = watched;
+        let requests: Vec<Request> = [format!("WATCH {key}")].into_iter().chain(reads).map(Request::from).collect();
+        let mut responses = Vec::new();
+        for requests in requests.chunks(if is_pipelined { requests.len() } else { 1 }) {
+            responses.extend(self.pipeline(requests).await);
+            task.wait(pause).await;
+        }
+        if increments && responses[0] == OK {
+            let Some(number) = number(&responses[1]) else { return };
+            block.push(format!("SET {key} {}", number + 1));
+        }
+        self.send(Request::Block(block)).await;
+    }
+}
+
+/// The number in a reply of GET; 0 if the key is missing.
+fn number(response: &Response) -> Option<u64> {
+    members(response)?.get("").map_or(Some(0), |digits| digits.parse().ok())
+}
+
+impl World {
+    /// Reserves a connection that uses the keys of one group.
+    pub(crate) fn record_redis_connection(&mut self, group: u64) -> Recording {
+        let groups = &mut self.redis.groups;
+        groups.connections += 1;
+        Recording { history: groups.histories.entry(group).or_default().clone(), connection: groups.connections }
+    }
+
+    pub(super) fn start_atomic_round(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
+        let (group, round) = self.redis.groups.workload.next_round(rng);
+        let recording = self.record_redis_connection(group);
+        let body = async move |task: Task| match round {
+            Round::Pipeline(requests) => drop(recording.connect(&task).pipeline(&requests).await),
+            Round::Watched(watched) => recording.connect(&task).run_watched(&task, watched).await,
+        };
+        self.spawn_then(node, body, on_end);
+    }
+
+    /// Ends each history with a read of all its keys, and checks it.
+    pub(super) fn audit_atomic_groups(&mut self) {
+        for group in Vec::from_iter(self.redis.groups.histories.keys().copied()) {
+            self.repeat_after_healing(&format!("a read of {}", tag(group)), |world, node| {
+                let recording = world.record_redis_connection(group);
+                let response = world.run_task(node, async move |task| recording.connect(&task).send(read_all(group)).await)?;
+                matches!(response.into(), Outcome::Replied(_)).then_some(())
+            });
+        }
+        self.check_atomic_groups(|world, partition| !world.has_lost_majority(partition));
+    }
+
+    /// Oracle s: the histories so far in the selected partitions are linearizable.
+    pub(crate) fn check_atomic_groups(&mut self, is_selected: impl Fn(&World, PartitionId) -> bool) {
+        for (group, history) in self.redis.groups.histories.clone() {
+            if is_selected(self, self.partition_of(tag(group).as_bytes())) {
+                self.violations.extend(violation(&tag(group), history.borrow().check()));
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! A Redis connection without a socket. Its commands are dispatched and queued as in the server.
+
+use super::backend::Frontend;
+use crate::oracle::Violation;
+use crate::oracle::redis::Outcome;
+use crate::workload::redis::{Request, words};
+use bytes::Bytes;
+use henge::unstable::redis::{self, Args, KeyAccess, Local, Queue, Response, Session, Shared, Step};
+use std::future::{poll_fn, ready};
+use std::rc::Rc;
+
+/// An event in the life of a request.
+pub(super) enum Progress {
+    /// The queue has let it run.
+    Started,
+    Ended(Response),
+}
+
+/// The state of a connection.
+pub(crate) struct Connection {
+    frontend: Frontend,
+    session: Session<Frontend>,
+}
+
+impl redis::Connection for Connection {
+    type Backend = Frontend;
+
+    fn session(&mut self) -> &mut Session<Frontend> {
+        &mut self.session
+    }
+
+    fn is_authenticated(&self) -> bool {
+        true
+    }
+
+    fn has_spare_budget(&self) -> bool {
+        true
+    }
+
+    fn record_command(&self, _: &'static str) {}
+
+    fn run(&mut self, command: Local, _: Args) -> Step {
+        unreachable!("no simulated client sends {command:?}")
+    }
+}
+
+impl Connection {
+    pub fn new(frontend: &Frontend) -> Connection {
+        let shared = Shared::new(Vec::new(), frontend.task.rng().next_u64());
+        Connection { frontend: frontend.clone(), session: Session::new(frontend.clone(), Rc::new(shared)) }
+    }
+
+    /// Sends one request.
+    pub async fn send(&mut self, request: impl Into<Request>) -> Response {
+        self.pipeline(&[request.into()], |_, _| {}).await.remove(0)
+    }
+
+    /// Sends requests without waiting for their replies. `observe` gets the progress of each, by index.
+    pub(super) async fn pipeline(&mut self, requests: &[Request], observe: impl Fn(usize, Progress) + 'static) -> Vec<Response> {
+        let (mut queue, observe) = (Queue::default(), Rc::new(observe));
+        for (index, request) in requests.iter().enumerate() {
+            let (future, access) = match self.dispatch_request(request) {
+                Step::Async(future, access) | Step::Block(future, access, _) => (future, access),
+                Step::Response(response) | Step::Close(response) => (Box::pin(ready(Ok(response))) as _, KeyAccess::Nothing),
+            };
+            let (observe, frontend, request) = (observe.clone(), self.frontend.clone(), request.clone());
+            let observed = async move {
+                observe(index, Progress::Started);
+                let (Ok(response) | Err(response)) = future.await;
+                observe(index, Progress::Ended(response.clone()));
+                report(&frontend, request, response.clone());
+                Ok(response)
+            };
+            queue.push(Box::pin(observed), access, (), 0);
+        }
+        let mut responses = Vec::new();
+        while responses.len() < requests.len() {
+            poll_fn(|context| queue.poll(context)).await;
+            responses.extend(std::iter::from_fn(|| queue.take()).map(|(response, ())| response));
+        }
+        responses
+    }
+
+    fn dispatch_request(&mut self, request: &Request) -> Step {
+        let mut dispatch = |command: &str| {
+            redis::dispatch(self, words(command).into_iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+        };
+        match request {
+            Request::Command(command) => dispatch(command),
+            Request::Block(commands) => {
+                for command in ["MULTI"].into_iter().chain(commands.iter().map(String::as_str)) {
+                    assert!(matches!(dispatch(command), Step::Response(Response::Simple(_))), "{command} was not queued");
+                }
+                dispatch("EXEC")
+            }
+        }
+    }
+}
+
+/// Traces and counts a reply. In a healthy cluster, every command must run.
+fn report(frontend: &Frontend, request: Request, response: Response) {
+    let node = frontend.task.node;
+    frontend.task.effect(move |world| {
+        let describe = || format!("Redis at {}: {request:?}: {response:?}", world.nodes[node].name);
+        world.trace.event(world.time, format_args!("redis {node}"), describe);
+        let has_run = matches!(response.clone().into(), Outcome::Replied(_));
+        if !has_run && world.plan.transactions.is_some_and(|plan| plan.is_healthy) {
+            world.violations.push(Violation::new("s", format!("a command failed without cause: {}", describe())));
+        }
+        world.stats.redis_requests += 1;
+        world.stats.redis_replies += u64::from(has_run);
+    });
+}

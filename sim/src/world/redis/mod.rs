@@ -1,0 +1,142 @@
+//! The Redis workload, which runs the real commands of `henge`'s operations layer as tasks in the simulated peers.
+
+mod additions;
+mod atomic;
+mod backend;
+mod connection;
+mod expiry;
+
+pub(crate) use backend::Frontend;
+pub(crate) use connection::Connection;
+pub(crate) use expiry::Form;
+
+use super::{Event, World};
+use crate::oracle::Violation;
+use crate::oracle::redis::Outcome;
+use crate::oracle::redis::additions::Additions;
+use crate::oracle::redis::expiry::Model;
+use crate::plan::schedule::Kind;
+use crate::rng::SimRng;
+use crate::workload::redis::expiry::{KeyType, Step};
+use atomic::Groups;
+use henge::unstable::redis::Response;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Racing clients start within this time of each other (microseconds).
+const JITTER_MAX: u64 = 20_000;
+/// A write without a context supersedes only older timestamps, so a client's commands are at least this far apart (microseconds).
+const PAUSE_MIN: u64 = 3_000;
+/// The pause of a client while all are nearly idle (microseconds).
+const IDLE_PAUSE: u64 = 20_000_000;
+/// Maximum attempts of a read after healing.
+const TRIES_MAX: usize = 6;
+/// The time between those attempts (microseconds).
+const RETRY_DELAY: u64 = 200_000;
+
+/// The state of the workload.
+#[derive(Default)]
+pub(super) struct Redis {
+    clients: Vec<(Role, SimRng)>,
+    /// The clients whose task has not ended.
+    busy_clients: usize,
+    groups: Groups,
+    additions: Vec<Rc<RefCell<Additions>>>,
+    models: Vec<Model>,
+    /// The model of each expiry client's current key.
+    current_models: BTreeMap<usize, usize>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Role {
+    Atomic,
+    Adding,
+    Expiry,
+}
+
+fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
+    result.err().map(|what| Violation::new("s", format!("{key}: {what}")))
+}
+
+impl World {
+    pub(super) fn start_redis_clients(&mut self) {
+        let Some(plan) = self.plan.redis else { return };
+        let counts =
+            [(Role::Atomic, plan.atomic_clients), (Role::Adding, plan.adding_clients), (Role::Expiry, plan.expiry_clients)];
+        for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
+            if let Some(injection) = self.schedule.next_injection(Kind::Client) {
+                self.record(injection.name, |_| format!("Redis client: {role:?}"));
+                self.redis.clients.push((role, injection.rng));
+                self.schedule_redis_client(self.redis.clients.len() - 1);
+            }
+        }
+    }
+
+    fn schedule_redis_client(&mut self, client: usize) {
+        let Some(plan) = self.plan.redis else { return };
+        let (role, rng) = &mut self.redis.clients[client];
+        let pause = match role {
+            _ if self.time < self.idle_until => IDLE_PAUSE.min(self.idle_until - self.time + PAUSE_MIN),
+            Role::Atomic | Role::Adding => plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX),
+            Role::Expiry => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
+        };
+        self.after(pause, Event::Resume { client, step: World::run_redis_client });
+    }
+
+    fn run_redis_client(&mut self, client: usize) {
+        if self.is_recovered {
+            return;
+        }
+        let contacts = self.contacts();
+        let (role, rng) = &mut self.redis.clients[client];
+        let (role, node, rng) = (*role, *rng.pick(&contacts), &mut SimRng::new(rng.next_u64(), 0));
+        self.redis.busy_clients += 1;
+        let on_end = move |world: &mut World| {
+            world.redis.busy_clients -= 1;
+            world.schedule_redis_client(client);
+        };
+        match role {
+            Role::Atomic => self.start_atomic_round(node, rng, on_end),
+            Role::Adding => self.start_additions(node, rng, on_end),
+            Role::Expiry => self.start_random_expiry_step(client, node, rng, on_end),
+        }
+    }
+
+    /// Waits for the clients, and checks the histories of conditional operations.
+    pub(super) fn finish_redis_clients(&mut self) {
+        self.wait_until("every Redis command has ended", |world| world.redis.busy_clients == 0);
+        self.audit_atomic_groups();
+    }
+
+    /// Checks the keys with plain writes. The replicas must have converged.
+    pub(super) fn audit_plain_redis_keys(&mut self) {
+        self.audit_additions();
+        self.audit_expiring_keys();
+    }
+
+    /// Reads a whole key with a plain command.
+    fn read_converged(&mut self, key: &str, key_type: KeyType) -> Option<Response> {
+        let command = Step::ReadMembers.command(key, key_type)?;
+        self.repeat_after_healing(&command, |world, node| {
+            let command = command.clone();
+            match world.run_task(node, async |task| Connection::new(&Frontend::new(task)).send(command).await)?.into() {
+                Outcome::Replied(response) => Some(response),
+                Outcome::Refused | Outcome::Unknown => None,
+            }
+        })
+    }
+
+    /// Makes an attempt at one member after the other, until it has a result. `None` only after a violation.
+    fn repeat_after_healing<T>(&mut self, what: &str, attempt: impl Fn(&mut World, usize) -> Option<T>) -> Option<T> {
+        for node in self.contacts().into_iter().cycle().take(TRIES_MAX) {
+            let result = attempt(self, node);
+            if result.is_some() || !self.violations.is_empty() {
+                return result;
+            }
+            self.run_to(self.time + RETRY_DELAY);
+        }
+        self.violations.push(Violation::new("s", format!("{what} failed {TRIES_MAX} times after healing")));
+        None
+    }
+}
