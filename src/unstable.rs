@@ -1,4 +1,7 @@
 //! Internals for the simulator. They may change in any release.
 
-pub use crate::ops::{Backend, Runtime, redis};
+pub use crate::ops::patch::{Patch, PatchError};
+pub use crate::ops::{
+    Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
+};
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};

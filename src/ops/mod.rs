@@ -5,6 +5,7 @@
 //! [`Backend`], so a peer, the TCP client and the simulator run the same code.
 
 #![forbid(clippy::disallowed_methods)]
+#![allow(missing_docs, reason = "most items are public only for the simulator")]
 
 mod attempts;
 mod backend;
@@ -26,10 +27,11 @@ mod write;
 
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
-pub use read::Lookup;
-pub(crate) use read::{Consistency, Part, Read, check_no_object};
+pub(crate) use read::{Consistency, Part, check_no_object};
+pub use read::{Lookup, Read};
 pub(crate) use retry::{Retry, is_transient};
-pub(crate) use scan::{Page, Scan, ScanError};
-pub(crate) use swap::{SWAP_ATTEMPTS, Swap};
+pub use scan::{Page, Scan, ScanError};
+pub(crate) use swap::SWAP_ATTEMPTS;
+pub use swap::Swap;
 pub(crate) use upload::{Upload, object_meets_quorum};
-pub(crate) use write::{Change, Guard, Verdict, Write, WriteOptions, Written};
+pub use write::{Change, Guard, Verdict, Write, WriteOptions, Written};

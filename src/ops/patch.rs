@@ -10,17 +10,17 @@ use bytes::Bytes;
 
 /// An RFC 7396 merge patch for the subtree at a path.
 #[derive(Debug)]
-pub(crate) struct Patch {
-    pub(crate) key: Bytes,
-    pub(crate) path: Path,
-    pub(crate) json: Bytes,
+pub struct Patch {
+    pub key: Bytes,
+    pub path: Path,
+    pub json: Bytes,
     /// Its guard applies to `path`.
-    pub(crate) options: WriteOptions,
+    pub options: WriteOptions,
 }
 
 /// Why a patch failed. Nothing was written, unless a failure says so.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PatchError {
+pub enum PatchError {
     #[error(transparent)]
     Failed(#[from] Failure),
     #[error(transparent)]
@@ -32,7 +32,7 @@ pub(crate) enum PatchError {
 }
 
 impl Patch {
-    pub(crate) async fn send(mut self, backend: &impl Backend) -> Result<Verdict, PatchError> {
+    pub async fn send(mut self, backend: &impl Backend) -> Result<Verdict, PatchError> {
         let whole = wrap(&self.path, self.json.clone())?;
         let preconditions = self.options.guard.conditions.len();
         let change = match preconditions {

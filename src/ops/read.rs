@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// A read of one key. The default is a majority read of the whole value.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Read {
+pub struct Read {
     pub(crate) key: Bytes,
     pub(crate) part: Part,
     pub(crate) r: Quorum,
@@ -54,7 +54,7 @@ pub enum Lookup {
 }
 
 impl Read {
-    pub(crate) fn of(key: Bytes) -> Read {
+    pub fn of(key: Bytes) -> Read {
         Read { key, ..Read::default() }
     }
 
@@ -71,7 +71,7 @@ impl Read {
         self.consistency = self.consistency.max(consistency);
     }
 
-    pub(crate) async fn send(&self, backend: &impl Backend) -> Result<Lookup, Failure> {
+    pub async fn send(&self, backend: &impl Backend) -> Result<Lookup, Failure> {
         let mut part = &self.part;
         loop {
             let result = match self.consistency {

@@ -7,26 +7,26 @@ use bytes::Bytes;
 
 /// The position of a scan. It is not a snapshot, but it lists every key that exists throughout.
 #[derive(Clone, Debug)]
-pub(crate) struct Scan {
-    pub(crate) prefix: Bytes,
+pub struct Scan {
+    pub prefix: Bytes,
     /// Exclusive; empty to start at the first key.
-    pub(crate) after: Bytes,
-    pub(crate) page_keys: u32,
-    pub(crate) r: Quorum,
+    pub after: Bytes,
+    pub page_keys: u32,
+    pub r: Quorum,
     /// The timeout of each page; 0 for the default.
-    pub(crate) deadline_ms: u32,
+    pub deadline_ms: u32,
 }
 
 /// An empty page need not be the last.
 #[derive(Debug)]
-pub(crate) struct Page {
-    pub(crate) keys: Vec<Bytes>,
+pub struct Page {
+    pub keys: Vec<Bytes>,
     /// The rest of the scan, if any.
-    pub(crate) next: Option<Scan>,
+    pub next: Option<Scan>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ScanError {
+pub enum ScanError {
     #[error(transparent)]
     Failed(Failure),
     /// Following the cursor would never end.
@@ -36,12 +36,12 @@ pub(crate) enum ScanError {
 
 impl Scan {
     /// A majority scan with the largest pages.
-    pub(crate) fn of(prefix: Bytes) -> Scan {
+    pub fn of(prefix: Bytes) -> Scan {
         Scan { prefix, after: Bytes::new(), page_keys: SCAN_PAGE_KEYS_MAX as u32, r: Quorum::Default, deadline_ms: 0 }
     }
 
     /// Fetches the page at this position. It may be repeated after a failure.
-    pub(crate) async fn page(&self, backend: &impl Backend) -> Result<Page, ScanError> {
+    pub async fn page(&self, backend: &impl Backend) -> Result<Page, ScanError> {
         let Scan { prefix, after, page_keys: limit, r, deadline_ms } = self.clone();
         match backend.call(Request::List(List { prefix, after, limit, r, deadline_ms })).await {
             Reply::Listed(listed) if listed.more && listed.resume_after <= self.after => Err(ScanError::Stalled),

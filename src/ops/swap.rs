@@ -14,7 +14,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Replaces a value by a function of it, unless another client writes in between.
 #[derive(Debug)]
-pub(crate) struct Swap {
+pub struct Swap {
     pub(crate) key: Bytes,
     pub(crate) expiry: Expiry,
     pub(crate) last_writer_wins: bool,
@@ -25,13 +25,13 @@ pub(crate) struct Swap {
 
 impl Swap {
     /// A swap that keeps the key's expiry.
-    pub(crate) fn of(key: Bytes) -> Swap {
+    pub fn of(key: Bytes) -> Swap {
         Swap { key, expiry: Expiry::Keep, last_writer_wins: false, attempts_max: SWAP_ATTEMPTS, deadline_ms: 0 }
     }
 
     /// Calls `change` with the current value, and writes the body that it returns; bytes keep the old content type. Returns the last
     /// attempt's verdict and other result of `change`, or `None` if that has declined to write.
-    pub(crate) async fn run<T, E: From<Failure>, F: Future<Output = Result<Option<(T, Body)>, E>>>(
+    pub async fn run<T, E: From<Failure>, F: Future<Output = Result<Option<(T, Body)>, E>>>(
         &self,
         backend: &impl Backend,
         mut change: impl FnMut(Option<Found>) -> F,

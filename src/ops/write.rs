@@ -9,15 +9,15 @@ use bytes::Bytes;
 
 /// A write of one key.
 #[derive(Clone, Debug)]
-pub(crate) struct Write {
-    pub(crate) key: Bytes,
-    pub(crate) change: Change,
-    pub(crate) options: WriteOptions,
+pub struct Write {
+    pub key: Bytes,
+    pub change: Change,
+    pub options: WriteOptions,
 }
 
 /// The effect of a write. Paths are dotted, and empty for the whole key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Change {
+pub enum Change {
     /// Replaces the whole value.
     Put(Body),
     /// Replaces the subtree at a path below the root.
@@ -47,25 +47,25 @@ pub(crate) enum Change {
 
 /// The default is an unconditional write to a majority that supersedes the stored versions and never expires.
 #[derive(Clone, Debug)]
-pub(crate) struct WriteOptions {
+pub struct WriteOptions {
     /// When the written values expire.
-    pub(crate) expiry: Expiry,
-    pub(crate) guard: Guard,
+    pub expiry: Expiry,
+    pub guard: Guard,
     /// The signed context whose versions are superseded; empty for all. Of guarded writes, only a put uses it.
-    pub(crate) context: Bytes,
+    pub context: Bytes,
     /// Ignored by a guarded write, which needs a majority of the owners.
-    pub(crate) w: Quorum,
+    pub w: Quorum,
     /// Only owners count towards W.
-    pub(crate) strict: bool,
+    pub strict: bool,
     /// 0 for the default.
-    pub(crate) deadline_ms: u32,
+    pub deadline_ms: u32,
     /// Whether the receipt of a plain put has a context. Other receipts always do.
-    pub(crate) wants_context: bool,
+    pub wants_context: bool,
 }
 
 /// The tests and reads that a write performs atomically with its change. The default has none.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Guard {
+pub struct Guard {
     /// The path that is tested, and whose tags and previous value are reported. If it is empty, a lone [`Condition::Absent`] tests
     /// the path of the change.
     pub(crate) path: String,
@@ -77,7 +77,7 @@ pub(crate) struct Guard {
 
 /// The reply to a write.
 #[derive(Debug)]
-pub(crate) enum Written {
+pub enum Written {
     /// A plain write reached its quorum.
     Plain(Receipt),
     /// A plain [`Change::Expire`] found no key.
@@ -88,7 +88,7 @@ pub(crate) enum Written {
 
 /// The outcome of a write, whichever way it took. Tags are those at the guard's path; a plain write reports none.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     Applied {
         /// Absent if the change was not needed, or the reply to the publication of an object was lost.
         receipt: Option<Box<Receipt>>,
@@ -118,7 +118,7 @@ impl Default for WriteOptions {
 
 impl Guard {
     /// A guard on the whole key.
-    pub(crate) fn of(conditions: impl IntoIterator<Item = Condition>) -> Guard {
+    pub fn of(conditions: impl IntoIterator<Item = Condition>) -> Guard {
         Guard { conditions: conditions.into_iter().collect(), ..Guard::default() }
     }
 
@@ -135,7 +135,7 @@ impl Guard {
 
 impl Write {
     /// Uses a plain write if one can express this, since that needs no majority of owners. Otherwise runs a transaction.
-    pub(crate) async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
+    pub async fn send(self, backend: &impl Backend) -> Result<Written, Failure> {
         if self.is_plain() {
             return Written::of(backend.call(self.into_request()).await);
         }

@@ -13,7 +13,7 @@ const STREAM: u64 = 44;
 pub struct RedisPlan {
     /// Clients that race with atomic commands and blocks.
     pub atomic_clients: u64,
-    /// Clients that race with INCRBY, SADD and HSET.
+    /// Clients that race with INCRBY, SADD, HSET, compare-and-swap and patches, and scan their keys.
     pub adding_clients: u64,
     /// Clients that each change the members and expiries of their own keys.
     pub expiry_clients: u64,
@@ -28,7 +28,7 @@ pub(super) fn has_redis(seed: u64) -> bool {
 impl Plan {
     pub(super) fn with_redis(self) -> Plan {
         let rng = &mut SimRng::new(self.seed, STREAM);
-        let (atomic_clients, period) = (rng.between(2, 4), rng.log_uniform(200_000, 600_000));
+        let (atomic_clients, period) = (rng.between(2, 4), rng.log_uniform(300_000, 900_000));
         // A run without plain clients cuts power in a sync mode in which only transactions survive that.
         let has_plain_writes = self.clients.count > 0;
         let adding_clients = if has_plain_writes { 2 } else { 0 };

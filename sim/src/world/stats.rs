@@ -50,6 +50,10 @@ pub struct Stats {
     pub redis_requests: u64,
     /// Those that were neither refused nor unknown.
     pub redis_replies: u64,
+    /// Acknowledged compare-and-swaps and patches of array elements.
+    pub swaps_and_patches: u64,
+    /// Scans that oracle s checked.
+    pub scans: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
 }

@@ -1,4 +1,4 @@
-//! No acknowledged INCRBY, SADD or HSET is lost, none counts twice, and no refused one takes effect.
+//! No acknowledged increment, member or field is lost, none counts twice, and no refused one takes effect.
 
 use super::{Outcome, members};
 use crate::workload::redis::expiry::KeyType;
@@ -9,20 +9,17 @@ const BASE: u64 = 4;
 /// The sum of this many fits a counter.
 const ADDITIONS_MAX: usize = 30;
 
-/// The additions to one key, which starts absent. A [`KeyType::String`] is a counter.
+/// The additions to one key, which starts absent. A [`KeyType::String`] is a number.
 #[derive(Debug)]
 pub struct Additions {
-    /// The key.
-    pub key: String,
-    /// Its type.
-    pub key_type: KeyType,
+    key_type: KeyType,
     outcomes: Vec<Outcome>,
 }
 
 impl Additions {
     /// An empty history.
-    pub fn new(key: String, key_type: KeyType) -> Additions {
-        Additions { key, key_type, outcomes: Vec::new() }
+    pub fn new(key_type: KeyType) -> Additions {
+        Additions { key_type, outcomes: Vec::new() }
     }
 
     /// True if it takes no further addition.
@@ -30,28 +27,36 @@ impl Additions {
         self.outcomes.len() == ADDITIONS_MAX
     }
 
-    /// Returns the number and the command of a new addition. Its outcome is unknown until it ends.
-    pub fn begin(&mut self) -> (usize, String) {
-        let (number, key) = (self.outcomes.len(), &self.key);
+    /// Returns the number of a new addition. Its outcome is unknown until it ends.
+    pub fn begin(&mut self) -> usize {
         self.outcomes.push(Outcome::Unknown);
-        let command = match self.key_type {
-            KeyType::String => format!("INCRBY {key} {}", BASE.pow(number as u32)),
-            KeyType::Hash => format!("HSET {key} {number} {number}"),
-            KeyType::Set => format!("SADD {key} {number}"),
-        };
-        (number, command)
+        self.outcomes.len() - 1
     }
 
-    /// Records a reply.
-    pub fn end(&mut self, number: usize, response: Response) {
-        self.outcomes[number] = response.into();
+    /// The amount of an addition to a number.
+    pub fn amount(number: usize) -> u64 {
+        BASE.pow(number as u32)
+    }
+
+    /// The Redis command for an addition.
+    pub fn command(&self, key: &str, number: usize) -> String {
+        match self.key_type {
+            KeyType::String => format!("INCRBY {key} {}", Additions::amount(number)),
+            KeyType::Hash => format!("HSET {key} {number} {number}"),
+            KeyType::Set => format!("SADD {key} {number}"),
+        }
+    }
+
+    /// Records an outcome. An acknowledgement is an integer.
+    pub fn end(&mut self, number: usize, outcome: Outcome) {
+        self.outcomes[number] = outcome;
     }
 
     /// Checks a read of the converged key. A lost disk may have held the only record that an amount was compacted, so it may then
     /// count twice.
-    pub fn check(&self, response: &Response, is_disk_lost: bool) -> Result<(), String> {
+    pub fn check(&self, response: &Response, may_count_twice: bool) -> Result<(), String> {
         let counts = self.counts(response).ok_or_else(|| format!("{response:?} has a part that no client added"))?;
-        let count_max = if is_disk_lost { u64::MAX } else { 1 };
+        let count_max = if may_count_twice { u64::MAX } else { 1 };
         for (number, (outcome, count)) in self.outcomes.iter().zip(counts).enumerate() {
             let allowed = match outcome {
                 Outcome::Replied(Response::Integer(_)) => 1..=count_max,
@@ -77,4 +82,12 @@ impl Additions {
         let counts = added.map(|(name, value)| shown.remove(&name).map_or(Some(0), |shown| (shown == value).then_some(1)));
         counts.collect::<Option<_>>().filter(|_| shown.is_empty())
     }
+}
+
+/// Checks that a scan lists keys once and in order: all that existed throughout, and none that no client has used.
+pub fn check_scan(listed: &[String], required: &[String], known: &[String]) -> Result<(), String> {
+    let is_valid = listed.is_sorted_by(|a, b| a < b)
+        && required.iter().all(|key| listed.contains(key))
+        && listed.iter().all(|key| known.contains(key));
+    if is_valid { Ok(()) } else { Err(format!("a scan listed {listed:?}, but {required:?} existed throughout")) }
 }

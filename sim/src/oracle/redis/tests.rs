@@ -1,6 +1,6 @@
 //! Each test has histories that differ in one fact, of which only one may pass.
 
-use super::additions::Additions;
+use super::additions::{Additions, check_scan};
 use super::atomic::History;
 use super::expiry::{Circumstances, Model};
 use super::{OK, Outcome};
@@ -108,10 +108,10 @@ fn set(names: &[&str]) -> Response {
 
 /// One acknowledged, one unknown and one refused addition.
 fn additions(key_type: KeyType) -> Additions {
-    let mut additions = Additions::new("k".into(), key_type);
+    let mut additions = Additions::new(key_type);
     for response in [":1", "-UNKNOWN", "-UNAVAILABLE"] {
-        let (number, _) = additions.begin();
-        additions.end(number, reply(response));
+        let number = additions.begin();
+        additions.end(number, reply(response).into());
     }
     additions
 }
@@ -133,6 +133,13 @@ fn acknowledged_members_are_present_and_no_refused_or_foreign_ones() {
     assert!(!passes(&["1"]) && !passes(&["0", "2"]) && !passes(&["0", "9"]));
     let passes = |value| additions(KeyType::Hash).check(&Response::Map(vec![(reply("0"), reply(value))]), false).is_ok();
     assert_eq!(["0", "1"].map(passes), [true, false]);
+}
+
+#[test]
+fn a_scan_lists_the_lasting_keys_once_and_in_order() {
+    let keys = |names: &str| Vec::from_iter(names.chars().map(String::from));
+    let passes = |listed| check_scan(&keys(listed), &keys("ac"), &keys("abc")).is_ok();
+    assert_eq!(["ac", "abc", "ab", "aac", "ca", "acd"].map(passes), [true, true, false, false, false, false]);
 }
 
 /// A set has the members `a` until 100 and `b` until 200, and gets one more step at 50. Returns whether it may later have these.

@@ -1,55 +1,149 @@
-//! Clients that pipeline INCRBY, SADD and HSET to shared keys, which are checked once they have converged.
+//! Clients that add to shared keys, which are checked once they have converged, and scan those keys.
 
 use super::connection::{Connection, Progress};
-use super::{Frontend, violation};
-use crate::oracle::redis::additions::Additions;
+use super::{Frontend, native, violation};
+use crate::oracle::redis::Outcome;
+use crate::oracle::redis::additions::{Additions, check_scan};
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::workload::redis::expiry::KeyType;
 use crate::world::World;
-use std::cell::RefCell;
+use crate::world::tasks::Task;
+use henge::unstable::redis::Response;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+
+const PREFIX: &str = "additions";
+
+/// How clients add to a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Method {
+    /// INCRBY, HSET or SADD.
+    Command(KeyType),
+    /// Compare-and-swap of a number.
+    Swap,
+    /// Merge patches of an array element, with or without a precondition.
+    Patch { is_conditional: bool },
+}
+
+/// A key and its history.
+pub(super) struct SharedKey {
+    name: String,
+    method: Method,
+    additions: RefCell<Additions>,
+    /// Whether a majority of its owners has acknowledged a write.
+    must_be_listed: Cell<bool>,
+}
+
+impl SharedKey {
+    fn end(&self, number: usize, outcome: Outcome, frontend: &Frontend) {
+        if matches!(outcome, Outcome::Replied(_)) && !frontend.fallbacks.in_write.get() {
+            self.must_be_listed.set(true);
+        }
+        self.additions.borrow_mut().end(number, outcome);
+    }
+}
 
 impl World {
     pub(super) fn start_additions(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
-        let (mut requests, mut pending) = (Vec::new(), Vec::new());
-        for _ in 0..rng.between(1, 3) {
-            let additions = self.additions_of(*rng.pick(&KeyType::ALL));
-            let (number, command) = additions.borrow_mut().begin();
-            requests.push(Request::Command(command));
-            pending.push((additions, number));
+        match rng.weighted(&[8, 4, 4, 1]) {
+            0 => self.start_commands(node, rng, on_end),
+            1 => self.start_native_addition(node, Method::Swap, on_end),
+            2 => self.start_native_addition(node, Method::Patch { is_conditional: rng.chance(0.5) }, on_end),
+            _ => self.start_scan(node, rng.between(1, 4) as u32, on_end),
         }
-        let record = move |index: usize, progress| {
-            if let (Progress::Ended(response), (additions, number)) = (progress, &pending[index]) {
-                additions.borrow_mut().end(*number, response);
-            }
-        };
-        self.spawn_then(
-            node,
-            async move |task| drop(Connection::new(&Frontend::new(task)).pipeline(&requests, record).await),
-            on_end,
-        );
     }
 
-    /// The key of this type that takes additions.
-    fn additions_of(&mut self, key_type: KeyType) -> Rc<RefCell<Additions>> {
-        let all = &mut self.redis.additions;
-        if let Some(open) = all.iter().find(|it| it.borrow().key_type == key_type && !it.borrow().is_full()) {
-            return open.clone();
-        }
-        let new = Rc::new(RefCell::new(Additions::new(format!("additions{}", all.len()), key_type)));
-        all.push(new.clone());
-        new
+    fn start_commands(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
+        let pending =
+            Vec::from_iter((0..rng.between(1, 4)).map(|_| self.begin_addition(Method::Command(*rng.pick(&KeyType::ALL)))));
+        let requests =
+            Vec::from_iter(pending.iter().map(|(key, number)| Request::from(key.additions.borrow().command(&key.name, *number))));
+        let body = async move |task: Task| {
+            let frontend = Frontend::new(task);
+            let mut connection = Connection::new(&frontend);
+            let record = move |index: usize, progress| {
+                if let (Progress::Ended(response), (key, number)) = (progress, &pending[index]) {
+                    key.end(*number, response.into(), &frontend);
+                }
+            };
+            connection.pipeline(&requests, record).await;
+        };
+        self.spawn_then(node, body, on_end);
+    }
+
+    fn start_native_addition(&mut self, node: usize, method: Method, on_end: impl FnOnce(&mut World) + 'static) {
+        let (key, number) = self.begin_addition(method);
+        let body = async move |task: Task| {
+            let frontend = Frontend::new(task);
+            let outcome = match method {
+                Method::Patch { is_conditional } => native::patch_element(&frontend, &key.name, number, is_conditional).await,
+                _ => native::add_by_swap(&frontend, &key.name, Additions::amount(number)).await,
+            };
+            let is_acknowledged = matches!(outcome, Outcome::Replied(_));
+            frontend.task.effect(move |world| world.stats.swaps_and_patches += u64::from(is_acknowledged));
+            key.end(number, outcome, &frontend);
+        };
+        self.spawn_then(node, body, on_end);
+    }
+
+    fn start_scan(&mut self, node: usize, page_keys: u32, on_end: impl FnOnce(&mut World) + 'static) {
+        let required = self.redis.shared_keys.iter().filter(|key| key.must_be_listed.get());
+        let mut required = Vec::from_iter(required.map(|key| key.name.clone()));
+        let body = async move |task: Task| {
+            let Ok(listed) = native::scan(&Frontend::new(task.clone()), PREFIX, page_keys).await else { return };
+            task.effect(move |world| {
+                required.retain(|key| !world.has_lost_majority(world.partition_of(key.as_bytes())));
+                let known = Vec::from_iter(world.redis.shared_keys.iter().map(|key| key.name.clone()));
+                world.stats.scans += 1;
+                world.violations.extend(violation(PREFIX, check_scan(&listed, &required, &known)));
+            });
+        };
+        self.spawn_then(node, body, on_end);
+    }
+
+    /// Returns the key that takes additions by this method, and the number of a new one.
+    fn begin_addition(&mut self, method: Method) -> (Rc<SharedKey>, usize) {
+        let keys = &mut self.redis.shared_keys;
+        let open = keys.iter().position(|key| key.method == method && !key.additions.borrow().is_full());
+        let index = open.unwrap_or_else(|| {
+            let additions = RefCell::new(Additions::new(match method {
+                Method::Command(key_type) => key_type,
+                Method::Swap => KeyType::String,
+                Method::Patch { .. } => KeyType::Hash,
+            }));
+            keys.push(Rc::new(SharedKey {
+                name: format!("{PREFIX}{}", keys.len()),
+                method,
+                additions,
+                must_be_listed: Cell::new(false),
+            }));
+            keys.len() - 1
+        });
+        let number = keys[index].additions.borrow_mut().begin();
+        (keys[index].clone(), number)
     }
 
     pub(super) fn audit_additions(&mut self) {
-        for additions in std::mem::take(&mut self.redis.additions) {
-            let additions = additions.borrow();
-            if let Some(response) = self.read_converged(&additions.key, additions.key_type)
-                && !self.has_lost_majority(self.partition_of(additions.key.as_bytes()))
+        for key in self.redis.shared_keys.clone() {
+            if let Some(response) = self.read_additions(&key)
+                && !self.has_lost_majority(self.partition_of(key.name.as_bytes()))
             {
-                self.violations.extend(violation(&additions.key, additions.check(&response, self.disks_lost > 0)));
+                // Only a counter has compactions.
+                let may_count_twice = self.disks_lost > 0 && key.method != Method::Swap;
+                self.violations.extend(violation(&key.name, key.additions.borrow().check(&response, may_count_twice)));
             }
+        }
+    }
+
+    fn read_additions(&mut self, key: &SharedKey) -> Option<Response> {
+        match key.method {
+            Method::Command(key_type) => self.read_converged(&key.name, key_type),
+            Method::Swap => self.read_converged(&key.name, KeyType::String),
+            Method::Patch { .. } => self.repeat_after_healing(&format!("a read of {}", key.name), |world, node| {
+                let name = key.name.clone();
+                world.run_task(node, async move |task| native::read_element(&Frontend::new(task), &name).await)?.ok()
+            }),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Clients that each change the members and expiries of their own keys, one command at a time.
 
 use super::connection::Connection;
-use super::{Frontend, violation};
+use super::{Frontend, native, violation};
 use crate::node::clock::EPOCH_MS;
 use crate::oracle::redis::expiry::{Circumstances, Model};
 use crate::oracle::redis::{OK, Outcome};
@@ -10,8 +10,7 @@ use crate::workload::redis::Request;
 use crate::workload::redis::expiry::{KeyType, NEAR_MS_MAX, Step};
 use crate::world::World;
 use crate::world::tasks::Task;
-use henge::message::{self, PatchBody, Reply, TTL_ABSOLUTE, Update};
-use henge::unstable::Backend;
+use henge::unstable::Change;
 use henge::unstable::redis::Response;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -114,15 +113,11 @@ async fn send(frontend: &Frontend, key: &str, key_type: KeyType, step: Step, for
             failure => failure,
         },
         (None, Step::AddUntil(name, value, expiry_ms)) => {
-            let patch = match key_type {
-                KeyType::Set => PatchBody::Elements { path: String::new(), add: vec![name.into()], remove: Vec::new() },
-                _ => PatchBody::Set { path: name, json: format!("\"{value}\"").into() },
+            let change = match key_type {
+                KeyType::Set => Change::Elements { path: String::new(), add: vec![name.into()], remove: Vec::new() },
+                _ => Change::Set { path: name, json: format!("\"{value}\"").into() },
             };
-            let update = Update { ttl_ms: TTL_ABSOLUTE | expiry_ms, ..Update::of(key.to_string().into(), patch) };
-            match frontend.call(message::Request::Update(update)).await {
-                Reply::Failed(failure) => failure.into(),
-                _ => OK,
-            }
+            native::write_until(frontend, key, change, expiry_ms).await.map_or_else(Response::from, |()| OK)
         }
         (None, step) => unreachable!("{step:?} has a command"),
     }

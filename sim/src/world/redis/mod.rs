@@ -1,10 +1,12 @@
 //! The Redis workload, which runs the real commands of `henge`'s operations layer as tasks in the simulated peers.
+//! Some of its clients also use the layer's compare-and-swap, patches and scans.
 
 mod additions;
 mod atomic;
 mod backend;
 mod connection;
 mod expiry;
+mod native;
 
 pub(crate) use backend::Frontend;
 pub(crate) use connection::Connection;
@@ -13,14 +15,13 @@ pub(crate) use expiry::Form;
 use super::{Event, World};
 use crate::oracle::Violation;
 use crate::oracle::redis::Outcome;
-use crate::oracle::redis::additions::Additions;
 use crate::oracle::redis::expiry::Model;
 use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
 use crate::workload::redis::expiry::{KeyType, Step};
+use additions::SharedKey;
 use atomic::Groups;
 use henge::unstable::redis::Response;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -42,7 +43,7 @@ pub(super) struct Redis {
     /// The clients whose task has not ended.
     busy_clients: usize,
     groups: Groups,
-    additions: Vec<Rc<RefCell<Additions>>>,
+    shared_keys: Vec<Rc<SharedKey>>,
     models: Vec<Model>,
     /// The model of each expiry client's current key.
     current_models: BTreeMap<usize, usize>,
@@ -79,7 +80,7 @@ impl World {
         let pause = match role {
             _ if self.time < self.idle_until => IDLE_PAUSE.min(self.idle_until - self.time + PAUSE_MIN),
             Role::Atomic | Role::Adding => plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX),
-            Role::Expiry => rng.log_uniform(PAUSE_MIN, 2 * plan.period),
+            Role::Expiry => rng.log_uniform(PAUSE_MIN, 3 * plan.period),
         };
         self.after(pause, Event::Resume { client, step: World::run_redis_client });
     }

@@ -1,0 +1,93 @@
+//! The operations that other frontends offer, with their results in the terms of oracle s.
+
+use super::Frontend;
+use crate::oracle::redis::Outcome;
+use bytes::Bytes;
+use henge::message::{Body, Condition, Expiry, Failure, FailureKind, Found, Value};
+use henge::unstable::redis::Response;
+use henge::unstable::{Change, Guard, Lookup, Patch, PatchError, Read, Scan, ScanError, Swap, Verdict, Write, WriteOptions};
+use henge::vclock::Path;
+use std::collections::BTreeMap;
+use std::future::ready;
+
+/// The document whose element is patched.
+const DOCUMENT: &str = r#"{"list":[{}]}"#;
+
+fn bytes(text: &str) -> Bytes {
+    Bytes::copy_from_slice(text.as_bytes())
+}
+
+fn outcome(result: Result<Verdict, Failure>) -> Outcome {
+    match result {
+        Ok(Verdict::Applied { .. }) => Outcome::Replied(Response::Integer(1)),
+        Ok(Verdict::ConditionFailed { .. }) | Err(Failure { kind: FailureKind::TooManySiblings, .. }) => Outcome::Refused,
+        Err(failure) => Response::from(failure).into(),
+    }
+}
+
+/// Adds to a number that is stored as digits.
+pub(super) async fn add_by_swap(frontend: &Frontend, key: &str, amount: u64) -> Outcome {
+    let add = |found: Option<Found>| {
+        let before = found.map_or(Some(0), |found| match found.value? {
+            Value::Bytes(digits) => str::from_utf8(&digits).ok()?.parse::<u64>().ok(),
+            _ => None,
+        });
+        ready(Ok::<_, Failure>(before.map(|before| ((), Body::Bytes((before + amount).to_string().into())))))
+    };
+    match Swap::of(bytes(key)).run(frontend, add).await.transpose() {
+        Some(result) => outcome(result.map(|((), verdict)| verdict)),
+        None => Outcome::Replied(Response::Error("the value is not a number".into())),
+    }
+}
+
+/// Creates the document unless it exists, and adds a member with this name and value to its array element.
+pub(super) async fn patch_element(frontend: &Frontend, key: &str, number: usize, is_conditional: bool) -> Outcome {
+    let when = |condition: Option<Condition>| WriteOptions { guard: Guard::of(condition), ..WriteOptions::default() };
+    let create =
+        Write { key: bytes(key), change: Change::Put(Body::Json(DOCUMENT.into())), options: when(Some(Condition::Absent)) };
+    if create.send(frontend).await.is_err() {
+        return Outcome::Refused;
+    }
+    let (path, json) = (Path::parse("list.0").expect("a path"), format!(r#"{{"{number}":"{number}"}}"#).into());
+    match (Patch { key: bytes(key), path, json, options: when(is_conditional.then_some(Condition::Present)) }).send(frontend).await
+    {
+        Ok(verdict) => outcome(Ok(verdict)),
+        Err(PatchError::Failed(failure)) => outcome(Err(failure)),
+        Err(PatchError::ArrayHasSiblings(_) | PatchError::Contended) => Outcome::Refused,
+        Err(error) => Outcome::Replied(Response::Error(error.to_string().into())),
+    }
+}
+
+/// The members of the patched element in all siblings of its array, as HGETALL would show them. An error if there is anything else.
+pub(super) async fn read_element(frontend: &Frontend, key: &str) -> Result<Response, Failure> {
+    type Array = [BTreeMap<String, String>; 1];
+    let Lookup::Found(found) = Read::of(bytes(key)).send(frontend).await? else { return Ok(Response::Null) };
+    let json = |value: &Value| if let Value::Json(json) = value { json.clone() } else { Bytes::new() };
+    let documents = found.value.iter().map(|value| serde_json::from_slice::<BTreeMap<String, Array>>(&json(value)));
+    let siblings =
+        found.conflicts.iter().flat_map(|conflict| &conflict.values).map(|value| serde_json::from_slice::<Array>(&json(value)));
+    let arrays =
+        documents.map(|document| Ok(Vec::from_iter(document?.into_values()))).chain(siblings.map(|array| Ok(vec![array?])));
+    let Ok(arrays) = arrays.collect::<serde_json::Result<Vec<_>>>() else {
+        return Ok(Response::Error(format!("{found:?}").into()));
+    };
+    let members = arrays.into_iter().flatten().flat_map(|[element]| element);
+    Ok(Response::Map(members.map(|(name, value)| (Response::Bulk(name.into()), Response::Bulk(value.into()))).collect()))
+}
+
+/// Lists the keys with a prefix, in pages of this size.
+pub(super) async fn scan(frontend: &Frontend, prefix: &str, page_keys: u32) -> Result<Vec<String>, ScanError> {
+    let (mut keys, mut next) = (Vec::new(), Some(Scan { page_keys, ..Scan::of(bytes(prefix)) }));
+    while let Some(scan) = next {
+        let page = scan.page(frontend).await?;
+        keys.extend(page.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
+        next = page.next;
+    }
+    Ok(keys)
+}
+
+/// Applies a plain write with an absolute expiry.
+pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, expiry_ms: u64) -> Result<(), Failure> {
+    let options = WriteOptions { expiry: Expiry::At(expiry_ms), ..WriteOptions::default() };
+    Write { key: bytes(key), change, options }.send(frontend).await.map(drop)
+}
