@@ -28,6 +28,9 @@ pub const RESP_RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const RESP_PATTERN_BYTES_MAX: usize = 4 * super::KEY_BYTES_MAX;
 /// Bytes of values that one command of a MULTI block may read, counting repeated keys and paths each time. It runs without yielding.
 pub(crate) const RESP_STAGED_READ_BYTES_MAX: usize = RESP_RESPONSE_BYTES_MAX;
+/// Bytes of replies from CLIENT, COMMAND, CONFIG and INFO in one MULTI block. Each is far larger than its command, and they run
+/// without yielding.
+pub(crate) const RESP_BLOCK_INFO_BYTES_MAX: usize = 1 << 20;
 /// Attempts of a command that writes only if the value is as it read it, such as APPEND on a large object.
 pub const RESP_SWAP_ATTEMPTS_MAX: usize = 16;
 /// Maximum memory of the commands between MULTI and EXEC, in bytes. Fits a command of the maximum size, or about 80,000 short ones.

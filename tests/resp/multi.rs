@@ -136,3 +136,16 @@ async fn a_command_that_repeats_a_large_key_is_refused() {
     assert_eq!(redis.call(&format!("KEYS *[{}s]", "#".repeat(16_000))).await, "[s]");
     cluster.check_events();
 }
+
+#[tokio::test]
+async fn a_block_bounds_the_replies_that_describe_the_server() {
+    let (cluster, addresses) = resp_cluster("resp-block-info", 1, &[]).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    for (command, executed) in [("COMMAND DOCS", "Appends to a value."), ("INFO", "redis_version")] {
+        let reply =
+            last_reply(&mut redis, &format!("MULTI; {}SET k v; ECHO end; EXEC", format!("{command}; ").repeat(2_000))).await;
+        assert_contains(&reply, &[executed, "-ERR not executed: too many", "+OK end]"]);
+        assert!(reply.len() < 2 << 20, "{command}: {} bytes", reply.len());
+    }
+    cluster.check_events();
+}

@@ -9,7 +9,7 @@ mod stage;
 mod watch;
 
 use super::backend::RedisBackend;
-use super::command::{Args, Command, Handler, Run};
+use super::command::{Args, Command, Handler, Local, Run};
 use super::database::{Database, Mode, whole_sample};
 use super::dispatch::{self, Connection, Step};
 use super::feature::Feature;
@@ -17,7 +17,9 @@ use super::keys::check_key;
 use super::queue::{CommandFuture, KeyAccess};
 use super::response::{CommandResult, Response};
 use crate::broken::mutant;
-use crate::limits::{PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX};
+use crate::limits::{
+    PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX,
+};
 use crate::message::Transaction;
 use crate::ring::routing_key;
 use atomic::NotRun;
@@ -31,6 +33,8 @@ pub(super) use watch::Watches;
 
 /// Approximate memory of a queued argument or a watch, besides its data.
 const OVERHEAD_BYTES: usize = 128;
+/// Approximate size of the reply to INFO.
+const INFO_BYTES: usize = 1 << 10;
 
 /// The commands that control a block.
 #[derive(Clone, Copy)]
@@ -237,7 +241,8 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
         )));
     }
     let access = if scans { KeyAccess::All } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
-    let items = commands.into_iter().map(|(command, args)| start(connection, command, args)).collect();
+    let mut info_bytes = 0;
+    let items = commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect();
     Ok(Step::Block(Box::pin(run(db, items, is_one_group.then_some(keys), watches)), access, bytes))
 }
 
@@ -257,14 +262,28 @@ enum Started<B: 'static> {
     Local(CommandFuture),
 }
 
-fn start<C: Connection>(connection: &mut C, command: &'static Command<C::Backend>, args: Args) -> Started<C::Backend> {
+/// `info_bytes` counts the replies that describe the server.
+fn start<C: Connection>(
+    connection: &mut C,
+    command: &'static Command<C::Backend>,
+    args: Args,
+    info_bytes: &mut usize,
+) -> Started<C::Backend> {
     if let Handler::Read(run) | Handler::Write(run) | Handler::Scan(run) | Handler::Flush(run) = command.handler {
         return Started::Item(Item::Pending(command, run, args));
     }
-    match dispatch::start(connection, command, args) {
-        Step::Response(response) | Step::Close(response) => Started::Item(Item::Done(response)),
-        Step::Async(future, _) | Step::Block(future, ..) => Started::Local(future),
+    let is_info = matches!(command.handler, Handler::Local(Local::Client | Local::Command | Local::Config | Local::Info));
+    if is_info && *info_bytes > RESP_BLOCK_INFO_BYTES_MAX {
+        return Started::Item(Item::Done(Response::error(
+            "ERR not executed: too many CLIENT, COMMAND, CONFIG and INFO commands in the block",
+        )));
     }
+    let (bytes, started) = match dispatch::start(connection, command, args) {
+        Step::Response(response) | Step::Close(response) => (response.bytes(), Started::Item(Item::Done(response))),
+        Step::Async(future, _) | Step::Block(future, ..) => (INFO_BYTES, Started::Local(future)),
+    };
+    *info_bytes += if is_info { bytes } else { 0 };
+    started
 }
 
 /// `group` holds the keys, if they share a hash tag.
