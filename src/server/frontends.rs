@@ -20,6 +20,8 @@ pub(super) struct Frontends {
     /// The client from which all others are made.
     template: LocalClient,
     registered: Vec<LocalClient>,
+    /// The number of times that all calls were failed.
+    disconnects: u64,
 }
 
 /// The receiving end of the port. Dropping it fails all calls.
@@ -41,7 +43,7 @@ impl Frontends {
         access: Arc<Access>,
     ) -> (Calls, Frontends) {
         let template = LocalClient::new(port.clone(), lifecycle.watch(), objects.clone(), access.clone(), bytes_max);
-        (Calls(port.clone()), Frontends { port, lifecycle, objects, access, template, registered: Vec::new() })
+        (Calls(port.clone()), Frontends { port, lifecycle, objects, access, template, registered: Vec::new(), disconnects: 0 })
     }
 
     /// Registers a frontend and returns its client.
@@ -77,6 +79,7 @@ impl Frontends {
     /// Signals the frontends to close all connections.
     pub(super) fn disconnect_all(&mut self) {
         self.port.fail_all();
+        self.disconnects += 1;
         self.lifecycle.disconnect();
     }
 }
@@ -85,13 +88,16 @@ impl Frontends {
 pub(super) async fn serve_port(driver: SharedDriver, calls: Calls) {
     let mut batch = Vec::new();
     loop {
-        for query in poll_fn(|context| calls.0.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)).await {
-            answer(&mut driver.borrow_mut(), query);
-        }
+        let queries = poll_fn(|context| calls.0.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)).await;
         {
             let mut driver = driver.borrow_mut();
+            let disconnects = driver.frontends.disconnects;
+            queries.into_iter().for_each(|query| answer(&mut driver, query));
             for Admitted { from, frontend, call } in batch.drain(..) {
-                driver.admit(from, frontend, PROTOCOL, call);
+                // The peer may notice a long pause meanwhile. The calls from before it must not run then.
+                if driver.frontends.disconnects == disconnects {
+                    driver.admit(from, frontend, PROTOCOL, call);
+                }
             }
         }
         // Callers on other threads could otherwise keep this task from ever yielding.
