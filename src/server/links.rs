@@ -7,8 +7,7 @@ use super::handshake::{self, Credentials, DialError, Established};
 use super::reader::FrameReader;
 use super::snapshots;
 use crate::limits;
-use crate::peer::NodeIdentity;
-use crate::peer::{Event, PeerMessage};
+use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{

@@ -146,7 +146,7 @@ impl LocalClient {
         }
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
-        let ticket = self.port.batch(self.lane).push(self.name, Call::Request(request));
+        let ticket = self.port.submit(self.lane, self.name, Call::Request(request));
         PendingReply(Pending::Submitted { ticket, principal, is_write })
     }
 
@@ -154,7 +154,7 @@ impl LocalClient {
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
-        let mut ticket = self.port.batch(self.lane).push(self.name, Call::Transaction(transaction));
+        let mut ticket = self.port.submit(self.lane, self.name, Call::Transaction(transaction));
         poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(is_write)
     }
 

@@ -47,7 +47,7 @@ fn may_receive(remote: &NodeIdentity, snapshot: &Snapshot) -> bool {
 
 async fn exchange_locally(driver: &SharedDriver, offered: Option<Snapshot>) -> Option<Snapshot> {
     let port = driver.borrow().frontends.port.clone();
-    let mut ticket = port.batch(LaneId::DEFAULT).push(NATIVE, Call::Admin(Box::new(AdminRequest::Exchange(offered))));
+    let mut ticket = port.submit(LaneId::DEFAULT, NATIVE, Call::Admin(Box::new(AdminRequest::Exchange(offered))));
     let Completion::Response(Response::Admin(reply)) = poll_fn(|context| ticket.poll(context)).await else { return None };
     if let AdminReply::Snapshot(snapshot) = *reply { snapshot } else { None }
 }

@@ -80,7 +80,7 @@ impl Driver {
         }
     }
 
-    /// Skips members whose protocol lacks this kind of frame. A link may have been replaced since the peer last heard of it.
+    /// Skips members whose protocol lacks this kind of frame. A link may have been replaced since the peer's last event.
     pub(super) fn send_extension(
         &mut self,
         kind: ExtensionKind,

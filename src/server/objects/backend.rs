@@ -60,12 +60,12 @@ impl Backend for PeerBackend {
             Request::Get(get) if is_chunk(&get.key) => LaneId::CHUNK_READS,
             _ => LaneId::OBJECTS,
         };
-        let ticket = self.port.batch(lane).push(NATIVE, Call::Request(request));
+        let ticket = self.port.submit(lane, NATIVE, Call::Request(request));
         ObjectCall { ticket: ticket.into_owned(self.port.clone()), is_write }
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
-        let mut ticket = self.port.batch(LaneId::OBJECTS).push(NATIVE, Call::Transaction(transaction));
+        let mut ticket = self.port.submit(LaneId::OBJECTS, NATIVE, Call::Transaction(transaction));
         poll_fn(move |context| ticket.poll(context).map(|completion| completion.into_transaction_reply(true)))
     }
 

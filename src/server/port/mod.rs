@@ -1,5 +1,5 @@
-//! The one way into the driver for frontends, the object layer and the server's own tasks, from any thread. Calls wait in lanes,
-//! each with its own concurrency limit, and enter and leave in batches.
+//! The way into the driver for frontends and the object layer, from any thread. Calls wait in lanes, each with its own concurrency
+//! limit, and the driver takes them in batches.
 //!
 //! A call occupies one slot from its submission until its caller takes the response. It allocates nothing, and the caller's future
 //! holds only a ticket. With thousands of calls in flight, a channel for each would not fit the CPU cache.
@@ -111,41 +111,11 @@ pub(super) struct Ticket<P: Deref<Target = Port>> {
     key: DefaultKey,
 }
 
-/// Calls that enter a lane together, with one lock and one wake-up of the driver. No ticket may be polled or dropped until the
-/// batch is.
-pub(super) struct Batch<'a> {
-    port: &'a Port,
-    lane: usize,
-    state: MutexGuard<'a, State>,
-    /// Dropped after `state`, so that the driver finds the port unlocked.
-    driver: WakeOnDrop,
-}
-
-struct WakeOnDrop(Option<Waker>);
-
-impl Drop for WakeOnDrop {
-    #[inline]
-    fn drop(&mut self) {
-        if let Some(waker) = self.0.take() {
-            waker.wake();
-        }
-    }
-}
-
-impl<'a> Batch<'a> {
-    /// Adds a call, which metrics count under the name of its frontend.
-    #[inline]
-    pub(super) fn push(&mut self, frontend: &'static str, call: Call) -> Ticket<&'a Port> {
-        let (state, lane) = (&mut *self.state, self.lane);
-        let stage = if state.is_closed { Stage::Done(Completion::Rejected) } else { Stage::Queued(frontend, call) };
-        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage });
-        if !state.is_closed {
-            state.lanes[lane].queue.push_back(key);
-        }
-        if let Some(driver) = state.driver_to_wake(lane) {
-            self.driver.0 = Some(driver);
-        }
-        Ticket { port: self.port, key }
+/// Called with the port unlocked, since the task may run at once on another thread.
+#[inline]
+fn wake(task: Option<Waker>) {
+    if let Some(task) = task {
+        task.wake();
     }
 }
 
@@ -207,10 +177,19 @@ impl Port {
         LaneId(state.lanes.len() - 1)
     }
 
-    /// Starts a batch of calls, which is submitted when it is dropped.
+    /// Queues a call, which metrics count under the name of its frontend.
     #[inline]
-    pub(super) fn batch(&self, LaneId(lane): LaneId) -> Batch<'_> {
-        Batch { port: self, lane, state: self.lock(), driver: WakeOnDrop(None) }
+    pub(super) fn submit(&self, LaneId(lane): LaneId, frontend: &'static str, call: Call) -> Ticket<&Port> {
+        let mut state = self.lock();
+        let stage = if state.is_closed { Stage::Done(Completion::Rejected) } else { Stage::Queued(frontend, call) };
+        let key = state.slots.insert(Slot { lane, caller: None, is_abandoned: false, stage });
+        if !state.is_closed {
+            state.lanes[lane].queue.push_back(key);
+        }
+        let driver = state.driver_to_wake(lane);
+        drop(state);
+        wake(driver);
+        Ticket { port: self, key }
     }
 
     /// Submits the query that `ask` builds, and waits for the answer. `None` once the server has stopped.
@@ -221,7 +200,7 @@ impl Port {
             state.queries.push(ask(responder));
             state.driver.take()
         };
-        drop(WakeOnDrop(driver));
+        wake(driver);
         answer.await.ok()
     }
 

@@ -21,7 +21,7 @@ impl Task {
 }
 
 fn submit<'a>(port: &'a Port, lane: LaneId, name: &'static str) -> Ticket<&'a Port> {
-    port.batch(lane).push(name, Call::Request(Request::Status))
+    port.submit(lane, name, Call::Request(Request::Status))
 }
 
 fn admit(port: &Port, driver: &Arc<Task>) -> (Vec<&'static str>, Vec<u64>) {
@@ -102,18 +102,6 @@ fn the_slots_of_a_burst_are_freed_and_its_ids_end_no_later_call() {
     port.complete(old_ids[0], FORMED);
     port.complete(ids[0], FORMED);
     assert!(matches!(poll(&mut later, &caller), Poll::Ready(Completion::Response(Response::Request(Reply::Formed)))));
-}
-
-#[test]
-fn a_batch_wakes_the_driver_once_when_it_is_complete() {
-    let (port, driver) = (Port::default(), Arc::default());
-    admit(&port, &driver);
-    let mut batch = port.batch(LaneId::DEFAULT);
-    let tickets = ["a", "b", "c"].map(|name| batch.push(name, Call::Request(Request::Status)));
-    let early = driver.take_wakeups();
-    drop(batch);
-    assert_eq!((early, driver.take_wakeups(), admit(&port, &driver).0), (0, 1, vec!["a", "b", "c"]));
-    drop(tickets);
 }
 
 #[test]
