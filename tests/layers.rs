@@ -167,7 +167,7 @@ fn frontends_leave_requests_on_keys_to_the_operations() {
     let streams = production_sources(Path::new("src/server")).into_iter().filter(|(file, _)| file.ends_with("streams.rs"));
     // The load generator reuses the encoded form of its two operations.
     for (file, code) in frontends.chain(streams).filter(|(file, _)| !file.starts_with("src/cli/bench")) {
-        let requests = ["Put", "Get", "Remove", "Update", "Expire", "List"].map(|kind| format!("Request::{kind}("));
+        let requests = ["Put", "Get", "Remove", "Update", "Expire", "List", "Why"].map(|kind| format!("Request::{kind}("));
         let calls = ["put", "get", "remove", "update", "expire", "list"].map(|method| format!("client.{method}("));
         for word in requests.iter().chain(&calls).map(String::as_str).chain(["TTL_ABSOLUTE", "sample_path"]) {
             assert!(!code.contains(word), "{} has `{word}`; use `crate::ops`", file.display());

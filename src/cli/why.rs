@@ -6,7 +6,8 @@ use super::layout::plural;
 use super::{Exit, GlobalArgs, layout, output};
 use crate::client::Client;
 use crate::gateway::json::{dot_text, kind_text, name_text, why_json};
-use crate::message::{Choice, Explained, Fate, Judged, Replica, Reply, Request, Says, Why, Would};
+use crate::message::{Choice, Explained, Fate, Judged, Replica, Says, Would};
+use crate::ops;
 use crate::ring::MemberId;
 use crate::vclock::Kind;
 use comfy_table::Table;
@@ -41,14 +42,7 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
 }
 
 async fn explain(target: KeyPath, deadline_s: u32, client: &Client, json: bool) -> Result<(), Exit> {
-    let why = Why { key: target.key, path: target.path, deadline_ms: deadline_s * 1_000 };
-    let explained = match client.request(Request::Why(why)).await {
-        Reply::Explained(explained) => explained,
-        Reply::Failed(failure) => return Err(failure.into()),
-        _ => {
-            return Err(Exit::new(Exit::REFUSED, "unexpected response type; check that both sides run the same version"));
-        }
-    };
+    let explained = ops::explain(client, target.key, target.path, deadline_s * 1_000).await?;
     if json {
         output::print_line(why_json(&explained))?;
     } else {

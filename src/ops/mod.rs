@@ -27,11 +27,12 @@ mod write;
 
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
-pub(crate) use read::{Consistency, Part, check_no_object};
+pub(crate) use read::{Consistency, Part, check_no_object, explain};
 pub use read::{Lookup, Read};
 pub(crate) use retry::{Retry, is_transient};
 pub use scan::{Page, Scan, ScanError};
 pub(crate) use swap::SWAP_ATTEMPTS;
 pub use swap::Swap;
 pub(crate) use upload::{Upload, object_meets_quorum};
+pub(crate) use write::Scope;
 pub use write::{Change, Guard, Verdict, Write, WriteOptions, Written};

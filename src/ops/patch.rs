@@ -3,7 +3,7 @@
 //! A merge patch of the whole document cannot address an array element: by RFC 7396 it would replace the array. So the element is
 //! read, merged here, and written back, which fails if the array has changed in between.
 
-use super::{Backend, Change, Consistency, Lookup, Part, Read, Verdict, Write, WriteOptions, unexpected_reply};
+use super::{Backend, Change, Consistency, Lookup, Part, Read, Scope, Verdict, Write, WriteOptions, unexpected_reply};
 use crate::message::{Condition, Failure, FailureKind, Found, Quorum, Transaction, Value};
 use crate::vclock::{DocumentError, Path, array, leaves_from_json, strip_bom};
 use bytes::Bytes;
@@ -40,7 +40,7 @@ impl Patch {
             0 => self.resolve_plain(backend).await?,
             _ => self.resolve_conditional(backend).await?,
         };
-        self.options.guard.path = self.path.to_text();
+        self.options.guard.scope = Scope::Path(self.path.to_text());
         let write = Write { key: self.key, change: change.unwrap_or(Change::Merge(whole)), options: self.options };
         match write.send(backend).await?.into_verdict()? {
             Verdict::ConditionFailed { index, .. } if index >= preconditions => Err(PatchError::Contended),

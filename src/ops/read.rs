@@ -1,9 +1,15 @@
 //! Reads of one key.
 
-use super::{Backend, invalid, unexpected, unexpected_reply};
-use crate::message::{Failure, FailureKind, Found, Get, KeyOperation, Manifest, Missing, Quorum, Reply, Request, Transaction};
+use super::{Backend, Runtime, invalid, unexpected, unexpected_reply};
+use crate::message::{
+    Explained, Failure, FailureKind, Found, Get, KeyOperation, Manifest, Missing, Quorum, Reply, Request, Transaction, Why,
+};
 use crate::vclock::{Path, Selection};
 use bytes::Bytes;
+use std::time::Duration;
+
+/// The pause of [`Read::send_with_attempts`].
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// A read of one key. The default is a majority read of the whole value.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +64,7 @@ impl Read {
         Read { key, ..Read::default() }
     }
 
-    /// Sets R as a user asked for it. Whoever asks for all replicas means the owners.
+    /// Sets a quorum that a user has chosen. A read from all replicas is strict.
     pub(crate) fn set_quorum(&mut self, r: Quorum) {
         self.r = r;
         if r == Quorum::All {
@@ -88,6 +94,18 @@ impl Read {
                 result => return result,
             }
         }
+    }
+
+    /// Repeats the read after any failure but an invalid request, up to this many attempts in all.
+    pub(crate) async fn send_with_attempts(&self, backend: &impl Backend, attempts: u32) -> Result<Lookup, Failure> {
+        for _ in 1..attempts {
+            match self.send(backend).await {
+                Err(failure) if failure.kind != FailureKind::BadRequest => {}
+                result => return result,
+            }
+            backend.runtime().sleep(RETRY_PAUSE).await;
+        }
+        self.send(backend).await
     }
 
     /// A strict read or, if that fails, one from a single replica, for a check before a write that needs no majority. The flag is
@@ -165,6 +183,14 @@ impl Lookup {
     #[inline]
     pub(crate) fn into_found(self) -> Option<Found> {
         if let Lookup::Found(found) = self { Some(found) } else { None }
+    }
+}
+
+/// Asks every live peer for its versions of a path, and explains the result of reading it.
+pub(crate) async fn explain(backend: &impl Backend, key: Bytes, path: String, deadline_ms: u32) -> Result<Box<Explained>, Failure> {
+    match backend.call(Request::Why(Why { key, path, deadline_ms })).await {
+        Reply::Explained(explained) => Ok(explained),
+        other => Err(unexpected(other)),
     }
 }
 

@@ -66,13 +66,21 @@ pub struct WriteOptions {
 /// The tests and reads that a write performs atomically with its change. The default has none.
 #[derive(Clone, Debug, Default)]
 pub struct Guard {
-    /// The path that is tested, and whose tags and previous value are reported. If it is empty, a lone [`Condition::Absent`] tests
-    /// the path of the change.
-    pub(crate) path: String,
+    pub(crate) scope: Scope,
     pub(crate) conditions: Vec<Condition>,
     pub(crate) wants_value: bool,
     /// Whether that value's conflicts are resolved by last-writer-wins.
     pub(crate) last_writer_wins: bool,
+}
+
+/// The part of a key that a guard tests, and whose tags and previous value it reports.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Scope {
+    /// The whole key, except that a lone [`Condition::Absent`] tests the path of the change.
+    #[default]
+    Key,
+    /// A dotted path.
+    Path(String),
 }
 
 /// The reply to a write.
@@ -128,7 +136,8 @@ impl Guard {
 
     /// The step of a transaction that runs the guard.
     pub(crate) fn into_operation(self, key: Bytes) -> KeyOperation {
-        let Guard { path, conditions, wants_value, last_writer_wins } = self;
+        let Guard { scope, conditions, wants_value, last_writer_wins } = self;
+        let path = if let Scope::Path(path) = scope { path } else { String::new() };
         KeyOperation { key, path, conditions, mutation: None, wants_value, last_writer_wins }
     }
 }
@@ -159,11 +168,13 @@ impl Write {
         debug_assert!(self.is_plain());
         let Write { key, change, options: WriteOptions { expiry, context, w, strict, deadline_ms, wants_context, .. } } = self;
         // The protocol has one number for an expiry: 0 is never, and the top bit marks an absolute time.
-        let (ttl_ms, retry) = match expiry {
-            Expiry::Never | Expiry::Keep => (0, None),
-            Expiry::After(ms) => (ms, None),
-            Expiry::At(ms) => (ms | TTL_ABSOLUTE, None),
+        let ttl_ms = match expiry {
+            Expiry::Never | Expiry::Keep => 0,
+            Expiry::After(ms) => ms,
+            Expiry::At(ms) => ms | TTL_ABSOLUTE,
         };
+        // A client that can retry adds its own token.
+        let retry = None;
         let patch = match change {
             Change::Put(body) => {
                 return Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context });
@@ -189,11 +200,10 @@ impl Write {
             Change::Put(body) if !context.is_empty() => Mutation::PutWithContext(body, expiry, context),
             change => change.into_mutation(expiry),
         };
+        let tests_change = guard.scope == Scope::Key && guard.conditions == [Condition::Absent];
         let guard = guard.into_operation(key.clone());
         let operations = match &mutation {
-            Mutation::Set(path, ..) | Mutation::Delete(path)
-                if !path.is_empty() && guard.path.is_empty() && guard.conditions == [Condition::Absent] =>
-            {
+            Mutation::Set(path, ..) | Mutation::Delete(path) if tests_change && !path.is_empty() => {
                 let whole = KeyOperation::new(key);
                 vec![whole.clone(), guard.at(path), whole.then(mutation)]
             }

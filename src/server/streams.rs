@@ -5,7 +5,7 @@ use super::stream_input::StreamInput;
 use super::{LocalClient, Source, Stored, limit_unsent};
 use crate::limits::STREAM_IDLE_MS;
 use crate::message::{Body, Failure, FailureKind, KeyOperation, Manifest, Mutation};
-use crate::ops::{Guard, Lookup, Read, Upload, WriteOptions, Written, unexpected_reply};
+use crate::ops::{Guard, Lookup, Read, Scope, Upload, WriteOptions, Written, unexpected_reply};
 use crate::transport::Writer;
 use crate::wire::{self, DownloadRequest, StreamReply, StreamRequest, UploadRequest};
 use bytes::{Buf, Bytes, BytesMut};
@@ -42,7 +42,7 @@ pub(super) async fn serve_stream(
 async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>) -> Result<StreamReply, Failure> {
     let UploadRequest { operation, content_type, expiry, context, length, w, strict, deadline_ms, .. } = request;
     let KeyOperation { key, path, conditions, mutation, wants_value, last_writer_wins } = operation;
-    let guard = Guard { path, conditions, wants_value, last_writer_wins };
+    let guard = Guard { scope: Scope::Path(path), conditions, wants_value, last_writer_wins };
     let options = WriteOptions { expiry, guard, context, w, strict, deadline_ms, wants_context: true };
     let upload = Upload { key, content_type, length, options };
     let (is_restore, mut publication) = (matches!(mutation, Some(Mutation::Restore(..))), upload.publication());

@@ -6,7 +6,7 @@ use super::line;
 use super::loss::{self, Inspection, Loss};
 use crate::client::Client;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
-use crate::message::{Manifest, Quorum, Reply, Request, Value, Why};
+use crate::message::{Manifest, Quorum, Value};
 use crate::ops::{self, Consistency, Page, Read, Retry};
 use crate::system::SystemRuntime;
 use bytes::Bytes;
@@ -115,9 +115,8 @@ impl Fetcher {
         if !self.inspects {
             return None;
         }
-        let why = Why { key: key.clone(), path: String::new(), deadline_ms: INSPECTION_DEADLINE_MS };
         for _ in 0..INSPECTION_ATTEMPTS_MAX {
-            if let Reply::Explained(explained) = self.client.request(Request::Why(why.clone())).await
+            if let Ok(explained) = ops::explain(&self.client, key.clone(), String::new(), INSPECTION_DEADLINE_MS).await
                 && !explained.versions.is_empty()
             {
                 return Inspection::of(value, &explained);

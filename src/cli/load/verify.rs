@@ -8,14 +8,12 @@ use super::source::{Job, Source};
 use super::{is_expired, lock};
 use crate::client::Client;
 use crate::gateway::json::ValueJson;
-use crate::message::{Body, FailureKind, Members, Quorum, Value};
+use crate::message::{Body, Members, Quorum, Value};
 use crate::ops::{Lookup, Part, Read};
 use crate::vclock::normalize_json;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use tokio::time::sleep;
 
 /// State shared by the verification workers.
 pub(super) struct Verify {
@@ -121,15 +119,8 @@ impl Verify {
     }
 
     async fn read(&self, key: &Bytes, path: &str) -> Result<Lookup, String> {
-        let (read, mut attempts) = (Read { part: Part::Path(path.into()), r: self.r, ..Read::of(key.clone()) }, 0);
-        loop {
-            attempts += 1;
-            match read.send(&self.client).await {
-                Ok(read) => return Ok(read),
-                Err(failure) if attempts == ATTEMPTS_MAX || failure.kind == FailureKind::BadRequest => return Err(failure.message),
-                Err(_) => sleep(Duration::from_millis(250)).await,
-            }
-        }
+        let read = Read { part: Part::Path(path.into()), r: self.r, ..Read::of(key.clone()) };
+        read.send_with_attempts(&self.client, ATTEMPTS_MAX).await.map_err(|failure| failure.message)
     }
 }
 

@@ -8,7 +8,8 @@ use super::routes::HandlerResult;
 use super::state::{AppState, unexpected_reply};
 use crate::gateway::json::{RingChange, membership_json, ring_json, security_json, status_json, why_json};
 use crate::message::Request as PeerRequest;
-use crate::message::{Reply, RingTable, Status, Why};
+use crate::message::{Reply, RingTable, Status};
+use crate::ops::explain;
 use crate::vclock::Path;
 use axum::extract::{Extension, Request};
 use axum::http::StatusCode;
@@ -47,10 +48,8 @@ pub(super) async fn why(Extension(state): Extension<AppState>, request: Request)
         0 => WHY_DEADLINE_MS,
         given => given,
     };
-    match state.call(PeerRequest::Why(Why { key, path, deadline_ms })).await? {
-        Reply::Explained(explained) => Ok(json_response(StatusCode::OK, &why_json(&explained))),
-        _ => Err(unexpected_reply()),
-    }
+    let explained = explain(state.backend(), key, path, deadline_ms).await?;
+    Ok(json_response(StatusCode::OK, &why_json(&explained)))
 }
 
 pub(super) async fn fetch_status(state: &AppState) -> Result<Box<Status>, Problem> {

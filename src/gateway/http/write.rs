@@ -12,7 +12,7 @@ use super::state::AppState;
 use super::transaction;
 use crate::gateway::json::{Names, receipt_json};
 use crate::message::{Expiry, Failure};
-use crate::ops::{Change, Guard, Verdict, Write, WriteOptions, Written};
+use crate::ops::{Change, Guard, Scope, Verdict, Write, WriteOptions, Written};
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::IntoResponse;
@@ -102,7 +102,7 @@ pub(super) async fn write(
     status: StatusCode,
 ) -> HandlerResult {
     let mut options = request.options.clone();
-    options.guard.path = target.path.to_text();
+    options.guard.scope = Scope::Path(target.path.to_text());
     let written = Write { key: target.key.clone(), change, options }.send(state.backend()).await;
     let verdict = written.and_then(Written::into_verdict).map_err(|failure| request.problem(failure))?;
     request.respond(state, &target.key, verdict, status).await
