@@ -7,11 +7,13 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod message;
+#[cfg(feature = "server")]
 mod proposer;
 mod quorum;
 mod register;
 
 pub use message::{ConsensusMessage, KeyState, ReadRequest, ReadResponse};
+#[cfg(feature = "server")]
 pub use proposer::{Proposer, Stage};
 pub use quorum::Votes;
 pub use register::{Batch, Delta, Register};

@@ -4,6 +4,7 @@
 //! Any step may fail or run twice, also on two peers at once, and the next pass makes up for it.
 
 use super::Backend;
+use super::ObjectUsage;
 use super::backend::get;
 use super::record::Record;
 use crate::broken::mutant;
@@ -12,7 +13,6 @@ use crate::message::{
 };
 use crate::ring::PartitionId;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 /// Passes per lease, if they are quick.
 const PASSES_PER_LEASE: u64 = 24;
@@ -21,23 +21,6 @@ const PAUSE_MS_PER_READ: u64 = 2;
 const DELETES_IN_FLIGHT_MAX: usize = 32;
 /// The wait for an idle partition's index to load, and the number of such waits.
 const LOAD_WAIT: (u64, usize) = (50, 100);
-
-/// The objects in the partitions that one peer collects, as of its last pass. The sum over all peers counts each once. Sizes are
-/// approximate, and are those of one replica.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct ObjectUsage {
-    /// Published objects.
-    pub objects: u64,
-    /// Their chunks.
-    pub stored_bytes: u64,
-    /// Chunks of uploads that are running, or whose coordinator failed less than a lease ago.
-    pub uploading_bytes: u64,
-    /// Chunks of aborted, replaced, deleted and expired objects that are yet to be deleted.
-    pub pending_bytes: u64,
-    /// Chunks deleted since the peer started.
-    pub reclaimed_bytes: u64,
-}
 
 /// One peer's garbage collector.
 pub struct Collector<B> {

@@ -9,15 +9,19 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod backend;
+#[cfg(feature = "server")]
 mod collector;
 mod download;
 mod record;
 mod retry;
 mod upload;
+mod usage;
 
 pub use backend::{Backend, Settings};
-pub use collector::{Collector, ObjectUsage};
+#[cfg(feature = "server")]
+pub use collector::Collector;
 pub use download::Download;
 pub use record::Record;
 pub(crate) use record::{RENEWALS_PER_LEASE, lease_renewal};
 pub use upload::{Publication, Published, Upload};
+pub use usage::ObjectUsage;
