@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # How many instructions a request costs three peers together, and where: figures that hardly depend on what else the machine does, unlike times.
 # 64 connections for gets, 8 for puts, which would else be sent again before they are acknowledged; pipelines of 16, values of 100 bytes.
-# Usage: benches/instructions.sh [put|get]
+# Usage: benches/instructions.sh [put|get] [native|redis]
 #
 # Needs: a built `target/dist/henge` (or HENGE=…), valgrind, python3. Settings by environment: SECONDS_EACH (30; the peers are some hundred times
 # slower than usual), BASE_PORT (7800), LEAST (functions with a smaller share of it all are not shown, in percent: 3).
@@ -12,6 +12,8 @@ source benches/cluster.sh
 henge=${HENGE:-target/dist/henge}
 what=${1:-put}
 base=${BASE_PORT:-7800}
+protocol=()
+[ "${2:-native}" = native ] || protocol=(--redis "127.0.0.1:$((base + 201))")
 if [ "$what" = get ]; then connections=64; else connections=8; fi
 [ -x "$henge" ] || { echo "$henge is not there; cargo build --profile dist makes it" >&2; exit 2; }
 command -v valgrind >/dev/null || { echo "valgrind is not there; apt-get install valgrind" >&2; exit 2; }
@@ -32,7 +34,7 @@ count() { for pid in $peers; do callgrind_control --instr="$1" "$pid" >/dev/null
 # This writes all keys first.
 bench --mix get --seconds 2 >/dev/null
 count on
-bench --no-fill --mix "$what" --seconds "${SECONDS_EACH:-30}" >"$work/result"
+bench "${protocol[@]}" --no-fill --mix "$what" --seconds "${SECONDS_EACH:-30}" >"$work/result"
 count off
 kill "$up"
 wait "$up" || true
