@@ -103,11 +103,17 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Reads a whole key.
-    pub(super) fn get(&self, key: &Bytes) -> impl Future<Output = Result<Option<Found>, Response>> {
-        self.read(key, Part::Whole)
+    #[inline]
+    pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Found>, Response> {
+        match self.start_get(key) {
+            Some(reply) => self.finish_get(reply.await),
+            // Boxed, so that the future of a plain read stays small.
+            None => Box::pin(self.read(key, Part::Whole)).await,
+        }
     }
 
-    /// Starts a [`Database::get`] early, if that is a single request, so that several overlap without a task for each.
+    /// Starts a [`Database::get`] at once if that is a single request, so that several can overlap without a task for each.
+    #[inline]
     pub(super) fn start_get(&self, key: &Bytes) -> Option<impl Future<Output = Reply> + use<'_, B>> {
         let is_plain = match &self.mode {
             Mode::Direct => true,
@@ -118,10 +124,11 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Interprets the reply to [`Database::start_get`].
+    #[inline]
     pub(super) fn finish_get(&self, reply: Reply) -> Result<Option<Found>, Response> {
-        let found = Lookup::of(reply)?.into_found();
-        self.record_hidden(found.as_ref());
-        Ok(found)
+        let Reply::Found(found) = reply else { return Ok(Lookup::of(reply)?.into_found()) };
+        self.record_hidden(Some(&found));
+        Ok(Some(found))
     }
 
     /// Like [`Database::get`], but a large set or document may lack members other than these. Only this read reports the key's
