@@ -3,7 +3,7 @@
 use super::redis::{RedisBackend, Uploaded};
 use super::{Backend, Runtime};
 use crate::auth::Action;
-use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
+use crate::message::{Failure, Found, Manifest, Reply, Request, Transaction, TransactionReply, Value};
 use crate::object::Publication;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -30,6 +30,31 @@ impl std::ops::Deref for MockBackend {
 
     fn deref(&self) -> &State {
         &self.0
+    }
+}
+
+pub(super) fn backend(
+    replies: impl IntoIterator<Item = Reply>,
+    outcomes: impl IntoIterator<Item = TransactionReply>,
+) -> MockBackend {
+    let backend = MockBackend::default();
+    backend.replies.borrow_mut().extend(replies);
+    backend.outcomes.borrow_mut().extend(outcomes);
+    backend
+}
+
+pub(super) fn found(json: &'static str, stood_in: u8) -> Found {
+    let (value, context) = (Some(Value::Json(json.into())), "context".into());
+    Found {
+        value,
+        conflicts: Vec::new(),
+        context,
+        dots: Default::default(),
+        hidden: 0,
+        agreed: 2,
+        answered: 2,
+        stood_in,
+        expiry_ms: 0,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::attempts::{Attempts, Backoff};
 use super::patch::{Patch, PatchError};
-use super::testing::{MockBackend, run};
+use super::testing::{MockBackend, backend, found, run};
 use super::*;
 use crate::message::{
     Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyResult, Listed, Missing, Mutation, Quorum, Reply, Request,
@@ -13,28 +13,6 @@ use bytes::Bytes;
 use std::time::Duration;
 
 const KEY: Bytes = Bytes::from_static(b"k");
-
-fn backend(replies: impl IntoIterator<Item = Reply>, outcomes: impl IntoIterator<Item = TransactionReply>) -> MockBackend {
-    let backend = MockBackend::default();
-    backend.replies.borrow_mut().extend(replies);
-    backend.outcomes.borrow_mut().extend(outcomes);
-    backend
-}
-
-fn found(json: &'static str, stood_in: u8) -> Found {
-    let (value, context) = (Some(Value::Json(json.into())), "context".into());
-    Found {
-        value,
-        conflicts: Vec::new(),
-        context,
-        dots: Default::default(),
-        hidden: 0,
-        agreed: 2,
-        answered: 2,
-        stood_in,
-        expiry_ms: 0,
-    }
-}
 
 fn missing() -> Reply {
     Reply::Missing(Missing { context: Bytes::new(), answered: 2 })

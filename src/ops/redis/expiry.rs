@@ -206,6 +206,21 @@ async fn report_expiry(db: &Database<impl RedisBackend>, args: &[Bytes], convert
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::Reply;
+    use crate::ops::redis::Shared;
+    use crate::ops::testing::{backend, found, run};
+    use crate::vclock::{Actor, Dot};
+
+    #[test]
+    fn persist_fails_if_its_read_of_all_members_may_be_stale() {
+        let dots = [1, 2].map(|counter| Dot { actor: Actor(1), counter }).into_iter().collect();
+        let sample = Found { dots, ..found(r#"{"a":"1","b":"2"}"#, 0) };
+        for stood_in in [0, 1] {
+            let backend = backend([Reply::Found(sample.clone()), Reply::Found(Found { stood_in, ..sample.clone() })], []);
+            let db = Database { backend, shared: Shared::new(Vec::new(), 0).into(), mode: Mode::Direct };
+            assert_eq!(run(persist(&db, &["PERSIST".into(), "k".into()])).is_err(), stood_in > 0);
+        }
+    }
 
     #[test]
     fn expiry_times_must_be_positive_and_in_range() {
