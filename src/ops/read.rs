@@ -83,7 +83,7 @@ impl Read {
             let result = match self.consistency {
                 // Boxed, so that it does not enlarge the future of every plain read.
                 Consistency::Linearizable => Box::pin(self.transact(part, backend)).await,
-                _ => Lookup::of(backend.call(self.request(part)).await),
+                _ => Lookup::of(backend.call(self.with_part(part).into_request()).await),
             };
             match result {
                 // The coordinator predates samples.
@@ -118,12 +118,15 @@ impl Read {
         Ok((Read { r: Quorum::Exactly(1), wants_context: true, ..self }.send(backend).await?, true))
     }
 
-    /// The plain request for this part of the key.
+    /// The plain request for this read.
     #[inline]
-    pub(crate) fn request(&self, part: &Part) -> Request {
-        let Read { r, last_writer_wins, deadline_ms, wants_context, .. } = *self;
-        let (key, session) = (self.key.clone(), self.session.clone());
+    pub(crate) fn into_request(self) -> Request {
+        let Read { key, part, r, session, last_writer_wins, deadline_ms, wants_context, .. } = self;
         Request::Get(Get { key, path: part.to_wire(), r, session, last_writer_wins, deadline_ms, wants_context })
+    }
+
+    fn with_part(&self, part: &Part) -> Read {
+        Read { key: self.key.clone(), part: part.clone(), session: self.session.clone(), ..*self }
     }
 
     async fn transact(&self, part: &Part, backend: &impl Backend) -> Result<Lookup, Failure> {

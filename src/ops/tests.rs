@@ -86,7 +86,7 @@ fn a_sample_that_an_older_coordinator_refuses_is_read_whole_once() {
     for (second, is_ok) in [(missing(), true), (refused(), false)] {
         let backend = backend([refused(), second], []);
         assert_eq!(run(read.send(&backend)).is_ok(), is_ok);
-        assert_eq!(backend.requests.take(), [read.request(&Part::SUMMARY), read.request(&Part::Whole)]);
+        assert_eq!(backend.requests.take(), [read.clone().into_request(), Read::of(KEY).into_request()]);
     }
 }
 

@@ -3,7 +3,7 @@
 use super::resp::{self, Response};
 use crate::client::{Client, Connection, Connector};
 use crate::message::{Body, FailureKind, Quorum, Reply, Request};
-use crate::ops::{Change, Part, Read, Write, WriteOptions};
+use crate::ops::{Change, Read, Write, WriteOptions};
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -91,7 +91,7 @@ impl RequestTemplate {
     fn requests(&self) -> (Request, Request) {
         let (change, options) =
             (Change::Put(Body::Bytes(self.value.clone())), WriteOptions { w: self.w, ..WriteOptions::default() });
-        (Write { key: Bytes::new(), change, options }.into_request(), Read { r: self.r, ..Read::default() }.request(&Part::Whole))
+        (Write { key: Bytes::new(), change, options }.into_request(), Read { r: self.r, ..Read::default() }.into_request())
     }
 }
 

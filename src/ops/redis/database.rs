@@ -120,7 +120,7 @@ impl<B: RedisBackend> Database<B> {
             Mode::Watching(watches) => !watches.shares_tag_with(key),
             Mode::Staged(_) => false,
         };
-        is_plain.then(|| self.backend.call(read_of(key).request(&Part::Whole)))
+        is_plain.then(|| self.backend.call(read_of(key).into_request()))
     }
 
     /// Interprets the reply to [`Database::start_get`].
