@@ -74,9 +74,10 @@ pub(super) fn put_length(out: &mut BytesMut, type_byte: u8, length: usize) {
 }
 
 fn put_number(out: &mut BytesMut, type_byte: u8, number: i64) {
-    // 19 digits and a sign.
-    let mut text = [0; 20];
-    let mut start = text.len();
+    // The type, a sign, 19 digits and the line break. Appending them at once checks the capacity once.
+    let mut text = [0; 23];
+    let mut start = text.len() - 2;
+    text[start..].copy_from_slice(b"\r\n");
     let mut rest = number.unsigned_abs();
     loop {
         start -= 1;
@@ -90,7 +91,8 @@ fn put_number(out: &mut BytesMut, type_byte: u8, number: i64) {
         start -= 1;
         text[start] = b'-';
     }
-    put_line(out, type_byte, &text[start..]);
+    text[start - 1] = type_byte;
+    out.extend_from_slice(&text[start - 1..]);
 }
 
 #[cfg(test)]
