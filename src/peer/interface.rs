@@ -123,7 +123,7 @@ pub enum Effect {
     },
 }
 
-/// What a client asks of a peer.
+/// A client's request of any kind.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Call {

@@ -4,7 +4,7 @@ use crate::message::Get;
 use crate::vclock::{Path, PathError, Selection};
 use std::sync::Arc;
 
-/// What a read returns.
+/// The kind of result that a read returns.
 #[derive(Clone, Debug)]
 pub(in crate::peer) enum ReadMode {
     /// The value at the read's path.

@@ -111,7 +111,7 @@ impl Driver {
         self.signals.request_flush();
     }
 
-    /// Passes a response to its caller. May leave a placeholder in `response`.
+    /// Passes a response to its caller. May move out of `response`, which must not be used afterwards.
     pub(super) fn deliver(&mut self, to: Origin, response: &mut Response) {
         if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
             return self.frontends.port.complete(to.request, std::mem::replace(response, Response::Request(Reply::Formed)));

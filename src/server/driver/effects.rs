@@ -58,7 +58,7 @@ impl Driver {
         }
     }
 
-    /// May leave a placeholder in `response`.
+    /// May move out of `response`, which must not be used afterwards.
     fn respond(&mut self, to: Origin, response: &mut Response) {
         if let Some(from) = self.request_metrics.end(to, response) {
             self.deliver(from, response);

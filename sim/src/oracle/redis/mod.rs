@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// The reply of a command that succeeds without a result.
 pub const OK: Response = Response::Simple("OK");
 
-/// What a client knows after a command.
+/// The outcome of a command, as its client sees it.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Outcome {
     /// It ran, with this reply. That may be an error which depends on the data.
