@@ -1,14 +1,15 @@
-//! Bounded model checking of ring changes, transactions, large objects and tokens, with `stateright`.
+//! Bounded model checking of ring changes, transactions, large objects, tokens and the order of Redis writes, with `stateright`.
 //!
 //! `consensus` checks that the real agents agree on configurations and keep the barrier between phases. `transfer` assumes both,
 //! and checks that the real phases and routes preserve data. `rounds` checks that the real registers and proposers order
 //! transactions. `lock` assumes that, and adds expiry and plain writes. `object` does the same for garbage collection.
-//! `tokens` checks the replication of the token table.
+//! `tokens` checks the replication of the token table. `ordering` checks that Redis writes under the key lock are linearizable.
 //! Members are named by letters, and sets of them by strings.
 
 mod consensus;
 mod lock;
 mod object;
+mod ordering;
 mod rounds;
 mod tokens;
 mod transfer;
@@ -47,7 +48,7 @@ pub const MUTANTS: [(Rule, &str); 17] = [
 
 /// All cases, quick and thorough.
 pub fn cases() -> Vec<Case> {
-    [consensus::cases(), transfer::cases(), rounds::cases(), lock::cases(), object::cases(), tokens::cases()]
+    [consensus::cases(), transfer::cases(), rounds::cases(), lock::cases(), object::cases(), tokens::cases(), ordering::cases()]
         .into_iter()
         .flatten()
         .collect()
