@@ -367,6 +367,38 @@ pub enum Rule {
     PipelineUnordered = 108,
     /// A pipelined read of another key with the same hash tag may overtake a WATCH.
     WatchOvertaken = 109,
+    /// A blind SET takes no lock.
+    SetUnlocked = 236,
+    /// The transaction of a Redis command takes no lock.
+    TransactionUnlocked = 237,
+    /// A MULTI block does not hold its keys from its read to its commit.
+    BlockUnlocked = 238,
+    /// A command that reads first takes no lock.
+    UpdateUnlocked = 239,
+    /// Merged commands all get the reply of the first.
+    CombinedRepliesEqual = 240,
+    /// A key under a linearizable prefix is read with a plain read.
+    LinearizableReadPlain = 241,
+    /// A command that reads first writes such a key with a plain write.
+    LinearizableWritePlain = 242,
+    /// A transaction may share a lock with an exclusive holder.
+    LockSharedWithPlain = 243,
+    /// A request for several locks takes only one.
+    LockFirstKeyOnly = 244,
+    /// During a ring change, only the first owner of the layout that serves reads is asked for a lock.
+    LockOneLayout = 245,
+    /// A ring change does not wait for the locks of earlier phases.
+    LockOutlivesEpoch = 246,
+    /// Each owner serves the locks of its own commands.
+    LockAtNearestOwner = 247,
+    /// A command keeps waiting for a lock server or holder that does not answer.
+    LockWaitsForSilent = 248,
+    /// Lock messages do not advance the hybrid clock.
+    LockWithoutClock = 249,
+    /// A read under a lock trusts the local replica without comparing the digest in the grant.
+    LockDigestUnread = 250,
+    /// A lock server that takes over is not sent the clock of the last one.
+    LockServerClockStale = 251,
 }
 
 impl Rule {
@@ -542,6 +574,22 @@ impl Rule {
         ("stale_sample_trusted", "ops", Rule::StaleSampleTrusted),
         ("pipeline_unordered", "ops", Rule::PipelineUnordered),
         ("watch_overtaken", "ops", Rule::WatchOvertaken),
+        ("set_unlocked", "ops", Rule::SetUnlocked),
+        ("transaction_unlocked", "ops", Rule::TransactionUnlocked),
+        ("block_unlocked", "ops", Rule::BlockUnlocked),
+        ("update_unlocked", "ops", Rule::UpdateUnlocked),
+        ("combined_replies_equal", "ops", Rule::CombinedRepliesEqual),
+        ("linearizable_read_plain", "ops", Rule::LinearizableReadPlain),
+        ("linearizable_write_plain", "ops", Rule::LinearizableWritePlain),
+        ("lock_shared_with_plain", "peer", Rule::LockSharedWithPlain),
+        ("lock_first_key_only", "peer", Rule::LockFirstKeyOnly),
+        ("lock_one_layout", "peer", Rule::LockOneLayout),
+        ("lock_outlives_epoch", "peer", Rule::LockOutlivesEpoch),
+        ("lock_at_nearest_owner", "peer", Rule::LockAtNearestOwner),
+        ("lock_waits_for_silent", "peer", Rule::LockWaitsForSilent),
+        ("lock_without_clock", "peer", Rule::LockWithoutClock),
+        ("lock_digest_unread", "peer", Rule::LockDigestUnread),
+        ("lock_server_clock_stale", "peer", Rule::LockServerClockStale),
     ];
 }
 

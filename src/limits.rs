@@ -81,6 +81,18 @@ pub const BROADCAST_BYTES_MAX: usize = 1_200;
 /// Maximum bytes in a response to a gossip view comparison: a few hundred records. The next comparison carries the rest.
 pub const CATCH_UP_BYTES_MAX: usize = 32 << 10;
 
+/// Interval at which waits for the locks of Redis commands are checked (milliseconds).
+pub(crate) const LOCK_TICK_MS: u64 = 50;
+/// A lock's server or holder counts as failed after this long without an answer (milliseconds). Well above a round trip between
+/// continents, and below the timeouts of Redis clients.
+pub(crate) const LOCK_SILENCE_MS: u64 = 250;
+/// A holder that keeps others waiting loses a lock after this long (milliseconds). Allows for the largest Redis string.
+pub(crate) const LOCK_HOLD_MS_MAX: u64 = 2_000;
+/// The longest wait for a lock (milliseconds). Only a lost message or a queue of stalled holders takes that long.
+pub(crate) const LOCK_WAIT_MS_MAX: u64 = REQUEST_DEADLINE_MS;
+/// A lock that was never released is dropped after this long (milliseconds).
+pub(crate) const LOCK_LEAK_MS: u64 = 30_000;
+
 /// Default request deadline (milliseconds). When it passes, the coordinator responds based on the results so far.
 pub const REQUEST_DEADLINE_MS: u64 = 5_000;
 /// Maximum deadline that a client may request (milliseconds).

@@ -30,6 +30,11 @@ impl Peer {
         match call {
             Call::Request(request) => self.on_request(now, ReplyTo::Client(from), request, lookup, outbox),
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
+            Call::Locked(_) => {
+                if let Call::Locked(call) = std::mem::replace(call, Call::Request(Request::Ring)) {
+                    self.locks.on_call(&mut self.env.cx(now, outbox), from, call);
+                }
+            }
             Call::Transaction(transaction) => {
                 let transaction = std::mem::replace(transaction, Transaction::new([]));
                 self.transactions.on_request(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, from, transaction);
@@ -50,7 +55,7 @@ impl Peer {
         let is_accepted = match message {
             PeerMessage::Data(_) | PeerMessage::PartialFetch(_) => self.accepts_from(from, generation),
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
-            PeerMessage::Control(_) => self.env.cluster.is_linked(from, generation),
+            PeerMessage::Control(_) | PeerMessage::Lock(_) => self.env.cluster.is_linked(from, generation),
         };
         if is_accepted {
             self.on_message(now, from, generation, message, outbox);
@@ -67,6 +72,7 @@ impl Peer {
                 return self.transactions.on_message(cx, &mut self.replica, &mut self.requests, (from, generation), *message);
             }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
+            PeerMessage::Lock(message) => return self.locks.on_message(cx, from, *message),
         };
         match message {
             Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),

@@ -2,6 +2,7 @@
 
 use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
+use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::{Failure, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
@@ -41,6 +42,13 @@ pub enum Event {
         from: Origin,
         /// The call.
         call: Call,
+    },
+    /// A frontend releases a lock that it has requested, or stops waiting for it. There is no response.
+    Unlock {
+        /// The request.
+        id: LockId,
+        /// The number of commands that ran under it, for the count of unordered ones.
+        commands: u32,
     },
     /// A message from another member.
     Message {
@@ -133,6 +141,8 @@ pub enum Call {
     Transaction(Transaction),
     /// A request about the ring. It must be alone in its batch, because a new configuration takes effect at the batch's end.
     Admin(Box<AdminRequest>),
+    /// A local frontend's request for a lock, or its read or write under one.
+    Locked(Box<LockedCall>),
 }
 
 /// The response to the [`Call`] of the same name.
@@ -146,6 +156,8 @@ pub enum Response {
     Transaction(TransactionReply),
     /// To a request about the ring.
     Admin(Box<AdminReply>),
+    /// To a locked call without a request. One with a request gets the reply to that.
+    Locked,
 }
 
 /// A message between members. Rare kinds are boxed, so that they do not enlarge the others.
@@ -160,6 +172,8 @@ pub enum PeerMessage {
     Consensus(Box<ConsensusMessage>),
     /// A step of a ring change, from protocol 2 on. Like [`Call::Admin`], it must be alone in its batch.
     Control(Box<Control>),
+    /// Requests for locks, and grants, from protocol 5 on.
+    Lock(Box<LockMessage>),
 }
 
 impl Event {
@@ -182,10 +196,21 @@ impl Effect {
 }
 
 impl Call {
+    /// The plain request that it runs.
+    #[inline]
+    pub(crate) fn request(&self) -> Option<&Request> {
+        match self {
+            Call::Request(request) => Some(request),
+            Call::Locked(call) => call.request(),
+            Call::Transaction(_) | Call::Admin(_) => None,
+        }
+    }
+
     /// The response that fails this call.
     pub(crate) fn fail(&self, failure: Failure) -> Response {
         match self {
-            Call::Request(_) => Response::Request(Reply::Failed(failure)),
+            Call::Locked(call) if call.request().is_none() => Response::Locked,
+            Call::Request(_) | Call::Locked(_) => Response::Request(Reply::Failed(failure)),
             Call::Transaction(_) => Response::Transaction(Err(failure)),
             Call::Admin(_) => Response::Admin(Box::new(AdminReply::Refused(failure.message))),
         }

@@ -84,6 +84,7 @@ impl Peer {
             return;
         }
         self.env.cluster.add_link(member, link);
+        self.locks.on_link_change(&self.env.cluster, member);
         if let (Some(agent), Some(protocol)) = (self.ring.agent_mut(now), self.env.cluster.protocol_of(member)) {
             agent.on_link_up(member, link.actor, protocol);
         }
@@ -95,6 +96,7 @@ impl Peer {
     pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
         if self.env.cluster.remove_link(member) {
             self.env.latency.on_link_down(member);
+            self.locks.on_link_change(&self.env.cluster, member);
             self.ring.agent_mut(now).into_iter().for_each(|agent| agent.on_link_down(member));
             self.gossip_link_down(now, member, outbox);
         }

@@ -8,7 +8,7 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `request`, `transaction`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only
+//! `repair`, `request`, `lock`, `transaction`, `ring`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only
 //! routes: `dispatch` routes calls, messages and resumed tasks, `members` link and gossip events, and `reconfigure` ring changes.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -19,6 +19,7 @@ mod compat;
 mod dispatch;
 mod env;
 pub(crate) mod interface;
+mod lock;
 mod members;
 mod objects;
 mod outgoing;
@@ -54,6 +55,7 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store};
 use cluster::Link;
 use env::Env;
+use lock::Locks;
 use repair::Repair;
 use replica::Replica;
 use request::Requests;
@@ -82,6 +84,7 @@ pub struct Peer {
     replica: Replica,
     repair: Repair,
     requests: Requests,
+    locks: Locks,
     transactions: Transactions,
     ring: RingControl,
     state: State,
@@ -108,7 +111,8 @@ impl Peer {
         let requests = Requests::new(store.take_dedup_entries(), seed, now);
         let (replica, repair, ring) = (Replica::new(store, now), Repair::new(now), RingControl::new(seed));
         let (transactions, untaken) = Default::default();
-        let mut peer = Peer { env, replica, repair, requests, transactions, ring, state: State::Running, untaken };
+        let mut peer =
+            Peer { env, replica, repair, requests, locks: Locks::new(), transactions, ring, state: State::Running, untaken };
         // Without links and requests, this has no effects.
         peer.start_ring(now, Lsn(0), &mut Vec::new());
         peer
@@ -131,6 +135,9 @@ impl Peer {
         // Calls and replicated writes are large and frequent, so they are borrowed instead of moved.
         match event {
             Event::Call { from, call } => self.on_call(now, *from, call, lookup.first().copied().unwrap_or_default(), outbox),
+            Event::Unlock { id, commands } if self.state != State::Stopping => {
+                self.locks.unlock(&mut self.env.cx(now, outbox), *id, *commands)
+            }
             Event::Message {
                 from,
                 generation,
@@ -156,7 +163,7 @@ impl Peer {
             Event::LinkDown { member } => self.on_link_down(now, member, outbox),
             Event::Disk(done) => self.on_disk(now, done, outbox),
             Event::Wake => self.on_wake(now, outbox),
-            Event::Call { .. } => unreachable!("calls are handled in place"),
+            Event::Call { .. } | Event::Unlock { .. } => unreachable!("these are handled in place"),
         }
     }
 
@@ -177,6 +184,7 @@ impl Peer {
         if self.ring.take_durable_config(self.replica.store().durable()) {
             self.release_joint_writes(now, outbox);
         }
+        self.locks.finish_batch(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests);
         self.requests.draw_batch_salt();
         self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
@@ -220,6 +228,7 @@ impl Peer {
         }
         let timers = [
             self.requests.next_wake(),
+            self.locks.next_wake(),
             self.transactions.next_wake(),
             self.ring.next_wake(),
             self.env.latency.next_wake(),
@@ -275,6 +284,18 @@ impl Peer {
         self.transactions.stats(&self.env.cluster, self.replica.store())
     }
 
+    /// The number of Redis writes that ran without the lock of their key's first owner. It may change in any release.
+    #[doc(hidden)]
+    pub fn unordered_commands(&self) -> u64 {
+        self.locks.unordered_commands()
+    }
+
+    /// The number of locks that this peer serves, holds or waits for, for the simulator's checkers.
+    #[doc(hidden)]
+    pub fn locks_in_use(&self) -> usize {
+        self.locks.len()
+    }
+
     /// The underlying store, for the simulator's checkers.
     pub fn store(&self) -> &Store {
         self.replica.store()
@@ -307,6 +328,7 @@ impl Peer {
             }
         }
         self.repair.anti_entropy.wake_pulls(cx, &mut self.replica);
+        self.locks.on_wake(cx);
         self.requests.hedge(cx);
         self.requests.wake_digest_reads(cx, &mut self.replica);
         self.repair.anti_entropy.wake_gap_sealing(cx, &mut self.replica);

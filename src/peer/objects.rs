@@ -44,17 +44,21 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
     match call {
         Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if from.client == Origin::OBJECTS_CLIENT => Ok(()),
-        Call::Request(Request::Put(put)) => check_unreserved(&put.key, Some(&put.body)),
-        Call::Request(
-            Request::Get(Get { key, .. })
-            | Request::Remove(Remove { key, .. })
-            | Request::Update(Update { key, .. })
-            | Request::Expire(Expire { key, .. })
-            | Request::Why(Why { key, .. }),
-        ) => check_unreserved(key, None),
         Call::Transaction(transaction) => transaction.operations.iter().try_for_each(check_operation),
-        Call::Request(Request::List(_) | Request::Ring | Request::Status | Request::Describe | Request::Form(_))
-        | Call::Admin(_) => Ok(()),
+        _ => call.request().map_or(Ok(()), check_request),
+    }
+}
+
+#[inline]
+fn check_request(request: &Request) -> Result<(), Failure> {
+    match request {
+        Request::Put(put) => check_unreserved(&put.key, Some(&put.body)),
+        Request::Get(Get { key, .. })
+        | Request::Remove(Remove { key, .. })
+        | Request::Update(Update { key, .. })
+        | Request::Expire(Expire { key, .. })
+        | Request::Why(Why { key, .. }) => check_unreserved(key, None),
+        Request::List(_) | Request::Ring | Request::Status | Request::Describe | Request::Form(_) => Ok(()),
     }
 }
 

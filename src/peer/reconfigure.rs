@@ -116,7 +116,7 @@ impl Peer {
         let cx = &mut self.env.cx(now, outbox);
         let (done, total) = self.repair.anti_entropy.transfer_progress();
         let progress = Progress { done, total, has_clients: cx.stats.has_clients(now) };
-        let mut has_old_requests = self.requests.has_requests_of_earlier_epochs();
+        let mut has_old_requests = self.requests.has_requests_of_earlier_epochs() || self.locks.has_claims_of_earlier_epochs();
         mutant!(OldRequestsIgnored, has_old_requests = false);
         let is_finished = cx.cluster.phase().is_some()
             && !has_old_requests
@@ -169,6 +169,7 @@ impl Peer {
             tracing::info!(epoch = config.epoch, phase = config.phase().map_or("stable", Phase::name), "ring configuration");
         }
         self.requests.end_epoch(&mut self.env.cx(now, outbox), &mut self.replica);
+        self.locks.end_epoch(&self.env.cluster);
         let is_gone = |member: &MemberId| !config.is_participant(*member) || !config.is_participant(me);
         let gone: Vec<MemberId> = self.env.cluster.links().keys().copied().filter(is_gone).collect();
         gone.into_iter().for_each(|member| self.on_link_down(now, member, outbox));

@@ -181,9 +181,11 @@ impl TestCluster {
                         drop(self.replies.insert(to.request, reply))
                     }
                     Effect::Respond { response: Response::Transaction(reply), .. } => self.transaction_reply = Some(reply),
-                    Effect::Send { to, message: message @ (PeerMessage::PartialFetch(_) | PeerMessage::Consensus(_)), .. } => {
-                        self.machines[node].extensions.push((to, message))
-                    }
+                    Effect::Send {
+                        to,
+                        message: message @ (PeerMessage::PartialFetch(_) | PeerMessage::Consensus(_) | PeerMessage::Lock(_)),
+                        ..
+                    } => self.machines[node].extensions.push((to, message)),
                     Effect::Send { message: PeerMessage::Control(_), .. }
                     | Effect::Respond { response: Response::Admin(_), .. }
                     | Effect::Removed => self.machines[node].ring_effects.push(effect),

@@ -283,11 +283,14 @@ impl Untaken {
                 PeerMessage::PartialFetch(partial) => self.partial_fetches.push((to[0], partial)),
                 PeerMessage::Consensus(message) => self.transactions.push(TransactionOutput::Send { to, message: *message }),
                 PeerMessage::Control(message) => self.ring.push(RingOutput::Send { to: to[0], message: *message }),
+                // The released interface has no way to request a lock or to receive such a message.
+                PeerMessage::Lock(_) => {}
             },
             Effect::Respond { to, response, after } => match response {
                 Response::Request(reply) => outbox.push(Output::Reply { to, reply, after }),
                 Response::Transaction(reply) => self.transactions.push(TransactionOutput::Reply { to, reply }),
                 Response::Admin(reply) => self.ring.push(RingOutput::Reply { to, reply: *reply }),
+                Response::Locked => {}
             },
             Effect::Disk(job) => outbox.push(Output::Disk(job)),
             Effect::MembersChanged => outbox.push(Output::Members),

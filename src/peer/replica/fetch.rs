@@ -60,6 +60,15 @@ impl Replica {
         Some(LocalRead { entry, hash, complete: self.counts_as_complete(partition) })
     }
 
+    /// The hash of an owned key's state, 0 if it is absent. `None` unless this replica could serve it now, as a complete one.
+    pub fn digest(&mut self, cluster: &Cluster, partition: PartitionId, key: &Bytes) -> Option<u64> {
+        if !self.can_read_locally(cluster, partition, key) || !self.counts_as_complete(partition) {
+            return None;
+        }
+        let (hash, lsn) = self.store.key_digest(partition, key);
+        (self.read_barrier(lsn) <= self.store().durable()).then_some(hash)
+    }
+
     /// Responds with a page of this replica's keys in the requested partitions.
     pub fn on_scan_request(&mut self, cx: &mut Cx<'_>, from: MemberId, request: &ScanAsk) {
         if !self.can_scan(from, request) {

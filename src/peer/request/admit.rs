@@ -248,6 +248,7 @@ pub(super) fn read_params(
         path,
         last_writer_wins: get.last_writer_wins,
         wants_context: get.wants_context,
+        precedes_write: false,
         mode,
     })
 }

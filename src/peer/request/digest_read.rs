@@ -299,7 +299,7 @@ impl Requests {
 
 /// Serves a read from the local copy, which R owners are known to hold. Returns false if that is not possible immediately.
 /// `lookup` is the prefetched lookup.
-fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams, lookup: LookupHint) -> bool {
+pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams, lookup: LookupHint) -> bool {
     if !replica.counts_as_complete(params.partition) {
         return false;
     }

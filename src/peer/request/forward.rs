@@ -24,6 +24,8 @@ use crate::ring::{MemberId, PartitionId};
 pub(in crate::peer) enum Purpose {
     Read,
     Write,
+    /// A read or write under a lock.
+    Locked,
     Transaction,
 }
 
@@ -78,9 +80,10 @@ impl Requests {
         is_eligible: impl Fn(MemberId) -> bool,
     ) -> Option<MemberId> {
         let rank = |(owner, responsiveness): &(MemberId, Responsiveness)| {
-            // Peers disagree about who is slow, and proposers that they chose differently would preempt each other.
-            let is_slow = purpose != Purpose::Transaction && *responsiveness == Responsiveness::Slow;
-            let mut is_cut_off = purpose == Purpose::Write && self.cut_off.contains(*owner, cx.now.monotonic_ms);
+            // Peers disagree about who is slow. They must agree on a lock server, and on a proposer, lest those preempt each other.
+            let is_slow = matches!(purpose, Purpose::Read | Purpose::Write) && *responsiveness == Responsiveness::Slow;
+            let mut is_cut_off =
+                matches!(purpose, Purpose::Write | Purpose::Locked) && self.cut_off.contains(*owner, cx.now.monotonic_ms);
             mutant!(CutOffOwnerWrites, is_cut_off = false);
             (self.is_draining(cx.cluster, *owner), is_slow, is_cut_off)
         };

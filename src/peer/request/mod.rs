@@ -9,12 +9,13 @@ mod digest_read;
 mod drain;
 pub(super) mod forward;
 mod hedge;
+pub(super) mod locked;
 pub(super) mod operation;
 mod prepare;
 mod read;
 mod read_mode;
 mod retry;
-mod table;
+pub(super) mod table;
 #[cfg(test)]
 mod tests;
 mod why;

@@ -137,6 +137,8 @@ pub(in crate::peer) struct ReadParams {
     pub mode: ReadMode,
     pub last_writer_wins: bool,
     pub wants_context: bool,
+    /// True if a write will be prepared against the local replica, which must then be repaired even if it was too slow to respond.
+    pub precedes_write: bool,
 }
 
 impl ReadParams {
@@ -158,6 +160,8 @@ pub(in crate::peer) struct ReplyOptions {
     pub path: Path,
     pub last_writer_wins: bool,
     pub mode: ReadMode,
+    /// See [`ReadParams::precedes_write`].
+    pub precedes_write: bool,
     /// The parameters of a partial read, which may have to start over for the whole key.
     pub partial: Option<Box<ReadParams>>,
 }

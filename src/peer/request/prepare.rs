@@ -330,6 +330,7 @@ impl Requests {
             mode: ReadMode::Value,
             last_writer_wins: false,
             wants_context: false,
+            precedes_write: true,
         };
         self.begin_read(cx, replica, params);
     }

@@ -48,7 +48,7 @@ impl Requests {
             read.require_owners();
         }
         let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.messages());
-        let options = ReplyOptions { path, last_writer_wins, mode: params.mode, partial };
+        let options = ReplyOptions { path, last_writer_wins, mode: params.mode, precedes_write: params.precedes_write, partial };
         let machine = Machine::Read { read, options };
         self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
         if let Outcome::Done(merged) = outcome {
@@ -129,6 +129,12 @@ impl Requests {
                 }
             }
         }
+        // A write of this peer needs the merged context too, which is not compared.
+        let is_stale = || matches!(operation.to, ReplyTo::Write(_)) || !read.is_current(cx.cluster.me(), merged);
+        if options.precedes_write && partial.is_none() && is_stale() {
+            let apply = Apply::new(OperationId(0), read.key().clone(), pack(&merged.entry));
+            replica.apply_all(cx, cx.cluster.me(), (&[apply], &[]));
+        }
         match operation.to {
             ReplyTo::Repair => {}
             ReplyTo::Write(write) if let Some(params) = partial => {
@@ -140,9 +146,6 @@ impl Requests {
                 self.on_scan_key(cx, scan, read.key(), is_visible);
             }
             ReplyTo::Write(write) => {
-                // Apply the merged versions and context locally before preparing the write.
-                let apply = Apply::new(OperationId(0), read.key().clone(), pack(&merged.entry));
-                replica.apply_all(cx, cx.cluster.me(), (&[apply], &[]));
                 self.resume_write(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
             }
             to => {
@@ -219,6 +222,7 @@ impl Requests {
                         mode: ReadMode::Value,
                         last_writer_wins: false,
                         wants_context: false,
+                        precedes_write: false,
                     };
                     self.begin_read(cx, replica, params);
                 }

@@ -156,8 +156,16 @@ impl Store {
         if hash == 0 {
             return None;
         }
-        let slot = self.index.partition(partition).trie().get(key).filter(|slot| slot.hash == hash)?;
-        Some(self.read_barrier(partition, location_of(slot)).max(self.last_delta(partition, key)))
+        let (own, lsn) = self.key_digest(partition, key);
+        (own == hash).then_some(lsn)
+    }
+
+    /// The hash of a key's live state, 0 if it is absent, and the LSN that must be durable before responding.
+    pub(crate) fn key_digest(&self, partition: PartitionId, key: &[u8]) -> (u64, Lsn) {
+        match self.index.partition(partition).trie().get(key) {
+            Some(slot) => (slot.hash, self.read_barrier(partition, location_of(slot)).max(self.last_delta(partition, key))),
+            None => (0, self.absent(partition, key).1),
+        }
     }
 
     /// Lists up to `limit` keys with `prefix` after `after`, in order across `partitions`, and whether more follow. Includes

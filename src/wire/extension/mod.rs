@@ -1,6 +1,7 @@
 //! Frames added after protocol version 1. Each may be sent only on a connection that negotiated its version or a newer one.
 
 pub(super) mod access;
+pub(super) mod lock;
 pub(super) mod partial_fetch;
 pub(super) mod stream;
 pub(super) mod transaction;
@@ -15,6 +16,7 @@ use crate::limits::{
 };
 use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
 use crate::message::PROTOCOL_PARTIAL_READS;
+use crate::message::lock::PROTOCOL_LOCKS;
 use bytes::BytesMut;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -56,6 +58,8 @@ pub enum ExtensionKind {
     TokenSync = 99,
     /// A [`PartialFetch`](crate::message::PartialFetch), on a link.
     PartialFetch = 100,
+    /// The locks of Redis commands, on a link.
+    Lock = 101,
 }
 
 impl ExtensionKind {
@@ -77,6 +81,7 @@ impl ExtensionKind {
         Self::HttpAddress,
         Self::TokenSync,
         Self::PartialFetch,
+        Self::Lock,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -95,6 +100,7 @@ impl ExtensionKind {
                 protocol >= PROTOCOL_ACCESS
             }
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
+            Self::Lock => protocol >= PROTOCOL_LOCKS,
         }
     }
 
@@ -111,7 +117,7 @@ impl ExtensionKind {
             Self::Authenticate | Self::Authenticated | Self::AccessRequest => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData => 0,
             Self::Transaction | Self::StreamRequest => REQUEST_FRAME_BYTES_MAX,
-            Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch => FRAME_BYTES_MAX,
+            Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
         }
     }
 }

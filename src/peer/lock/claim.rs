@@ -1,0 +1,100 @@
+//! A local frontend's request for locks, and the choice of its servers.
+
+use super::contacts::Contacts;
+use crate::broken::mutant;
+use crate::membership::Phase;
+use crate::message::Request;
+use crate::message::lock::{LockMode, LockName, LockRequest, LockedCall, PROTOCOL_LOCKS};
+use crate::peer::Origin;
+use crate::peer::cluster::Cluster;
+use crate::ring::{MemberId, PartitionId};
+use bytes::Bytes;
+use siphasher::sip::SipHasher13;
+use smallvec::SmallVec;
+
+/// A [`LockRequest`], until it is released.
+#[derive(Debug)]
+pub(super) struct Claim {
+    pub names: SmallVec<[LockName; 1]>,
+    pub mode: LockMode,
+    pub partition: PartitionId,
+    /// Sorted by id, and asked one after the other, so that two claims cannot wait for each other.
+    pub servers: SmallVec<[MemberId; 2]>,
+    /// The number of servers that have been asked.
+    pub asked: usize,
+    /// The number of grants that the last of them has yet to send.
+    pub missing_grants: usize,
+    pub began_tick: u64,
+    /// False once a fault may have let another peer write at the same time.
+    pub is_ordered: bool,
+    /// The call, until it continues.
+    pub waiting: Option<(Origin, Box<LockedCall>)>,
+}
+
+impl Claim {
+    pub fn new(cluster: &Cluster, contacts: &Contacts, request: &LockRequest) -> Claim {
+        let hasher = SipHasher13::new_with_key(cluster.placement().map_or(&[0; 16], |placement| placement.secret()));
+        let mut names: SmallVec<[LockName; 1]> = request.keys.iter().map(|key| LockName(hasher.hash(key))).collect();
+        names.sort_unstable();
+        names.dedup();
+        mutant!(LockFirstKeyOnly, names.truncate(1));
+        let partition = request.keys.first().map_or(PartitionId(0), |key| cluster.partition_of(key));
+        let (mut servers, mut is_ordered) = (SmallVec::new(), true);
+        for owners in layouts(cluster, partition).into_iter().flatten().filter(|_| !names.is_empty()) {
+            let server = server_among(cluster, contacts, owners);
+            // Peers notice a failure at different times, so they may not agree on another server.
+            is_ordered &= server == owners.first().copied() && (owners.is_empty() || 2 * cluster.count_live(owners) > owners.len());
+            servers.extend(server.filter(|server| !servers.contains(server)));
+        }
+        servers.sort_unstable();
+        let (mode, began_tick) = (request.mode, contacts.ticks());
+        Claim { names, mode, partition, servers, asked: 0, missing_grants: 0, began_tick, is_ordered, waiting: None }
+    }
+
+    /// The server whose grants it waits for.
+    #[inline]
+    pub fn awaited(&self) -> Option<MemberId> {
+        self.waiting.as_ref().map(|_| self.servers[self.asked - 1])
+    }
+
+    /// The key of the waiting read, if the server and this peer are a majority of its owners.
+    #[inline]
+    pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {
+        let LockedCall::AcquireAndRun(_, Request::Get(get)) = &*self.waiting.as_ref()?.1 else { return None };
+        let is_pair = self.servers.len() == 1 && self.servers[0] != cluster.me() && cluster.is_owner(self.partition);
+        (is_pair && cluster.owners_of(self.partition).len() <= 3).then(|| get.key.clone())
+    }
+}
+
+/// The owners that serve a partition's locks. A ring change can move the first owner even if the partition stays. Peers are at
+/// most one phase apart, so any two have one of these layouts in common.
+#[inline]
+fn layouts(cluster: &Cluster, partition: PartitionId) -> [Option<&[MemberId]>; 2] {
+    let route = cluster.route(partition);
+    mutant!(LockOneLayout, return [Some(route.owners()), None]);
+    match cluster.phase() {
+        None | Some(Phase::Announce | Phase::Prepare) => [Some(route.old()), None],
+        Some(Phase::DualWrite | Phase::Copy | Phase::Switch) => [Some(route.old()), Some(route.target())],
+        Some(Phase::Release | Phase::Drain) => [None, Some(route.target())],
+    }
+}
+
+/// The first responsive owner. Latency must play no part, since peers would disagree about it.
+#[inline]
+pub(super) fn server_among(cluster: &Cluster, contacts: &Contacts, owners: &[MemberId]) -> Option<MemberId> {
+    mutant!(
+        LockAtNearestOwner,
+        if owners.contains(&cluster.me()) {
+            return Some(cluster.me());
+        }
+    );
+    let can_serve =
+        |owner: &MemberId| is_responsive(cluster, contacts, *owner) && cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS);
+    owners.iter().copied().find(can_serve)
+}
+
+#[inline]
+pub(super) fn is_responsive(cluster: &Cluster, contacts: &Contacts, member: MemberId) -> bool {
+    mutant!(LockWaitsForSilent, return cluster.is_live(member));
+    cluster.is_live(member) && !contacts.is_silent(member)
+}

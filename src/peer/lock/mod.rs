@@ -1,0 +1,298 @@
+//! Advisory locks, which order the Redis writes to a key while its owners respond. `docs/ordering.md` explains the design.
+//!
+//! The key's first owner serves its lock from memory (`server`). The peer that takes a command holds the lock (`claim`) from before
+//! its majority read until its write has a majority, so each holder sees the writes of all earlier ones. No data depends on a lock:
+//! if the server or a holder falls silent (`contacts`), the command runs without it, and its write merges like any other.
+
+mod claim;
+mod contacts;
+mod server;
+#[cfg(test)]
+mod tests;
+
+use super::cluster::Cluster;
+use super::env::Cx;
+use super::replica::Replica;
+use super::request::Requests;
+use super::request::forward::Purpose;
+use super::request::locked::{Locked, key_of};
+use super::request::operation::ReplyTo;
+use super::request::table::OperationTable;
+use super::{Effect, Origin, Response};
+use crate::broken::mutant;
+use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX};
+use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockedCall, PROTOCOL_LOCKS};
+use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Request};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::LookupHint;
+use claim::{Claim, is_responsive, server_among};
+use contacts::{Contacts, SILENCE_TICKS};
+use server::{Granted, LockServer};
+use std::collections::BTreeSet;
+
+/// This peer's part in locks, as their server and as their holder.
+#[derive(Debug)]
+pub(super) struct Locks {
+    server: LockServer,
+    contacts: Contacts,
+    /// By the number of their [`LockId`].
+    claims: OperationTable<Claim>,
+    /// Calls that continue at the end of the batch.
+    ready: Vec<Ready>,
+    /// Claims from before the current epoch, which may have the servers of an earlier one.
+    earlier_epochs: BTreeSet<OperationId>,
+    /// Monotonic milliseconds; `None` while there is nothing to check.
+    next_tick_ms: Option<u64>,
+    /// True once this peer has served or requested a lock.
+    is_used: bool,
+    unordered_commands: u64,
+}
+
+/// A call whose wait has ended.
+#[derive(Debug)]
+struct Ready {
+    from: Origin,
+    call: Box<LockedCall>,
+    partition: PartitionId,
+    /// The server, and its digest of the key.
+    digest: Option<(MemberId, u64)>,
+}
+
+impl Locks {
+    pub fn new() -> Locks {
+        Locks {
+            server: LockServer::default(),
+            contacts: Contacts::default(),
+            claims: OperationTable::new(),
+            ready: Vec::new(),
+            earlier_epochs: BTreeSet::new(),
+            next_tick_ms: None,
+            is_used: false,
+            unordered_commands: 0,
+        }
+    }
+
+    /// The number of commands that ran without the certainty of a lock.
+    pub fn unordered_commands(&self) -> u64 {
+        self.unordered_commands
+    }
+
+    /// The number of locks that this peer serves, holds or waits for.
+    pub fn len(&self) -> usize {
+        self.server.len() + self.claims.len()
+    }
+
+    #[inline]
+    pub fn next_wake(&self) -> Option<u64> {
+        self.next_tick_ms
+    }
+
+    #[inline]
+    pub fn on_call(&mut self, cx: &mut Cx<'_>, from: Origin, call: Box<LockedCall>) {
+        let request = match &*call {
+            LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) => request,
+            LockedCall::Run(request) => {
+                let partition = key_of(request).map_or(PartitionId(0), |key| cx.cluster.partition_of(key));
+                return self.ready.push(Ready { from, call, partition, digest: None });
+            }
+        };
+        let (id, claim) = (request.id, Claim::new(cx.cluster, &self.contacts, request));
+        self.claims.insert(OperationId(id.0), Claim { waiting: Some((from, call)), ..claim });
+        self.ask_next_server(cx.cluster, id, None);
+    }
+
+    /// Asks a claim's next server or, after the last, lets its call continue.
+    #[inline]
+    fn ask_next_server(&mut self, cluster: &Cluster, id: LockId, digest: Option<(MemberId, u64)>) {
+        let Some(claim) = self.claims.get_mut(&OperationId(id.0)) else { return };
+        let Some(server) = claim.servers.get(claim.asked).copied() else {
+            // The first server may coordinate the write, so it needs the clock of the second.
+            if claim.asked > 1 && claim.servers[0] != cluster.me() {
+                self.contacts.message_to(claim.servers[0]);
+            }
+            let partition = claim.partition;
+            return self.ready.extend(claim.waiting.take().map(|(from, call)| Ready { from, call, partition, digest }));
+        };
+        (claim.asked, claim.missing_grants) = (claim.asked + 1, claim.names.len());
+        for name in &claim.names {
+            let acquire = Acquire { id, name: *name, mode: claim.mode, digest_of: claim.digest_key(cluster) };
+            if server == cluster.me() {
+                self.server.acquire(server, acquire);
+            } else {
+                self.contacts.message_to(server).acquires.push(acquire);
+            }
+        }
+    }
+
+    #[inline]
+    fn on_grant(&mut self, cluster: &Cluster, from: MemberId, Grant { id, digest, is_forced }: Grant) {
+        let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.awaited() == Some(from)) else { return };
+        claim.is_ordered &= !is_forced;
+        claim.missing_grants -= 1;
+        if claim.missing_grants == 0 {
+            self.ask_next_server(cluster, id, digest.map(|digest| (from, digest)));
+        }
+    }
+
+    /// Releases a lock under which this many commands have run. A call that still waits for it fails.
+    #[inline]
+    pub fn unlock(&mut self, cx: &mut Cx<'_>, id: LockId, commands: u32) {
+        let Some(claim) = self.claims.remove(&OperationId(id.0)) else { return };
+        for server in &claim.servers[..claim.asked] {
+            for name in &claim.names {
+                if *server == cx.cluster.me() {
+                    self.server.release(*server, id, *name);
+                } else {
+                    self.contacts.message_to(*server).releases.push((id, *name));
+                }
+            }
+        }
+        match claim.waiting {
+            Some((to, call)) => {
+                let cancelled = || Failure::new(FailureKind::Unavailable, "the command was cancelled; nothing was done");
+                let response = call.request().map_or(Response::Locked, |_| Response::Request(Reply::Failed(cancelled())));
+                cx.outbox.push(Effect::Respond { to, response, after: Lsn(0) });
+            }
+            None if claim.is_ordered => {}
+            None => self.unordered_commands += u64::from(commands),
+        }
+    }
+
+    pub fn on_message(&mut self, cx: &mut Cx<'_>, from: MemberId, mut message: LockMessage) {
+        mutant!(LockWithoutClock, message.time = Default::default());
+        if !cx.clock.observe(message.time, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) {
+            // A write from here may get an older timestamp than those of earlier holders.
+            message.grants.iter_mut().for_each(|grant| grant.is_forced = true);
+        }
+        self.contacts.on_message(from, &message);
+        message.acquires.drain(..).for_each(|acquire| self.server.acquire(from, acquire));
+        message.releases.drain(..).for_each(|(id, name)| self.server.release(from, id, name));
+        message.grants.drain(..).for_each(|grant| self.on_grant(cx.cluster, from, grant));
+    }
+
+    /// Called when a link opens or closes. Both ends drop the locks that they had from each other.
+    pub fn on_link_change(&mut self, cluster: &Cluster, member: MemberId) {
+        self.server.forget(member);
+        self.contacts.forget(member);
+        let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));
+        Vec::from_iter(affected.map(|(id, _)| id)).into_iter().for_each(|id| self.give_up(cluster, id));
+        self.send_clock(cluster, member);
+    }
+
+    /// A member that takes over as server must not be behind the timestamps of earlier holders.
+    fn send_clock(&mut self, cluster: &Cluster, member: MemberId) {
+        mutant!(LockServerClockStale, return);
+        if self.is_used && cluster.protocol_of(member) >= Some(PROTOCOL_LOCKS) {
+            self.contacts.message_to(member);
+        }
+    }
+
+    /// Lets a claim continue without the locks that it lacks. It keeps its places, so that later claims wait for it.
+    fn give_up(&mut self, cluster: &Cluster, id: OperationId) {
+        if let Some(claim) = self.claims.get_mut(&id) {
+            claim.is_ordered = false;
+            claim.servers.truncate(claim.asked);
+            self.ask_next_server(cluster, LockId(id.0), None);
+        }
+    }
+
+    /// Ends the waits that a fault has made pointless, and pings the members that the others depend on.
+    pub fn on_wake(&mut self, cx: &mut Cx<'_>) {
+        if self.next_tick_ms.take_if(|due_ms| *due_ms <= cx.now.monotonic_ms).is_none() {
+            return;
+        }
+        self.contacts.begin_tick();
+        let (cluster, contacts) = (cx.cluster, &self.contacts);
+        let (mut awaited, mut overdue, mut leaked) = (Vec::new(), Vec::new(), Vec::new());
+        self.server.tick(|member| !is_responsive(cluster, contacts, member), &mut awaited);
+        for (id, claim) in self.claims.iter() {
+            let ticks = contacts.ticks() - claim.began_tick;
+            // With an owner down, the holder may be waiting for its deadline.
+            let is_degraded = || !cluster.owners_of(claim.partition).iter().all(|owner| is_responsive(cluster, contacts, *owner));
+            let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_TICKS && is_degraded());
+            match claim.awaited() {
+                Some(server) if is_responsive(cluster, contacts, server) && !is_overdue() => awaited.push(server),
+                Some(_) => overdue.push(id),
+                None => leaked.extend((ticks > LOCK_LEAK_MS / LOCK_TICK_MS).then_some(LockId(id.0))),
+            }
+        }
+        overdue.into_iter().for_each(|id| self.give_up(cluster, id));
+        leaked.into_iter().for_each(|id| self.unlock(cx, id, 0));
+        self.contacts.ping(awaited.into_iter().filter(|member| *member != cluster.me()));
+    }
+
+    /// Delivers the grants of this batch, sends its messages, and continues the calls that have their locks.
+    #[inline]
+    pub fn finish_batch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests) {
+        while !self.server.granted.is_empty() {
+            self.deliver_grants(cx.cluster, replica);
+        }
+        self.contacts.flush(cx);
+        if !self.ready.is_empty() {
+            self.run_ready(cx, replica, requests);
+        }
+        if self.next_tick_ms.is_none() && (self.len() > 0 || self.contacts.is_pinging()) {
+            (self.next_tick_ms, self.is_used) = (Some(cx.now.monotonic_ms + LOCK_TICK_MS), true);
+        }
+    }
+
+    fn deliver_grants(&mut self, cluster: &Cluster, replica: &mut Replica) {
+        let mut all = std::mem::take(&mut self.server.granted);
+        if all.iter().filter(|granted| granted.digest_of.is_some()).nth(1).is_some() {
+            let keys = all.iter().filter_map(|granted| granted.digest_of.as_deref());
+            replica.store().prefetch(keys.map(|key| Some((cluster.partition_to_serve(key).ok()?, key, false))));
+        }
+        for Granted { member, id, digest_of, is_forced } in all.drain(..) {
+            let digest = digest_of.and_then(|key| replica.digest(cluster, cluster.partition_to_serve(&key).ok()?, &key));
+            if member == cluster.me() {
+                self.on_grant(cluster, member, Grant { id, digest, is_forced });
+            } else {
+                self.contacts.message_to(member).grants.push(Grant { id, digest, is_forced });
+            }
+        }
+        if self.server.granted.is_empty() {
+            self.server.granted = all;
+        }
+    }
+
+    fn run_ready(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests) {
+        let mut lookups = Vec::new();
+        if self.ready.len() > 1 && cx.cluster.topology().is_some() {
+            lookups = replica.store().prefetch(self.ready.iter().map(|ready| {
+                let request = ready.call.request()?;
+                Some((ready.partition, key_of(request)?, !matches!(request, Request::Put(_))))
+            }));
+        }
+        let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
+        for (Ready { from, mut call, partition, digest }, lookup) in self.ready.drain(..).zip(lookups) {
+            let (LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request)) = &mut *call else {
+                cx.outbox.push(Effect::Respond { to: from, response: Response::Locked, after: Lsn(0) });
+                continue;
+            };
+            let coordinator = remote_coordinator(cx, &self.contacts, requests, partition);
+            requests.admit_locked(cx, replica, ReplyTo::Client(from), request, Locked { partition, lookup, coordinator, digest });
+        }
+    }
+
+    /// Called before a new configuration takes effect. Claims keep their servers, and hold up the next phase.
+    pub fn end_epoch(&mut self, cluster: &Cluster) {
+        cluster.links().keys().for_each(|member| self.send_clock(cluster, *member));
+        self.earlier_epochs = self.claims.iter().map(|(id, _)| id).collect();
+    }
+
+    pub fn has_claims_of_earlier_epochs(&mut self) -> bool {
+        mutant!(LockOutlivesEpoch, return false);
+        self.earlier_epochs.retain(|id| self.claims.contains_key(id));
+        !self.earlier_epochs.is_empty()
+    }
+}
+
+/// The lock server, if this peer is no owner and may forward to it. Another owner may lack the timestamps of earlier holders.
+#[inline]
+fn remote_coordinator(cx: &Cx<'_>, contacts: &Contacts, requests: &Requests, partition: PartitionId) -> Option<MemberId> {
+    if cx.cluster.is_owner(partition) {
+        return None;
+    }
+    let best = requests.best_owner(cx, partition, Purpose::Locked, |owner| !contacts.is_silent(owner));
+    server_among(cx.cluster, contacts, cx.cluster.owners_of(partition)).filter(|server| best == Some(*server))
+}

@@ -1,0 +1,232 @@
+//! The locks that this peer serves: one first-in, first-out queue for each name that is in use.
+//!
+//! A request for several names joins all their queues at once. The queues thus agree on the order of requests, so none deadlocks.
+
+use crate::broken::mutant;
+use crate::limits::{LOCK_HOLD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS};
+use crate::message::lock::{Acquire, LockId, LockMode, LockName};
+use crate::ring::MemberId;
+use bytes::Bytes;
+use hashbrown::HashTable;
+use smallvec::SmallVec;
+
+/// An empty table with at most this capacity is kept.
+const CAPACITY_KEPT: usize = 8_192;
+
+#[derive(Default, Debug)]
+pub(super) struct LockServer {
+    /// Names are keyed hashes already.
+    queues: HashTable<Queue>,
+    /// Grants that have yet to be delivered, oldest first.
+    pub granted: Vec<Granted>,
+}
+
+#[derive(Debug)]
+struct Queue {
+    name: LockName,
+    /// The number of leading entries that hold the lock.
+    holders: usize,
+    entries: SmallVec<[Entry; 1]>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    member: MemberId,
+    id: LockId,
+    mode: LockMode,
+    digest_of: Option<Bytes>,
+    /// The number of ticks for which it has held the lock.
+    held_ticks: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Granted {
+    pub member: MemberId,
+    pub id: LockId,
+    pub digest_of: Option<Bytes>,
+    pub is_forced: bool,
+}
+
+impl Entry {
+    #[inline]
+    fn grant(&mut self, is_forced: bool) -> Granted {
+        Granted { member: self.member, id: self.id, digest_of: self.digest_of.take(), is_forced }
+    }
+}
+
+impl Queue {
+    #[inline]
+    fn position(&self, member: MemberId, id: LockId) -> Option<usize> {
+        self.entries.iter().position(|entry| (entry.id, entry.member) == (id, member))
+    }
+
+    /// Grants the lock to the next waiters, as far as their modes allow.
+    #[inline]
+    fn advance(&mut self, is_forced: bool, granted: &mut Vec<Granted>) {
+        while let Some(next) = self.entries.get(self.holders) {
+            let mut may_share = (self.entries[0].mode, next.mode) == (LockMode::Shared, LockMode::Shared);
+            mutant!(LockSharedWithPlain, may_share = next.mode == LockMode::Shared);
+            if self.holders > 0 && !may_share {
+                return;
+            }
+            granted.push(self.entries[self.holders].grant(is_forced));
+            self.holders += 1;
+        }
+    }
+
+    /// Drops entries that were not released. A dropped waiter is told to continue, in case it is alive.
+    fn evict(&mut self, is_evicted: impl Fn(&Entry) -> bool, granted: &mut Vec<Granted>) {
+        let holders = self.holders;
+        self.holders -= self.entries[..holders].iter().filter(|entry| is_evicted(entry)).count();
+        granted.extend(self.entries[holders..].iter_mut().filter(|entry| is_evicted(entry)).map(|entry| entry.grant(true)));
+        self.entries.retain(|entry| !is_evicted(entry));
+        self.advance(self.holders < holders, granted);
+    }
+}
+
+impl LockServer {
+    /// The number of locks that are held.
+    pub fn len(&self) -> usize {
+        self.queues.len()
+    }
+
+    #[inline]
+    pub fn acquire(&mut self, member: MemberId, Acquire { id, name, mode, digest_of }: Acquire) {
+        let slot = self.queues.entry(name.0, |queue| queue.name == name, |queue| queue.name.0);
+        let queue = slot.or_insert_with(|| Queue { name, holders: 0, entries: SmallVec::new() }).into_mut();
+        if queue.position(member, id).is_none() {
+            queue.entries.push(Entry { member, id, mode, digest_of, held_ticks: 0 });
+            queue.advance(false, &mut self.granted);
+        }
+    }
+
+    /// Ends a hold or a wait, if it has not been evicted.
+    #[inline]
+    pub fn release(&mut self, member: MemberId, id: LockId, name: LockName) {
+        let Ok(mut slot) = self.queues.find_entry(name.0, |queue| queue.name == name) else { return };
+        let queue = slot.get_mut();
+        let Some(index) = queue.position(member, id) else { return };
+        if queue.entries.len() == 1 {
+            slot.remove();
+        } else {
+            queue.entries.remove(index);
+            queue.holders -= usize::from(index < queue.holders);
+            queue.advance(false, &mut self.granted);
+        }
+    }
+
+    /// Drops the requests that came over a link which has closed.
+    pub fn forget(&mut self, member: MemberId) {
+        self.queues.retain(|queue| {
+            queue.evict(|entry| entry.member == member, &mut self.granted);
+            !queue.entries.is_empty()
+        });
+        self.granted.retain(|granted| granted.member != member);
+    }
+
+    /// Passes over holders that keep others waiting, if they are silent or overdue. Appends the remaining ones to `awaited`.
+    pub fn tick(&mut self, is_silent: impl Fn(MemberId) -> bool, awaited: &mut Vec<MemberId>) {
+        self.queues.retain(|queue| {
+            queue.entries[..queue.holders].iter_mut().for_each(|holder| holder.held_ticks += 1);
+            let is_contended = queue.holders < queue.entries.len();
+            let ticks_max = if is_contended { LOCK_HOLD_MS_MAX } else { LOCK_LEAK_MS } / LOCK_TICK_MS;
+            queue.evict(|entry| entry.held_ticks > ticks_max || (is_contended && is_silent(entry.member)), &mut self.granted);
+            if queue.holders < queue.entries.len() {
+                awaited.extend(queue.entries[..queue.holders].iter().map(|holder| holder.member));
+            }
+            !queue.entries.is_empty()
+        });
+        if self.queues.is_empty() && self.queues.capacity() > CAPACITY_KEPT {
+            self.queues = HashTable::new();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use LockMode::{Exclusive, Shared};
+    use rand::rngs::ChaCha8Rng;
+    use rand::{RngExt, SeedableRng};
+    use std::collections::BTreeMap;
+
+    const NAME: LockName = LockName(7);
+
+    /// A server with one request for each mode, from the member of the same number.
+    fn server(modes: &[LockMode]) -> LockServer {
+        let mut server = LockServer::default();
+        for (number, mode) in (0..).zip(modes) {
+            server.acquire(MemberId(number), Acquire { id: LockId(number), name: NAME, mode: *mode, digest_of: None });
+        }
+        server
+    }
+
+    fn grants(server: &mut LockServer) -> Vec<(u64, bool)> {
+        server.granted.drain(..).map(|granted| (granted.id.0, granted.is_forced)).collect()
+    }
+
+    fn release(server: &mut LockServer, number: u64) -> Vec<(u64, bool)> {
+        server.release(MemberId(number), LockId(number), NAME);
+        grants(server)
+    }
+
+    #[test]
+    fn shared_requests_hold_together_but_do_not_overtake() {
+        let server = &mut server(&[Shared, Shared, Exclusive, Shared, Shared]);
+        assert_eq!(grants(server), [(0, false), (1, false)]);
+        assert_eq!(release(server, 1), []);
+        assert_eq!(release(server, 0), [(2, false)]);
+        assert_eq!(release(server, 2), [(3, false), (4, false)]);
+    }
+
+    #[test]
+    fn holder_is_passed_over_only_when_overdue_and_in_the_way() {
+        let (alone, contended) = (&mut server(&[Exclusive]), &mut server(&[Exclusive, Exclusive]));
+        let mut awaited = Vec::new();
+        for _ in 0..LOCK_HOLD_MS_MAX / LOCK_TICK_MS {
+            alone.tick(|_| true, &mut Vec::new());
+            contended.tick(|_| false, &mut awaited);
+        }
+        assert_eq!((grants(contended), awaited[0]), (vec![(0, false)], MemberId(0)));
+        contended.tick(|_| false, &mut awaited);
+        assert_eq!(grants(contended), [(1, true)]);
+        // The late release must not end the next hold.
+        assert_eq!((release(contended, 0), contended.len(), alone.len()), (vec![], 1, 1));
+        (0..LOCK_LEAK_MS / LOCK_TICK_MS).for_each(|_| alone.tick(|_| false, &mut awaited));
+        assert_eq!(alone.len(), 0);
+    }
+
+    #[test]
+    fn silent_and_disconnected_members_lose_their_places() {
+        let server = &mut server(&[Exclusive; 4]);
+        grants(server);
+        server.tick(|member| member.0 % 2 == 0, &mut Vec::new());
+        assert_eq!(grants(server), [(2, true), (1, true)]);
+        server.forget(MemberId(1));
+        assert_eq!(grants(server), [(3, true)]);
+    }
+
+    #[test]
+    fn requests_for_several_names_exclude_each_other_and_never_deadlock() {
+        let (mut rng, mut server) = (ChaCha8Rng::seed_from_u64(1), LockServer::default());
+        let mut open: BTreeMap<LockId, (LockMode, Vec<LockName>, usize)> = BTreeMap::new();
+        for step in 0..5_000 {
+            let holding: Vec<LockId> = open.iter().filter(|(_, request)| request.2 == 0).map(|(id, _)| *id).collect();
+            assert_eq!(holding.is_empty(), open.is_empty());
+            for (a, b) in holding.iter().flat_map(|a| holding.iter().filter(move |b| a < *b).map(move |b| (a, b))) {
+                let (a, b) = (&open[a], &open[b]);
+                assert!((a.0, b.0) == (Shared, Shared) || a.1.iter().all(|name| !b.1.contains(name)));
+            }
+            if open.len() < 12 && step < 4_900 && rng.random_bool(0.6) {
+                let (id, mode) = (LockId(step), if rng.random() { Shared } else { Exclusive });
+                let names: Vec<LockName> = (0..5).filter(|name| *name == step % 5 || rng.random_bool(0.2)).map(LockName).collect();
+                names.iter().for_each(|name| server.acquire(MemberId(1), Acquire { id, name: *name, mode, digest_of: None }));
+                open.insert(id, (mode, names.clone(), names.len()));
+            } else if let Some(id) = open.keys().nth(rng.random_range(0..open.len().max(1))).copied() {
+                open.remove(&id).unwrap().1.into_iter().for_each(|name| server.release(MemberId(1), id, name));
+            }
+            server.granted.drain(..).for_each(|granted| open.get_mut(&granted.id).unwrap().2 -= 1);
+        }
+        assert_eq!(server.len(), 0);
+    }
+}
