@@ -90,6 +90,10 @@ pub struct PeerOptions {
     #[arg(help_heading = "HTTP and Redis frontends")]
     #[serde(deserialize_with = "deserialize_list")]
     pub resp_allow: Option<Vec<String>>,
+    /// Makes Redis commands on keys with this prefix linearizable also under faults; they then need a majority. Repeatable; "" for all
+    #[arg(long, env = "HENGE_RESP_LINEARIZABLE", value_name = "PREFIX", help_heading = "HTTP and Redis frontends")]
+    #[serde(deserialize_with = "deserialize_repeated")]
+    pub resp_linearizable: Option<Vec<String>>,
     /// File containing a token with write rights; HTTP and Redis clients must then present it or one from `henge token create`
     #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE", help_heading = "HTTP and Redis frontends")]
     pub client_token_file: Option<PathBuf>,
@@ -332,16 +336,25 @@ fn deserialize_memory<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Resu
 }
 
 fn deserialize_list<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected a string or a list of strings")]
-    enum List {
-        Text(String),
-        Items(Vec<String>),
-    }
     Ok(Option::<List>::deserialize(deserializer)?.map(|list| match list {
         List::Text(text) => text.split(',').map(String::from).collect(),
         List::Items(list) => list,
     }))
+}
+
+/// Like `deserialize_list`, for items that may contain commas.
+fn deserialize_repeated<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+    Ok(Option::<List>::deserialize(deserializer)?.map(|list| match list {
+        List::Text(text) => vec![text],
+        List::Items(list) => list,
+    }))
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a string or a list of strings")]
+enum List {
+    Text(String),
+    Items(Vec<String>),
 }
 
 /// Parses `--object-lease` into milliseconds.

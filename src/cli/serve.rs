@@ -235,7 +235,9 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
         .map(|listen| http::gateway_with_hosts(listen, insecure, http::Options { token: token.clone() }, hosts));
     let feature = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --resp-allow: {error}")));
     let allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
-    let resp = options.resp.clone().map(|listen| resp::gateway_allowing(listen, insecure, resp::Options { token }, allowed));
+    let linearizable = options.resp_linearizable.iter().flatten().map(|prefix| prefix.clone().into()).collect();
+    let policy = resp::Policy { allowed, linearizable };
+    let resp = options.resp.clone().map(|listen| resp::gateway_with_policy(listen, insecure, resp::Options { token }, policy));
     Ok(http.into_iter().chain(resp).collect())
 }
 

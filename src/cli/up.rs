@@ -67,6 +67,9 @@ pub struct Args {
     /// Non-atomic Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL)
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', help_heading = "Network")]
     resp_allow: Vec<resp::Feature>,
+    /// Makes Redis commands on keys with this prefix linearizable also under faults; they then need a majority. Repeatable; "" for all
+    #[arg(long, value_name = "PREFIX", help_heading = "Network")]
+    resp_linearizable: Vec<String>,
 }
 
 impl Args {
@@ -169,6 +172,7 @@ impl PeerSpec {
         }
         arguments.extend(args.http_allowed_hosts.iter().map(|host| format!("--http-allowed-hosts={host}")));
         arguments.extend(args.resp_allow.iter().map(|feature| format!("--resp-allow={feature}")));
+        arguments.extend(args.resp_linearizable.iter().map(|prefix| format!("--resp-linearizable={prefix}")));
         if let Some(file) = &global.secret_file {
             arguments.extend(["--secret-file".to_string(), file.display().to_string()]);
         }

@@ -33,6 +33,8 @@ pub(crate) const RESP_STAGED_READ_BYTES_MAX: usize = RESP_RESPONSE_BYTES_MAX;
 pub(crate) const RESP_BLOCK_INFO_BYTES_MAX: usize = 1 << 20;
 /// Attempts of a command that writes only if the value is as it read it, such as APPEND on a large object.
 pub const RESP_SWAP_ATTEMPTS_MAX: usize = 16;
+/// Writes to one key that wait together are merged up to about this many bytes, which keeps the result far below any other limit.
+pub(crate) const RESP_COMBINED_BYTES_MAX: usize = 128 << 10;
 /// Maximum memory of the commands between MULTI and EXEC, in bytes. Fits a command of the maximum size, or about 80,000 short ones.
 pub const RESP_BLOCK_BYTES_MAX: usize = 32 << 20;
 /// Maximum watched keys per connection. Each takes one operation of a transaction.

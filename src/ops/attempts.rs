@@ -6,8 +6,6 @@ use std::time::Duration;
 /// The ceiling of the random pause after a lost attempt. It doubles with each.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Backoff {
-    /// No pause.
-    None,
     /// From 1 ms up to this limit.
     UpTo(Duration),
     /// From twice the time that the attempt took, since contenders collide for that long, up to this limit.
@@ -44,7 +42,6 @@ impl Attempts {
     fn ceiling(&self, now: Duration) -> Option<Duration> {
         let retries = self.started.checked_sub(1)?;
         match self.backoff {
-            Backoff::None => None,
             Backoff::UpTo(limit) => Some(Duration::from_millis(1 << retries.min(32)).min(limit)),
             Backoff::ProportionalUpTo(limit) => {
                 Some(now.saturating_sub(self.last_start).saturating_mul(2 << retries.min(4)).min(limit))

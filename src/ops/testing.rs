@@ -3,6 +3,7 @@
 use super::redis::{RedisBackend, Uploaded};
 use super::{Backend, Runtime};
 use crate::auth::Action;
+use crate::message::lock::{LockId, LockRequest};
 use crate::message::{Failure, Found, Manifest, Reply, Request, Transaction, TransactionReply, Value};
 use crate::object::Publication;
 use bytes::Bytes;
@@ -23,6 +24,10 @@ pub(super) struct State {
     pub(super) requests: RefCell<Vec<Request>>,
     pub(super) transactions: RefCell<Vec<Transaction>>,
     pub(super) now: Cell<Duration>,
+    /// Locks are granted at once unless this is set.
+    pub(super) withholds_locks: Cell<bool>,
+    /// The number of commands under each lock that has been released.
+    pub(super) unlocks: RefCell<Vec<u32>>,
 }
 
 impl std::ops::Deref for MockBackend {
@@ -109,6 +114,25 @@ impl RedisBackend for MockBackend {
 
     fn user(&self) -> &str {
         "default"
+    }
+
+    fn next_lock_id(&self) -> LockId {
+        LockId(0)
+    }
+
+    async fn lock(&self, _: LockRequest) {
+        std::future::poll_fn(|_| if self.withholds_locks.get() { Poll::Pending } else { Poll::Ready(()) }).await;
+    }
+
+    async fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> Reply {
+        if let Some(lock) = lock {
+            self.lock(lock).await;
+        }
+        self.call(request).await
+    }
+
+    fn unlock(&self, _: LockId, commands: u32) {
+        self.unlocks.borrow_mut().push(commands);
     }
 
     async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, Failure> {

@@ -8,6 +8,7 @@ use super::objects::Objects;
 use super::port::{Admitted, Port, Query};
 use crate::limits;
 use crate::membership::PROTOCOL;
+use crate::peer::Event;
 use std::future::poll_fn;
 use std::sync::Arc;
 
@@ -86,7 +87,7 @@ impl Frontends {
 
 /// Passes the port's calls and queries to the driver, for as long as the server runs.
 pub(super) async fn serve_port(driver: SharedDriver, calls: Calls) {
-    let mut batch = Vec::new();
+    let (mut batch, mut unlocks) = (Vec::new(), Vec::new());
     loop {
         let queries = poll_fn(|context| calls.0.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)).await;
         {
@@ -99,6 +100,8 @@ pub(super) async fn serve_port(driver: SharedDriver, calls: Calls) {
                     driver.admit(from, frontend, PROTOCOL, call);
                 }
             }
+            calls.0.take_unlocks(&mut unlocks);
+            unlocks.drain(..).for_each(|(id, commands)| driver.enqueue(Event::Unlock { id, commands }));
         }
         // Callers on other threads could otherwise keep this task from ever yielding.
         tokio::task::coop::consume_budget().await;

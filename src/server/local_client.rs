@@ -10,6 +10,7 @@ use super::port::{Completion, LaneId, Port, Query, Ticket};
 use super::survey::Survey;
 use crate::auth::Action;
 use crate::membership::RingReport;
+use crate::message::lock::{LockId, LockRequest, LockedCall};
 use crate::message::{Reply, Request, Transaction, TransactionReply};
 use crate::peer::{Call, Response};
 use std::future::{Future, poll_fn};
@@ -25,6 +26,8 @@ pub struct LocalClient {
     name: &'static str,
     port: Arc<Port>,
     lane: LaneId,
+    /// For calls that wait for a lock. In the same lane, they could keep out the requests of its holder.
+    lock_lane: LaneId,
     lifecycle: LifecycleWatch,
     objects: Objects,
     access: Arc<Access>,
@@ -114,7 +117,7 @@ impl LocalClient {
         bytes_max: usize,
     ) -> LocalClient {
         let (lane, open) = (LaneId::DEFAULT, Arc::default());
-        LocalClient { name: "", port, lane, lifecycle, objects, access, open, bytes_max }
+        LocalClient { name: "", port, lane, lock_lane: lane, lifecycle, objects, access, open, bytes_max }
     }
 
     /// A client for the frontend of this name, with its own count of connections.
@@ -122,9 +125,10 @@ impl LocalClient {
         LocalClient { name, open: Arc::default(), ..self.clone() }
     }
 
-    /// A client that, with its clones, has at most `count` calls in the peer. Others wait, and are cancelled if they are dropped.
+    /// A client that, with its clones, has at most `count` calls in the peer, and as many that request locks. Others wait, and are
+    /// cancelled if they are dropped. Only such a client may request locks.
     pub(crate) fn limited_to(self, count: usize) -> LocalClient {
-        LocalClient { lane: self.port.add_lane(count), ..self }
+        LocalClient { lane: self.port.add_lane(count), lock_lane: self.port.add_lane(count), ..self }
     }
 
     pub(super) fn connections(&self) -> usize {
@@ -140,13 +144,47 @@ impl LocalClient {
     /// Like [`LocalClient::call`], but submits the request at once, so that the future need not hold it.
     #[inline]
     pub(crate) fn submit(&self, request: Request) -> PendingReply<'_> {
+        self.submit_as(self.lane, request, Call::Request)
+    }
+
+    /// Like [`LocalClient::submit`], for a read or write under a lock: one that the caller has, or this one.
+    #[inline]
+    pub(crate) fn submit_locked(&self, lock: Option<LockRequest>, request: Request) -> PendingReply<'_> {
+        let lane = if lock.is_some() { self.lock_lane } else { self.lane };
+        self.submit_as(lane, request, |request| {
+            Call::Locked(Box::new(match lock {
+                Some(lock) => LockedCall::AcquireAndRun(lock, request),
+                None => LockedCall::Run(request),
+            }))
+        })
+    }
+
+    /// Waits for a lock, or until a fault makes that pointless. The caller must have the right to write its keys.
+    pub(crate) async fn acquire(&self, lock: LockRequest) {
+        let mut ticket = self.port.submit(self.lock_lane, self.name, Call::Locked(Box::new(LockedCall::Acquire(lock))));
+        poll_fn(|context| ticket.poll(context)).await;
+    }
+
+    #[inline]
+    pub(crate) fn new_lock_id(&self) -> LockId {
+        self.port.next_lock_id()
+    }
+
+    /// Releases a lock under which this many commands have run.
+    #[inline]
+    pub(crate) fn release(&self, id: LockId, commands: u32) {
+        self.port.unlock(id, commands);
+    }
+
+    #[inline]
+    fn submit_as(&self, lane: LaneId, request: Request, into_call: impl FnOnce(Request) -> Call) -> PendingReply<'_> {
         let principal = self.principal();
         if let Err(failure) = principal.authorize(Action::of_request(&request)) {
             return Reply::Failed(failure).into();
         }
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
-        let ticket = self.port.submit(self.lane, self.name, Call::Request(request));
+        let ticket = self.port.submit(lane, self.name, into_call(request));
         PendingReply(Pending::Submitted { ticket, principal, is_write })
     }
 

@@ -47,7 +47,7 @@ impl DryRun {
     }
 
     /// The size of a key's copy, on which the cost of reading it depends.
-    pub fn size(&self, key: &Bytes) -> Size {
+    pub fn size(&self, key: &[u8]) -> Size {
         self.keys.get(key).map(|merged| Size::of(merged.entry.versions())).unwrap_or_default()
     }
 

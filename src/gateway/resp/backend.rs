@@ -1,7 +1,8 @@
 //! Runs Redis commands on the local peer.
 
 use crate::auth::Action;
-use crate::message::{Failure, Manifest};
+use crate::message::lock::{LockId, LockRequest};
+use crate::message::{Failure, Manifest, Reply, Request};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{RedisBackend, Uploaded};
 use crate::server::{LocalClient, Source, Stored};
@@ -16,6 +17,25 @@ impl RedisBackend for LocalClient {
 
     fn user(&self) -> &str {
         self.principal().name()
+    }
+
+    #[inline]
+    fn next_lock_id(&self) -> LockId {
+        self.new_lock_id()
+    }
+
+    fn lock(&self, lock: LockRequest) -> impl Future<Output = ()> {
+        self.acquire(lock)
+    }
+
+    #[inline]
+    fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply> {
+        self.submit_locked(lock, request)
+    }
+
+    #[inline]
+    fn unlock(&self, id: LockId, commands: u32) {
+        self.release(id, commands);
     }
 
     async fn upload(&self, publication: Publication, prefix: Option<Manifest>, data: Bytes) -> Result<Uploaded, Failure> {

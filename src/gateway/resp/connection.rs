@@ -71,7 +71,7 @@ enum Event {
 /// Serves one client until either side closes the connection.
 pub(super) async fn serve(shared: Rc<Shared>, socket: Socket, address: SocketAddr) {
     add(&shared.stats.connections, 1);
-    let connection = Connection {
+    let mut connection = Connection {
         session: Session::new(&shared, address, socket.tcp()),
         shared,
         socket,
@@ -89,10 +89,14 @@ pub(super) async fn serve(shared: Rc<Shared>, socket: Socket, address: SocketAdd
     if let Err(error) = connection.run().await {
         tracing::debug!(%address, %error, "RESP connection ended");
     }
+    let mut queue = std::mem::take(&mut connection.queue);
+    drop(connection);
+    queue.abandon();
+    poll_fn(|context| queue.poll(context)).await;
 }
 
 impl Connection {
-    async fn run(mut self) -> Result<()> {
+    async fn run(&mut self) -> Result<()> {
         let shared = self.shared.clone();
         let stopping = shared.authenticator.unrestricted().stopping();
         tokio::pin!(stopping);
@@ -189,11 +193,12 @@ impl Connection {
     /// Closes once the output is sent: RESP has no other way to report an error inside a bulk string.
     fn abandon_reply(&mut self, failure: &Failure) {
         tracing::debug!(address = %self.session.info.address, %failure, "truncated a Redis reply");
-        (self.streamed, self.queue, self.rejected, self.closing) = (StreamedReply::default(), Queue::default(), None, true);
+        self.queue.abandon();
+        (self.streamed, self.rejected, self.closing) = (StreamedReply::default(), None, true);
     }
 
     /// Closes with a linger, so that a client that is still sending can read the last response.
-    async fn close(mut self) -> Result<()> {
+    async fn close(&mut self) -> Result<()> {
         self.input = Input::default();
         self.update_budget();
         self.socket.writer.shutdown().await?;

@@ -3,7 +3,7 @@
 use super::session::ClientInfo;
 use crate::gateway::authenticator::Authenticator;
 use crate::limits;
-use crate::ops::redis::{self, Feature};
+use crate::ops::redis::{self, Policy};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -40,10 +40,10 @@ pub(super) fn add(count: &Cell<u64>, amount: u64) {
 }
 
 impl Shared {
-    pub(super) fn new(authenticator: Authenticator, address: String, connections_max: usize, allowed: Vec<Feature>) -> Rc<Shared> {
+    pub(super) fn new(authenticator: Authenticator, address: String, connections_max: usize, policy: Policy) -> Rc<Shared> {
         Rc::new(Shared {
             authenticator,
-            commands: Rc::new(redis::Shared::new(allowed, rand::random())),
+            commands: Rc::new(redis::Shared::new(policy, rand::random())),
             clients: RefCell::default(),
             stats: Stats::default(),
             connections_max,

@@ -22,6 +22,7 @@ use super::Token;
 use super::accept::{Refusals, accept_loop};
 use super::authenticator::Authenticator;
 use crate::limits::RESP_REQUESTS_MAX;
+pub(crate) use crate::ops::redis::Policy;
 pub use crate::ops::redis::{Feature, ParseFeatureError};
 #[doc(hidden)]
 pub use crate::ops::redis::{glob, json_path};
@@ -43,6 +44,11 @@ pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
 
 /// Like [`gateway`], with some of the features that are off by default.
 pub fn gateway_allowing(listen: String, insecure: bool, options: Options, allowed: Vec<Feature>) -> Gateway {
+    gateway_with_policy(listen, insecure, options, Policy { allowed, linearizable: Vec::new() })
+}
+
+/// Like [`gateway`], with all settings of the commands.
+pub(crate) fn gateway_with_policy(listen: String, insecure: bool, options: Options, policy: Policy) -> Gateway {
     const REFUSALS: Refusals = Refusals {
         busy: b"-ERR max number of clients reached\r\n",
         plaintext: b"-ERR this port requires TLS: use rediss:// or redis-cli --tls\r\n",
@@ -50,7 +56,7 @@ pub fn gateway_allowing(listen: String, insecure: bool, options: Options, allowe
     let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         let client = client.limited_to(RESP_REQUESTS_MAX);
-        let shared = Shared::new(Authenticator::new(&listener, client.clone(), options.token), address, connections_max, allowed);
+        let shared = Shared::new(Authenticator::new(&listener, client.clone(), options.token), address, connections_max, policy);
         let serve_connection = move |socket, address| connection::serve(shared.clone(), socket, address);
         Box::pin(accept_loop(listener, client, connections_max, REFUSALS, serve_connection)) as _
     };

@@ -11,6 +11,7 @@ use super::text::{TEXT_BYTES_MAX, get_text, text_reply};
 use super::unsupported;
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Condition, Expiry, FailureKind, KeyOperation, Mutation, Transaction};
+use crate::ops::Backend;
 use crate::ring::routing_key;
 use bytes::Bytes;
 
@@ -112,10 +113,15 @@ pub(super) async fn delifeq(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
 /// `DELEX key [IFEQ value | IFNE value]`.
 pub(super) async fn delex(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     match &args[1..] {
-        [key] => Ok(execute(db, KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.flag()),
+        [key] => Ok(Response::Integer(delete(db, key).await?.into())),
         [key, option, value] => compare_and_delete(db, key, option, value).await,
         _ => Err(wrong_arity("delex")),
     }
+}
+
+/// Deletes a key of any type. Returns true if it existed.
+pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
+    Ok(db.apply(KeyOperation::new(key.clone()).when(Condition::Present).then(DELETE)).await?.failed.is_none())
 }
 
 async fn compare_and_delete(db: &Database<impl RedisBackend>, key: &Bytes, option: &[u8], value: &Bytes) -> CommandResult {

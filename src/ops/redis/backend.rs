@@ -1,18 +1,31 @@
 //! The access to a cluster that Redis commands need, beyond that of other operations.
 
 use crate::auth::Action;
-use crate::message::{Failure, Manifest, TransactionOutcome};
+use crate::message::lock::{LockId, LockRequest};
+use crate::message::{Failure, Manifest, Reply, Request, TransactionOutcome};
 use crate::object::Publication;
 use crate::ops::Backend;
 use bytes::Bytes;
 
-/// A [`Backend`] with the rights of one user, and access to large objects.
+/// A [`Backend`] with the rights of one user, and access to locks and large objects.
 pub trait RedisBackend: Backend + Clone + 'static {
     /// Fails unless the user may do this.
     fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
 
     /// The user's name, for the log.
     fn user(&self) -> &str;
+
+    /// An id that no other lock request of this process has.
+    fn next_lock_id(&self) -> LockId;
+
+    /// Waits for a lock, or until a fault makes that pointless.
+    fn lock(&self, lock: LockRequest) -> impl Future<Output = ()>;
+
+    /// Like [`Backend::call`], under the lock of the request's key: one that the caller has, or else this one.
+    fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply>;
+
+    /// Releases a lock under which this many commands have run. It may not have been granted, or even requested.
+    fn unlock(&self, id: LockId, commands: u32);
 
     /// Stores the data of the object `prefix`, if there is one, followed by `data`.
     fn upload(

@@ -163,7 +163,7 @@ impl<B: RedisBackend> Command<B> {
                 self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key)))
             }
             // Only a token for all keys covers the empty one.
-            Handler::Flush(_) if db.shared.allowed.contains(&Feature::Flush) => {
+            Handler::Flush(_) if db.shared.policy.allowed.contains(&Feature::Flush) => {
                 backend.authorize(Action::Write(b"")).map_err(|denied| Failure {
                     message: format!("{}; a flush needs write rights on all keys", denied.message),
                     ..denied

@@ -1,7 +1,7 @@
 //! INCR and related commands.
 //!
 //! A missing key becomes a counter. Each increment is a separate version, so none is lost across peers or network partitions. The
-//! response is a preceding majority read plus this increment, so it may omit concurrent increments.
+//! response is a majority read plus this increment, both under the key's lock.
 //!
 //! A number that was written as a string stays a string, and each increment is a transaction.
 
@@ -10,33 +10,35 @@ use super::database::Database;
 use super::hashes::is_hash;
 use super::response::{CommandResult, Response, wrong_type};
 use super::strings::parse_integer;
+use super::update::Update;
 use crate::message::{Condition, Expiry, KeyOperation, Mutation, Value};
-use crate::ops::Change;
+use crate::ops::{Change, unexpected_reply};
 use crate::vclock::counter_add;
 use bytes::Bytes;
 
 /// `INCR key`.
 pub(super) async fn incr(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    add(db, &args[1], 1).await
+    db.update(&args[1], Update::Add(1)).await
 }
 
 /// `DECR key`.
 pub(super) async fn decr(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    add(db, &args[1], -1).await
+    db.update(&args[1], Update::Add(-1)).await
 }
 
 /// `INCRBY key amount`.
 pub(super) async fn incrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    add(db, &args[1], parse_integer(&args[2])?).await
+    db.update(&args[1], Update::Add(parse_integer(&args[2])?)).await
 }
 
 /// `DECRBY key amount`.
 pub(super) async fn decrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let amount = parse_integer(&args[2])?.checked_neg().ok_or_else(|| Response::error("ERR decrement would overflow"))?;
-    add(db, &args[1], amount).await
+    db.update(&args[1], Update::Add(amount)).await
 }
 
-async fn add(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> CommandResult {
+/// The write of an [`Update::Add`]. Returns the number before it.
+pub(super) async fn add_to_key(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
     let before = match db.get(key).await?.map(|found| found.value) {
         Some(Some(value)) if is_hash(&value) => return Err(wrong_type()),
         // Boxed, so that the future for a counter stays small.
@@ -48,22 +50,21 @@ async fn add(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Comm
     add_to_counter(db, key, before, amount).await
 }
 
-async fn add_to_string(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> CommandResult {
+async fn add_to_string(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
     // If the string is gone by now, other clients may be incrementing a counter. A new string would conflict with it.
     let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
     let operation = KeyOperation { conditions, ..KeyOperation::new(key.clone()) };
     let outcome = db.apply(operation.then(Mutation::Add(amount)).returning_value()).await?;
     match outcome.failed {
-        None => outcome.number(),
+        None => Ok(i128::from(outcome.number.ok_or_else(unexpected_reply)?) - i128::from(amount)),
         Some(_) => add_to_counter(db, key, sum(outcome.previous.map(|found| found.value))?, amount).await,
     }
 }
 
-async fn add_to_counter(db: &Database<impl RedisBackend>, key: &Bytes, before: i128, amount: i64) -> CommandResult {
-    let after = counter_add(before, amount).ok_or_else(overflow)?;
+async fn add_to_counter(db: &Database<impl RedisBackend>, key: &Bytes, before: i128, amount: i64) -> Result<i128, Response> {
+    counter_add(before, amount).ok_or_else(overflow)?;
     db.write(key, Change::Increment { path: String::new(), amount }, Expiry::Never).await?;
-    // A counter on its way back into range does not fit a RESP integer yet.
-    Ok(i64::try_from(after).map_or_else(|_| Response::Bulk(after.to_string().into()), Response::Integer))
+    Ok(before)
 }
 
 /// The sum of a counter, or 0 if the key is missing.
@@ -75,6 +76,6 @@ fn sum(current: Option<Option<Value>>) -> Result<i128, Response> {
     }
 }
 
-fn overflow() -> Response {
+pub(super) fn overflow() -> Response {
     Response::error("ERR increment or decrement would overflow")
 }

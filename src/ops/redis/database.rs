@@ -1,29 +1,43 @@
 //! A command's access to the keys. Every read resolves siblings by last-writer-wins.
 
 use super::backend::RedisBackend;
+use super::combine::Groups;
 use super::cursors::Cursors;
 use super::expiry::remaining_ms;
 use super::feature::Feature;
-use super::multi::{self, Stage, Watches};
+use super::multi::{self, Block, Stage, Watches};
 use super::response::{CommandResult, Response, wrong_type};
+use super::update::Updates;
 use crate::broken::mutant;
-use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
+use crate::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::message::lock::{LockMode, LockRequest};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Reply, Transaction, TransactionOutcome, TransactionReply,
+    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Reply, Request, Transaction, TransactionOutcome, TransactionReply,
 };
-use crate::ops::attempts::{Attempts, Backoff};
-use crate::ops::{Change, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
+use crate::ops::{Backend, Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
 use crate::vclock::{Path, element_name};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Members of more bytes than this are looked up in the whole value, so that the request stays far below the frame size limit.
 const SAMPLE_BYTES_MAX: usize = 64 << 10;
 
+/// The settings of a listener's commands.
+#[derive(Clone, Default, Debug)]
+pub struct Policy {
+    /// The optional commands that are enabled.
+    pub allowed: Vec<Feature>,
+    /// Commands on keys with one of these prefixes are conditional operations.
+    pub linearizable: Vec<Bytes>,
+}
+
 /// The state that all connections to one listener share.
 pub struct Shared {
-    pub(super) allowed: Vec<Feature>,
+    pub(super) policy: Policy,
+    pub(super) updates: Updates,
+    pub(super) blocks: Groups<Block>,
     pub(crate) cursors: RefCell<Cursors>,
     /// Reads resolved by last-writer-wins.
     pub(crate) resolved: Cell<u64>,
@@ -33,37 +47,93 @@ pub struct Shared {
 
 impl Shared {
     /// `random` makes the cursors of SCAN distinct from those of other peers.
-    pub fn new(allowed: Vec<Feature>, random: u64) -> Shared {
-        Shared { allowed, cursors: RefCell::new(Cursors::new(random)), resolved: Cell::new(0), hidden: Cell::new(0) }
+    pub fn new(policy: Policy, random: u64) -> Shared {
+        let (updates, blocks, resolved, hidden) = Default::default();
+        Shared { policy, updates, blocks, cursors: RefCell::new(Cursors::new(random)), resolved, hidden }
     }
 }
 
 /// The keys as one command sees them. It keeps the rights that it started with across a later `AUTH`.
-#[derive(Clone)]
 pub(crate) struct Database<B> {
-    pub(super) backend: B,
+    pub(super) backend: Rc<B>,
     pub(super) shared: Rc<Shared>,
     pub(super) mode: Mode,
 }
 
 /// Where a command's reads and writes go.
-#[derive(Clone)]
 pub(super) enum Mode {
     /// To the backend.
     Direct,
     /// The same, but reads of the keys that EXEC could write are ordered with these watches.
     Watching(Rc<Watches>),
+    /// To the backend, under the locks of their keys. The first one takes the request for those along, if that is still here.
+    Locked(Cell<Option<LockRequest>>),
     /// To a copy of the keys, while EXEC prepares its write.
     Staged(Rc<Stage>),
 }
 
-impl<B: RedisBackend> Database<B> {
-    pub(super) fn in_mode(&self, mode: Mode) -> Rc<Database<B>> {
-        Rc::new(Database { backend: self.backend.clone(), shared: self.shared.clone(), mode })
+impl<B: RedisBackend> Backend for Database<B> {
+    type Runtime = B::Runtime;
+
+    /// Starts a request at once, so that the future need not hold it. Requires: the mode is not [`Mode::Staged`].
+    #[inline]
+    fn call(&self, request: Request) -> impl Future<Output = Reply> {
+        enum Started<A, B> {
+            Unlocked(A),
+            Locked(B),
+        }
+        let started = match &self.mode {
+            Mode::Locked(unsent) => Started::Locked(self.backend.call_locked(unsent.take(), request)),
+            _ => Started::Unlocked(self.backend.call(request)),
+        };
+        async move {
+            match started {
+                Started::Unlocked(reply) => reply.await,
+                Started::Locked(reply) => reply.await,
+            }
+        }
     }
 
-    pub(super) fn runtime(&self) -> &impl Runtime {
+    /// A transaction that writes shares the locks of its keys with other transactions, unless the command has them already.
+    async fn transact(&self, transaction: Transaction) -> TransactionReply {
+        // One with too many operations is refused.
+        let mut needs_lock = !transaction.is_read_only() && transaction.operations.len() <= TRANSACTION_OPERATIONS_MAX;
+        mutant!(TransactionUnlocked, needs_lock = false);
+        let _locked = match &self.mode {
+            Mode::Staged(stage) => return stage.transact(transaction),
+            Mode::Direct | Mode::Watching(_) if needs_lock => {
+                Some(self.lock(transaction.operations.iter().map(|operation| operation.key.clone()), LockMode::Shared).await)
+            }
+            _ => None,
+        };
+        self.await_lock().await;
+        self.backend.transact(transaction).await
+    }
+
+    fn runtime(&self) -> &B::Runtime {
         self.backend.runtime()
+    }
+}
+
+impl<B: RedisBackend> Database<B> {
+    pub(super) fn new(backend: B, shared: Rc<Shared>) -> Database<B> {
+        Database { backend: Rc::new(backend), shared, mode: Mode::Direct }
+    }
+
+    #[inline]
+    pub(super) fn in_mode(&self, mode: Mode) -> Database<B> {
+        Database { backend: self.backend.clone(), shared: self.shared.clone(), mode }
+    }
+
+    /// True if every command on the key must be a conditional operation. On a copy, the commit is that.
+    #[inline]
+    pub(super) fn is_linearizable(&self, key: &[u8]) -> bool {
+        self.shared.policy.linearizable.iter().any(|prefix| key.starts_with(prefix)) && !matches!(self.mode, Mode::Staged(_))
+    }
+
+    /// True if no other Redis command writes between this one's requests.
+    pub(super) fn is_exclusive(&self) -> bool {
+        matches!(self.mode, Mode::Locked(_) | Mode::Staged(_))
     }
 
     /// The local Unix time in milliseconds.
@@ -98,7 +168,11 @@ impl<B: RedisBackend> Database<B> {
     pub(super) async fn peek(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         match &self.mode {
             Mode::Staged(stage) => stage.read(key, &part),
-            _ => Ok(Read { part, ..read_of(key) }.send(&self.backend).await?.into_found()),
+            _ => {
+                let mut consistency = if self.is_linearizable(key) { Consistency::Linearizable } else { Consistency::Sloppy };
+                mutant!(LinearizableReadPlain, consistency = Consistency::Sloppy);
+                Ok(Read { part, consistency, ..read_of(key) }.send(self).await?.into_found())
+            }
         }
     }
 
@@ -118,9 +192,9 @@ impl<B: RedisBackend> Database<B> {
         let is_plain = match &self.mode {
             Mode::Direct => true,
             Mode::Watching(watches) => !watches.shares_tag_with(key),
-            Mode::Staged(_) => false,
+            Mode::Locked(_) | Mode::Staged(_) => false,
         };
-        is_plain.then(|| self.backend.call(read_of(key).into_request()))
+        (is_plain && !self.is_linearizable(key)).then(|| self.backend.call(read_of(key).into_request()))
     }
 
     /// Interprets the reply to [`Database::start_get`].
@@ -133,13 +207,17 @@ impl<B: RedisBackend> Database<B> {
 
     /// Like [`Database::get`], but a large set or document may lack members other than these. Only this read reports the key's
     /// expiry.
-    pub(super) fn sample(&self, key: &Bytes, members: &[Bytes]) -> impl Future<Output = Result<Option<Found>, Response>> {
+    pub(super) fn sample<'a>(
+        &self,
+        key: &Bytes,
+        members: impl IntoIterator<Item = &'a Bytes, IntoIter: Clone>,
+    ) -> impl Future<Output = Result<Option<Found>, Response>> {
         mutant!(KeptExpiryEarliest, return self.read(key, Part::Whole));
         self.read(key, sample_of(members))
     }
 
     /// A sample for a command that would skip its write on a stale value, and yet report success.
-    pub(super) async fn current_sample(&self, key: &Bytes, members: &[Bytes]) -> Result<Option<Found>, Response> {
+    pub(super) async fn current_sample(&self, key: &Bytes, members: &BTreeSet<Bytes>) -> Result<Option<Found>, Response> {
         let found = self.sample(key, members).await?;
         mutant!(StaleSampleTrusted, return Ok(found));
         found.iter().try_for_each(Found::require_owners)?;
@@ -156,7 +234,7 @@ impl<B: RedisBackend> Database<B> {
         let write = Write { key: key.clone(), change, options: WriteOptions { expiry, ..WriteOptions::default() } };
         let started = match &self.mode {
             Mode::Staged(stage) => Started::Staged(Box::new(stage.write(write))),
-            _ => Started::Sent(self.backend.call(write.into_request())),
+            _ => Started::Sent(self.call(write.into_request())),
         };
         async move {
             match started {
@@ -176,13 +254,6 @@ impl<B: RedisBackend> Database<B> {
                 self.write(key, change, Expiry::After(remaining_ms(at_ms, self.wall_ms()))).await.map(drop)
             }
             result => result,
-        }
-    }
-
-    pub(super) async fn transact(&self, transaction: Transaction) -> TransactionReply {
-        match &self.mode {
-            Mode::Staged(stage) => stage.transact(transaction),
-            _ => self.backend.transact(transaction).await,
         }
     }
 
@@ -216,26 +287,18 @@ fn read_of(key: &Bytes) -> Read {
 }
 
 /// The sample of these members, or of all if they are too many.
-pub(super) fn sample_of(members: &[Bytes]) -> Part {
-    if members.iter().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
+pub(super) fn sample_of<'a>(members: impl IntoIterator<Item = &'a Bytes, IntoIter: Clone>) -> Part {
+    let members = members.into_iter();
+    if members.clone().map(|member| member.len() + 1).sum::<usize>() > SAMPLE_BYTES_MAX {
         return whole_sample();
     }
     // A name that makes no path is in no value.
-    Part::Sample(members.iter().filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect())
+    Part::Sample(members.filter_map(|member| Path::ROOT.push(&element_name(member)).ok()).collect())
 }
 
 /// The sample of every member.
 pub(super) fn whole_sample() -> Part {
     Part::Sample(vec![Path::ROOT])
-}
-
-/// The attempts of a command that writes only if the value is as it read it. After the last, it fails with [`contended`].
-pub(super) fn swap_attempts() -> Attempts {
-    Attempts::new(RESP_SWAP_ATTEMPTS_MAX as u32, Backoff::None)
-}
-
-pub(super) fn contended() -> Response {
-    Response::error(format!("RETRY other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written"))
 }
 
 /// The result of a transaction on one key.

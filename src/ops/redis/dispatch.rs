@@ -2,7 +2,7 @@
 
 use super::backend::RedisBackend;
 use super::command::{Args, Command, Handler, Local};
-use super::database::{Database, Mode, Shared};
+use super::database::{Database, Shared};
 use super::feature::Feature;
 use super::multi::{self, Multi};
 use super::queue::{CommandFuture, KeyAccess};
@@ -54,7 +54,7 @@ pub enum Step {
 impl<B: RedisBackend> Session<B> {
     /// The state of a new connection.
     pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
-        Session { db: Rc::new(Database { backend, shared, mode: Mode::Direct }), multi: Multi::default() }
+        Session { db: Rc::new(Database::new(backend, shared)), multi: Multi::default() }
     }
 
     /// The backend of new commands.
@@ -64,7 +64,7 @@ impl<B: RedisBackend> Session<B> {
 
     /// Gives later commands other rights.
     pub(crate) fn set_backend(&mut self, backend: B) {
-        self.db = Rc::new(Database { backend, shared: self.db.shared.clone(), mode: Mode::Direct });
+        self.db = Rc::new(Database::new(backend, self.db.shared.clone()));
     }
 }
 
@@ -103,7 +103,7 @@ fn admit<C: Connection>(
     command.authorize(db, args)?;
     match command.handler {
         Handler::Unsupported(reason) => Err(Response::error(reason)),
-        Handler::Flush(_) if !db.shared.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
+        Handler::Flush(_) if !db.shared.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
         _ => Ok(command),
     }
 }
@@ -115,7 +115,8 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
         Handler::Transaction(control) => multi::control(connection, control, &args).unwrap_or_else(Step::Response),
         Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) => {
             let (Session { db, multi }, access) = (connection.session(), command.access(&args));
-            Step::Async(run(multi.attach_watches(db), args), access)
+            let db = multi.attach_watches(db);
+            Step::Async(multi::wrap_linearizable(&db, command, &args).unwrap_or_else(|| run(db, args)), access)
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(reason)),
     }

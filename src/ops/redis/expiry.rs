@@ -2,14 +2,15 @@
 
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};
-use super::keys::remove;
 use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
+use super::update::Update;
 use crate::broken::mutant;
 use crate::limits::TTL_MS_MAX;
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, ValueType};
 use crate::ops::{Change, Written};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// Parses the argument of `EX`, `PX`, `EXAT` or `PXAT`, which must be positive, as in Redis.
 pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
@@ -81,7 +82,7 @@ async fn set(
     let base_ms = if from_now { i64::try_from(db.wall_ms()).unwrap_or(i64::MAX) } else { 0 };
     let at =
         parse_integer(&args[2])?.checked_mul(factor).and_then(|time| time.checked_add(base_ms)).ok_or_else(|| invalid(command))?;
-    if options != ExpireOptions::default() {
+    if options != ExpireOptions::default() || db.is_linearizable(&args[1]) {
         let expiry = match from_now {
             _ if at <= base_ms => Expiry::At(1),
             true => Expiry::After(at.abs_diff(base_ms)),
@@ -91,9 +92,8 @@ async fn set(
         return Ok(db.apply(operation.then(Mutation::Expire(expiry))).await?.flag());
     }
     // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
-    let existed =
-        if at <= base_ms { remove(db, &args[1]).await? } else { set_expiry(db, &args[1], Expiry::At(at.unsigned_abs())).await? };
-    Ok(Response::Integer(existed.into()))
+    let is_past = !from_now && at.unsigned_abs() <= db.wall_ms();
+    db.update(&args[1], if at <= base_ms { Update::Delete } else { Update::Expire { at_ms: at.unsigned_abs(), is_past } }).await
 }
 
 /// The options of the EXPIRE commands.
@@ -129,6 +129,7 @@ impl ExpireOptions {
     /// The conditions for changing a key's expiry to `new`. Each is false for a missing key.
     fn conditions(&self, new: Expiry) -> Vec<Condition> {
         let conditions = [
+            (*self == ExpireOptions::default()).then_some(Condition::Present),
             self.nx.then_some(Condition::Persistent),
             self.xx.then_some(Condition::ExpiresBefore(Expiry::Never)),
             self.gt.then_some(Condition::ExpiresBefore(new)),
@@ -139,17 +140,22 @@ impl ExpireOptions {
 }
 
 /// Returns true if the key exists.
-async fn set_expiry(db: &Database<impl RedisBackend>, key: &Bytes, expiry: Expiry) -> Result<bool, Response> {
+pub(super) async fn set_expiry(db: &Database<impl RedisBackend>, key: &Bytes, expiry: Expiry) -> Result<bool, Response> {
     Ok(!matches!(db.write(key, Change::Expire, expiry).await?, Written::Missing))
 }
 
 /// `PERSIST key`: returns 1 if the key had an expiry. Afterwards none of its members has one.
 pub(super) async fn persist(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let Some(found) = db.current_sample(&args[1], &[]).await? else { return Ok(Response::Integer(0)) };
+    db.update(&args[1], Update::Persist).await
+}
+
+/// The write of an [`Update::Persist`]. Returns true if the key had an expiry.
+pub(super) async fn clear_expiry(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
+    let Some(found) = db.current_sample(key, &BTreeSet::new()).await? else { return Ok(false) };
     let expires = found.expiry_ms != 0;
-    let must_clear = expires || may_expire_in_part(db, &args[1], &found).await?;
-    let is_cleared = must_clear && set_expiry(db, &args[1], Expiry::Never).await?;
-    Ok(Response::Integer((expires && is_cleared).into()))
+    let must_clear = expires || may_expire_in_part(db, key, &found).await?;
+    let is_cleared = must_clear && set_expiry(db, key, Expiry::Never).await?;
+    Ok(expires && is_cleared)
 }
 
 /// False if no member of a permanent key has an expiry of its own.
@@ -217,7 +223,7 @@ mod tests {
         let sample = Found { dots, ..found(r#"{"a":"1","b":"2"}"#, 0) };
         for stood_in in [0, 1] {
             let backend = backend([Reply::Found(sample.clone()), Reply::Found(Found { stood_in, ..sample.clone() })], []);
-            let db = Database { backend, shared: Shared::new(Vec::new(), 0).into(), mode: Mode::Direct };
+            let db = Database::new(backend, Shared::new(Default::default(), 0).into());
             assert_eq!(run(persist(&db, &["PERSIST".into(), "k".into()])).is_err(), stood_in > 0);
         }
     }

@@ -3,16 +3,18 @@
 //! Names and values that are not UTF-8 are escaped like set members. A member that is not a string reads as its JSON text.
 
 use super::backend::RedisBackend;
-use super::database::{Database, contended, swap_attempts};
+use super::database::Database;
 use super::expiry::kept_expiry;
+use super::lock::Swaps;
 use super::member_scan;
 use super::response::{CommandResult, Response, wrong_arity, wrong_type};
 use super::scan::parse_cursor;
 use super::shape::{Attempt, Shape};
 use super::strings::{bounded, parse_integer};
+use super::update::Update;
 use crate::limits::PATH_BYTES_MAX;
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, Value, ValueType};
-use crate::ops::{Change, unexpected_reply};
+use crate::ops::{Backend, Change, unexpected_reply};
 use crate::vclock::{Path, element_member, element_name};
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -75,7 +77,7 @@ fn to_json(value: &[u8]) -> serde_json::Value {
 
 /// `HSET key field value …`: returns the number of new fields.
 pub(super) async fn hset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    set_fields(db, args, "hset").await.map(Response::count)
+    set_fields(db, args, "hset").await
 }
 
 /// `HMSET key field value …`.
@@ -83,64 +85,89 @@ pub(super) async fn hmset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
     set_fields(db, args, "hmset").await.map(|_| Response::OK)
 }
 
-async fn set_fields(db: &Database<impl RedisBackend>, args: &[Bytes], command: &str) -> Result<usize, Response> {
+async fn set_fields(db: &Database<impl RedisBackend>, args: &[Bytes], command: &str) -> CommandResult {
     let (key, pairs) = (&args[1], &args[2..]);
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_arity(command));
     }
-    let fields: BTreeMap<&Bytes, &Bytes> = pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect();
-    let names: Vec<Bytes> = fields.keys().copied().cloned().collect();
-    names.iter().try_for_each(|name| field_path(name).map(drop))?;
-    let found = db.sample(key, &names).await?;
+    pairs.iter().step_by(2).try_for_each(|name| field_path(name).map(drop))?;
+    db.update(key, Update::SetFields(pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())).await
+}
+
+/// Returns the names of the new fields.
+pub(super) async fn write_fields(
+    db: &Database<impl RedisBackend>,
+    key: &Bytes,
+    fields: &BTreeMap<Bytes, Bytes>,
+) -> Result<BTreeSet<Bytes>, Response> {
+    let found = db.sample(key, fields.keys()).await?;
     let (expiry, hash) = (kept_expiry(found.as_ref())?, Hash::of(found)?);
-    let patch: serde_json::Value = fields.into_iter().map(|(name, value)| (element_name(name), to_json(value))).collect();
+    let patch: serde_json::Value = fields.iter().map(|(name, value)| (element_name(name), to_json(value))).collect();
     db.write_until(key, Change::Merge(patch.to_string().into()), expiry).await?;
-    Ok(names.iter().filter(|name| !hash.fields.contains_key(*name)).count())
+    Ok(fields.keys().filter(|name| !hash.fields.contains_key(*name)).cloned().collect())
 }
 
 /// `HSETNX key field value`.
 pub(super) async fn hsetnx(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let path = field_path(&args[2])?;
+    let (key, path) = (&args[1], field_path(&args[2])?);
     let set = Mutation::Set(path.clone(), to_json(&args[3]).to_string().into(), Expiry::Keep);
-    let create = KeyOperation::new(args[1].clone()).at(path).when(Condition::Absent).then(set);
-    let (mut shape, mut attempts) = (Shape::Object, swap_attempts());
-    while attempts.next(db.runtime()).await {
-        match shape.transact(db, &args[1], vec![create.clone()]).await? {
-            Attempt::Applied => return Ok(Response::Integer(1)),
+    let create = KeyOperation::new(key.clone()).at(path).when(Condition::Absent).then(set);
+    let (mut shape, mut swaps) = (Shape::Object, Swaps::optimistic(db, key));
+    loop {
+        match shape.transact(swaps.next().await?, key, vec![create.clone()]).await? {
+            Attempt::Applied(_) => return Ok(Response::Integer(1)),
             Attempt::Unmet(_) => return Ok(Response::Integer(0)),
             Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
             Attempt::OtherShape(actual) => shape = actual,
         }
     }
-    Err(contended())
 }
 
 /// `HINCRBY key field amount`.
 pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let (key, amount, path) = (&args[1], parse_integer(&args[3])?, field_path(&args[2])?);
-    let hash = Hash::part(db, key, &args[2..3]).await?;
-    let operation = KeyOperation::new(key.clone()).at(path.clone()).when(Condition::NotACounter);
-    let outcome = db.apply(operation.then(Mutation::AddToField(path.clone(), amount))).await?;
-    if outcome.failed.is_none() {
-        return outcome.number();
+    let mut add = KeyOperation::new(key.clone()).at(path.clone()).then(Mutation::AddToField(path.clone(), amount));
+    // Another frontend may have made the field a counter. A string would conflict with its further increments.
+    add.conditions.extend((!db.is_linearizable(key)).then_some(Condition::NotACounter));
+    let (mut shape, mut swaps) = (Shape::Object, Swaps::optimistic(db, key));
+    loop {
+        let db = swaps.next().await?;
+        match shape.transact(db, key, vec![add.clone()]).await? {
+            Attempt::Applied(sum) => return Ok(Response::Integer(sum.ok_or_else(unexpected_reply)?)),
+            Attempt::Unmet(_) if db.is_exclusive() => return add_to_counter_field(db, key, &args[2], amount).await,
+            Attempt::Unmet(_) => swaps.stop_sharing(),
+            Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
+            Attempt::OtherShape(actual) => shape = actual,
+        }
     }
-    // Another frontend has made the field a counter. A string would conflict with its further increments.
-    let before = hash.fields.get(&args[2]).map_or(Ok(0), |digits| parse_integer(digits))?;
-    db.write(key, Change::Increment { path, amount }, Expiry::Never).await?;
+}
+
+async fn add_to_counter_field(db: &Database<impl RedisBackend>, key: &Bytes, name: &Bytes, amount: i64) -> CommandResult {
+    let hash = Hash::part(db, key, std::slice::from_ref(name)).await?;
+    let before = hash.fields.get(name).map_or(Ok(0), |digits| parse_integer(digits))?;
+    db.write(key, Change::Increment { path: field_path(name)?, amount }, Expiry::Never).await?;
     Ok(Response::Integer(before.checked_add(amount).ok_or_else(unexpected_reply)?))
 }
 
 /// `HDEL key field …`: returns the number of fields removed.
 pub(super) async fn hdel(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let hash = Hash::of(db.current_sample(&args[1], &args[2..]).await?)?;
-    let names: BTreeSet<Bytes> = args[2..].iter().filter(|name| hash.fields.contains_key(*name)).cloned().collect();
-    let count = names.len();
-    if count > 0 {
+    db.update(&args[1], Update::RemoveFields(args[2..].iter().cloned().collect())).await
+}
+
+/// Returns the names of the fields that existed.
+pub(super) async fn remove_fields(
+    db: &Database<impl RedisBackend>,
+    key: &Bytes,
+    named: &BTreeSet<Bytes>,
+) -> Result<BTreeSet<Bytes>, Response> {
+    let hash = Hash::of(db.current_sample(key, named).await?)?;
+    let names: BTreeSet<Bytes> = named.iter().filter(|name| hash.fields.contains_key(*name)).cloned().collect();
+    if !names.is_empty() {
         // Unlike the delete of a path, this leaves no empty object, so the key disappears with its last field.
-        let change = Change::Elements { path: String::new(), add: Vec::new(), remove: names.into_iter().collect() };
-        db.write(&args[1], change, Expiry::Never).await?;
+        let change = Change::Elements { path: String::new(), add: Vec::new(), remove: names.iter().cloned().collect() };
+        db.write(key, change, Expiry::Never).await?;
     }
-    Ok(Response::count(count))
+    Ok(names)
 }
 
 /// Replies with a function of the value of one field.

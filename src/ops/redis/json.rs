@@ -1,8 +1,9 @@
 //! JSON.GET, JSON.SET and JSON.DEL on documents, with the replies of RedisJSON. Each write is one transaction.
 
 use super::backend::RedisBackend;
-use super::database::{Database, contended, swap_attempts};
+use super::database::Database;
 use super::json_path::JsonPath;
+use super::lock::Swaps;
 use super::response::{CommandResult, Response, syntax_error, wrong_arity, wrong_type};
 use super::shape::{Attempt, Shape};
 use super::strings::response_too_large;
@@ -80,11 +81,10 @@ pub(super) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
     // Invalid JSON is an error even if nothing would be written.
     leaves_from_json(&json, &path).map_err(|error| Response::error(format!("ERR {error}")))?;
     let is_element = JsonPath::ends_with_index(&args[2]);
-    SetCommand { db, key, path, is_element, json, may_create, may_replace }.run().await
+    SetCommand { key, path, is_element, json, may_create, may_replace }.run(db).await
 }
 
-struct SetCommand<'a, B> {
-    db: &'a Database<B>,
+struct SetCommand<'a> {
     key: &'a Bytes,
     path: Path,
     /// True if the path ends with an array index, which must exist.
@@ -94,33 +94,32 @@ struct SetCommand<'a, B> {
     may_replace: bool,
 }
 
-impl<B: RedisBackend> SetCommand<'_, B> {
-    async fn run(&self) -> CommandResult {
-        let (mut shape, mut attempts) = (Shape::Object, swap_attempts());
-        while attempts.next(self.db.runtime()).await {
+impl SetCommand<'_> {
+    async fn run(&self, db: &Database<impl RedisBackend>) -> CommandResult {
+        let (mut shape, mut swaps) = (Shape::Object, Swaps::optimistic(db, self.key));
+        loop {
             let attempt = match (shape, self.path.parent()) {
                 (Shape::Missing, _) if !self.may_create => return Ok(Response::Null),
                 (Shape::Missing, Some(_)) => return Err(Response::error("ERR new objects must be created at the root")),
-                (_, None) => self.set_root(shape).await?,
-                (_, Some(parent)) => self.set_below(shape, &parent).await?,
+                (_, None) => self.set_root(swaps.next().await?, shape).await?,
+                (_, Some(parent)) => self.set_below(swaps.next().await?, shape, &parent).await?,
             };
             match attempt {
-                Attempt::Applied => return Ok(Response::OK),
+                Attempt::Applied(_) => return Ok(Response::OK),
                 Attempt::Unmet(_) => return Ok(Response::Null),
                 Attempt::OtherShape(actual) => shape = actual,
             }
         }
-        Err(contended())
     }
 
-    async fn set_root(&self, shape: Shape) -> Result<Attempt, Response> {
+    async fn set_root(&self, db: &Database<impl RedisBackend>, shape: Shape) -> Result<Attempt, Response> {
         let put = self.write(Mutation::Put(Body::Json(self.json.clone()), Expiry::Keep));
-        shape.transact(self.db, self.key, vec![put]).await
+        shape.transact(db, self.key, vec![put]).await
     }
 
     /// Replaces the value at the path, or else adds it to its parent, which must be an object.
-    async fn set_below(&self, shape: Shape, parent: &Path) -> Result<Attempt, Response> {
-        let transact = |operations| shape.transact(self.db, self.key, operations);
+    async fn set_below(&self, db: &Database<impl RedisBackend>, shape: Shape, parent: &Path) -> Result<Attempt, Response> {
+        let transact = |operations| shape.transact(db, self.key, operations);
         let set = self.write(Mutation::Set(self.path.to_text(), self.json.clone(), Expiry::Keep));
         let has_parent = parent.is_root() && shape == Shape::Object;
         if has_parent && self.may_create && !self.is_element {
@@ -134,8 +133,12 @@ impl<B: RedisBackend> SetCommand<'_, B> {
             return Ok(attempt);
         }
         if self.is_element {
-            let exists = !self.may_replace && read(self.db, self.key, &self.path).await?.is_some();
-            return if exists { Ok(attempt) } else { Err(Response::error("ERR array index out of range")) };
+            let exists = KeyOperation::new(self.key.clone()).at(self.path.to_text()).when(Condition::Present);
+            return match if self.may_replace { attempt } else { transact(vec![exists]).await? } {
+                Attempt::Applied(_) => Ok(Attempt::Unmet(0)),
+                Attempt::Unmet(_) => Err(Response::error("ERR array index out of range")),
+                other_shape => Ok(other_shape),
+            };
         }
         transact(vec![KeyOperation::new(self.key.clone()).at(parent.to_text()).when(Condition::HasType(ValueType::Map)), set]).await
     }
@@ -153,16 +156,15 @@ pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         [key, path] => (key, parse_path(path)?.path),
         _ => return Err(wrong_arity("json.del")),
     };
-    let (mut shape, mut rest, mut attempts) = (Shape::Object, Rest::OnlyMembers, swap_attempts());
-    while attempts.next(db.runtime()).await {
-        match shape.transact(db, key, deletion(key, &path, shape, rest)).await? {
-            Attempt::Applied => return Ok(Response::Integer(1)),
+    let (mut shape, mut rest, mut swaps) = (Shape::Object, Rest::OnlyMembers, Swaps::optimistic(db, key));
+    loop {
+        match shape.transact(swaps.next().await?, key, deletion(key, &path, shape, rest)).await? {
+            Attempt::Applied(_) => return Ok(Response::Integer(1)),
             Attempt::Unmet(0) | Attempt::OtherShape(Shape::Missing) => return Ok(Response::Integer(0)),
             Attempt::Unmet(_) => rest = if rest == Rest::Empty { Rest::NotEmpty } else { Rest::Empty },
             Attempt::OtherShape(actual) => shape = actual,
         }
     }
-    Err(contended())
 }
 
 /// The root of a document after one of its members or elements is deleted.

@@ -1,11 +1,13 @@
 //! Commands for keys of any type, such as DEL, EXISTS and TYPE.
 
+use super::atomic;
 use super::backend::RedisBackend;
 use super::concurrent::for_each_concurrent;
 use super::database::Database;
 use super::hashes::is_hash;
 use super::response::{CommandResult, Response};
 use super::strings::Failures;
+use super::update::Update;
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Expiry, Value};
 use crate::ops::{Change, Part};
@@ -34,6 +36,14 @@ pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
 
 /// Deletes a key. Returns true if it existed.
 pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
+    if db.is_linearizable(key) {
+        return Box::pin(atomic::delete(db, key)).await;
+    }
+    Ok(db.update(key, Update::Delete).await? == Response::Integer(1))
+}
+
+/// The write of an [`Update::Delete`].
+pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
     // Read first, because the receipt also lists expired versions that are not yet reclaimed. A failed read must not prevent the
     // delete.
     let was_missing = matches!(db.peek(key, Part::Whole).await, Ok(None));

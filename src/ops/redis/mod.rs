@@ -2,9 +2,11 @@
 //!
 //! `dispatch` runs a command for a `Connection`, and a `Queue` orders a connection's commands by their keys. The handlers
 //! reach the keys only through a `Database`, so the same ones run directly, under a WATCH and inside a MULTI block.
+//! Every write holds a `lock` on its key: a plain one through `update`, a transaction through `Database::transact`.
 
 mod atomic;
 mod backend;
+mod combine;
 mod command;
 mod concurrent;
 mod counters;
@@ -18,6 +20,7 @@ mod hashes;
 mod json;
 pub mod json_path;
 mod keys;
+mod lock;
 mod member_scan;
 mod multi;
 mod objects;
@@ -31,11 +34,12 @@ mod strings;
 mod table;
 mod text;
 mod unsupported;
+mod update;
 
 pub use backend::{RedisBackend, Uploaded};
 pub(crate) use command::Command;
 pub use command::{Args, Local};
-pub use database::Shared;
+pub use database::{Policy, Shared};
 pub use dispatch::{Connection, Session, Step, dispatch};
 pub use feature::{Feature, ParseFeatureError};
 pub use queue::{CommandFuture, KeyAccess, Queue};

@@ -4,7 +4,8 @@
 //! and APPEND read it here, and then write on the condition that its ETag is unchanged.
 
 use super::backend::{RedisBackend, Uploaded};
-use super::database::{Database, Mode, Outcome, contended, swap_attempts};
+use super::database::{Database, Mode, Outcome};
+use super::lock::Swaps;
 use super::response::{CommandResult, Response};
 use super::text::{TEXT_BYTES_MAX, Text};
 use crate::limits::VALUE_BYTES_MAX;
@@ -37,8 +38,9 @@ async fn compare_and_write(
     comparison: &Condition,
     operand: &[u8],
 ) -> Result<Outcome, Response> {
-    let mut attempts = swap_attempts();
-    while attempts.next(db.runtime()).await {
+    let mut swaps = Swaps::exclusive(db, &operation.key);
+    loop {
+        let db = swaps.next().await?;
         let read = db.apply(KeyOperation { mutation: None, ..operation.clone() }.returning_value()).await?;
         if read.failed.is_some() {
             return Ok(read);
@@ -52,7 +54,6 @@ async fn compare_and_write(
             return Ok(read);
         }
     }
-    Err(contended())
 }
 
 async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) -> Result<bool, Failure> {
@@ -73,8 +74,9 @@ async fn equals(db: &Database<impl RedisBackend>, text: Text, operand: &[u8]) ->
 
 /// APPEND by rewriting the whole value, which keeps its content type and expiry.
 pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix: &Bytes) -> CommandResult {
-    let mut attempts = swap_attempts();
-    while attempts.next(db.runtime()).await {
+    let mut swaps = Swaps::exclusive(db, key);
+    loop {
+        let db = swaps.next().await?;
         let found = db.apply(KeyOperation::new(key.clone()).returning_value()).await?.previous;
         let publication = Publication {
             operation: KeyOperation::new(key.clone()).when(unchanged(found.as_ref())),
@@ -98,7 +100,6 @@ pub(super) async fn append(db: &Database<impl RedisBackend>, key: &Bytes, suffix
             return Ok(Response::count(length as usize));
         }
     }
-    Err(contended())
 }
 
 fn content_type(found: &Found) -> Option<String> {
@@ -131,6 +132,8 @@ async fn upload(
     if let Mode::Staged(stage) = &db.mode {
         return Err(stage.refuse(format!("it writes a value above {VALUE_BYTES_MAX} bytes")));
     }
+    let locked = db.lock_unless_held(&publication.operation.key).await;
+    let db = locked.as_deref().unwrap_or(db);
     publication.operation.last_writer_wins = true;
     let Publication { operation, content_type, expiry, .. } = publication.clone();
     match db.backend.upload(publication, prefix, data).await? {

@@ -100,9 +100,11 @@ pub struct Queue<T> {
     bytes: usize,
     /// A decaying maximum of recent response sizes, in bytes.
     response_bytes_estimate: usize,
+    /// True once responses are discarded.
+    is_abandoned: bool,
 }
 
-impl<T> Queue<T> {
+impl<T: Default> Queue<T> {
     /// The number of keys in queued commands, including completed ones. A command without keys counts as one.
     pub(crate) fn weight(&self) -> usize {
         self.weight
@@ -164,9 +166,24 @@ impl<T> Queue<T> {
         Some((response, slot.tag))
     }
 
-    /// Polls the running commands. Ready when the oldest has completed.
+    /// Drops all responses, and all commands except running writes. Those may hold locks, and run the commands of other clients.
+    pub(crate) fn abandon(&mut self) {
+        let mut kept = Queue { is_abandoned: true, ..Queue::default() };
+        for slot in self.slots.drain(..).filter(|slot| matches!(slot.state, State::Running(_)) && slot.access.may_write()) {
+            (kept.bytes, kept.weight, kept.writers) =
+                (kept.bytes + slot.bytes, kept.weight + slot.access.weight(), kept.writers + 1);
+            kept.slots.push_back(slot);
+        }
+        *self = kept;
+    }
+
+    /// Polls the running commands. Ready when the oldest has completed or, after [`Queue::abandon`], when none is left.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while self.poll_each(context) && self.start_unblocked() {}
+        if self.is_abandoned {
+            self.abandon();
+            return if self.is_empty() { Poll::Ready(()) } else { Poll::Pending };
+        }
         match self.slots.front() {
             Some(Slot { state: State::Done(_), .. }) => Poll::Ready(()),
             _ => Poll::Pending,

@@ -9,6 +9,7 @@ use super::response::{CommandResult, Response, syntax_error};
 use super::strings::{Failures, parse_integer, response_too_large};
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{Failure, Reply, Request};
+use crate::ops::Backend;
 use crate::ops::{Page, Runtime, Scan, unexpected};
 use bytes::Bytes;
 
@@ -177,7 +178,7 @@ fn estimate(keys: u64, own_partitions: u32, partitions: usize) -> usize {
 }
 
 async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
-    Ok(scan.page(&db.backend).await.map_err(Failure::from)?)
+    Ok(scan.page(&*db.backend).await.map_err(Failure::from)?)
 }
 
 #[cfg(test)]

@@ -7,51 +7,61 @@ use super::expiry::kept_expiry;
 use super::member_scan;
 use super::response::{CommandResult, Response, wrong_type};
 use super::scan::parse_cursor;
+use super::update::Update;
 use crate::message::{Expiry, Found, Value};
+use crate::ops::Backend;
 use crate::ops::Change;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-async fn members(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<BTreeSet<Bytes>, Response> {
+type Members = BTreeSet<Bytes>;
+
+async fn members(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Members, Response> {
     as_set(db.get(key).await?)
 }
 
 /// Like [`members`], but may omit those that the command does not name.
-async fn named_members(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Result<BTreeSet<Bytes>, Response> {
+async fn named_members(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Result<Members, Response> {
     as_set(db.sample(&args[1], &args[2..]).await?)
 }
 
-fn as_set(found: Option<Found>) -> Result<BTreeSet<Bytes>, Response> {
+fn as_set(found: Option<Found>) -> Result<Members, Response> {
     match found.map(|found| found.value) {
-        None => Ok(BTreeSet::new()),
+        None => Ok(Members::new()),
         Some(Some(Value::Set(members))) => Ok(members.iter().collect()),
         Some(_) => Err(wrong_type()),
     }
 }
 
-fn change(add: BTreeSet<Bytes>, remove: BTreeSet<Bytes>) -> Change {
-    Change::Elements { path: String::new(), add: add.into_iter().collect(), remove: remove.into_iter().collect() }
+fn change(add: &Members, remove: &Members) -> Change {
+    Change::Elements { path: String::new(), add: add.iter().cloned().collect(), remove: remove.iter().cloned().collect() }
 }
 
-/// `SADD key member …`: returns the number of new members. Existing members are rewritten so that they survive a concurrent remove.
+/// `SADD key member …`: returns the number of new members.
 pub(super) async fn sadd(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let found = db.sample(&args[1], &args[2..]).await?;
+    db.update(&args[1], Update::AddMembers(args[2..].iter().cloned().collect())).await
+}
+
+/// Returns the new members. Existing ones are rewritten, so that they survive a concurrent remove.
+pub(super) async fn add_members(db: &Database<impl RedisBackend>, key: &Bytes, added: &Members) -> Result<Members, Response> {
+    let found = db.sample(key, added).await?;
     let (expiry, existing) = (kept_expiry(found.as_ref())?, as_set(found)?);
-    let added: BTreeSet<Bytes> = args[2..].iter().cloned().collect();
-    let new = added.difference(&existing).count();
-    db.write_until(&args[1], change(added, BTreeSet::new()), expiry).await?;
-    Ok(Response::count(new))
+    db.write_until(key, change(added, &Members::new()), expiry).await?;
+    Ok(added - &existing)
 }
 
 /// `SREM key member …`: returns the number of members removed.
 pub(super) async fn srem(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let existing = as_set(db.current_sample(&args[1], &args[2..]).await?)?;
-    let removed: BTreeSet<Bytes> = args[2..].iter().filter(|member| existing.contains(*member)).cloned().collect();
-    let count = removed.len();
-    if count > 0 {
-        db.write(&args[1], change(BTreeSet::new(), removed), Expiry::Never).await?;
+    db.update(&args[1], Update::RemoveMembers(args[2..].iter().cloned().collect())).await
+}
+
+/// Returns the members that existed.
+pub(super) async fn remove_members(db: &Database<impl RedisBackend>, key: &Bytes, named: &Members) -> Result<Members, Response> {
+    let removed = named & &as_set(db.current_sample(key, named).await?)?;
+    if !removed.is_empty() {
+        db.write(key, change(&Members::new(), &removed), Expiry::Never).await?;
     }
-    Ok(Response::count(count))
+    Ok(removed)
 }
 
 /// `SMEMBERS key`.
@@ -70,7 +80,7 @@ pub(super) async fn smismember(db: &Database<impl RedisBackend>, args: &[Bytes])
     Ok(Response::Array(args[2..].iter().map(|member| is_member(&existing, member)).collect()))
 }
 
-fn is_member(members: &BTreeSet<Bytes>, member: &Bytes) -> Response {
+fn is_member(members: &Members, member: &Bytes) -> Response {
     Response::Integer(members.contains(member).into())
 }
 

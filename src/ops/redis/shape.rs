@@ -7,7 +7,7 @@ use super::backend::RedisBackend;
 use super::database::Database;
 use super::response::{Response, wrong_type};
 use crate::message::{Condition, Found, KeyOperation, Transaction, Value, ValueType};
-use crate::ops::{Part, unexpected_reply};
+use crate::ops::{Backend, Part, unexpected_reply};
 use bytes::Bytes;
 
 /// The root of a document.
@@ -22,7 +22,8 @@ pub(super) enum Shape {
 
 /// The result of [`Shape::transact`].
 pub(super) enum Attempt {
-    Applied,
+    /// With the [number](crate::message::KeyResult::number) of the last operation.
+    Applied(Option<i64>),
     /// The operation with this index has a false condition. Nothing was written.
     Unmet(usize),
     /// The document has this shape instead. Nothing was written.
@@ -56,7 +57,7 @@ impl Shape {
         let guard = KeyOperation { conditions, last_writer_wins: true, ..sample };
         let outcome = db.transact(Transaction::new([guard].into_iter().chain(operations))).await?;
         match &outcome.results[..] {
-            _ if outcome.succeeded() => Ok(Attempt::Applied),
+            [.., last] if outcome.succeeded() => Ok(Attempt::Applied(last.number)),
             [] => Err(unexpected_reply().into()),
             [guard] => Ok(Attempt::OtherShape(Shape::of(guard.previous.as_ref())?)),
             [_, _, earlier @ ..] => Ok(Attempt::Unmet(earlier.len())),

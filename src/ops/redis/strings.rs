@@ -9,6 +9,7 @@ use super::keys::check_key;
 use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::SetOptions;
 use super::text::{Text, get_text, text_reply};
+use super::update::Update;
 use crate::limits;
 use crate::message::{Body, Expiry, Found, Value};
 use crate::ops::Change;
@@ -154,10 +155,16 @@ impl Failures {
 
 /// Writes a value, superseding the key's current contents.
 async fn put(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
-    if value.len() > limits::VALUE_BYTES_MAX {
+    if value.len() > limits::VALUE_BYTES_MAX || db.is_linearizable(key) {
         let options = SetOptions { condition: None, returns_previous: false, expiry };
         return Box::pin(atomic::set(db, key, value, options)).await.map(drop);
     }
+    db.update(key, Update::Put(value.clone(), expiry)).await.map(drop)
+}
+
+/// The write of an [`Update::Put`].
+#[inline]
+pub(super) async fn store(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
     let change = || Change::Put(Body::Bytes(value.clone()));
     let expiry = match expiry {
         Expiry::Never | Expiry::After(_) => return Ok(db.write(key, change(), expiry).await.map(drop)?),

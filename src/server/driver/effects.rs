@@ -74,6 +74,7 @@ impl Driver {
             PeerMessage::Consensus(message) => {
                 self.send_extension(ExtensionKind::Consensus, to, &|out| wire::encode_consensus(message, out))
             }
+            PeerMessage::Lock(message) => self.send_extension(ExtensionKind::Lock, to, &|out| wire::encode_lock(message, out)),
             PeerMessage::Control(message) => {
                 self.send_extension(ExtensionKind::Control, to, &|out| wire::encode_control(message, out))
             }

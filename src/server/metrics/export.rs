@@ -117,6 +117,8 @@ pub(in crate::server) fn render(
     requests(&mut scrape, request_metrics, queues);
     queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
     transactions(&mut scrape, peer.transaction_stats());
+    let help = "Redis writes that ran without the lock of their key's first owner, and may have merged with others";
+    scrape.counter("resp_unordered_commands", help, peer.unordered_commands());
     objects(&mut scrape, object_usage, queues);
     contents(&mut scrape, &status);
     on_disk(&mut scrape, peer.store());

@@ -218,7 +218,8 @@ impl RequestMetrics {
             Call::Transaction(transaction) => {
                 ("transaction", transaction.operations.first().map(|operation| operation.key.clone()).unwrap_or_default())
             }
-            Call::Admin(_) => return from,
+            Call::Locked(call) if let Some(request) = call.request() => kind_and_key(request),
+            Call::Admin(_) | Call::Locked(_) => return from,
         };
         tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
         let series = self.series_index(Labels { kind, door: frontend });

@@ -9,12 +9,14 @@ mod query;
 
 pub(super) use query::Query;
 
+use crate::message::lock::LockId;
 use crate::message::{Failure, FailureKind, Reply, TransactionReply};
 use crate::peer::{Call, Origin, Response};
 use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
 use std::ops::Deref;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
@@ -60,7 +62,10 @@ impl LaneId {
 }
 
 #[derive(Debug)]
-pub(super) struct Port(Mutex<State>);
+pub(super) struct Port {
+    state: Mutex<State>,
+    last_lock_id: AtomicU64,
+}
 
 #[derive(Debug)]
 struct State {
@@ -69,6 +74,8 @@ struct State {
     id_offset: u64,
     lanes: Vec<Lane>,
     queries: Vec<Query>,
+    /// Released locks, each with its number of commands.
+    unlocks: Vec<(LockId, u32)>,
     /// Wakes the task that admits calls.
     driver: Option<Waker>,
     is_closed: bool,
@@ -165,7 +172,9 @@ impl Default for Port {
             Lane::for_chunks(),
             Lane::for_chunks(),
         ];
-        Port(Mutex::new(State { slots: SlotMap::new(), id_offset: 0, lanes, queries: Vec::new(), driver: None, is_closed: false }))
+        let (queries, unlocks) = Default::default();
+        let state = State { slots: SlotMap::new(), id_offset: 0, lanes, queries, unlocks, driver: None, is_closed: false };
+        Port { state: Mutex::new(state), last_lock_id: AtomicU64::new(0) }
     }
 }
 
@@ -192,6 +201,29 @@ impl Port {
         Ticket { port: self, key }
     }
 
+    #[inline]
+    pub(super) fn next_lock_id(&self) -> LockId {
+        LockId(self.last_lock_id.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    /// Queues the release of a lock. The ticket of the call that requested it must be gone, and its lane must be a limited one.
+    /// That call has then been admitted, or never will be.
+    #[inline]
+    pub(super) fn unlock(&self, id: LockId, commands: u32) {
+        let mut state = self.lock();
+        if !state.is_closed {
+            state.unlocks.push((id, commands));
+        }
+        let driver = state.driver.take();
+        drop(state);
+        wake(driver);
+    }
+
+    /// Moves the queued releases to an empty `batch`.
+    pub(super) fn take_unlocks(&self, batch: &mut Vec<(LockId, u32)>) {
+        std::mem::swap(batch, &mut self.lock().unlocks);
+    }
+
     /// Submits the query that `ask` builds, and waits for the answer. `None` once the server has stopped.
     pub(super) async fn query<T>(&self, ask: impl FnOnce(oneshot::Sender<T>) -> Query) -> Option<T> {
         let (responder, answer) = oneshot::channel();
@@ -204,9 +236,9 @@ impl Port {
         answer.await.ok()
     }
 
-    /// Moves up to `count` calls of each lane to `batch`, and returns the queries. Pending if there are neither.
+    /// Moves up to `count` calls of each lane to `batch`, and returns the queries. Pending if there are neither, and no releases.
     pub(super) fn poll_admit(&self, context: &Context<'_>, batch: &mut Vec<Admitted>, count: usize) -> Poll<Vec<Query>> {
-        let State { slots, id_offset, lanes, queries, driver, .. } = &mut *self.lock();
+        let State { slots, id_offset, lanes, queries, unlocks, driver, .. } = &mut *self.lock();
         for lane in lanes {
             let end = batch.len() + count.min(lane.running_max.saturating_sub(lane.running));
             while batch.len() < end
@@ -222,7 +254,7 @@ impl Port {
                 }
             }
         }
-        if batch.is_empty() && queries.is_empty() {
+        if batch.is_empty() && queries.is_empty() && unlocks.is_empty() {
             *driver = Some(context.waker().clone());
             return Poll::Pending;
         }
@@ -286,7 +318,7 @@ impl Port {
 
     #[inline]
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

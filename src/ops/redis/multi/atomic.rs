@@ -1,34 +1,49 @@
-//! Runs a block as one conditional write, with optimistic concurrency control.
+//! Runs commands as one conditional write, with optimistic concurrency control.
 //!
-//! An attempt reads the keys in one transaction, and runs the commands' usual handlers on a copy. It then commits their writes in a
-//! second transaction, on the condition that the keys are unchanged.
+//! An attempt reads the keys in one transaction, and runs the commands on a copy. It then commits their writes in a second
+//! transaction, on the condition that the keys are unchanged.
 //!
-//! On a busy key, such as a rate limiter's, the peers farthest from the proposer would lose every attempt. So a block whose writes
-//! depend only on the types of its keys requires only those. Its commit returns the values that it found, and the commands run on
-//! them again to get their replies.
-//!
-//! A block that only names members of one set or hash reads and guards a sample, so that its cost does not depend on the others.
+//! Commands whose writes depend only on the types of their keys require only those, so other writers rarely make them start over.
+//! Their commit returns the values that it found, and they run on those again to get their replies.
 
-use super::{Item, Replies, Stage};
+use super::Stage;
+use super::block::Watched;
 use crate::broken::mutant;
 use crate::coordinator::DryRun;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
-use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
+use crate::message::{Condition, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::command::Handler;
-use crate::ops::redis::database::{Database, Mode, sample_of, whole_sample};
+use crate::ops::redis::database::{Database, Mode};
 use crate::ops::redis::response::Response;
-use crate::ops::{Part, Runtime};
+use crate::ops::{Backend, Part};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Why a block has no replies.
+/// The start of the error for a block that exceeds the limits of a transaction.
+pub(super) const TOO_LARGE: &str = "EXECABORT Transaction discarded as too large for one write: ";
+
+/// The keys of a conditional write, and how it checks them.
+pub(super) struct Plan<'a> {
+    pub keys: &'a [Bytes],
+    /// The part of each key that is read and guarded.
+    pub sample: Part,
+    pub watched: &'a Watched<'a>,
+    /// True if the writes depend only on the types of the keys, unless a command fails.
+    pub may_guard_types: bool,
+    pub attempts_max: u32,
+}
+
+/// Why commands have no replies. Only after `Failed` may anything have been written.
 pub(super) enum NotRun {
-    /// It exceeds the limits of a transaction, for this reason. Nothing was written.
+    /// They exceed the limits of a transaction, for this reason.
     TooLarge(String),
+    /// A watched key has changed.
+    Tripped,
+    /// The keys changed during each attempt.
+    Contended,
     Failed(Response),
 }
 
@@ -38,13 +53,27 @@ impl From<Failure> for NotRun {
     }
 }
 
+impl From<NotRun> for Response {
+    fn from(not_run: NotRun) -> Response {
+        match not_run {
+            NotRun::TooLarge(reason) => Response::error(format!("{TOO_LARGE}{reason}")),
+            NotRun::Tripped => Response::NullArray,
+            NotRun::Contended => Response::error(format!(
+                "RETRY other clients changed the keys {RESP_EXEC_ATTEMPTS_MAX} times meanwhile; nothing was written"
+            )),
+            NotRun::Failed(error) => error,
+        }
+    }
+}
+
 /// The value and tag of each key at one point in the order of transactions.
 type Snapshot = BTreeMap<Bytes, KeyResult>;
 
 /// The result of running the commands on a snapshot.
-struct Staged {
-    replies: Vec<Response>,
+struct Staged<T> {
+    output: T,
     writes: Vec<(Bytes, Mutation)>,
+    has_error: bool,
 }
 
 /// An operation that reports a key's tag and expiry, with siblings resolved as in other commands.
@@ -52,37 +81,49 @@ pub(in crate::ops::redis) fn operation(key: &Bytes, sample: &Part) -> KeyOperati
     KeyOperation { last_writer_wins: true, ..sample.of(key) }
 }
 
-/// Returns the reply of EXEC. `keys` includes the `watched` ones.
-pub(super) async fn run<B: RedisBackend>(
+/// Runs one command on a copy of a part of its key, and commits its writes.
+pub(in crate::ops::redis) async fn run_on_copy<B: RedisBackend, T>(
     db: &Database<B>,
-    items: &[Item<B>],
-    keys: &BTreeSet<Bytes>,
-    watched: &BTreeMap<&Bytes, Option<ETag>>,
-) -> Result<Response, NotRun> {
-    let mut may_guard_types = watched.is_empty() && items.iter().all(depends_only_on_types);
-    let sample = (keys.len() == 1 && watched.is_empty()).then(|| named_members(items)).flatten().unwrap_or_else(whole_sample);
-    let mut attempts = Attempts::new(RESP_EXEC_ATTEMPTS_MAX, Backoff::UpTo(Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX)));
+    key: &Bytes,
+    sample: Part,
+    command: impl AsyncFn(&Database<B>) -> Result<T, Response>,
+) -> Result<T, Response> {
+    let (keys, watched) = (std::slice::from_ref(key), &Watched::new());
+    let plan = Plan { keys, sample, watched, may_guard_types: false, attempts_max: RESP_EXEC_ATTEMPTS_MAX };
+    match run(db, plan, async |copy: &Rc<Database<B>>, _: &Stage| command(copy).await).await {
+        Err(NotRun::TooLarge(reason)) => Err(Failure::new(FailureKind::TooLarge, reason).into()),
+        result => result?,
+    }
+}
+
+/// Runs `program` on copies of the keys until its writes are committed, and returns its output for the values that they changed.
+pub(super) async fn run<B: RedisBackend, T>(
+    db: &Database<B>,
+    Plan { keys, sample, watched, mut may_guard_types, attempts_max }: Plan<'_>,
+    program: impl AsyncFn(&Rc<Database<B>>, &Stage) -> T,
+) -> Result<T, NotRun> {
+    let mut attempts = Attempts::new(attempts_max, Backoff::UpTo(Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX)));
     while attempts.next(db.runtime()).await {
         let snapshot = read(db, keys, &sample).await?;
         let mut is_tripped = watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag);
         mutant!(WatchIgnored, is_tripped = false);
         if is_tripped {
-            return Ok(Response::NullArray);
+            return Err(NotRun::Tripped);
         }
-        let Staged { replies, writes } = stage(db, items, &snapshot).await?;
+        let Staged { output, writes, has_error } = stage(db, &snapshot, &program).await?;
         if writes.is_empty() {
-            return Ok(Response::Array(replies));
+            return Ok(output);
         }
         // A command that failed on this value might write another.
-        let guards_types = may_guard_types && !replies.iter().any(|reply| matches!(reply, Response::Error(_)));
+        let guards_types = may_guard_types && !has_error;
         match commit(db, &snapshot, &sample, writes, guards_types).await {
             Ok(Some(found)) if found.iter().all(|(key, now)| now.previous_etag == snapshot[key].previous_etag) => {
-                return Ok(Response::Array(replies));
+                return Ok(output);
             }
             Ok(Some(found)) => {
                 let lost =
                     |_| NotRun::Failed(Response::error("UNKNOWN the block ran, but its keys are too large to compute its replies"));
-                return Ok(Response::Array(stage(db, items, &found).await.map_err(lost)?.replies));
+                return Ok(stage(db, &found, &program).await.map_err(lost)?.output);
             }
             Ok(None) => {}
             // One command may have failed on a newer value, which must not fail the others.
@@ -92,73 +133,35 @@ pub(super) async fn run<B: RedisBackend>(
             Err(failure) => return Err(failure.into()),
         }
     }
-    Err(NotRun::Failed(Response::error(format!(
-        "RETRY other clients changed the keys of the block {RESP_EXEC_ATTEMPTS_MAX} times meanwhile; nothing was written"
-    ))))
+    Err(NotRun::Contended)
 }
 
-/// True if, unless the command fails, its writes and the types that they leave are the same for all values of one type.
-fn depends_only_on_types(item: &Item<impl RedisBackend>) -> bool {
-    let Item::Pending(command, _, args) = item else { return true };
-    let reads_value =
-        |option: &Bytes| ["GET", "IFEQ", "IFNE", "KEEPTTL"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
-    match command.name {
-        "set" => !args[3..].iter().any(reads_value),
-        "expire" | "pexpire" | "expireat" | "pexpireat" => args.len() == 3,
-        "setex" | "psetex" | "setnx" | "mset" | "del" | "unlink" | "incr" | "incrby" | "decr" | "decrby" => true,
-        "sadd" | "hset" | "hmset" | "hincrby" => true,
-        _ => !matches!(command.handler, Handler::Write(_)),
-    }
-}
-
-/// The sample on which the replies and writes of a block depend, if there is one. Commands of two types also depend on whether the
-/// first removes the last member.
-fn named_members(items: &[Item<impl RedisBackend>]) -> Option<Part> {
-    let (mut members, mut group) = (Vec::new(), None);
-    for item in items {
-        let Item::Pending(command, _, args) = item else { continue };
-        match command.name {
-            "hset" | "hmset" => members.extend(args[2..].iter().step_by(2).cloned()),
-            "hsetnx" | "hincrby" | "hget" | "hexists" | "hstrlen" => members.push(args[2].clone()),
-            "hmget" | "hdel" | "sadd" | "srem" | "sismember" | "smismember" => members.extend_from_slice(&args[2..]),
-            _ => return None,
-        }
-        if *group.get_or_insert(command.group()) != command.group() {
-            return None;
-        }
-    }
-    Some(sample_of(&members))
-}
-
-async fn read(db: &Database<impl RedisBackend>, keys: &BTreeSet<Bytes>, sample: &Part) -> Result<Snapshot, Failure> {
+async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -> Result<Snapshot, Failure> {
     if keys.is_empty() {
         return Ok(Snapshot::new());
     }
     let operations = keys.iter().map(|key| operation(key, sample).returning_value());
     let outcome = db.transact(Transaction::new(operations)).await?;
+    if let Mode::Watching(watches) = &db.mode {
+        keys.iter().zip(&outcome.results).for_each(|(key, result)| watches.on_read(key, result.previous_etag));
+    }
     Ok(keys.iter().cloned().zip(outcome.results).collect())
 }
 
-async fn stage<B: RedisBackend>(db: &Database<B>, items: &[Item<B>], snapshot: &Snapshot) -> Result<Staged, NotRun> {
+async fn stage<B: RedisBackend, T>(
+    db: &Database<B>,
+    snapshot: &Snapshot,
+    program: &impl AsyncFn(&Rc<Database<B>>, &Stage) -> T,
+) -> Result<Staged<T>, NotRun> {
     let values = snapshot.iter().map(|(key, result)| (key, result.previous.as_ref()));
     let wall_ms = db.wall_ms();
     let copy = DryRun::new(values, wall_ms).map_err(|failure| NotRun::TooLarge(failure.message))?;
     let stage = Rc::new(Stage::new(copy, wall_ms));
-    let staged = db.in_mode(Mode::Staged(stage.clone()));
-    let mut replies = Replies::default();
-    for item in items {
-        stage.begin_command();
-        replies.push(match item {
-            Item::Done(response) => response.clone(),
-            Item::Pending(_, run, args) => run(staged.clone(), args.clone()).await.unwrap_or_else(|error| error),
-        });
-        if let Some(reason) = stage.refusal() {
-            return Err(NotRun::TooLarge(reason.clone()));
-        }
-        // Staged commands never wait, so nothing else would share the thread.
-        db.runtime().yield_now().await;
+    let output = program(&Rc::new(db.in_mode(Mode::Staged(stage.clone()))), &stage).await;
+    match stage.refusal() {
+        Some(reason) => Err(NotRun::TooLarge(reason.clone())),
+        None => Ok(Staged { output, writes: stage.take_writes(), has_error: stage.has_error() }),
     }
-    Ok(Staged { replies: replies.items, writes: stage.take_writes() })
 }
 
 /// Returns the keys as they were just before the write, with values only if it `guards_types`. `None` if a condition was false.

@@ -1,6 +1,6 @@
 //! Runs a block like a pipeline: in order on each key, and concurrently otherwise.
 
-use super::{Item, Replies};
+use super::{Item, Replies, wrap_linearizable};
 use crate::limits::{RESP_IN_FLIGHT_BYTES_MAX, RESP_IN_FLIGHT_MAX};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::Database;
@@ -19,7 +19,7 @@ pub(super) async fn run<B: RedisBackend>(db: &Rc<Database<B>>, items: Vec<Item<B
                 Item::Done(response) => queue.push_response(response, ()),
                 Item::Pending(command, run, args) => {
                     let access = command.access(&args);
-                    queue.push(run(db.clone(), args), access, (), 0);
+                    queue.push(wrap_linearizable(db, command, &args).unwrap_or_else(|| run(db.clone(), args)), access, (), 0);
                 }
             }
         }

@@ -1,10 +1,11 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 //!
-//! This file collects a connection's block. `atomic` runs it as one conditional write, with the help of `stage`; `batch` runs it
-//! as a pipeline.
+//! This file collects a connection's block. `block` runs it as one conditional write, with the help of `atomic` and `stage`;
+//! `batch` runs it as a pipeline.
 
 mod atomic;
 mod batch;
+mod block;
 mod stage;
 mod watch;
 
@@ -21,9 +22,12 @@ use crate::limits::{
     PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX,
 };
 use crate::message::Transaction;
+use crate::ops::Backend;
 use crate::ring::routing_key;
-use atomic::NotRun;
-pub(super) use atomic::operation;
+use atomic::TOO_LARGE;
+pub(super) use atomic::{operation, run_on_copy};
+pub(super) use block::Block;
+use block::Watched;
 use bytes::Bytes;
 pub(super) use stage::Stage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +52,7 @@ pub(super) enum Control {
 
 /// A connection's transaction state.
 pub(crate) struct Multi<B: 'static> {
-    block: Block<B>,
+    block: State<B>,
     block_bytes: usize,
     watches: Rc<Watches>,
     watch_bytes: usize,
@@ -56,7 +60,7 @@ pub(crate) struct Multi<B: 'static> {
     lacks_watch: bool,
 }
 
-enum Block<B: 'static> {
+enum State<B: 'static> {
     Closed,
     Open(Vec<(&'static Command<B>, Args)>),
     /// A command was refused, so EXEC will fail.
@@ -72,14 +76,14 @@ enum Item<B: 'static> {
 
 impl<B> Default for Multi<B> {
     fn default() -> Multi<B> {
-        Multi { block: Block::Closed, block_bytes: 0, watches: Rc::default(), watch_bytes: 0, lacks_watch: false }
+        Multi { block: State::Closed, block_bytes: 0, watches: Rc::default(), watch_bytes: 0, lacks_watch: false }
     }
 }
 
 impl<B: RedisBackend> Multi<B> {
     /// True between MULTI and EXEC.
     pub(super) fn is_open(&self) -> bool {
-        !matches!(self.block, Block::Closed)
+        !matches!(self.block, State::Closed)
     }
 
     /// The memory of the block and the watches.
@@ -90,13 +94,13 @@ impl<B: RedisBackend> Multi<B> {
     /// The database for a command outside a block.
     #[inline]
     pub(super) fn attach_watches(&self, db: &Rc<Database<B>>) -> Rc<Database<B>> {
-        if self.watches.0.is_empty() { db.clone() } else { db.in_mode(Mode::Watching(self.watches.clone())) }
+        if self.watches.0.is_empty() { db.clone() } else { Rc::new(db.in_mode(Mode::Watching(self.watches.clone()))) }
     }
 
     /// Makes the open block fail, if there is one.
     pub(crate) fn abort(&mut self) {
         if self.is_open() {
-            (self.block, self.block_bytes) = (Block::Aborted, 0);
+            (self.block, self.block_bytes) = (State::Aborted, 0);
         }
     }
 
@@ -115,7 +119,7 @@ impl<B: RedisBackend> Multi<B> {
     /// Records a command that was dropped from a pipeline. The rest of its block must not run, neither in it nor outside.
     pub(crate) fn skip(&mut self, name: &[u8]) {
         match Command::<B>::find(name).map_or("", |command| command.name) {
-            "multi" => (self.block, self.block_bytes) = (Block::Aborted, 0),
+            "multi" => (self.block, self.block_bytes) = (State::Aborted, 0),
             "exec" | "discard" => *self = Multi::default(),
             "watch" if !self.is_open() => self.lacks_watch = true,
             _ => self.abort(),
@@ -176,7 +180,7 @@ pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Comma
     if let Err(error) = multi.admit(has_spare_budget, bytes) {
         return multi.refuse(command.name, error);
     }
-    if let Block::Open(commands) = &mut multi.block {
+    if let State::Open(commands) = &mut multi.block {
         // A slice would keep its whole input buffer alive.
         commands.push((command, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
         multi.block_bytes += bytes;
@@ -188,7 +192,7 @@ pub(super) fn enqueue<C: Connection>(connection: &mut C, command: &'static Comma
 pub(super) fn control(connection: &mut impl Connection, command: Control, args: &Args) -> Result<Step, Response> {
     let multi = &mut connection.session().multi;
     match (command, multi.is_open()) {
-        (Control::Multi, false) => multi.block = Block::Open(Vec::new()),
+        (Control::Multi, false) => multi.block = State::Open(Vec::new()),
         (Control::Multi, true) => return Err(Response::error("ERR MULTI calls can not be nested")),
         (Control::Exec, true) => return exec(connection),
         (Control::Exec, false) => return Err(Response::error("ERR EXEC without MULTI")),
@@ -224,7 +228,7 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
     let session = connection.session();
     let (db, bytes) = (session.db.clone(), session.multi.bytes());
     let Multi { block, watches, lacks_watch, .. } = std::mem::take(&mut session.multi);
-    let Block::Open(commands) = block else {
+    let State::Open(commands) = block else {
         return Err(Response::error("EXECABORT Transaction discarded because of previous errors."));
     };
     if lacks_watch {
@@ -249,7 +253,7 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
 const BATCH_ADVICE: &str = "With --resp-allow batch-multi, a peer runs such a block as a non-atomic batch, unless it uses WATCH";
 
 fn may_batch(db: &Database<impl RedisBackend>, watches: &Watches) -> bool {
-    watches.0.is_empty() && db.shared.allowed.contains(&Feature::BatchMulti)
+    watches.0.is_empty() && db.shared.policy.allowed.contains(&Feature::BatchMulti)
 }
 
 fn failed_watch() -> Response {
@@ -301,7 +305,7 @@ async fn run<B: RedisBackend>(
         });
     }
     if let Some(keys) = group {
-        let mut tags = BTreeMap::new();
+        let mut tags = Watched::new();
         for (key, watch) in &watches.0 {
             match watch.get() {
                 Watch::Pending => return Err(failed_watch()),
@@ -309,18 +313,46 @@ async fn run<B: RedisBackend>(
                 Watch::Seen(tag) => tags.insert(key, tag),
             };
         }
-        match atomic::run(&db, &items, &keys, &tags).await {
-            Ok(response) => return Ok(response),
-            Err(NotRun::Failed(error)) => return Err(error),
-            Err(NotRun::TooLarge(_)) if may_batch(&db, &watches) => {}
-            Err(NotRun::TooLarge(reason)) => {
-                return Err(Response::error(format!(
-                    "EXECABORT Transaction discarded as too large for one write: {reason}. {BATCH_ADVICE}"
-                )));
+        let pending = items.iter().filter_map(|item| if let Item::Pending(.., args) = item { Some(args.clone()) } else { None });
+        match Block(pending.collect()).run(&db, &Vec::from_iter(keys), &tags).await {
+            Ok(Response::Array(replies)) => {
+                let mut replies = replies.into_iter();
+                let reply = |item| if let Item::Done(response) = item { Some(response) } else { replies.next() };
+                return Ok(Response::Array(items.into_iter().filter_map(reply).collect()));
             }
+            Err(Response::Error(error)) if error.starts_with(TOO_LARGE) => {
+                if !may_batch(&db, &watches) {
+                    return Err(Response::error(format!("{error}. {BATCH_ADVICE}")));
+                }
+            }
+            result => return result,
         }
     }
     Ok(batch::run(&db, items).await)
+}
+
+/// Runs a command as a block if it is on linearizable keys of one hash tag, and would otherwise take several operations.
+#[inline]
+pub(super) fn wrap_linearizable<B: RedisBackend>(db: &Rc<Database<B>>, command: &Command<B>, args: &Args) -> Option<CommandFuture> {
+    if !command.keys(args).any(|key| db.is_linearizable(key)) {
+        return None;
+    }
+    let keys: BTreeSet<Bytes> = command.keys(args).map(Bytes::copy_from_slice).collect();
+    let is_compound = keys.len() > 1 && command.name != "msetnx" || command.name == "json.get";
+    if !is_compound || !share_tag(keys.iter()) {
+        return None;
+    }
+    let (db, block) = (db.clone(), Block([args.clone()].into()));
+    Some(Box::pin(async move {
+        match block.run(&db, &Vec::from_iter(keys), &Watched::new()).await {
+            Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
+            Err(Response::Error(error)) if error.starts_with(TOO_LARGE) => {
+                let reason = &error[TOO_LARGE.len()..];
+                Err(Response::error(format!("ERR the command is too large for one linearizable operation: {reason}")))
+            }
+            result => result,
+        }
+    }))
 }
 
 /// The replies of a block, up to the size limit.

@@ -6,6 +6,7 @@ use crate::message::{
     Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, Reply, Transaction, TransactionReply,
 };
 use crate::ops::redis::expiry::clamp;
+use crate::ops::redis::response::Response;
 use crate::ops::{Change, Lookup, Part, Write, Written, unexpected_reply};
 use crate::vclock::Path;
 use bytes::Bytes;
@@ -13,6 +14,10 @@ use std::cell::{Cell, OnceCell, RefCell};
 
 /// Reading a member costs about as much as copying this many bytes.
 const MEMBER_BYTES: usize = 64;
+/// The same for running a command.
+const COMMAND_BYTES: usize = 1 << 10;
+/// The work after which other tasks get a turn. Each turn extends the hold on the locks.
+const TURN_BYTES: usize = 64 << 10;
 
 pub(in crate::ops::redis) struct Stage {
     copy: RefCell<DryRun>,
@@ -21,21 +26,54 @@ pub(in crate::ops::redis) struct Stage {
     refusal: OnceCell<String>,
     /// The cost of the current command's reads.
     read_bytes: Cell<usize>,
+    /// The cost of the commands since the last turn of other tasks.
+    turn_bytes: Cell<usize>,
+    has_error: Cell<bool>,
     /// The local time at which the attempt began, in Unix milliseconds.
     wall_ms: u64,
 }
 
 impl Stage {
     pub(super) fn new(copy: DryRun, wall_ms: u64) -> Stage {
-        Stage { copy: RefCell::new(copy), writes: RefCell::default(), refusal: OnceCell::new(), read_bytes: Cell::new(0), wall_ms }
+        let (writes, refusal, read_bytes, turn_bytes, has_error) = Default::default();
+        Stage { copy: RefCell::new(copy), writes, refusal, read_bytes, turn_bytes, has_error, wall_ms }
     }
 
-    pub(super) fn begin_command(&self) {
-        self.read_bytes.set(0);
+    /// Returns true if other tasks should run before a command on these keys.
+    pub(super) fn begin_command<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> bool {
+        let is_due = self.turn_bytes.get() + self.read_bytes.take() >= TURN_BYTES;
+        let earlier = if is_due { 0 } else { self.turn_bytes.get() };
+        self.turn_bytes
+            .set(earlier + COMMAND_BYTES + keys.take(TRANSACTION_OPERATIONS_MAX).map(|key| self.cost(key)).sum::<usize>());
+        is_due
     }
 
+    fn cost(&self, key: &[u8]) -> usize {
+        let size = self.copy.borrow().size(key);
+        size.bytes + size.leaves * MEMBER_BYTES
+    }
+
+    /// Records that a command has failed with this reply.
+    pub(super) fn record_error(&self, error: Response) -> Response {
+        self.has_error.set(true);
+        error
+    }
+
+    pub(super) fn has_error(&self) -> bool {
+        self.has_error.get()
+    }
+
+    /// The mutations to commit. Consecutive increments are one, since each would be logged and replicated.
     pub(super) fn take_writes(&self) -> Vec<(Bytes, Mutation)> {
-        self.writes.take()
+        let mut writes = self.writes.take();
+        writes.dedup_by(|next, last| match (&next.1, &mut last.1) {
+            // With one sign, the sum overflows a value only if a step does.
+            (Mutation::Add(amount), Mutation::Add(sum)) if next.0 == last.0 && amount.signum() == sum.signum() => {
+                sum.checked_add(*amount).map(|total| *sum = total).is_some()
+            }
+            _ => false,
+        });
+        writes
     }
 
     pub(super) fn refusal(&self) -> Option<&String> {
@@ -56,8 +94,7 @@ impl Stage {
         if self.read_bytes.get() > RESP_STAGED_READ_BYTES_MAX {
             return Err(self.refuse(format!("one command reads more than {RESP_STAGED_READ_BYTES_MAX} bytes of values")));
         }
-        let size = self.copy.borrow().size(key);
-        self.read_bytes.set(self.read_bytes.get() + size.bytes + size.leaves * MEMBER_BYTES);
+        self.read_bytes.set(self.read_bytes.get() + self.cost(key));
         Ok(Lookup::of(self.copy.borrow().read(key, &path).ok_or_else(unexpected_reply)?)?.into_found())
     }
 
@@ -77,9 +114,6 @@ impl Stage {
     /// Evaluates a transaction. Only its mutations are recorded: the commit has conditions of its own.
     pub(in crate::ops::redis) fn transact(&self, mut transaction: Transaction) -> TransactionReply {
         let mut writes = self.writes.borrow_mut();
-        if writes.len() > TRANSACTION_OPERATIONS_MAX {
-            return Err(self.refuse(format!("it has more than {TRANSACTION_OPERATIONS_MAX} writes")));
-        }
         for operation in &mut transaction.operations {
             if writes.iter().any(|(key, mutation)| *key == operation.key && removes_members(mutation)) {
                 self.pin_expiry(operation);
@@ -88,6 +122,9 @@ impl Stage {
         let outcome = self.copy.borrow_mut().run(&transaction)?;
         if outcome.succeeded() {
             writes.extend(transaction.operations.into_iter().filter_map(|operation| Some((operation.key, operation.mutation?))));
+        }
+        if writes.len() > TRANSACTION_OPERATIONS_MAX {
+            return Err(self.refuse(format!("it has more than {TRANSACTION_OPERATIONS_MAX} writes")));
         }
         Ok(outcome)
     }

@@ -1,0 +1,114 @@
+//! A command's hold on the locks of its keys, which order it with the Redis writes at all peers.
+
+use super::backend::RedisBackend;
+use super::database::{Database, Mode};
+use super::response::Response;
+use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
+use crate::message::lock::{LockId, LockMode, LockRequest};
+use bytes::Bytes;
+use smallvec::SmallVec;
+use std::cell::Cell;
+use std::ops::Deref;
+
+/// The keys while their locks are held. It must outlive the command's requests, and dropping it releases them.
+pub(super) struct Locked<B: RedisBackend> {
+    db: Database<B>,
+    id: LockId,
+    /// The commands that depend on the locks for their order.
+    commands: u32,
+}
+
+impl<B: RedisBackend> Database<B> {
+    /// Requests the locks together with the first read or write, which saves a trip through the backend.
+    #[inline]
+    pub(super) fn lock_lazily(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> Locked<B> {
+        let (id, commands) = (self.backend.next_lock_id(), u32::from(!keys.iter().all(|key| self.is_linearizable(key))));
+        Locked { db: self.in_mode(Mode::Locked(Cell::new(Some(LockRequest { id, mode, keys })))), id, commands }
+    }
+
+    /// Waits for the locks of keys that share a partition.
+    pub(super) async fn lock(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode) -> Locked<B> {
+        let locked = self.lock_lazily(keys.into_iter().collect(), mode);
+        locked.await_lock().await;
+        locked
+    }
+
+    /// Waits for a key's exclusive lock, unless the command has it or runs on a copy.
+    pub(super) async fn lock_unless_held(&self, key: &Bytes) -> Option<Locked<B>> {
+        if self.is_exclusive() { None } else { Some(self.lock([key.clone()], LockMode::Exclusive).await) }
+    }
+
+    /// Waits for the locks that no request has asked for yet.
+    pub(super) async fn await_lock(&self) {
+        if let Mode::Locked(unsent) = &self.mode
+            && let Some(request) = unsent.take()
+        {
+            self.backend.lock(request).await;
+        }
+    }
+}
+
+impl<B: RedisBackend> Locked<B> {
+    /// Records that the holder runs this many commands as one.
+    pub(super) fn count_commands(&mut self, commands: usize) {
+        self.commands = self.commands.saturating_mul(u32::try_from(commands).unwrap_or(u32::MAX));
+    }
+}
+
+impl<B: RedisBackend> Deref for Locked<B> {
+    type Target = Database<B>;
+
+    #[inline]
+    fn deref(&self) -> &Database<B> {
+        &self.db
+    }
+}
+
+impl<B: RedisBackend> Drop for Locked<B> {
+    #[inline]
+    fn drop(&mut self) {
+        self.db.backend.unlock(self.id, self.commands);
+    }
+}
+
+/// The attempts of a command that writes only if a key is as it has assumed or read. Later ones hold the key's exclusive lock, so
+/// that they can lose only to other frontends.
+pub(super) struct Swaps<'a, B: RedisBackend> {
+    db: &'a Database<B>,
+    key: &'a Bytes,
+    locked: Option<Locked<B>>,
+    started: usize,
+    /// The number of attempts before the lock is taken.
+    optimistic: usize,
+}
+
+impl<'a, B: RedisBackend> Swaps<'a, B> {
+    /// For a command whose first attempt may only find out the key's shape.
+    pub(super) fn optimistic(db: &'a Database<B>, key: &'a Bytes) -> Swaps<'a, B> {
+        Swaps { db, key, locked: None, started: 0, optimistic: 2 }
+    }
+
+    /// For a command whose attempts are too costly to lose.
+    pub(super) fn exclusive(db: &'a Database<B>, key: &'a Bytes) -> Swaps<'a, B> {
+        Swaps { optimistic: 0, ..Swaps::optimistic(db, key) }
+    }
+
+    /// Makes the remaining attempts exclusive.
+    pub(super) fn stop_sharing(&mut self) {
+        self.optimistic = 0;
+    }
+
+    /// The keys for the next attempt. Fails after the last.
+    pub(super) async fn next(&mut self) -> Result<&Database<B>, Response> {
+        if self.started == RESP_SWAP_ATTEMPTS_MAX {
+            let message =
+                format!("RETRY other clients changed the value {RESP_SWAP_ATTEMPTS_MAX} times meanwhile; nothing was written");
+            return Err(Response::error(message));
+        }
+        if self.started >= self.optimistic && self.locked.is_none() {
+            self.locked = self.db.lock_unless_held(self.key).await;
+        }
+        self.started += 1;
+        Ok(self.locked.as_deref().unwrap_or(self.db))
+    }
+}

@@ -1,0 +1,134 @@
+//! Runs the commands of a block as one conditional write.
+//!
+//! A block without WATCH holds the locks of its keys from its read to its commit, so other Redis commands cannot make it start over.
+//! Blocks that wait for the same keys run on one copy, and share a commit.
+
+use super::atomic::{self, NotRun, Plan};
+use super::{Replies, Stage};
+use crate::broken::mutant;
+use crate::limits::{RESP_COMBINED_BYTES_MAX, RESP_EXEC_ATTEMPTS_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::message::ETag;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::combine::Job;
+use crate::ops::redis::command::{Args, Command, Handler};
+use crate::ops::redis::database::{Database, sample_of, whole_sample};
+use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::{Backend, Part, Runtime};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use twox_hash::XxHash3_64;
+
+/// Each command counts as this much of a group, which leaves it two operations of the commit.
+const COMMAND_BYTES: usize = 2 * RESP_COMBINED_BYTES_MAX / TRANSACTION_OPERATIONS_MAX;
+
+/// The commands of a block that access keys.
+#[derive(Clone)]
+pub(in crate::ops::redis) struct Block(pub Rc<[Args]>);
+
+/// The tag that each watched key must have.
+pub(super) type Watched<'a> = BTreeMap<&'a Bytes, Option<ETag>>;
+
+impl Block {
+    /// Returns an array of replies, or a null one if a watch has tripped. `keys` are sorted, and include the watched ones.
+    pub(super) async fn run<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
+        let writes = self.commands::<B>().any(|(command, _)| matches!(command.handler, Handler::Write(_)));
+        let mut is_optimistic = !writes || !watched.is_empty();
+        mutant!(BlockUnlocked, is_optimistic = true);
+        // Blocks that have only some of their keys in common cannot be combined. Without exclusive locks, they still share rounds.
+        if is_optimistic || (keys.len() > 1 && self.commands::<B>().all(depends_only_on_types)) {
+            let attempts = if is_optimistic { RESP_EXEC_ATTEMPTS_MAX } else { 1 };
+            match commit_all(db, keys, std::slice::from_ref(&self), watched, attempts).await {
+                Err(NotRun::Contended) if !is_optimistic => {}
+                Err(NotRun::Tripped) => return Ok(Response::NullArray),
+                result => return Ok(result?.swap_remove(0)),
+            }
+        }
+        let hash = keys.iter().fold(0, |hash, key| XxHash3_64::oneshot_with_seed(hash, key));
+        db.shared.blocks.run(db, hash, keys, self).await.result
+    }
+
+    fn commands<B: RedisBackend>(&self) -> impl Iterator<Item = (&'static Command<B>, &Args)> {
+        self.0.iter().map(|args| (Command::find(&args[0]).expect("a block has only known commands"), args))
+    }
+
+    /// Runs the commands' usual handlers on a copy of their keys.
+    async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, stage: &Stage) -> Response {
+        let mut replies = Replies::default();
+        for (command, args) in self.commands::<B>().take_while(|_| stage.refusal().is_none()) {
+            let (Handler::Read(run) | Handler::Write(run)) = command.handler else { unreachable!("{} has no keys", command.name) };
+            // Staged commands never wait, so nothing else would share the thread.
+            if stage.begin_command(command.keys(args)) {
+                copy.runtime().yield_now().await;
+            }
+            replies.push(run(copy.clone(), args.clone()).await.unwrap_or_else(|error| stage.record_error(error)));
+        }
+        Response::Array(replies.items)
+    }
+}
+
+impl Job for Block {
+    fn combines_with(&self, _: &Block) -> bool {
+        true
+    }
+
+    fn bytes(&self) -> usize {
+        self.0.iter().map(|args| COMMAND_BYTES + args.iter().map(Bytes::len).sum::<usize>()).sum()
+    }
+
+    async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Block]) -> Result<Vec<Response>, Response> {
+        Ok(commit_all(db, keys, jobs, &Watched::new(), RESP_EXEC_ATTEMPTS_MAX).await?)
+    }
+}
+
+/// Runs blocks one after the other, as one write.
+async fn commit_all<B: RedisBackend>(
+    db: &Database<B>,
+    keys: &[Bytes],
+    blocks: &[Block],
+    watched: &Watched<'_>,
+    attempts_max: u32,
+) -> Result<Vec<Response>, NotRun> {
+    let commands = || blocks.iter().flat_map(Block::commands::<B>);
+    let sample = (keys.len() == 1 && watched.is_empty()).then(|| named_members(commands())).flatten().unwrap_or_else(whole_sample);
+    let may_guard_types = watched.is_empty() && commands().all(depends_only_on_types);
+    let program = async |copy: &Rc<Database<B>>, stage: &Stage| {
+        let mut replies = Vec::with_capacity(blocks.len());
+        for block in blocks {
+            replies.push(block.stage(copy, stage).await);
+        }
+        replies
+    };
+    atomic::run(db, Plan { keys, sample, watched, may_guard_types, attempts_max }, program).await
+}
+
+/// True if, unless the command fails, its writes and the types that they leave are the same for all values of one type.
+fn depends_only_on_types((command, args): (&Command<impl RedisBackend>, &Args)) -> bool {
+    let reads_value =
+        |option: &Bytes| ["GET", "IFEQ", "IFNE", "KEEPTTL"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
+    match command.name {
+        "set" => !args[3..].iter().any(reads_value),
+        "expire" | "pexpire" | "expireat" | "pexpireat" => args.len() == 3,
+        "setex" | "psetex" | "setnx" | "mset" | "del" | "unlink" | "incr" | "incrby" | "decr" | "decrby" => true,
+        "sadd" | "hset" | "hmset" | "hincrby" => true,
+        _ => !matches!(command.handler, Handler::Write(_)),
+    }
+}
+
+/// The sample on which the replies and writes of a block depend, if there is one, so that its cost does not depend on the other
+/// members. Commands of two types also depend on whether the first removes the last member.
+fn named_members<'a, B: RedisBackend>(commands: impl Iterator<Item = (&'static Command<B>, &'a Args)>) -> Option<Part> {
+    let (mut members, mut group) = (Vec::new(), None);
+    for (command, args) in commands {
+        match command.name {
+            "hset" | "hmset" => members.extend(args[2..].iter().step_by(2).cloned()),
+            "hsetnx" | "hincrby" | "hget" | "hexists" | "hstrlen" => members.push(args[2].clone()),
+            "hmget" | "hdel" | "sadd" | "srem" | "sismember" | "smismember" => members.extend_from_slice(&args[2..]),
+            _ => return None,
+        }
+        if *group.get_or_insert(command.group()) != command.group() {
+            return None;
+        }
+    }
+    Some(sample_of(&members))
+}

@@ -1,0 +1,224 @@
+//! The plain writes of Redis commands. Each runs under its key's lock, from its read to its write.
+
+use super::backend::RedisBackend;
+use super::combine::{Groups, Job};
+use super::database::{Database, Mode, sample_of, whole_sample};
+use super::response::{CommandResult, Response};
+use super::{counters, expiry, hashes, keys, multi, sets, strings};
+use crate::broken::mutant;
+use crate::message::Expiry;
+use crate::message::lock::LockMode;
+use crate::ops::Part;
+use bytes::Bytes;
+use smallvec::smallvec;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use twox_hash::XxHash3_64;
+
+/// The size of [`Updates::recent`], several times the number of writes that a busy listener has in flight.
+const RECENT_SLOTS: usize = 4_096;
+/// Approximate size of an update or a member, besides its data.
+const OVERHEAD_BYTES: usize = 64;
+
+/// A command's change to one key.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Update {
+    Put(Bytes, Expiry),
+    Add(i64),
+    AddMembers(BTreeSet<Bytes>),
+    RemoveMembers(BTreeSet<Bytes>),
+    SetFields(BTreeMap<Bytes, Bytes>),
+    RemoveFields(BTreeSet<Bytes>),
+    Delete,
+    Expire {
+        /// Unix milliseconds.
+        at_ms: u64,
+        /// True if the key will be gone at once.
+        is_past: bool,
+    },
+    Persist,
+}
+
+/// The result of an update, from which the replies of the commands that it combines follow.
+#[derive(Debug)]
+enum Effect {
+    Stored,
+    /// The number before the update.
+    Before(i128),
+    /// The members or fields that were added or removed.
+    Changed(BTreeSet<Bytes>),
+    /// True if there was a key or an expiry to change.
+    Found(bool),
+}
+
+/// The updates that a listener has in flight.
+pub(super) struct Updates {
+    groups: Groups<Update>,
+    /// A lossy table of their hashes, which tells hot keys from the rest. Only those are worth the cost of a group.
+    recent: Box<[Cell<Recent>]>,
+}
+
+/// A tag from the hash of an update's key and kind.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Recent {
+    #[default]
+    Free,
+    /// One update is running.
+    Running(u16),
+    /// Updates have overlapped.
+    Hot(u16),
+}
+
+impl Default for Updates {
+    fn default() -> Updates {
+        Updates { groups: Groups::default(), recent: vec![Cell::default(); RECENT_SLOTS].into() }
+    }
+}
+
+impl<B: RedisBackend> Database<B> {
+    /// Runs an update in the order of the key's writes, and returns the command's reply. Requires: if the key is linearizable, it is
+    /// one that reads first.
+    #[inline]
+    pub(super) async fn update(&self, key: &Bytes, update: Update) -> CommandResult {
+        let mut is_unlocked = matches!(self.mode, Mode::Staged(_));
+        mutant!(SetUnlocked, is_unlocked |= matches!(update, Update::Put(..)));
+        mutant!(UpdateUnlocked, is_unlocked |= !matches!(update, Update::Put(..)) && !self.is_linearizable(key));
+        let Updates { groups, recent } = &self.shared.updates;
+        let hash = XxHash3_64::oneshot(key).wrapping_add(update.kind());
+        let (slot, tag) = (&recent[hash as usize % RECENT_SLOTS], (hash >> 48) as u16);
+        let is_hot = [Recent::Running(tag), Recent::Hot(tag)].contains(&slot.get()) || groups.contains(hash);
+        // The rare branches are boxed, so that the future of a plain SET stays small.
+        if is_unlocked {
+            return Ok(update.reply(&mut Box::pin(update.run(self, key)).await?));
+        }
+        if is_hot || self.is_linearizable(key) {
+            slot.set(Recent::Hot(tag));
+            let combined = Box::pin(groups.run(self, hash, std::slice::from_ref(key), update)).await;
+            if combined.was_alone && slot.get() == Recent::Hot(tag) {
+                slot.set(Recent::Free);
+            }
+            return combined.result;
+        }
+        slot.set(Recent::Running(tag));
+        let locked = self.lock_lazily(smallvec![key.clone()], LockMode::Exclusive);
+        let effect = match &update {
+            Update::Put(value, expiry @ (Expiry::Never | Expiry::After(_))) => {
+                strings::store(&locked, key, value, *expiry).await.map(|()| Effect::Stored)
+            }
+            _ => Box::pin(update.run(&locked, key)).await,
+        };
+        if slot.get() == Recent::Running(tag) {
+            slot.set(Recent::Free);
+        }
+        Ok(update.reply(&mut effect?))
+    }
+}
+
+impl Job for Update {
+    fn combines_with(&self, other: &Update) -> bool {
+        self.kind() == other.kind()
+    }
+
+    fn bytes(&self) -> usize {
+        let data = match self {
+            Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names) => {
+                names.iter().map(|name| OVERHEAD_BYTES + name.len()).sum()
+            }
+            Update::SetFields(fields) => fields.iter().map(|(name, value)| OVERHEAD_BYTES + name.len() + value.len()).sum(),
+            _ => 0,
+        };
+        OVERHEAD_BYTES + data
+    }
+
+    async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Update]) -> Result<Vec<Response>, Response> {
+        let (key, merged) = (&keys[0], jobs[1..].iter().try_fold(jobs[0].clone(), Update::then).ok_or_else(counters::overflow)?);
+        let mut is_conditional = db.is_linearizable(key);
+        mutant!(LinearizableWritePlain, is_conditional = false);
+        let mut effect = match is_conditional {
+            true => multi::run_on_copy(db, key, merged.sample(), async |copy| merged.run(copy, key).await).await?,
+            false => merged.run(db, key).await?,
+        };
+        Ok(jobs.iter().map(|job| job.reply(&mut effect)).collect())
+    }
+}
+
+impl Update {
+    /// Updates of one kind can be merged, and fail for the same reasons.
+    #[inline]
+    fn kind(&self) -> u64 {
+        match self {
+            Update::Put(_, Expiry::Never) => 0,
+            Update::Put(_, Expiry::Keep) => 1,
+            Update::Put(..) => 2,
+            // If the sum of amounts with one sign fits, so does each step.
+            Update::Add(..0) => 3,
+            Update::Add(_) => 4,
+            Update::AddMembers(_) => 5,
+            Update::RemoveMembers(_) => 6,
+            Update::SetFields(_) => 7,
+            Update::RemoveFields(_) => 8,
+            Update::Delete => 9,
+            Update::Expire { is_past: false, .. } => 10,
+            Update::Expire { is_past: true, .. } => 11,
+            Update::Persist => 12,
+        }
+    }
+
+    /// The update that has the effect of this one and then another of its kind. `None` if a sum overflows.
+    fn then(mut self, next: &Update) -> Option<Update> {
+        match (&mut self, next) {
+            (Update::Add(sum), Update::Add(amount)) => *sum = sum.checked_add(*amount)?,
+            (Update::AddMembers(all), Update::AddMembers(names))
+            | (Update::RemoveMembers(all), Update::RemoveMembers(names))
+            | (Update::RemoveFields(all), Update::RemoveFields(names)) => all.extend(names.iter().cloned()),
+            (Update::SetFields(all), Update::SetFields(fields)) => all.extend(fields.clone()),
+            _ => return Some(next.clone()),
+        }
+        Some(self)
+    }
+
+    async fn run(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Effect, Response> {
+        Ok(match self {
+            Update::Put(value, expiry) => strings::store(db, key, value, *expiry).await.map(|()| Effect::Stored)?,
+            Update::Add(amount) => Effect::Before(counters::add_to_key(db, key, *amount).await?),
+            Update::AddMembers(members) => Effect::Changed(sets::add_members(db, key, members).await?),
+            Update::RemoveMembers(members) => Effect::Changed(sets::remove_members(db, key, members).await?),
+            Update::SetFields(fields) => Effect::Changed(hashes::write_fields(db, key, fields).await?),
+            Update::RemoveFields(names) => Effect::Changed(hashes::remove_fields(db, key, names).await?),
+            Update::Delete => Effect::Found(keys::delete(db, key).await?),
+            Update::Expire { at_ms, .. } => Effect::Found(expiry::set_expiry(db, key, Expiry::At(*at_ms)).await?),
+            Update::Persist => Effect::Found(expiry::clear_expiry(db, key).await?),
+        })
+    }
+
+    /// The part of the key on which its result depends.
+    fn sample(&self) -> Part {
+        match self {
+            Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names) => sample_of(names),
+            Update::SetFields(fields) => sample_of(fields.keys()),
+            _ => whole_sample(),
+        }
+    }
+
+    /// Takes this update's share of an effect, and leaves the rest for the later ones.
+    #[inline]
+    fn reply(&self, effect: &mut Effect) -> Response {
+        match (self, effect) {
+            (_, Effect::Stored) => Response::OK,
+            (Update::Add(amount), Effect::Before(sum)) => {
+                *sum += i128::from(*amount);
+                // A counter on its way back into range does not fit a RESP integer yet.
+                i64::try_from(*sum).map_or_else(|_| Response::Bulk(sum.to_string().into()), Response::Integer)
+            }
+            (Update::SetFields(fields), Effect::Changed(rest)) => {
+                Response::count(fields.keys().filter(|name| rest.remove(*name)).count())
+            }
+            (Update::AddMembers(names) | Update::RemoveMembers(names) | Update::RemoveFields(names), Effect::Changed(rest)) => {
+                Response::count(names.iter().filter(|name| rest.remove(*name)).count())
+            }
+            (Update::Expire { is_past: false, .. }, Effect::Found(exists)) => Response::Integer((*exists).into()),
+            (_, Effect::Found(is_left)) => Response::Integer(std::mem::take(is_left).into()),
+            (update, effect) => unreachable!("{update:?} cannot have the effect {effect:?}"),
+        }
+    }
+}
