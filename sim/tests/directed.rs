@@ -1,7 +1,7 @@
 //! Runs the directed scenarios without mutants. `cargo sim mutants` checks that each one catches its mutant.
 
 use sim::scenarios::directed::DIRECTED;
-use sim::scenarios::large_string;
+use sim::scenarios::{large_string, large_string_races};
 
 #[test]
 fn directed_runs_pass_without_mutants() {
@@ -16,4 +16,9 @@ fn directed_runs_pass_without_mutants() {
 #[test]
 fn redis_commands_store_large_strings_as_objects() {
     assert_eq!(large_string(0), []);
+}
+
+#[test]
+fn writes_of_large_strings_are_ordered_with_small_ones() {
+    assert_eq!(large_string_races(0), []);
 }

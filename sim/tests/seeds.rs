@@ -14,6 +14,7 @@ fn fifty_seeds_pass() {
     assert!(transactions.succeeded > 0 && transactions.condition_failed > 0 && transactions.unknown > 0, "{transactions:?}");
     assert!(summary.stats.uploads > 0 && summary.stats.downloads > 0, "no large object was streamed");
     assert!(summary.stats.redis_replies > 0, "no Redis command ran");
+    assert!(summary.stats.ordered_histories > 0 && summary.stats.linearizable_histories > 0, "no Redis race was checked");
     assert!(summary.stats.swaps_and_patches > 0 && summary.stats.scans > 0, "no swap, patch or scan succeeded");
     assert!(summary.stats.expiring > 0 && summary.stats.dropped > 0, "too few values expired");
 }

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 102] = [
+    const QUICK: [&str; 118] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -192,6 +192,22 @@ mod enabled {
         "stale_sample_trusted",
         "pipeline_unordered",
         "watch_overtaken",
+        "set_unlocked",
+        "transaction_unlocked",
+        "block_unlocked",
+        "update_unlocked",
+        "combined_replies_equal",
+        "linearizable_read_plain",
+        "linearizable_write_plain",
+        "lock_shared_with_plain",
+        "lock_first_key_only",
+        "lock_one_layout",
+        "lock_outlives_epoch",
+        "lock_at_nearest_owner",
+        "lock_waits_for_silent",
+        "lock_without_clock",
+        "lock_digest_unread",
+        "lock_server_clock_stale",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

@@ -434,10 +434,15 @@ impl Plan {
         }
     }
 
+    /// Whether every wall clock shows the true time.
+    pub fn has_exact_clocks(&self) -> bool {
+        self.process.clock_interval.is_none() && self.redis.is_none_or(|redis| redis.skew_ms_max == 0)
+    }
+
     /// Whether the collection workload runs. Its oracle needs correct clocks, and those of transactions and objects account for all
     /// keys of their partitions.
     pub fn has_collections(&self) -> bool {
-        self.collections && self.process.clock_interval.is_none() && self.transactions.is_none() && self.objects.is_none()
+        self.collections && self.has_exact_clocks() && self.transactions.is_none() && self.objects.is_none()
     }
 
     fn remove_faults(&mut self) {

@@ -70,7 +70,9 @@ impl Plan {
 
     /// Whether the run has no faults, so that no request may fail within its client's retries.
     pub fn is_fault_free(&self) -> bool {
-        self.ring.as_ref().is_some_and(|ring| ring.is_fault_free) || self.transactions.is_some_and(|it| it.is_healthy)
+        self.ring.as_ref().is_some_and(|ring| ring.is_fault_free)
+            || self.transactions.is_some_and(|it| it.is_healthy)
+            || self.redis.is_some_and(|it| it.is_healthy)
     }
 
     /// Combines crashes with a sync mode in which only transactions survive them, and so removes the other clients.

@@ -207,6 +207,10 @@ impl Summary {
         row("large objects", format!("{} uploaded, {} downloaded", stats.uploads, stats.downloads));
         row("collections", format!("{} reads checked, {} expiry changes", stats.collection_reads, stats.expiry_changes));
         row("Redis commands and blocks", format!("{} ended, {} ran", stats.redis_requests, stats.redis_replies));
+        row(
+            "Redis races checked",
+            format!("{} on plain keys, {} on linearizable ones", stats.ordered_histories, stats.linearizable_histories),
+        );
         row("other operations", format!("{} swaps and patches, {} scans", stats.swaps_and_patches, stats.scans));
         row("ring changes ended", stats.ring_changes.to_string());
         row("retries", format!("{}; {} writes acknowledged on a retry", stats.retries, stats.retried));
@@ -242,6 +246,8 @@ impl Stats {
         self.expiry_changes += other.expiry_changes;
         self.redis_requests += other.redis_requests;
         self.redis_replies += other.redis_replies;
+        self.ordered_histories += other.ordered_histories;
+        self.linearizable_histories += other.linearizable_histories;
         self.swaps_and_patches += other.swaps_and_patches;
         self.scans += other.scans;
         self.uploads += other.uploads;

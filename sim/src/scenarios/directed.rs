@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{objects, prior_reads, redis, replica_repair, rewrites, ring_changes, transactions};
+use super::{objects, ordering, prior_reads, redis, replica_repair, rewrites, ring_changes, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,38 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 73] = [
+pub const DIRECTED: [Directed; 84] = [
+    Directed {
+        rule: Rule::LockServerClockStale,
+        name: "a first owner with a fast clock leaves",
+        run: ordering::fast_first_owner_leaves,
+    },
+    Directed { rule: Rule::LockWithoutClock, name: "a stale owner has a slow clock", run: ordering::stale_owner_with_slow_clock },
+    Directed { rule: Rule::LockDigestUnread, name: "a stale owner has a slow clock", run: ordering::stale_owner_with_slow_clock },
+    Directed { rule: Rule::LockFirstKeyOnly, name: "a block races on each of its keys", run: ordering::block_races_on_each_key },
+    Directed {
+        rule: Rule::LinearizableReadPlain,
+        name: "a stale owner is cut off",
+        run: ordering::linearizable_key_at_a_stale_owner,
+    },
+    Directed {
+        rule: Rule::LinearizableWritePlain,
+        name: "two owners each serve their own locks",
+        run: ordering::linearizable_key_with_two_servers,
+    },
+    Directed { rule: Rule::LockWaitsForSilent, name: "the first owner is frozen", run: ordering::first_owner_is_frozen },
+    Directed { rule: Rule::LockWaitsForSilent, name: "the first owner is cut off", run: ordering::first_owner_is_cut_off },
+    Directed { rule: Rule::LockWaitsForSilent, name: "the holder of a lock is frozen", run: ordering::holder_is_frozen },
+    Directed {
+        rule: Rule::LockOneLayout,
+        name: "increments race at peers in different phases",
+        run: ordering::peers_are_a_phase_apart,
+    },
+    Directed {
+        rule: Rule::LockOutlivesEpoch,
+        name: "an increment outlasts a ring change",
+        run: ordering::holder_outlasts_ring_change,
+    },
     Directed { rule: Rule::WatchedReadSloppy, name: "a stale owner reads under WATCH", run: redis::watch_at_a_stale_owner },
     Directed { rule: Rule::WatchMissesCreation, name: "a new key is read and deleted", run: redis::key_is_read_and_deleted },
     Directed { rule: Rule::WatchMissesCreation, name: "a new member is read and removed", run: redis::member_is_read_and_removed },

@@ -2,6 +2,7 @@
 
 pub mod directed;
 mod objects;
+mod ordering;
 mod prior_reads;
 mod redis;
 mod replica_repair;
@@ -9,6 +10,7 @@ mod rewrites;
 mod ring_changes;
 mod transactions;
 
+pub use ordering::large_string_races;
 pub use redis::large_string;
 
 use crate::network::CutShape;

@@ -36,11 +36,11 @@ fn start_owners(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
 }
 
 /// From now on the third owner misses all writes.
-fn block_writes(world: &mut World, [.., stale]: [usize; 3]) {
+pub(super) fn block_writes(world: &mut World, [.., stale]: [usize; 3]) {
     block_applies(world, move |_, to, _| to == stale);
 }
 
-fn cut_off(world: &mut World, [first, second, stale]: [usize; 3]) {
+pub(super) fn cut_off(world: &mut World, [first, second, stale]: [usize; 3]) {
     sever(world, stale, first);
     sever(world, stale, second);
 }

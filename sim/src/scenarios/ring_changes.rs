@@ -20,7 +20,7 @@ fn start_ring(seed: u64, print_trace: bool, founders: usize) -> World {
     start(Plan { ring, partitions: 32, idles_after_healing: false, ..quiet_plan(seed, 8, 40) }, print_trace)
 }
 
-fn reshape(world: &World, target: &[usize]) -> Command {
+pub(super) fn reshape(world: &World, target: &[usize]) -> Command {
     Command::Reshape(target.iter().map(|n| world.nodes[*n].founder()).collect())
 }
 

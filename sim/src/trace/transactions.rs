@@ -4,6 +4,7 @@ use super::{packed, short, text};
 use henge::consensus::{Batch, ConsensusMessage};
 use henge::membership::paxos::{Acceptor, Ballot};
 use henge::message::{Transaction, TransactionReply};
+use henge::unstable::LockMessage;
 
 /// Summarizes a transaction.
 pub fn request(transaction: &Transaction) -> String {
@@ -72,4 +73,14 @@ fn deltas(batch: &Batch) -> String {
 
 fn join(parts: impl Iterator<Item = String>) -> String {
     parts.collect::<Vec<_>>().join("; ")
+}
+
+/// Summarizes a message about the locks of Redis commands.
+pub fn lock(message: &LockMessage) -> String {
+    let acquires = message.acquires.iter().map(|it| format!("acquire {} {:?} {:04x}", it.id.0, it.mode, it.name.0 as u16));
+    let releases = message.releases.iter().map(|(id, name)| format!("release {} {:04x}", id.0, name.0 as u16));
+    let grants = message.grants.iter().map(|it| format!("grant {}{}", it.id.0, if it.is_forced { " forced" } else { "" }));
+    let pings = [("ping", message.ping), ("pong", message.pong)].into_iter().filter(|(_, number)| *number != 0);
+    let items = acquires.chain(releases).chain(grants).chain(pings.map(|(name, number)| format!("{name} {number}")));
+    format!("locks at {:?}: {}", message.time, Vec::from_iter(items).join(", "))
 }

@@ -7,10 +7,14 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use henge::peer::Origin;
+use henge::unstable::{Call as PeerCall, Event as PeerEvent, LockId, LockedCall};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a client waits beyond its deadline (microseconds).
 const GRACE: u64 = 1_000_000;
+
+/// The client id of the calls that a frontend passes to its peer without delay.
+pub(super) const LOCAL_CLIENT: u64 = 751;
 
 /// A message from a client.
 #[derive(Clone, Debug)]
@@ -24,6 +28,8 @@ pub(crate) enum Call {
 pub(crate) enum Response {
     Request(Reply),
     Transaction(TransactionReply),
+    /// The wait for a lock has ended.
+    Locked,
     /// The connection was refused, so the call had no effect.
     Refused,
     /// The connection broke or the client timed out. The call may still take effect.
@@ -89,6 +95,37 @@ impl World {
             },
         }
         self.after(u64::from(deadline_ms) * 1_000 + GRACE, Event::Timeout { origin });
+    }
+
+    /// Like [`World::call`], for a frontend in the peer's process. The peer gets these calls and the releases in order, and must
+    /// answer each call unless it stops.
+    pub(super) fn call_locked(&mut self, node: usize, call: LockedCall, on_end: impl FnOnce(&mut World, Response) + 'static) {
+        self.sequence += 1;
+        let origin = Origin { client: LOCAL_CLIENT, request: self.sequence };
+        self.calls.pending.insert(origin, (node, Box::new(on_end)));
+        let target = &self.nodes[node];
+        if target.peer.is_none() || target.stopping || target.is_retired {
+            return self.after(0, Event::ConnectionRefused { origin });
+        }
+        self.trace.event_in(&Category::Consensus, self.time, format_args!("ask {node} {origin:?}"), || {
+            let summary = match &call {
+                LockedCall::Acquire(lock) => format!("{lock:?}"),
+                LockedCall::AcquireAndRun(lock, request) => format!("{lock:?}, then {}", trace::request(request)),
+                LockedCall::Run(request) => format!("under its lock, {}", trace::request(request)),
+            };
+            format!("client {}.{} ⇒ {}: {summary}", origin.client, origin.request, target.name)
+        });
+        self.enqueue(node, PeerEvent::Call { from: origin, call: PeerCall::Locked(Box::new(call)) });
+    }
+
+    /// Releases a lock of a frontend in the peer's process.
+    pub(super) fn unlock(&mut self, node: usize, id: LockId, commands: u32) {
+        self.trace.event_in(&Category::Consensus, self.time, format_args!("unlock {node} {}", id.0), || {
+            format!("{} unlocks {} after {commands} commands", self.nodes[node].name, id.0)
+        });
+        if self.nodes[node].peer.is_some() {
+            self.enqueue(node, PeerEvent::Unlock { id, commands });
+        }
     }
 
     pub(super) fn is_call(&self, origin: Origin) -> bool {

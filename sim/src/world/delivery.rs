@@ -1,6 +1,6 @@
 //! Delivery of messages, requests and responses, as frames passed through the real codec.
 
-use super::calls::{Call, Response};
+use super::calls::{Call, LOCAL_CLIENT, Response};
 use super::{Event, World, frames};
 use crate::oracle::Violation;
 use crate::plan::schedule::{Injection, Kind};
@@ -91,9 +91,9 @@ impl World {
             self.stats.count_fault("duplicate");
         }
         for delay in duplicate.map(|_| duplicate_delay).into_iter().chain([delay]) {
-            // Consensus relies on the order of a connection; the other protocols do not.
+            // Consensus and locks rely on the order of a connection; the other protocols do not.
             let order = &mut self.network.link_mut(from, to).order[usize::from(from > to)];
-            let arrival = order.arrival(self.time + delay, matches!(payload, PeerMessage::Consensus(_)));
+            let arrival = order.arrival(self.time + delay, matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_)));
             self.after(arrival - self.time, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
     }
@@ -207,6 +207,9 @@ impl World {
 
     /// Draws the delay of a message between a peer and a client (microseconds).
     pub(super) fn client_delay(&mut self, n: usize, client: u64) -> u64 {
+        if client == LOCAL_CLIENT {
+            return 0;
+        }
         let base_delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
         self.delay(base_delay, |world| format!("slow: a message between {} and client {client}", world.nodes[n].name))
     }

@@ -1,7 +1,7 @@
 //! The simulated driver: feeds events to peers, holds effects until the WAL releases them, and handles disk jobs, timers, crashes
 //! and restarts.
 
-use super::{Event, RingEvent, Stream, World};
+use super::{Event, RingEvent, Stream, World, calls};
 use crate::disk::Faults;
 use crate::node::{DiskDamage, Down, Held, Started};
 use crate::oracle::Violation;
@@ -138,6 +138,7 @@ impl World {
         ready.into_iter().for_each(|held| self.emit(n, held));
         self.observe_batch(n);
         from_ring.into_iter().for_each(|held| self.emit(n, held));
+        self.check_commands_are_ordered(n);
         if self.trace.events().is_multiple_of(64) {
             self.check_bounds(n);
         }
@@ -183,6 +184,7 @@ impl World {
                 self.maybe_cut_power_after_ack(n, &reply);
             }
             Effect::Respond { to, response: Response::Transaction(reply), .. } => self.send_transaction_reply(n, to, &reply),
+            Effect::Respond { to, response: Response::Locked, .. } => return self.end_call(to, calls::Response::Locked),
             Effect::Respond { to, response: Response::Admin(reply), .. } => return self.on_admin_reply(to, *reply),
             Effect::Removed => return self.on_removed(n),
             other => unreachable!("the simulated driver does not send {other:?}"),

@@ -50,6 +50,10 @@ pub struct Stats {
     pub redis_requests: u64,
     /// Those that were neither refused nor unknown.
     pub redis_replies: u64,
+    /// Histories of plain Redis commands whose order was checked.
+    pub ordered_histories: u64,
+    /// The same for keys with a linearizable prefix.
+    pub linearizable_histories: u64,
     /// Acknowledged compare-and-swaps and patches of array elements.
     pub swaps_and_patches: u64,
     /// Scans that oracle s checked.

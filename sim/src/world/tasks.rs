@@ -4,18 +4,23 @@
 //! of its destructors are then discarded.
 
 use super::calls::{Call, Response};
+use super::redis::Listener;
 use super::{Event, World};
 use crate::rng::SimRng;
+use bytes::Bytes;
 use henge::limits::REQUEST_DEADLINE_MS;
 use henge::message::{Reply, Request, Transaction, TransactionReply};
 use henge::object::Settings;
 use henge::peer::Now;
+use henge::unstable::LockedCall;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::task::{Context, Poll, Wake, Waker};
 
 /// First RNG stream number for tasks.
 const STREAM: u64 = 1 << 53;
@@ -27,16 +32,37 @@ const IDLE_SLEEP: u64 = 20_000_000;
 type Effect = Box<dyn FnOnce(&mut World)>;
 
 /// The running tasks.
-#[derive(Default)]
 pub(super) struct Tasks {
     running: BTreeMap<usize, Running>,
     spawned: usize,
+    /// The tasks that others have woken during the current poll.
+    woken: (Sender<usize>, Receiver<usize>),
+}
+
+impl Default for Tasks {
+    fn default() -> Tasks {
+        Tasks { running: BTreeMap::new(), spawned: 0, woken: mpsc::channel() }
+    }
+}
+
+/// Lets the tasks of one process wake each other.
+struct TaskWaker {
+    task: usize,
+    woken: Sender<usize>,
+}
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        // The receiver is gone only while the world is dropped.
+        _ = self.woken.send(self.task);
+    }
 }
 
 struct Running {
     task: Task,
     incarnation: u64,
     future: Pin<Box<dyn Future<Output = ()>>>,
+    waker: Waker,
     on_end: Effect,
 }
 
@@ -46,6 +72,7 @@ pub(crate) struct Task {
     id: usize,
     pub(super) node: usize,
     pub(super) settings: Settings,
+    pub(super) listener: Rc<Listener>,
     shared: Rc<Shared>,
 }
 
@@ -134,20 +161,38 @@ impl Task {
         self.send(client, Call::Transaction(transaction), Response::into_transaction_reply)
     }
 
+    /// Unlike other calls, this one reaches the peer at once, so that a release cannot overtake it.
+    pub(super) fn call_locked(&self, call: LockedCall) -> Promise<Response> {
+        let node = self.node;
+        self.promise(move |world, resolver| {
+            if let LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) = &call {
+                world.named_keys.extend(written_key(request).cloned());
+            }
+            world.call_locked(node, call, move |world, response| resolver.resolve(world, response));
+        })
+    }
+
     fn send<T: 'static>(&self, client: u64, call: Call, convert: fn(Response) -> T) -> Promise<T> {
         let node = self.node;
         self.promise(move |world, resolver| {
             match &call {
-                Call::Request(Request::Put(put)) => _ = world.named_keys.insert(put.key.clone()),
-                Call::Request(Request::Update(update)) => _ = world.named_keys.insert(update.key.clone()),
-                Call::Request(Request::Remove(remove)) => _ = world.named_keys.insert(remove.key.clone()),
-                Call::Request(_) => {}
+                Call::Request(request) => world.named_keys.extend(written_key(request).cloned()),
                 Call::Transaction(it) => world.named_keys.extend(it.operations.iter().map(|operation| operation.key.clone())),
             }
             world.call(client, node, &call, REQUEST_DEADLINE_MS as u32, move |world, response| {
                 resolver.resolve(world, convert(response));
             });
         })
+    }
+}
+
+/// The key that a request may create or delete.
+pub(super) fn written_key(request: &Request) -> Option<&Bytes> {
+    match request {
+        Request::Put(put) => Some(&put.key),
+        Request::Update(update) => Some(&update.key),
+        Request::Remove(remove) => Some(&remove.key),
+        _ => None,
     }
 }
 
@@ -159,15 +204,19 @@ impl World {
         body: impl AsyncFnOnce(Task) + 'static,
         on_end: impl FnOnce(&mut World) + 'static,
     ) {
+        let listener = self.listener_of(node);
         let tasks = &mut self.tasks;
         tasks.spawned += 1;
         let (id, settings) = (tasks.spawned, self.plan.objects.map(|plan| plan.settings).unwrap_or_default());
         let rng = RefCell::new(SimRng::new(self.plan.seed, STREAM + id as u64));
         let now = Cell::new(self.nodes[node].now(self.time));
         let shared = Rc::new(Shared { effects: RefCell::default(), rng, time: Cell::new(0), now });
-        let task = Task { id, node, settings, shared };
+        let task = Task { id, node, settings, listener, shared };
         let future = Box::pin(body(task.clone()));
-        tasks.running.insert(id, Running { task, incarnation: self.nodes[node].incarnation, future, on_end: Box::new(on_end) });
+        let waker = Waker::from(Arc::new(TaskWaker { task: id, woken: tasks.woken.0.clone() }));
+        tasks
+            .running
+            .insert(id, Running { task, incarnation: self.nodes[node].incarnation, future, waker, on_end: Box::new(on_end) });
         self.wake_task(0, id);
     }
 
@@ -196,7 +245,14 @@ impl World {
     }
 
     fn poll_task(&mut self, id: usize) {
-        let Some(Running { task, incarnation, future, .. }) = self.tasks.running.get_mut(&id) else { return };
+        self.advance_task(id);
+        while let Ok(woken) = self.tasks.woken.1.try_recv() {
+            self.wake_task(0, woken);
+        }
+    }
+
+    fn advance_task(&mut self, id: usize) {
+        let Some(Running { task, incarnation, future, waker, .. }) = self.tasks.running.get_mut(&id) else { return };
         let node = &self.nodes[task.node];
         if node.incarnation == *incarnation && node.peer.is_some() && !node.is_halted {
             if node.paused_until > self.time {
@@ -204,7 +260,7 @@ impl World {
             }
             task.shared.time.set(self.time);
             task.shared.now.set(node.now(self.time));
-            let poll = future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            let poll = future.as_mut().poll(&mut Context::from_waker(waker));
             task.shared.effects.take().into_iter().for_each(|effect| effect(self));
             if poll.is_pending() {
                 return;

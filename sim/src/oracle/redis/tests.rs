@@ -1,11 +1,12 @@
 //! Each test has histories that differ in one fact, of which only one may pass.
 
 use super::additions::{Additions, check_scan};
-use super::atomic::History;
+use super::atomic::{Guarantee, History};
 use super::expiry::{Circumstances, Model};
 use super::{OK, Outcome};
-use crate::workload::redis::Request;
+use crate::node::clock::EPOCH_MS;
 use crate::workload::redis::expiry::{KeyType, Step};
+use crate::workload::redis::{DAY_MS, Request};
 use henge::unstable::redis::Response;
 
 /// Parses a reply such as `OK`, `nil`, `:1`, `-UNKNOWN`, `text`, `tripped`, or `[OK,:1]`.
@@ -100,6 +101,61 @@ fn pipelined_requests_overlap_only_on_different_keys_and_not_with_watch() {
     };
     let pairs = [["SETNX a 1", "GETDEL b"], ["MSETNX a 1 b 1", "GETDEL b"], ["WATCH a", "GET b"]];
     assert_eq!(pairs.map(may_overlap), [true, false, false]);
+}
+
+/// Stages of requests that overlap within their stage, each on a connection of its own.
+fn race_passes(guarantee: Guarantee, stages: &[&[(&str, &str)]]) -> bool {
+    let (mut history, mut connections) = (History::new(guarantee), 0..);
+    for stage in stages {
+        let ids = Vec::from_iter(stage.iter().zip(&mut connections).map(|(call, it)| history.receive(it, request(call.0))));
+        ids.iter().for_each(|id| history.start(*id));
+        ids.iter().zip(*stage).for_each(|(id, call)| history.end(*id, reply(call.1)));
+    }
+    history.check().is_ok()
+}
+
+#[test]
+fn an_expiry_does_not_revive_a_deleted_key_unless_commands_are_unordered() {
+    let passes = |guarantee, value| {
+        race_passes(guarantee, &[&[("SET k 1", "OK")], &[("DEL k", ":1"), ("EXPIRE k 86400", ":1")], &[("GET k", value)]])
+    };
+    assert_eq!(["nil", "1"].map(|value| passes(Guarantee::OrderedWrites, value)), [true, false]);
+    assert!(passes(Guarantee::Unordered, "1"));
+}
+
+#[test]
+fn a_set_ends_with_the_expiry_of_one_order() {
+    let passes = |added, expiry: &str| {
+        let race = [("SADD k y", added), ("EXPIRE k 86400", ":1")];
+        race_passes(Guarantee::OrderedWrites, &[&[("SADD k x", ":1")], &race, &[("PEXPIRETIME k", expiry)]])
+    };
+    let [soon_after, next_day] = [DAY_MS + 5_000, 2 * DAY_MS].map(|ms| format!(":{}", EPOCH_MS + ms));
+    assert_eq!([&soon_after, &next_day, ":-1"].map(|expiry| passes(":1", expiry)), [true, false, false]);
+    assert!(!passes(":0", &soon_after));
+}
+
+#[test]
+fn a_write_of_another_type_fails_or_comes_first() {
+    let passes =
+        |hset, value| race_passes(Guarantee::OrderedWrites, &[&[("SET k 1", "OK"), ("HSET k x 2", hset)], &[("GET k", value)]]);
+    assert!(passes(":1", "1") && passes("-WRONGTYPE", "1"));
+    assert!(!passes(":1", r#"{"x":"2"}"#));
+}
+
+#[test]
+fn a_plain_read_is_exempt_only_during_a_write_of_its_key() {
+    let passes = |guarantee, write| race_passes(guarantee, &[&[("SET k 1", "OK")], &[(write, "OK"), ("GET k", "nil")]]);
+    assert_eq!(["SET k 2", "SET other 2"].map(|write| passes(Guarantee::OrderedWrites, write)), [true, false]);
+    assert!(!passes(Guarantee::Linearizable, "SET k 2"));
+}
+
+#[test]
+fn a_plain_command_on_two_keys_is_ordered_on_each_but_not_atomic() {
+    let passes = |guarantee, deleted, values| {
+        race_passes(guarantee, &[&[("MSET a 1 b 1", "OK"), ("DEL a b", deleted)], &[("MGET a b", values)]])
+    };
+    assert_eq!([":1", ":0", ":2"].map(|deleted| passes(Guarantee::OrderedWrites, deleted, "[1,nil]")), [true, false, false]);
+    assert!(passes(Guarantee::Linearizable, ":2", "[nil,nil]") && !passes(Guarantee::Linearizable, ":1", "[1,nil]"));
 }
 
 fn set(names: &[&str]) -> Response {

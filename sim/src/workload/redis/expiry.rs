@@ -5,11 +5,11 @@ use crate::rng::SimRng;
 /// The longest TTL that is reached in a run (milliseconds).
 pub const NEAR_MS_MAX: u64 = 2_000;
 /// A TTL that is not (milliseconds).
-const DISTANT_MS: u64 = 24 * 3_600 * 1_000;
+const DISTANT_MS: u64 = super::DAY_MS;
 const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
 
 /// The type of a key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum KeyType {
     /// It has one member, without a name.
     String,

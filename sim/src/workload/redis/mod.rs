@@ -2,6 +2,10 @@
 
 pub mod atomic;
 pub mod expiry;
+pub mod races;
+
+/// A day in milliseconds.
+pub const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
 /// The unit that gets one reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,4 +35,20 @@ impl From<String> for Request {
 /// The name and arguments of a command.
 pub fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
+}
+
+/// The keys of a command.
+pub fn keys_of<'a>(command: &[&'a str]) -> Vec<&'a str> {
+    match command[0] {
+        "MSET" | "MSETNX" => command[1..].iter().step_by(2).copied().collect(),
+        "DEL" | "UNLINK" | "EXISTS" | "MGET" => command[1..].to_vec(),
+        _ => vec![command[1]],
+    }
+}
+
+/// Whether a command may change a key.
+pub fn is_write(command: &str) -> bool {
+    let reads =
+        "EXISTS EXPIRETIME GET HGET HGETALL HLEN JSON.GET MGET PEXPIRETIME PTTL SCARD SISMEMBER SMEMBERS STRLEN TTL TYPE WATCH";
+    !reads.split(' ').any(|read| command.split(' ').next() == Some(read))
 }

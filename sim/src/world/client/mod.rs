@@ -266,7 +266,7 @@ impl World {
         set_context(&mut operation.request, context, deadline_ms);
         let ttl_ms = operation.ttl_ms();
         // Without clock faults, this is a lower bound on the expiry at any coordinator. Setting a clock can lose up to 1 ms.
-        let at_ms = if plan.process.clock_interval.is_none() { EPOCH_MS + time / 1_000 + ttl_ms - 1 } else { 0 };
+        let at_ms = if plan.has_exact_clocks() { EPOCH_MS + time / 1_000 + ttl_ms - 1 } else { 0 };
         // Half of the expiring puts name that time instead, and must expire exactly then.
         let is_absolute = at_ms > 0 && ttl_ms % 2 == 1 && matches!(operation.request, Request::Put(_));
         if is_absolute && let Request::Put(Put { ttl_ms, .. }) = &mut operation.request {

@@ -36,8 +36,8 @@ pub(super) struct SharedKey {
 }
 
 impl SharedKey {
-    fn end(&self, number: usize, outcome: Outcome, frontend: &Frontend) {
-        if matches!(outcome, Outcome::Replied(_)) && !frontend.fallbacks.in_write.get() {
+    fn end(&self, number: usize, outcome: Outcome, may_be_hinted: bool) {
+        if matches!(outcome, Outcome::Replied(_)) && !may_be_hinted {
             self.must_be_listed.set(true);
         }
         self.additions.borrow_mut().end(number, outcome);
@@ -62,9 +62,11 @@ impl World {
         let body = async move |task: Task| {
             let frontend = Frontend::new(task);
             let mut connection = Connection::new(&frontend);
+            let listener = frontend.task.listener.clone();
+            let hinted_before = Vec::from_iter(pending.iter().map(|(key, _)| listener.fallback_writes(&key.name)));
             let record = move |index: usize, progress| {
                 if let (Progress::Ended(response), (key, number)) = (progress, &pending[index]) {
-                    key.end(*number, response.into(), &frontend);
+                    key.end(*number, response.into(), listener.fallback_writes(&key.name) > hinted_before[index]);
                 }
             };
             connection.pipeline(&requests, record).await;
@@ -82,7 +84,7 @@ impl World {
             };
             let is_acknowledged = matches!(outcome, Outcome::Replied(_));
             frontend.task.effect(move |world| world.stats.swaps_and_patches += u64::from(is_acknowledged));
-            key.end(number, outcome, &frontend);
+            key.end(number, outcome, frontend.fallbacks.in_write.get());
         };
         self.spawn_then(node, body, on_end);
     }

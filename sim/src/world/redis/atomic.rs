@@ -2,7 +2,7 @@
 
 use super::connection::{Connection, Progress};
 use super::{Frontend, violation};
-use crate::oracle::redis::atomic::History;
+use crate::oracle::redis::atomic::{Guarantee, History};
 use crate::oracle::redis::{OK, Outcome, members};
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
@@ -12,14 +12,17 @@ use crate::world::tasks::Task;
 use henge::ring::PartitionId;
 use henge::unstable::redis::Response;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// The generator, and the history of each group of keys.
+/// The generator, and the history of each group of keys, including those of the racing clients.
 #[derive(Default)]
 pub(super) struct Groups {
     workload: Workload,
-    histories: BTreeMap<u64, Rc<RefCell<History>>>,
+    /// The groups of the atomic clients.
+    numbers: BTreeSet<u64>,
+    /// By the prefix of their keys.
+    histories: BTreeMap<String, Rc<RefCell<History>>>,
     connections: u64,
 }
 
@@ -38,7 +41,19 @@ pub(crate) struct Client {
 
 impl Recording {
     pub fn connect(self, task: &Task) -> Client {
-        Client { connection: Connection::new(&Frontend::new(task.clone())), recording: self }
+        self.connect_stalling(task, 0)
+    }
+
+    /// A connection whose commands stall for this many microseconds between their read and their write.
+    pub fn connect_stalling(self, task: &Task, stall: u64) -> Client {
+        Client { connection: Connection::new(&Frontend { stall, ..Frontend::new(task.clone()) }), recording: self }
+    }
+
+    pub async fn run(self, task: &Task, round: Round) {
+        match round {
+            Round::Pipeline(requests) => drop(self.connect(task).pipeline(&requests).await),
+            Round::Watched(watched) => self.connect(task).run_watched(task, watched).await,
+        }
     }
 }
 
@@ -82,39 +97,51 @@ fn number(response: &Response) -> Option<u64> {
 impl World {
     /// Reserves a connection that uses the keys of one group.
     pub(crate) fn record_redis_connection(&mut self, group: u64) -> Recording {
+        self.redis.groups.numbers.insert(group);
+        self.record_connection(tag(group), Guarantee::Linearizable)
+    }
+
+    pub(super) fn record_connection(&mut self, prefix: String, guarantee: Guarantee) -> Recording {
         let groups = &mut self.redis.groups;
         groups.connections += 1;
-        Recording { history: groups.histories.entry(group).or_default().clone(), connection: groups.connections }
+        let history = groups.histories.entry(prefix).or_insert_with(|| Rc::new(RefCell::new(History::new(guarantee))));
+        Recording { history: history.clone(), connection: groups.connections }
     }
 
     pub(super) fn start_atomic_round(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
         let (group, round) = self.redis.groups.workload.next_round(rng);
         let recording = self.record_redis_connection(group);
-        let body = async move |task: Task| match round {
-            Round::Pipeline(requests) => drop(recording.connect(&task).pipeline(&requests).await),
-            Round::Watched(watched) => recording.connect(&task).run_watched(&task, watched).await,
-        };
-        self.spawn_then(node, body, on_end);
+        self.spawn_then(node, async move |task| recording.run(&task, round).await, on_end);
     }
 
     /// Ends each history with a read of all its keys, and checks it.
     pub(super) fn audit_atomic_groups(&mut self) {
-        for group in Vec::from_iter(self.redis.groups.histories.keys().copied()) {
+        for group in self.redis.groups.numbers.clone() {
             self.repeat_after_healing(&format!("a read of {}", tag(group)), |world, node| {
                 let recording = world.record_redis_connection(group);
                 let response = world.run_task(node, async move |task| recording.connect(&task).send(read_all(group)).await)?;
                 matches!(response.into(), Outcome::Replied(_)).then_some(())
             });
+            if !self.has_lost_majority(self.partition_of(tag(group).as_bytes())) {
+                self.check_history(&tag(group));
+            }
         }
-        self.check_atomic_groups(|world, partition| !world.has_lost_majority(partition));
     }
 
     /// Oracle s: the histories so far in the selected partitions are linearizable.
     pub(crate) fn check_atomic_groups(&mut self, is_selected: impl Fn(&World, PartitionId) -> bool) {
-        for (group, history) in self.redis.groups.histories.clone() {
-            if is_selected(self, self.partition_of(tag(group).as_bytes())) {
-                self.violations.extend(violation(&tag(group), history.borrow().check()));
+        for prefix in Vec::from_iter(self.redis.groups.histories.keys().cloned()) {
+            if is_selected(self, self.partition_of(prefix.as_bytes())) {
+                self.check_history(&prefix);
             }
         }
+    }
+
+    pub(super) fn describe_history(&self, prefix: &str) -> String {
+        self.redis.groups.histories[prefix].borrow().to_string()
+    }
+
+    pub(crate) fn check_history(&mut self, prefix: &str) {
+        self.violations.extend(violation(prefix, self.redis.groups.histories[prefix].borrow().check()));
     }
 }

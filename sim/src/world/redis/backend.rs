@@ -1,18 +1,22 @@
 //! Connects the operations of a task to its peer.
 
-use crate::world::tasks::Task;
+use crate::plan::Plan;
+use crate::workload::redis::races::LINEARIZABLE_PREFIX;
+use crate::world::calls::LOCAL_CLIENT;
+use crate::world::tasks::{Task, written_key};
 use bytes::Bytes;
 use henge::auth::Action;
 use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
-use henge::unstable::redis::{RedisBackend, Uploaded};
-use henge::unstable::{Backend, Runtime};
-use std::cell::Cell;
+use henge::unstable::redis::{Policy, RedisBackend, Shared, Uploaded};
+use henge::unstable::{Backend, LockId, LockRequest, LockedCall, Runtime};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The client id of the calls.
-const CLIENT: u64 = 750;
+/// The client id of calls that are delayed like those of a remote client.
+const DELAYED_CLIENT: u64 = 750;
 /// The chunks that a download fetches ahead.
 const PREFETCH: usize = 2;
 
@@ -21,6 +25,36 @@ const PREFETCH: usize = 2;
 pub(crate) struct Frontend {
     pub task: Task,
     pub(super) fallbacks: Rc<Fallbacks>,
+    /// The delay of each request that follows the first under a lock (microseconds).
+    pub(super) stall: u64,
+}
+
+/// The state that the connections to one process share.
+pub(crate) struct Listener {
+    pub(super) shared: Rc<Shared>,
+    /// The client id of the calls without a lock.
+    client: u64,
+    last_lock_id: Cell<u64>,
+    /// The writes of each key that fallback nodes have acknowledged. One connection may write on behalf of others.
+    fallback_writes: RefCell<BTreeMap<Bytes, u64>>,
+}
+
+impl Listener {
+    /// In a healthy run no call is delayed, since on slow links that would hold locks for far longer than in a real process.
+    pub(super) fn new(node: usize, plan: &Plan) -> Listener {
+        let client = if plan.is_fault_free() { LOCAL_CLIENT } else { DELAYED_CLIENT };
+        let policy = Policy { allowed: Vec::new(), linearizable: vec![LINEARIZABLE_PREFIX.into()] };
+        Listener {
+            shared: Rc::new(Shared::new(policy, node as u64)),
+            client,
+            last_lock_id: Cell::new(0),
+            fallback_writes: RefCell::default(),
+        }
+    }
+
+    pub(super) fn fallback_writes(&self, key: &str) -> u64 {
+        self.fallback_writes.borrow().get(key.as_bytes()).copied().unwrap_or(0)
+    }
 }
 
 /// Whether fallback nodes have counted towards a quorum, which Redis replies do not show.
@@ -32,7 +66,20 @@ pub(super) struct Fallbacks {
 
 impl Frontend {
     pub fn new(task: Task) -> Frontend {
-        Frontend { task, fallbacks: Rc::default() }
+        Frontend { task, fallbacks: Rc::default(), stall: 0 }
+    }
+
+    /// Notes the part of fallback nodes in the reply to a request that writes `key`, or reads.
+    fn observe(&self, key: Option<Bytes>, reply: Reply) -> Reply {
+        match &reply {
+            Reply::Found(found) if found.stood_in > 0 => self.fallbacks.in_read.set(true),
+            Reply::Written(receipt) if !receipt.stood_in.is_empty() => {
+                self.fallbacks.in_write.set(true);
+                *self.task.listener.fallback_writes.borrow_mut().entry(key.unwrap_or_default()).or_default() += 1;
+            }
+            _ => {}
+        }
+        reply
     }
 }
 
@@ -40,20 +87,12 @@ impl Backend for Frontend {
     type Runtime = Frontend;
 
     fn call(&self, request: Request) -> impl Future<Output = Reply> {
-        let reply = self.task.request_as(CLIENT, request);
-        async move {
-            let reply = reply.await;
-            match &reply {
-                Reply::Found(found) if found.stood_in > 0 => self.fallbacks.in_read.set(true),
-                Reply::Written(receipt) if !receipt.stood_in.is_empty() => self.fallbacks.in_write.set(true),
-                _ => {}
-            }
-            reply
-        }
+        let (key, reply) = (written_key(&request).cloned(), self.task.request_as(self.task.listener.client, request));
+        async move { self.observe(key, reply.await) }
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
-        self.task.transact_as(CLIENT, transaction)
+        self.task.transact_as(self.task.listener.client, transaction)
     }
 
     fn runtime(&self) -> &Frontend {
@@ -90,6 +129,40 @@ impl RedisBackend for Frontend {
 
     fn user(&self) -> &str {
         "default"
+    }
+
+    fn next_lock_id(&self) -> LockId {
+        let last = &self.task.listener.last_lock_id;
+        last.update(|id| id + 1);
+        LockId(last.get())
+    }
+
+    async fn lock(&self, lock: LockRequest) {
+        self.task.call_locked(LockedCall::Acquire(lock)).await;
+    }
+
+    fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply> {
+        let key = written_key(&request).cloned();
+        let started = match lock {
+            Some(lock) => Ok(self.task.call_locked(LockedCall::AcquireAndRun(lock, request))),
+            None if self.stall == 0 => Ok(self.task.call_locked(LockedCall::Run(request))),
+            None => Err(request),
+        };
+        async move {
+            let response = match started {
+                Ok(response) => response.await,
+                Err(stalled) => {
+                    self.task.wait(self.stall).await;
+                    self.task.call_locked(LockedCall::Run(stalled)).await
+                }
+            };
+            self.observe(key, response.into_reply())
+        }
+    }
+
+    fn unlock(&self, id: LockId, commands: u32) {
+        let node = self.task.node;
+        self.task.effect(move |world| world.unlock(node, id, commands));
     }
 
     /// Stores even a small value as an object.

@@ -5,7 +5,7 @@ use crate::oracle::Violation;
 use crate::oracle::redis::Outcome;
 use crate::workload::redis::{Request, words};
 use bytes::Bytes;
-use henge::unstable::redis::{self, Args, KeyAccess, Local, Queue, Response, Session, Shared, Step};
+use henge::unstable::redis::{self, Args, KeyAccess, Local, Queue, Response, Session, Step};
 use std::future::{poll_fn, ready};
 use std::rc::Rc;
 
@@ -20,6 +20,7 @@ pub(super) enum Progress {
 pub(crate) struct Connection {
     frontend: Frontend,
     session: Session<Frontend>,
+    has_watched: bool,
 }
 
 impl redis::Connection for Connection {
@@ -46,8 +47,8 @@ impl redis::Connection for Connection {
 
 impl Connection {
     pub fn new(frontend: &Frontend) -> Connection {
-        let shared = Shared::new(Vec::new(), frontend.task.rng().next_u64());
-        Connection { frontend: frontend.clone(), session: Session::new(frontend.clone(), Rc::new(shared)) }
+        let session = Session::new(frontend.clone(), frontend.task.listener.shared.clone());
+        Connection { frontend: frontend.clone(), session, has_watched: false }
     }
 
     /// Sends one request.
@@ -63,12 +64,14 @@ impl Connection {
                 Step::Async(future, access) | Step::Block(future, access, _) => (future, access),
                 Step::Response(response) | Step::Close(response) => (Box::pin(ready(Ok(response))) as _, KeyAccess::Nothing),
             };
+            self.has_watched |= matches!(request, Request::Command(command) if command.starts_with("WATCH "));
+            let may_retry = self.has_watched || matches!(request, Request::Command(_));
             let (observe, frontend, request) = (observe.clone(), self.frontend.clone(), request.clone());
             let observed = async move {
                 observe(index, Progress::Started);
                 let (Ok(response) | Err(response)) = future.await;
                 observe(index, Progress::Ended(response.clone()));
-                report(&frontend, request, response.clone());
+                report(&frontend, request, response.clone(), may_retry);
                 Ok(response)
             };
             queue.push(Box::pin(observed), access, (), 0);
@@ -97,14 +100,16 @@ impl Connection {
     }
 }
 
-/// Traces and counts a reply. In a healthy cluster, every command must run.
-fn report(frontend: &Frontend, request: Request, response: Response) {
+/// Traces and counts a reply. In a healthy cluster with a fixed ring, every command must run. If the ring changes, a block without
+/// WATCH must still not be asked to retry.
+fn report(frontend: &Frontend, request: Request, response: Response, may_retry: bool) {
     let node = frontend.task.node;
     frontend.task.effect(move |world| {
         let describe = || format!("Redis at {}: {request:?}: {response:?}", world.nodes[node].name);
         world.trace.event(world.time, format_args!("redis {node}"), describe);
         let has_run = matches!(response.clone().into(), Outcome::Replied(_));
-        if !has_run && world.plan.transactions.is_some_and(|plan| plan.is_healthy) {
+        let is_retry = matches!(&response, Response::Error(text) if text.starts_with("RETRY "));
+        if !has_run && world.plan.is_fault_free() && (world.plan.ring.is_none() || (is_retry && !may_retry)) {
             world.violations.push(Violation::new("s", format!("a command failed without cause: {}", describe())));
         }
         world.stats.redis_requests += 1;

@@ -7,8 +7,9 @@ mod backend;
 mod connection;
 mod expiry;
 mod native;
+mod races;
 
-pub(crate) use backend::Frontend;
+pub(crate) use backend::{Frontend, Listener};
 pub(crate) use connection::Connection;
 pub(crate) use expiry::Form;
 
@@ -22,6 +23,7 @@ use crate::workload::redis::expiry::{KeyType, Step};
 use additions::SharedKey;
 use atomic::Groups;
 use henge::unstable::redis::Response;
+use races::Races;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -36,13 +38,21 @@ const TRIES_MAX: usize = 6;
 /// The time between those attempts (microseconds).
 const RETRY_DELAY: u64 = 200_000;
 
+/// The time for the release of a lock to reach its server (microseconds).
+const RELEASE_DELAY_MAX: u64 = 1_000_000;
+/// The time for a server to drop a lock whose release was lost, or whose request was duplicated later (microseconds).
+const LOST_RELEASE_DELAY_MAX: u64 = 60_000_000;
+
 /// The state of the workload.
 #[derive(Default)]
 pub(super) struct Redis {
     clients: Vec<(Role, SimRng)>,
     /// The clients whose task has not ended.
     busy_clients: usize,
+    /// By peer and incarnation.
+    listeners: BTreeMap<(usize, u64), Rc<Listener>>,
     groups: Groups,
+    races: Races,
     shared_keys: Vec<Rc<SharedKey>>,
     models: Vec<Model>,
     /// The model of each expiry client's current key.
@@ -54,6 +64,7 @@ enum Role {
     Atomic,
     Adding,
     Expiry,
+    Racing,
 }
 
 fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
@@ -61,15 +72,42 @@ fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
 }
 
 impl World {
+    /// The listener of a peer's current process.
+    pub(super) fn listener_of(&mut self, node: usize) -> Rc<Listener> {
+        self.redis
+            .listeners
+            .entry((node, self.nodes[node].incarnation))
+            .or_insert_with(|| Rc::new(Listener::new(node, &self.plan)))
+            .clone()
+    }
+
     pub(super) fn start_redis_clients(&mut self) {
         let Some(plan) = self.plan.redis else { return };
-        let counts =
-            [(Role::Atomic, plan.atomic_clients), (Role::Adding, plan.adding_clients), (Role::Expiry, plan.expiry_clients)];
+        let counts = [
+            (Role::Atomic, plan.atomic_clients),
+            (Role::Adding, plan.adding_clients),
+            (Role::Expiry, plan.expiry_clients),
+            (Role::Racing, plan.racing_clients),
+        ];
+        self.skew_clocks(plan.skew_ms_max);
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
                 self.record(injection.name, |_| format!("Redis client: {role:?}"));
                 self.redis.clients.push((role, injection.rng));
                 self.schedule_redis_client(self.redis.clients.len() - 1);
+            }
+        }
+    }
+
+    /// Offsets each machine's wall clock until healing, by up to this much in either direction.
+    fn skew_clocks(&mut self, skew_ms_max: u64) {
+        for n in (0..self.nodes.len()).filter(|_| skew_ms_max > 0) {
+            if let Some(mut injection) = self.schedule.next_injection(Kind::Clock) {
+                let offset_ms = injection.rng.below(2 * skew_ms_max) as i64 - skew_ms_max as i64;
+                self.record(injection.name, |world| format!("{}'s wall clock is off by {offset_ms} ms", world.nodes[n].name));
+                self.clocks_jumped = true;
+                self.latest_wall();
+                self.nodes[n].clock.set_wall_offset(self.time, offset_ms);
             }
         }
     }
@@ -81,6 +119,9 @@ impl World {
             _ if self.time < self.idle_until => IDLE_PAUSE.min(self.idle_until - self.time + PAUSE_MIN),
             Role::Atomic | Role::Adding => plan.period - self.time % plan.period + rng.log_uniform(1, JITTER_MAX),
             Role::Expiry => rng.log_uniform(PAUSE_MIN, 3 * plan.period),
+            Role::Racing => {
+                plan.racing_period - self.time % plan.racing_period + rng.log_uniform(1, 8 * self.plan.network.delay_max)
+            }
         };
         self.after(pause, Event::Resume { client, step: World::run_redis_client });
     }
@@ -101,6 +142,7 @@ impl World {
             Role::Atomic => self.start_atomic_round(node, rng, on_end),
             Role::Adding => self.start_additions(node, rng, on_end),
             Role::Expiry => self.start_random_expiry_step(client, node, rng, on_end),
+            Role::Racing => self.start_burst(node, rng, on_end),
         }
     }
 
@@ -108,12 +150,30 @@ impl World {
     pub(super) fn finish_redis_clients(&mut self) {
         self.wait_until("every Redis command has ended", |world| world.redis.busy_clients == 0);
         self.audit_atomic_groups();
+        self.await_released_locks();
     }
 
     /// Checks the keys with plain writes. The replicas must have converged.
     pub(super) fn audit_plain_redis_keys(&mut self) {
         self.audit_additions();
         self.audit_expiring_keys();
+        self.audit_races();
+    }
+
+    /// Oracle s: in a healthy cluster, no peer counts a command as unordered.
+    pub(super) fn check_commands_are_ordered(&mut self, n: usize) {
+        let node = &self.nodes[n];
+        if self.plan.is_fault_free() && node.peer.as_ref().is_some_and(|peer| peer.unordered_commands() > 0) {
+            self.violations.push(Violation::new("s", format!("{} ran a command unordered in a healthy cluster", node.name)));
+        }
+    }
+
+    /// Oracle s: once all commands have ended, no peer serves, holds or waits for a lock.
+    pub(super) fn await_released_locks(&mut self) {
+        let limit = if self.plan.is_fault_free() { RELEASE_DELAY_MAX } else { LOST_RELEASE_DELAY_MAX };
+        self.poll_until(limit, "s", "every lock is released", |world| {
+            world.nodes.iter().filter_map(|node| node.peer.as_ref()).all(|peer| peer.locks_in_use() == 0)
+        });
     }
 
     /// Reads a whole key with a plain command.

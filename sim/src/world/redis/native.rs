@@ -3,9 +3,11 @@
 use super::Frontend;
 use crate::oracle::redis::Outcome;
 use bytes::Bytes;
-use henge::message::{Body, Condition, Expiry, Failure, FailureKind, Found, Value};
+use henge::message::{Body, Condition, Expiry, Failure, FailureKind, Found, Get, Quorum, Reply, Request, Value};
 use henge::unstable::redis::Response;
-use henge::unstable::{Change, Guard, Lookup, Patch, PatchError, Read, Scan, ScanError, Swap, Verdict, Write, WriteOptions};
+use henge::unstable::{
+    Backend, Change, Guard, Lookup, Patch, PatchError, Read, Scan, ScanError, Swap, Verdict, Write, WriteOptions,
+};
 use henge::vclock::Path;
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -90,4 +92,11 @@ pub(super) async fn scan(frontend: &Frontend, prefix: &str, page_keys: u32) -> R
 pub(super) async fn write_until(frontend: &Frontend, key: &str, change: Change, expiry_ms: u64) -> Result<(), Failure> {
     let options = WriteOptions { expiry: Expiry::At(expiry_ms), ..WriteOptions::default() };
     Write { key: bytes(key), change, options }.send(frontend).await.map(drop)
+}
+
+/// Reads a whole key, with siblings resolved as for Redis commands.
+pub(super) async fn read_latest(frontend: &Frontend, key: &str) -> Reply {
+    let (key, path, session) = (bytes(key), String::new(), Bytes::new());
+    let get = Get { key, path, r: Quorum::All, session, last_writer_wins: true, deadline_ms: 0, wants_context: false };
+    frontend.call(Request::Get(get)).await
 }

@@ -1,0 +1,274 @@
+//! Directed runs for the order of Redis commands. Oracle s judges their histories.
+//!
+//! In a command, `$` and `%` stand for the two keys of a group.
+
+use super::directed::{SECOND, exchange_partition, start, wait};
+use super::redis::{block_writes, cut_off};
+use super::ring_changes::{begin_change, block, expect, finish, reshape};
+use super::transactions::{self, MOMENT, sever};
+use crate::oracle::Violation;
+use crate::oracle::redis::Outcome;
+use crate::plan::Plan;
+use crate::plan::objects::ObjectPlan;
+use crate::plan::redis::RedisPlan;
+use crate::plan::ring::RingPlan;
+use crate::workload::redis::Request;
+use crate::workload::redis::races::Group;
+use crate::world::World;
+use crate::world::tasks::Promise;
+use henge::limits::VALUE_BYTES_MAX;
+use henge::object::Settings;
+use henge::unstable::redis::Response;
+
+const PLAIN: Group = Group { is_linearizable: false, number: 0 };
+const LINEARIZABLE: Group = Group { is_linearizable: true, number: 0 };
+/// The time until a peer counts as silent, and some round trips (microseconds).
+const FAILOVER: u64 = 320_000;
+/// Some round trips (microseconds).
+const NO_WAIT: u64 = 20_000;
+
+fn plan(seed: u64, is_healthy: bool) -> Plan {
+    Plan { redis: Some(RedisPlan { is_healthy, ..RedisPlan::default() }), ..transactions::plan(seed, 5) }
+}
+
+fn owners(world: &World, group: Group) -> [usize; 3] {
+    world.owners_of(world.partition_of(group.prefix().as_bytes())).try_into().expect("there are three owners")
+}
+
+/// Several commands, separated by `;`, are a block.
+fn request(group: Group, text: &str) -> Request {
+    let [a, b] = group.keys();
+    let text = text.replace('$', &a).replace('%', &b);
+    if text.contains(';') { Request::Block(text.split(';').map(String::from).collect()) } else { text.into() }
+}
+
+fn begin(world: &mut World, group: Group, peer: usize, text: &str) -> Promise<Response> {
+    let (recording, request) = (world.record_racing_connection(group), request(group, text));
+    world.spawn(peer, async move |task| recording.connect(&task).send(request).await)
+}
+
+/// Starts the commands together, each at its peer, and waits for them. Returns whether all have run.
+fn race(world: &mut World, group: Group, commands: &[(usize, &str)]) -> bool {
+    let started = Vec::from_iter(commands.iter().map(|(peer, text)| begin(world, group, *peer, text)));
+    let responses = Vec::from_iter(started.into_iter().map(|response| world.join(response)));
+    responses.into_iter().all(|response| matches!(response.map(Outcome::from), Some(Outcome::Replied(_))))
+}
+
+/// Each command runs after the previous one, at an owner that has missed it and whose clock is seconds behind.
+pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, true), print_trace);
+    let owners @ [first, _, stale] = owners(&world, PLAIN);
+    world.clocks_jumped = true;
+    world.nodes[stale].clock.set_wall_offset(world.time, -5_000);
+    block_writes(&mut world, owners);
+    for (missed, next) in
+        [("INCR $", "INCR $"), ("SET $ 1 EX 8640000", "SET $ 2"), ("SADD % x", "SREM % x"), ("SADD % y", "SET % 3")]
+    {
+        race(&mut world, PLAIN, &[(first, missed)]);
+        race(&mut world, PLAIN, &[(stale, next)]);
+        race(&mut world, PLAIN, &[(first, "GET $;PTTL $;GET %")]);
+    }
+    finish(world)
+}
+
+/// A block on two keys races with plain writes of each.
+pub(super) fn block_races_on_each_key(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, true), print_trace);
+    for number in 0..8 {
+        let group = Group { number, ..PLAIN };
+        let [first, second, third] = owners(&world, group);
+        let block = begin(&mut world, group, first, "INCR $;INCR %");
+        wait(&mut world, 400 * number);
+        for _ in 0..2 {
+            race(&mut world, group, &[(second, "INCR $"), (third, "INCR %")]);
+        }
+        world.join(block);
+    }
+    finish(world)
+}
+
+/// An owner that has missed a write of a linearizable key is cut off from the others, and has a fallback node.
+pub(super) fn linearizable_key_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, false), print_trace);
+    let owners @ [first, _, stale] = owners(&world, LINEARIZABLE);
+    race(&mut world, LINEARIZABLE, &[(first, "SADD $ x")]);
+    wait(&mut world, SECOND);
+    block_writes(&mut world, owners);
+    race(&mut world, LINEARIZABLE, &[(first, "SADD $ y")]);
+    cut_off(&mut world, owners);
+    for command in ["SMEMBERS $", "SADD $ y"] {
+        race(&mut world, LINEARIZABLE, &[(stale, command)]);
+    }
+    finish(world)
+}
+
+/// The first two owners of a linearizable key have no link, so each serves its own locks.
+pub(super) fn linearizable_key_with_two_servers(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, false), print_trace);
+    let [first, second, _] = owners(&world, LINEARIZABLE);
+    sever(&mut world, first, second);
+    for _ in 0..8 {
+        race(&mut world, LINEARIZABLE, &[(first, "INCR $"), (second, "INCR $")]);
+    }
+    finish(world)
+}
+
+fn unordered_commands(world: &World) -> u64 {
+    world.nodes.iter().filter_map(|node| node.peer.as_ref()).map(|peer| peer.unordered_commands()).sum()
+}
+
+/// Oracle s: the commands succeed in time, and this many are counted as unordered.
+fn expect_available(world: &mut World, commands: &[(usize, &str)], time_max: u64, unordered: u64) {
+    let (began, before) = (world.time, unordered_commands(world));
+    let have_run = race(world, PLAIN, commands);
+    let time = world.time - began;
+    wait(world, NO_WAIT);
+    let counted = unordered_commands(world) - before;
+    let what = format!("{commands:?}: {time} µs, {counted} counted as unordered; all have run: {have_run}");
+    expect(world, "s", have_run && time <= time_max && counted == unordered, &what);
+}
+
+/// The first owner stops answering for two seconds, while its links stay open.
+fn silent_server(seed: u64, print_trace: bool, silence: fn(&mut World, usize)) -> Vec<Violation> {
+    let mut world = start(plan(seed, false), print_trace);
+    let [first, second, third] = owners(&world, PLAIN);
+    let commands = [(second, "INCR $"), (third, "INCR $"), (second, "SADD % x"), (third, "SADD % y")];
+    expect_available(&mut world, &commands, NO_WAIT, 0);
+    silence(&mut world, first);
+    expect_available(&mut world, &commands, FAILOVER, 4);
+    expect_available(&mut world, &[(second, "SET $ 1"), (third, "SREM % x"), (third, "DEL $")], NO_WAIT, 3);
+    wait(&mut world, 2 * SECOND);
+    world.network.heal();
+    wait(&mut world, 5 * SECOND);
+    expect_available(&mut world, &[(second, "DEL $"), (third, "SADD % z")], NO_WAIT, 0);
+    finish(world)
+}
+
+pub(super) fn first_owner_is_frozen(seed: u64, print_trace: bool) -> Vec<Violation> {
+    silent_server(seed, print_trace, |world, first| world.nodes[first].paused_until = world.time + 2 * SECOND)
+}
+
+pub(super) fn first_owner_is_cut_off(seed: u64, print_trace: bool) -> Vec<Violation> {
+    silent_server(seed, print_trace, |world, first| {
+        for other in (0..world.nodes.len()).filter(|other| *other != first) {
+            world.network.set_cut(first, other, true);
+            world.network.set_cut(other, first, true);
+        }
+    })
+}
+
+/// A peer freezes while it has a lock.
+pub(super) fn holder_is_frozen(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, false), print_trace);
+    let [first, second, third] = owners(&world, PLAIN);
+    let frozen = begin(&mut world, PLAIN, third, "INCR $");
+    world.wait_until("the lock is granted", |world| world.nodes[first].peer.as_ref().is_some_and(|peer| peer.locks_in_use() > 0));
+    world.nodes[third].paused_until = world.time + 2 * SECOND;
+    expect_available(&mut world, &[(second, "INCR $")], FAILOVER, 1);
+    world.join(frozen);
+    finish(world)
+}
+
+/// The peers 0 to 3 are members before and after a change, in which peers 4 and 5 join.
+const GROWN: [usize; 6] = [0, 1, 2, 3, 4, 5];
+
+fn start_ring(seed: u64, print_trace: bool) -> World {
+    start(Plan { peers: 6, partitions: 16, ring: Some(RingPlan::scripted(4)), ..plan(seed, true) }, print_trace)
+}
+
+/// Enough groups to cover the partitions.
+fn groups() -> impl Iterator<Item = Group> {
+    (0..200).map(|number| Group { number, ..PLAIN })
+}
+
+/// Returns groups whose first owner is to change.
+fn start_growing(seed: u64, print_trace: bool) -> (World, Vec<Group>) {
+    let world = start_ring(seed, print_trace);
+    let planned = world.plan_command(0, &reshape(&world, &GROWN)).expect("the change is valid");
+    let moves = |group: &Group| {
+        let route = &planned.routes()[usize::from(world.partition_of(group.prefix().as_bytes()).0)];
+        route.old()[0] != route.target()[0]
+    };
+    let groups = groups().filter(moves).collect();
+    (world, groups)
+}
+
+/// In each phase of a ring change, increments race at a peer that has entered it and at one that has not.
+pub(super) fn peers_are_a_phase_apart(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, groups) = start_growing(seed, print_trace);
+    begin_change(&mut world, &GROWN);
+    for &group in &groups {
+        let epoch = Some(world.config().epoch);
+        if let Some(behind) = (0..4).find(|n| world.nodes[*n].epoch != epoch) {
+            world.nodes[behind].drops_control = true;
+            wait(&mut world, MOMENT);
+            let increments = Vec::from_iter((0..4).map(|peer| (peer, "INCR $")));
+            for _ in 0..3 {
+                race(&mut world, group, &increments);
+            }
+            world.nodes[behind].drops_control = false;
+        }
+        if world.config().phase().is_none() {
+            break;
+        }
+        world.wait_until("the next phase begins", |world| Some(world.config().epoch) > epoch);
+    }
+    finish(world)
+}
+
+/// An increment stalls between its read and its write, for longer than a ring change takes. Another follows the change.
+pub(super) fn holder_outlasts_ring_change(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, groups) = start_growing(seed, print_trace);
+    let (recording, increment) = (world.record_racing_connection(groups[0]), request(groups[0], "INCR $"));
+    let slow = world.spawn(0, async move |task| recording.connect_stalling(&task, 20 * SECOND).send(increment).await);
+    wait(&mut world, MOMENT);
+    begin_change(&mut world, &GROWN);
+    world.wait_until("the change ends", World::is_ring_stable);
+    race(&mut world, groups[0], &[(1, "INCR $")]);
+    world.join(slow);
+    finish(world)
+}
+
+/// The first owner has a fast clock, and leaves. Its successor has missed the last SET, and takes the next.
+pub(super) fn fast_first_owner_leaves(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, rest, leaver) = (start_ring(seed, print_trace), [0, 1, 2], 3);
+    let planned = world.plan_command(0, &reshape(&world, &rest)).expect("the change is valid");
+    let handover = |group: Group| {
+        let partition = world.partition_of(group.prefix().as_bytes());
+        let successor = world.index_of(planned.routes()[usize::from(partition.0)].target()[0])?;
+        let owners = owners(&world, group);
+        (owners[0] == leaver && owners.contains(&successor)).then_some((group, partition, successor))
+    };
+    let (group, partition, successor) = groups().find_map(handover).expect("the leaver is the first owner of some partition");
+    world.clocks_jumped = true;
+    world.nodes[leaver].clock.set_wall_offset(world.time, 50_000);
+    block(&mut world, move |from, to, message| {
+        (from == leaver && to == successor && !message.applies().is_empty())
+            || (from == successor && exchange_partition(message) == Some(partition))
+    });
+    race(&mut world, group, &[(leaver, "SET $ 1")]);
+    begin_change(&mut world, &rest);
+    world.wait_until("the change ends", World::is_ring_stable);
+    race(&mut world, group, &[(successor, "SET $ 2")]);
+    finish(world)
+}
+
+/// Writes of a string above the size of an ordinary value race with small ones. Oracle o then looks for garbage.
+pub fn large_string_races(seed: u64) -> Vec<Violation> {
+    let mut settings = Settings::default();
+    (settings.chunk_bytes, settings.lease_ms) = (256 << 10, 6_000);
+    let objects = Some(ObjectPlan { clients: 0, keys: 0, think_time: 0, settings });
+    let mut world = start(Plan { objects, ..plan(seed, true) }, false);
+    world.start_collectors();
+    let large = format!("SET $ {}", "x".repeat(VALUE_BYTES_MAX + 1));
+    for (number, small) in (0..).zip(["SET $ 1 EX 8640000", "EXPIRE $ 8640000", "DEL $", "APPEND $ y"]) {
+        let group = Group { number, ..PLAIN };
+        let [first, second, third] = owners(&world, group);
+        race(&mut world, group, &[(first, &large)]);
+        race(&mut world, group, &[(second, &large), (third, small), (first, "APPEND $ z")]);
+        for command in ["STRLEN $", "PTTL $", "DEL $"] {
+            race(&mut world, group, &[(third, command)]);
+        }
+    }
+    finish(world)
+}

@@ -1,0 +1,112 @@
+//! Clients that race with every write command. Each turn opens a burst of connections to a random member.
+
+use super::{Frontend, native};
+use crate::oracle::Violation;
+use crate::oracle::redis::Outcome;
+use crate::oracle::redis::atomic::Guarantee;
+use crate::rng::SimRng;
+use crate::workload::redis::Request;
+use crate::workload::redis::races::{Group, Workload};
+use crate::world::World;
+use crate::world::redis::atomic::Recording;
+use henge::message::Reply;
+use henge::unstable::redis::Response;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// First RNG stream number for the kind of keys in each period.
+const STREAM: u64 = 1 << 52;
+
+/// The generators by whether their keys are linearizable, and the groups so far.
+#[derive(Default)]
+pub(super) struct Races {
+    workloads: BTreeMap<bool, Workload>,
+    groups: BTreeSet<Group>,
+}
+
+impl World {
+    fn guarantee_for(&self, group: Group) -> Guarantee {
+        if group.is_linearizable {
+            Guarantee::Linearizable
+        } else if self.plan.redis.is_some_and(|plan| plan.is_healthy) {
+            Guarantee::OrderedWrites
+        } else {
+            Guarantee::Unordered
+        }
+    }
+
+    /// Reserves a connection that uses the keys of a group.
+    pub(crate) fn record_racing_connection(&mut self, group: Group) -> Recording {
+        self.redis.races.groups.insert(group);
+        self.record_connection(group.prefix(), self.guarantee_for(group))
+    }
+
+    pub(super) fn start_burst(&mut self, node: usize, rng: &mut SimRng, on_end: impl FnOnce(&mut World) + 'static) {
+        let Some(plan) = self.plan.redis else { return };
+        // Clients that start together choose alike, so that they race.
+        let is_linearizable = SimRng::new(self.plan.seed, STREAM + self.time / plan.racing_period).chance(plan.linearizable_share);
+        let has_relative_times = !plan.has_clock_faults;
+        let workloads = &mut self.redis.races.workloads;
+        let workload = workloads.entry(is_linearizable).or_insert_with(|| Workload::new(is_linearizable, has_relative_times));
+        let (group, rounds) = workload.next_burst(plan.burst_max, rng);
+        // The connection that ends last holds the only reference.
+        let on_end = Rc::new(on_end);
+        for (on_end, round) in std::iter::repeat_n(on_end, rounds.len()).zip(rounds) {
+            let recording = self.record_racing_connection(group);
+            self.spawn_then(
+                node,
+                async move |task| recording.run(&task, round).await,
+                |world| {
+                    if let Some(on_end) = Rc::into_inner(on_end) {
+                        on_end(world);
+                    }
+                },
+            );
+        }
+    }
+
+    /// Ends each history with reads of its keys, and checks it. The replicas must have converged.
+    pub(super) fn audit_races(&mut self) {
+        for group in self.redis.races.groups.clone() {
+            let prefix = group.prefix();
+            if self.guarantee_for(group) == Guarantee::Unordered || self.has_lost_majority(self.partition_of(prefix.as_bytes())) {
+                continue;
+            }
+            let expiries = group.keys().map(|key| self.read_finally(group, &key));
+            self.check_history(&prefix);
+            self.stats.ordered_histories += u64::from(!group.is_linearizable);
+            self.stats.linearizable_histories += u64::from(group.is_linearizable);
+            // A lost disk may have held the only record that a version was replaced.
+            if self.disks_lost == 0 {
+                for (key, expiry) in group.keys().iter().zip(expiries) {
+                    self.check_single_value(group, key, expiry);
+                }
+            }
+        }
+    }
+
+    /// Returns the reply of PEXPIRETIME.
+    fn read_finally(&mut self, group: Group, key: &str) -> Option<Response> {
+        self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
+            let (recording, reads) = (world.record_racing_connection(group), Group::reads_of(key).map(Request::from));
+            let responses = world.run_task(node, async move |task| recording.connect(&task).pipeline(&reads).await)?;
+            responses.iter().all(|response| matches!(response.clone().into(), Outcome::Replied(_))).then(|| responses[0].clone())
+        })
+    }
+
+    /// Oracle s: Redis commands hide no sibling of the key, and none of its members expires before it.
+    fn check_single_value(&mut self, group: Group, key: &str, expiry: Option<Response>) {
+        let reply = self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
+            let key = key.to_string();
+            let reply = world.run_task(node, async move |task| native::read_latest(&Frontend::new(task), &key).await)?;
+            (!matches!(reply, Reply::Failed(_))).then_some(reply)
+        });
+        let Some(Reply::Found(found)) = reply else { return };
+        let earliest = if found.expiry_ms == 0 { -1 } else { found.expiry_ms as i64 };
+        if found.hidden > 0 || expiry != Some(Response::Integer(earliest)) {
+            let history = self.describe_history(&group.prefix());
+            let what = format!("{key} has a sibling, or a member whose expiry is not {expiry:?}: {found:?}\n{history}");
+            self.violations.push(Violation::new("s", what));
+        }
+    }
+}
