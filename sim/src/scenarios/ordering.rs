@@ -47,6 +47,14 @@ fn begin(world: &mut World, group: Group, peer: usize, text: &str) -> Promise<Re
     world.spawn(peer, async move |task| recording.connect(&task).send(request).await)
 }
 
+/// Lets an increment read, and delays its plain write by `stall` microseconds.
+fn begin_stalling_increment(world: &mut World, group: Group, peer: usize, stall: u64) -> Promise<Response> {
+    let (recording, increment) = (world.record_racing_connection(group), request(group, "INCR $"));
+    let response = world.spawn(peer, async move |task| recording.connect_stalling(&task, stall).send(increment).await);
+    wait(world, MOMENT);
+    response
+}
+
 /// Starts the commands together, each at its peer, and waits for them. Returns whether all have run.
 fn race(world: &mut World, group: Group, commands: &[(usize, &str)]) -> bool {
     let started = Vec::from_iter(commands.iter().map(|(peer, text)| begin(world, group, *peer, text)));
@@ -102,14 +110,14 @@ pub(super) fn linearizable_key_at_a_stale_owner(seed: u64, print_trace: bool) ->
     finish(world)
 }
 
-/// The first two owners of a linearizable key have no link, so each serves its own locks.
+/// The first two owners of a linearizable key have no link, so each serves its own locks. Their increments overlap.
 pub(super) fn linearizable_key_with_two_servers(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(plan(seed, false), print_trace);
     let [first, second, _] = owners(&world, LINEARIZABLE);
     sever(&mut world, first, second);
-    for _ in 0..8 {
-        race(&mut world, LINEARIZABLE, &[(first, "INCR $"), (second, "INCR $")]);
-    }
+    let slow = begin_stalling_increment(&mut world, LINEARIZABLE, first, SECOND);
+    race(&mut world, LINEARIZABLE, &[(second, "INCR $")]);
+    world.join(slow);
     finish(world)
 }
 
@@ -219,9 +227,7 @@ pub(super) fn peers_are_a_phase_apart(seed: u64, print_trace: bool) -> Vec<Viola
 /// An increment stalls between its read and its write, for longer than a ring change takes. Another follows the change.
 pub(super) fn holder_outlasts_ring_change(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, groups) = start_growing(seed, print_trace);
-    let (recording, increment) = (world.record_racing_connection(groups[0]), request(groups[0], "INCR $"));
-    let slow = world.spawn(0, async move |task| recording.connect_stalling(&task, 20 * SECOND).send(increment).await);
-    wait(&mut world, MOMENT);
+    let slow = begin_stalling_increment(&mut world, groups[0], 0, 20 * SECOND);
     begin_change(&mut world, &GROWN);
     world.wait_until("the change ends", World::is_ring_stable);
     race(&mut world, groups[0], &[(1, "INCR $")]);

@@ -100,8 +100,9 @@ impl World {
     /// Like [`World::call`], for a frontend in the peer's process. The peer gets these calls and the releases in order, and must
     /// answer each call unless it stops.
     pub(super) fn call_locked(&mut self, node: usize, call: LockedCall, on_end: impl FnOnce(&mut World, Response) + 'static) {
-        self.sequence += 1;
         let origin = Origin { client: LOCAL_CLIENT, request: self.sequence };
+        // Other calls use up their number by scheduling an event.
+        self.sequence += 1;
         self.calls.pending.insert(origin, (node, Box::new(on_end)));
         let target = &self.nodes[node];
         if target.peer.is_none() || target.stopping || target.is_retired {
