@@ -10,8 +10,11 @@ mod hashes;
 mod info;
 mod json;
 mod libraries;
+mod metered;
 mod multi;
 mod objects;
+mod races;
+mod samples;
 
 use crate::harness;
 use crate::harness::{Cluster, Folder, Peer, free_ports, json, put, tools, until};

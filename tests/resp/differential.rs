@@ -3,6 +3,7 @@
 //! `HENGE_TEST_SEED` selects another random sequence.
 
 use super::resp_cluster;
+use super::samples::{self, Case, Outcome, Runner, Schedule};
 use crate::harness::{Cluster, free_ports, tools, until};
 use crate::resp_client::Redis;
 use rand::rngs::ChaCha8Rng;
@@ -153,15 +154,21 @@ struct Pair {
     /// The commands since MULTI, if a block is open.
     block: Option<String>,
     mismatches: Vec<String>,
+    redis_address: String,
+    henge_addresses: Vec<String>,
     _server: Child,
     cluster: Cluster,
 }
 
 impl Pair {
-    async fn start() -> Pair {
+    /// Returns `None` if Redis 7.0 is not installed. Other versions differ from it in some of these cases.
+    async fn start(name: &str, arguments: &[&str]) -> Option<Pair> {
+        if !tools::available("sh", &["-c", "redis-server --version | grep -F v=7.0."]) {
+            return None;
+        }
         // With four peers some keys are coordinated locally and others are forwarded.
-        let (cluster, addresses) =
-            resp_cluster("resp-differential", 4, &["--sync", "never", "--resp-allow", "batch-multi,flush"]).await;
+        let arguments = [&["--sync", "never", "--resp-allow", "batch-multi,flush"], arguments].concat();
+        let (cluster, addresses) = resp_cluster(name, 4, &arguments).await;
         let port = free_ports(1).to_string();
         let mut command = Command::new("redis-server");
         command.args(["--bind", "127.0.0.1", "--port", &port, "--save", ""]).current_dir(cluster.folder.path());
@@ -169,7 +176,18 @@ impl Pair {
         let address = format!("127.0.0.1:{port}");
         until("redis-server listens", async || TcpStream::connect(&address).await.ok()).await;
         let (redis, henge) = (Redis::connect(&address).await, Redis::connect(&addresses[0]).await);
-        Pair { redis, henge, covered: BTreeSet::new(), history: Vec::new(), block: None, mismatches: Vec::new(), _server, cluster }
+        Some(Pair {
+            redis,
+            henge,
+            covered: BTreeSet::new(),
+            history: Vec::new(),
+            block: None,
+            mismatches: Vec::new(),
+            redis_address: address,
+            henge_addresses: addresses,
+            _server,
+            cluster,
+        })
     }
 
     /// The replies of Redis and of henge. In `command`, `''` is an empty word and `x#3` is `xxx`.
@@ -304,6 +322,33 @@ impl Pair {
             }
         }
     }
+
+    /// Compares both serial orders of each case that Redis can run.
+    async fn check_serial_orders(&mut self, mut cases: Vec<Case>) {
+        let is_newer = |word: &str| NEWER.iter().chain(&["ifeq", "ifne"]).any(|newer| word.eq_ignore_ascii_case(newer));
+        cases.retain(|case| !case.writes.iter().chain([&case.start]).any(|script| script.split(' ').any(is_newer)));
+        let mut redis = Runner::connect(std::slice::from_ref(&self.redis_address)).await;
+        let mut henge = Runner::connect(&self.henge_addresses).await;
+        for first in [0, 1] {
+            let (theirs, ours) = tokio::join!(redis.run(&cases, Schedule::First(first)), henge.run(&cases, Schedule::First(first)));
+            for ((case, redis), henge) in cases.iter().zip(theirs).zip(ours) {
+                if redis != henge && !reads_a_hash_as_a_string(case, first, &redis) {
+                    self.mismatches.push(format!("{case:?}, write {first} first: Redis {redis:?}, henge {henge:?}"));
+                }
+            }
+        }
+    }
+}
+
+/// Whether a case meets the difference "hashes are documents" of [`INTENDED`].
+fn reads_a_hash_as_a_string(case: &Case, first: usize, redis: &Outcome) -> bool {
+    let has = |script: &str, names: &[&str]| script.split(' ').any(|word| names.contains(&word));
+    let makes_a_hash = |script| has(script, &["HSET", "HMSET", "HSETNX", "HINCRBY"]);
+    (0..2).any(|side| {
+        let may_be_a_hash = makes_a_hash(case.start) || (side != first && makes_a_hash(case.writes[first]));
+        let reads_a_string = has(case.writes[side], &["GET", "GETSET", "GETDEL", "GETEX", "APPEND"]);
+        may_be_a_hash && reads_a_string && redis.replies[side].starts_with("-WRONGTYPE")
+    })
 }
 
 fn is_error(reply: &str) -> bool {
@@ -328,12 +373,30 @@ fn are_close(redis: &str, henge: &str, slack: u64) -> bool {
 
 #[tokio::test]
 async fn every_supported_command_behaves_as_in_redis() {
-    // Other versions differ from 7.0 in some of these cases.
-    if !tools::available("sh", &["-c", "redis-server --version | grep -F v=7.0."]) {
-        return;
+    if let Some(pair) = Pair::start("resp-differential", &[]).await {
+        check_every_command(pair).await;
     }
+}
+
+#[tokio::test]
+async fn every_supported_command_behaves_as_in_redis_on_linearizable_keys() {
+    if let Some(pair) = Pair::start("resp-differential-linearizable", &["--resp-linearizable", ""]).await {
+        check_every_command(pair).await;
+    }
+}
+
+#[tokio::test]
+async fn the_serial_orders_of_raced_writes_end_as_in_redis() {
+    let Some(mut pair) = Pair::start("resp-differential-orders", &[]).await else { return };
+    // The flushes come first, while there are few keys to delete.
+    pair.check_serial_orders([samples::flush_cases(), samples::cases()].concat()).await;
+    let count = pair.mismatches.len();
+    assert!(count == 0, "{count} differences, such as:\n{}", pair.mismatches[..count.min(20)].join("\n"));
+    pair.cluster.check_events();
+}
+
+async fn check_every_command(mut pair: Pair) {
     let seed = std::env::var("HENGE_TEST_SEED").map_or(1, |seed| seed.parse().expect("HENGE_TEST_SEED is a number"));
-    let mut pair = Pair::start().await;
     let supported = pair.henge.call("COMMAND LIST").await;
     let supported: BTreeSet<String> =
         supported.trim_matches(['[', ']']).split(' ').filter(|name| !NEWER.contains(name)).map(str::to_string).collect();
