@@ -23,7 +23,7 @@ async fn no_block_fails_on_a_hot_key() {
         let (first, second) = reply.trim_matches(['[', ']']).split_once(' ').expect("two replies");
         assert_eq!(first, second);
     }
-    run("hash", &["MULTI; HMSET # @:% v; HLEN #; EXEC"]).await;
+    run("hash", &["MULTI; HINCRBY # n 1; HSET # last @; HLEN #; EXEC"]).await;
     run("mixed", &[RATE_LIMIT, "INCR #", "MULTI; INCR #; SADD {#}seen @; GET #; EXEC", "MULTI; SET {#}last @; INCR #; EXEC"]).await;
     peers.cluster.check_events();
 }

@@ -49,7 +49,7 @@ async fn racing_writes_of_large_strings_end_as_in_one_serial_order() {
 async fn racing_writes_to_linearizable_keys_end_as_in_one_serial_order() {
     let peers = Metered::start("resp-linearizable-races", 4, &["--resp-linearizable", "case:"]).await;
     // These are all transactions, which have tests of their own, so a sample is enough.
-    assert_serializable(&peers, &cases()[..4 * ROUND_LEN], ROUND_LEN).await;
+    assert_serializable(&peers, &cases()[..2 * ROUND_LEN], ROUND_LEN).await;
 }
 
 async fn assert_serializable(peers: &Metered, cases: &[Case], round_len: usize) {

@@ -51,7 +51,7 @@ static LARGE: LazyLock<String> = LazyLock::new(|| "x".repeat((1 << 20) + 1));
 const TTL_UNIT_MS: u64 = 100_000_000;
 /// Later expiries were given as absolute times, and are compared exactly.
 const ABSOLUTE_MS_MIN: u64 = 4_000_000_000_000;
-/// Cases in one pipeline. A peer runs up to 128 commands of a connection concurrently.
+/// Cases in one pipeline. Longer ones are faster, but fewer of their commands overlap.
 const BATCH_LEN: usize = 64;
 
 /// Two writes, and the state of their key before them.
