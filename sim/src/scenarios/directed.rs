@@ -28,7 +28,14 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 84] = [
+pub const DIRECTED: [Directed; 91] = [
+    Directed { rule: Rule::UpdateUnlocked, name: "increments race at all owners", run: ordering::increments_race },
+    Directed { rule: Rule::LockAtNearestOwner, name: "increments race at all owners", run: ordering::increments_race },
+    Directed { rule: Rule::CombinedRepliesEqual, name: "increments race at all owners", run: ordering::increments_race },
+    Directed { rule: Rule::SetUnlocked, name: "a write interrupts an increment", run: ordering::write_during_increment },
+    Directed { rule: Rule::TransactionUnlocked, name: "a write interrupts an increment", run: ordering::write_during_increment },
+    Directed { rule: Rule::LockSharedWithPlain, name: "a write interrupts an increment", run: ordering::write_during_increment },
+    Directed { rule: Rule::BlockUnlocked, name: "64 clients run blocks on one key", run: ordering::hot_key },
     Directed {
         rule: Rule::LockServerClockStale,
         name: "a first owner with a fast clock leaves",

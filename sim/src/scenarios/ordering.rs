@@ -15,10 +15,13 @@ use crate::plan::ring::RingPlan;
 use crate::workload::redis::Request;
 use crate::workload::redis::races::Group;
 use crate::world::World;
+use crate::world::redis::{Connection, Frontend};
 use crate::world::tasks::Promise;
 use henge::limits::VALUE_BYTES_MAX;
 use henge::object::Settings;
 use henge::unstable::redis::Response;
+use std::cell::Cell;
+use std::rc::Rc;
 
 const PLAIN: Group = Group { is_linearizable: false, number: 0 };
 const LINEARIZABLE: Group = Group { is_linearizable: true, number: 0 };
@@ -60,6 +63,54 @@ fn race(world: &mut World, group: Group, commands: &[(usize, &str)]) -> bool {
     let started = Vec::from_iter(commands.iter().map(|(peer, text)| begin(world, group, *peer, text)));
     let responses = Vec::from_iter(started.into_iter().map(|response| world.join(response)));
     responses.into_iter().all(|response| matches!(response.map(Outcome::from), Some(Outcome::Replied(_))))
+}
+
+/// Increments start together at all owners, and several at one of them.
+pub(super) fn increments_race(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, true), print_trace);
+    let [first, second, third] = owners(&world, PLAIN);
+    race(&mut world, PLAIN, &[first, second, third, third, third, third].map(|peer| (peer, "INCR $")));
+    finish(world)
+}
+
+/// A blind write, and then a transaction, arrives between the read and the write of an increment.
+pub(super) fn write_during_increment(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, true), print_trace);
+    for (group, command) in groups().zip(["SET $ 5", "SETNX $ 5"]) {
+        let [_, second, third] = owners(&world, group);
+        let slow = begin_stalling_increment(&mut world, group, third, 2 * MOMENT);
+        race(&mut world, group, &[(second, command)]);
+        world.join(slow);
+    }
+    finish(world)
+}
+
+/// The clients of a rate limiter run blocks on one key, which a client at each peer increments until they are done. The history is
+/// too wide for the checker, but each increment must get a count of its own.
+pub(super) fn hot_key(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const CLIENTS: usize = 64;
+    let mut world = start(plan(seed, true), print_trace);
+    let blocks_left = Rc::new(Cell::new(CLIENTS));
+    let clients = Vec::from_iter((0..CLIENTS + 3).map(|index| {
+        let blocks_left = blocks_left.clone();
+        world.spawn(index % 3, async move |task| {
+            let (mut connection, mut counts) = (Connection::new(&Frontend::new(task)), Vec::new());
+            if index < CLIENTS {
+                if let Response::Array(mut replies) = connection.send(request(PLAIN, "INCR $;EXPIRE $ 8640000 NX")).await {
+                    counts.push(replies.remove(0));
+                }
+                blocks_left.update(|left| left - 1);
+            }
+            while index >= CLIENTS && blocks_left.get() > 0 {
+                counts.push(connection.send(request(PLAIN, "INCR $")).await);
+            }
+            counts
+        })
+    }));
+    let counts = Vec::from_iter(clients.into_iter().filter_map(|client| world.join(client)).flatten());
+    let are_distinct = (1..=counts.len() as i64).all(|count| counts.contains(&Response::Integer(count)));
+    expect(&mut world, "s", are_distinct, &format!("the increments got the counts {counts:?}"));
+    finish(world)
 }
 
 /// Each command runs after the previous one, at an owner that has missed it and whose clock is seconds behind.
