@@ -210,6 +210,10 @@ impl World {
         if client == LOCAL_CLIENT {
             return 0;
         }
+        // The slow links of these runs are between peers. A request that a leaver has not received when it exits is unknown.
+        if self.plan.redis.is_some_and(|redis| redis.is_healthy) {
+            return self.plan.network.delay_min;
+        }
         let base_delay = self.plan.network.base_delay(self.link_rngs.link(n, n));
         self.delay(base_delay, |world| format!("slow: a message between {} and client {client}", world.nodes[n].name))
     }
