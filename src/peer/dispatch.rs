@@ -1,5 +1,6 @@
 //! Routes calls, messages and resumed per-key tasks to the components.
 
+use super::lock::PendingCall;
 use super::objects::check_access;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
@@ -32,7 +33,8 @@ impl Peer {
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
             Call::Locked(_) => {
                 if let Call::Locked(call) = std::mem::replace(call, Call::Request(Request::Ring)) {
-                    self.locks.on_call(&mut self.env.cx(now, outbox), from, call);
+                    let (cx, call) = (&mut self.env.cx(now, outbox), PendingCall { from, call });
+                    self.locks.on_call(cx, &mut self.replica, &mut self.requests, call, lookup);
                 }
             }
             Call::Transaction(transaction) => {

@@ -64,6 +64,11 @@ impl Cx<'_> {
         self.sequences.next_operation_id()
     }
 
+    /// The id that [`Cx::next_operation_id`] will return.
+    pub fn upcoming_operation(&self) -> OperationId {
+        self.sequences.upcoming_operation()
+    }
+
     /// Sends the messages queued by the state machines.
     #[inline]
     pub fn send_queued(&mut self) {

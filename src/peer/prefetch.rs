@@ -1,7 +1,8 @@
 //! Prefetching: loads the data for a batch of events together, so that their CPU cache misses overlap.
 
 use super::{Call, Event, Peer, PeerMessage};
-use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Request, Update};
+use crate::message::lock::LockedCall;
+use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Remove, Request, Update};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, LookupHint, RecordRead};
 use std::slice;
@@ -65,6 +66,12 @@ impl Peer {
                     true,
                 ));
             }
+            // A call that has yet to get its lock is prefetched then.
+            Event::Call { call: Call::Locked(call), .. } => match &**call {
+                LockedCall::Run(Request::Update(Update { key, .. })) => (key, true),
+                LockedCall::Run(Request::Put(Put { key, .. }) | Request::Remove(Remove { key, .. })) => (key, false),
+                _ => return None,
+            },
             Event::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
             _ => return None,
         };

@@ -1,11 +1,11 @@
 //! A local frontend's request for locks, and the choice of its servers.
 
+use super::PendingCall;
 use super::contacts::Contacts;
 use crate::broken::mutant;
 use crate::membership::Phase;
-use crate::message::Request;
 use crate::message::lock::{LockMode, LockName, LockRequest, LockedCall, PROTOCOL_LOCKS};
-use crate::peer::Origin;
+use crate::message::{OperationId, Request};
 use crate::peer::cluster::Cluster;
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -27,8 +27,8 @@ pub(super) struct Claim {
     pub began_tick: u64,
     /// False once a fault may have let another peer write at the same time.
     pub is_ordered: bool,
-    /// The call, until it continues.
-    pub waiting: Option<(Origin, Box<LockedCall>)>,
+    /// The call until it continues, and its id in the log.
+    pub waiting: Option<(PendingCall, OperationId)>,
 }
 
 impl Claim {
@@ -60,7 +60,7 @@ impl Claim {
     /// The key of the waiting read, if the server and this peer are a majority of its owners.
     #[inline]
     pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {
-        let LockedCall::AcquireAndRun(_, Request::Get(get)) = &*self.waiting.as_ref()?.1 else { return None };
+        let LockedCall::AcquireAndRun(_, Request::Get(get)) = &*self.waiting.as_ref()?.0.call else { return None };
         let is_pair = self.servers.len() == 1 && self.servers[0] != cluster.me() && cluster.is_owner(self.partition);
         (is_pair && cluster.owners_of(self.partition).len() <= 3).then(|| get.key.clone())
     }

@@ -48,11 +48,18 @@ pub(super) struct Locks {
     unordered_commands: u64,
 }
 
+/// A frontend's call, and where its response goes.
+#[derive(Debug)]
+pub(super) struct PendingCall {
+    pub from: Origin,
+    pub call: Box<LockedCall>,
+}
+
 /// A call whose wait has ended.
 #[derive(Debug)]
 struct Ready {
-    from: Origin,
-    call: Box<LockedCall>,
+    call: PendingCall,
+    logged_as: OperationId,
     partition: PartitionId,
     /// The server, and its digest of the key.
     digest: Option<(MemberId, u64)>,
@@ -87,17 +94,29 @@ impl Locks {
         self.next_tick_ms
     }
 
+    /// Handles a frontend's call. `lookup` is the prefetched lookup of its key, if that is locked already.
     #[inline]
-    pub fn on_call(&mut self, cx: &mut Cx<'_>, from: Origin, call: Box<LockedCall>) {
-        let request = match &*call {
+    pub fn on_call(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        requests: &mut Requests,
+        mut call: PendingCall,
+        lookup: LookupHint,
+    ) {
+        let request = match &mut *call.call {
             LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) => request,
             LockedCall::Run(request) => {
-                let partition = key_of(request).map_or(PartitionId(0), |key| cx.cluster.partition_of(key));
-                return self.ready.push(Ready { from, call, partition, digest: None });
+                let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
+                let coordinator = remote_coordinator(cx, &self.contacts, requests, partition);
+                let locked = Locked { partition, lookup, coordinator, digest: None };
+                return requests.admit_locked(cx, replica, ReplyTo::Client(call.from), request, locked);
             }
         };
         let (id, claim) = (request.id, Claim::new(cx.cluster, &self.contacts, request));
-        self.claims.insert(OperationId(id.0), Claim { waiting: Some((from, call)), ..claim });
+        // The driver has logged the call under this id.
+        let logged_as = cx.next_operation_id();
+        self.claims.insert(OperationId(id.0), Claim { waiting: Some((call, logged_as)), ..claim });
         self.ask_next_server(cx.cluster, id, None);
     }
 
@@ -111,7 +130,7 @@ impl Locks {
                 self.contacts.message_to(claim.servers[0]);
             }
             let partition = claim.partition;
-            return self.ready.extend(claim.waiting.take().map(|(from, call)| Ready { from, call, partition, digest }));
+            return self.ready.extend(claim.waiting.take().map(|(call, logged_as)| Ready { call, logged_as, partition, digest }));
         };
         (claim.asked, claim.missing_grants) = (claim.asked + 1, claim.names.len());
         for name in &claim.names {
@@ -148,7 +167,7 @@ impl Locks {
             }
         }
         match claim.waiting {
-            Some((to, call)) => {
+            Some((PendingCall { from: to, call }, _)) => {
                 let cancelled = || Failure::new(FailureKind::Unavailable, "the command was cancelled; nothing was done");
                 let response = call.request().map_or(Response::Locked, |_| Response::Request(Reply::Failed(cancelled())));
                 cx.outbox.push(Effect::Respond { to, response, after: Lsn(0) });
@@ -259,16 +278,19 @@ impl Locks {
         let mut lookups = Vec::new();
         if self.ready.len() > 1 && cx.cluster.topology().is_some() {
             lookups = replica.store().prefetch(self.ready.iter().map(|ready| {
-                let request = ready.call.request()?;
+                let request = ready.call.call.request()?;
                 Some((ready.partition, key_of(request)?, !matches!(request, Request::Put(_))))
             }));
         }
         let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
-        for (Ready { from, mut call, partition, digest }, lookup) in self.ready.drain(..).zip(lookups) {
-            let (LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request)) = &mut *call else {
+        for (ready, lookup) in self.ready.drain(..).zip(lookups) {
+            let Ready { call: PendingCall { from, mut call }, logged_as, partition, digest } = ready;
+            let LockedCall::AcquireAndRun(_, request) = &mut *call else {
                 cx.outbox.push(Effect::Respond { to: from, response: Response::Locked, after: Lsn(0) });
                 continue;
             };
+            let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
+            tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
             let coordinator = remote_coordinator(cx, &self.contacts, requests, partition);
             requests.admit_locked(cx, replica, ReplyTo::Client(from), request, Locked { partition, lookup, coordinator, digest });
         }
