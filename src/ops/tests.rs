@@ -115,11 +115,8 @@ fn a_swap_repeats_only_after_a_false_condition() {
 #[test]
 fn pauses_between_attempts_double_up_to_their_limit() {
     let ms = Duration::from_millis;
-    for (backoff, expected) in [
-        (Backoff::None, [0; 5]),
-        (Backoff::UpTo(ms(5)), [0, 1, 2, 4, 5]),
-        (Backoff::ProportionalUpTo(ms(100)), [0, 20, 40, 80, 100]),
-    ] {
+    for (backoff, expected) in [(Backoff::UpTo(ms(5)), [0, 1, 2, 4, 5]), (Backoff::ProportionalUpTo(ms(100)), [0, 20, 40, 80, 100])]
+    {
         let (backend, mut attempts, mut pauses) = (MockBackend::default(), Attempts::new(5, backoff), Vec::new());
         let mut end = Duration::ZERO;
         while run(attempts.next(&backend)) {

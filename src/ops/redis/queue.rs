@@ -337,6 +337,16 @@ mod tests {
     }
 
     #[test]
+    fn abandoned_queue_finishes_only_its_running_writes() {
+        let mut harness = Harness::default();
+        [("a", false), ("b", true), ("b", true)].into_iter().for_each(|(key, writes)| harness.keys(&[key], writes));
+        assert_eq!(harness.started(), [0, 1]);
+        harness.queue.abandon();
+        assert_eq!(harness.ends.iter().flatten().map(oneshot::Sender::is_closed).collect::<Vec<_>>(), [true, false, true]);
+        assert!(harness.end(1).is_empty() && harness.queue.is_empty());
+    }
+
+    #[test]
     fn large_response_raises_projected_memory_use() {
         let mut harness = Harness::default();
         harness.push(KeyAccess::Nothing);

@@ -155,8 +155,8 @@ mod tests {
     /// A server with one request for each mode, from the member of the same number.
     fn server(modes: &[LockMode]) -> LockServer {
         let mut server = LockServer::default();
-        for (number, mode) in (0..).zip(modes) {
-            server.acquire(MemberId(number), Acquire { id: LockId(number), name: NAME, mode: *mode, digest_of: None });
+        for (number, mode) in (0_u64..).zip(modes) {
+            server.acquire(MemberId(number.into()), Acquire { id: LockId(number), name: NAME, mode: *mode, digest_of: None });
         }
         server
     }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     fn release(server: &mut LockServer, number: u64) -> Vec<(u64, bool)> {
-        server.release(MemberId(number), LockId(number), NAME);
+        server.release(MemberId(number.into()), LockId(number), NAME);
         grants(server)
     }
 

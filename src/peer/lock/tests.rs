@@ -1,1 +1,132 @@
+//! Locks between the peers of a test cluster.
 
+use crate::limits::{LOCK_SILENCE_MS, LOCK_TICK_MS};
+use crate::membership::PROTOCOL;
+use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall, PROTOCOL_LOCKS};
+use crate::peer::testing::*;
+
+const KEY: &str = "k";
+/// The longest wait for a member that does not answer.
+const SILENCE_MS: u64 = LOCK_SILENCE_MS + LOCK_TICK_MS;
+
+/// Four peers: the key's owners in order, and then one that is none.
+fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
+    let mut cluster = TestCluster::new(4);
+    cluster.protocol = protocol;
+    (0..4).for_each(|node| cluster.connect(node));
+    let nodes = cluster.owners(KEY).try_into().unwrap();
+    (cluster, nodes)
+}
+
+/// Starts a request under the key's lock. Both get the returned id.
+fn begin(cluster: &mut TestCluster, node: usize, request: Request) -> u64 {
+    cluster.requests += 1;
+    let lock = LockRequest { id: LockId(cluster.requests), mode: LockMode::Exclusive, keys: [KEY.into()].into() };
+    let call = Call::Locked(Box::new(LockedCall::AcquireAndRun(lock, request)));
+    cluster.step(node, Event::Call { from: Origin { client: 1, request: cluster.requests }, call });
+    cluster.run();
+    cluster.requests
+}
+
+fn begin_put(cluster: &mut TestCluster, node: usize, json: &str) -> u64 {
+    begin(cluster, node, put(KEY, json, &Bytes::new()))
+}
+
+fn unlock(cluster: &mut TestCluster, node: usize, id: u64) {
+    cluster.step(node, Event::Unlock { id: LockId(id), commands: 1 });
+    cluster.run();
+}
+
+fn is_written(cluster: &TestCluster, id: u64) -> bool {
+    matches!(cluster.replies.get(&id), Some(Reply::Written(_)))
+}
+
+#[test]
+fn holders_take_turns_for_as_long_as_they_answer() {
+    let (mut cluster, nodes @ [a, b, c, x]) = cluster(PROTOCOL);
+    let turns = [(b, "1"), (x, "2"), (a, "3"), (c, "4")].map(|(node, json)| (node, begin_put(&mut cluster, node, json)));
+    for (index, (node, id)) in turns.iter().enumerate() {
+        cluster.wait(2 * SILENCE_MS);
+        assert_eq!(turns.iter().filter(|(_, id)| is_written(&cluster, *id)).count(), index + 1);
+        unlock(&mut cluster, *node, *id);
+    }
+    assert_eq!(cluster.found(b, KEY).value, json("4"));
+    assert_eq!(nodes.map(|node| (cluster.peer(node).locks_in_use(), cluster.peer(node).unordered_commands())), [(0, 0); 4]);
+}
+
+#[test]
+fn grant_is_the_second_response_of_a_read_only_if_the_digests_match() {
+    let (mut cluster, [a, b, ..]) = cluster(PROTOCOL);
+    for (is_stale, value) in [(false, "1"), (true, "2")] {
+        cluster.filter = Box::new(move |to, message| !is_stale || to != b || message.applies().is_empty());
+        cluster.put(a, KEY, value, &Bytes::new());
+        cluster.filter = Box::new(|_, _| true);
+        cluster.take_sent();
+        let id = begin(&mut cluster, b, get(KEY, ""));
+        assert!(matches!(&cluster.replies[&id], Reply::Found(found) if found.value == json(value)));
+        assert_eq!(cluster.take_sent().is_empty(), !is_stale);
+        unlock(&mut cluster, b, id);
+    }
+}
+
+#[test]
+fn silent_server_delays_only_the_first_commands_until_it_answers() {
+    let (mut cluster, [a, b, _, x]) = cluster(PROTOCOL);
+    let frozen = cluster.machines[a].peer.take();
+    for node in [b, x] {
+        let first = begin_put(&mut cluster, node, "1");
+        cluster.wait(LOCK_SILENCE_MS);
+        assert!(!is_written(&cluster, first));
+        cluster.wait(LOCK_TICK_MS);
+        assert!(is_written(&cluster, first));
+        unlock(&mut cluster, node, first);
+        let second = begin_put(&mut cluster, node, "2");
+        assert!(is_written(&cluster, second));
+        unlock(&mut cluster, node, second);
+    }
+    cluster.machines[a].peer = frozen;
+    cluster.wait(LOCK_TICK_MS);
+    let third = begin_put(&mut cluster, b, "3");
+    assert_eq!(cluster.peer(a).locks_in_use(), 1);
+    unlock(&mut cluster, b, third);
+    assert_eq!([b, x].map(|node| cluster.peer(node).unordered_commands()), [2, 2]);
+}
+
+#[test]
+fn failed_holder_loses_its_lock() {
+    for is_killed in [false, true] {
+        let (mut cluster, [_, b, c, _]) = cluster(PROTOCOL);
+        begin_put(&mut cluster, b, "1");
+        let next = begin_put(&mut cluster, c, "2");
+        if is_killed {
+            cluster.kill(b);
+        } else {
+            cluster.machines[b].peer = None;
+            cluster.wait(SILENCE_MS);
+        }
+        assert!(is_written(&cluster, next));
+        unlock(&mut cluster, c, next);
+        assert_eq!(cluster.peer(c).unordered_commands(), 1);
+    }
+}
+
+#[test]
+fn cancelled_call_writes_nothing_and_leaves_the_queue() {
+    let (mut cluster, [a, b, c, _]) = cluster(PROTOCOL);
+    let [first, second] = [(b, "1"), (c, "2")].map(|(node, json)| begin_put(&mut cluster, node, json));
+    unlock(&mut cluster, c, second);
+    unlock(&mut cluster, b, first);
+    assert!(matches!(cluster.replies[&second], Reply::Failed(_)));
+    assert_eq!((cluster.found(a, KEY).value, cluster.peer(a).locks_in_use()), (json("1"), 0));
+}
+
+#[test]
+fn older_owners_are_not_asked() {
+    let (mut cluster, [a, b, _, x]) = cluster(PROTOCOL_LOCKS - 1);
+    for node in [b, x] {
+        let id = begin_put(&mut cluster, node, "1");
+        assert!(is_written(&cluster, id) && cluster.peer(a).locks_in_use() == 0);
+        unlock(&mut cluster, node, id);
+        assert_eq!(cluster.peer(node).unordered_commands(), 1);
+    }
+}

@@ -6,10 +6,11 @@ use crate::membership::paxos::{Acceptor, Ballot};
 use crate::membership::{
     Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
 };
+use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::message::{Fetch, FetchMode, OperationId, PartialFetch};
 use crate::ring::{Change, ClusterId, Founder, MemberId};
-use crate::vclock::{Actor, Path, Selection};
-use crate::wire::{Kind, decode_partial_fetch, encode_partial_fetch, take_frame};
+use crate::vclock::{Actor, Path, Selection, Timestamp};
+use crate::wire::{Kind, decode_lock, decode_partial_fetch, encode_lock, encode_partial_fetch, take_frame};
 use std::fmt::Debug;
 
 fn founder(id: u128) -> Founder {
@@ -40,6 +41,7 @@ pub(super) fn assert_golden<T: PartialEq + Debug>(
         include_str!("../../../tests/golden/frames-3.txt"),
         include_str!("../../../tests/golden/frames-4.txt"),
         include_str!("../../../tests/golden/frames-4-parts.txt"),
+        include_str!("../../../tests/golden/frames-5.txt"),
     ];
     let golden: Vec<&str> = files.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix(&prefix)).collect();
     assert_eq!(golden.len(), samples.len());
@@ -133,6 +135,18 @@ fn a_partial_fetch_matches_the_golden_file() {
     let fetch = Fetch { operation: OperationId(7), key: "k".into(), mode: FetchMode::Dots, hash: 5 };
     let samples = [PartialFetch { fetch, selection: selection().into() }];
     assert_golden(ExtensionKind::PartialFetch, &samples, encode_partial_fetch, decode_partial_fetch);
+}
+
+#[test]
+fn a_lock_message_matches_the_golden_file() {
+    let (id, name) = (LockId(7), LockName(5));
+    let acquires = vec![
+        Acquire { id, name, mode: LockMode::Exclusive, digest_of: Some("k".into()) },
+        Acquire { id, name, mode: LockMode::Shared, digest_of: None },
+    ];
+    let grants = vec![Grant { id, digest: Some(0), is_forced: false }, Grant { id, digest: None, is_forced: true }];
+    let samples = [LockMessage { time: Timestamp(1), ping: 2, pong: 3, acquires, releases: vec![(id, name)], grants }];
+    assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
 }
 
 #[test]
