@@ -9,6 +9,7 @@ use crate::ring::MemberId;
 use bytes::Bytes;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
+use std::collections::BTreeSet;
 
 /// An empty table with at most this capacity is kept.
 const CAPACITY_KEPT: usize = 8_192;
@@ -35,7 +36,7 @@ struct Entry {
     id: LockId,
     mode: LockMode,
     digest_of: Option<Bytes>,
-    /// The number of ticks for which it has held the lock.
+    /// The number of ticks for which its request has held all its locks.
     held_ticks: u64,
 }
 
@@ -126,8 +127,13 @@ impl LockServer {
 
     /// Passes over holders that keep others waiting, if they are silent or overdue. Appends the remaining ones to `awaited`.
     pub fn tick(&mut self, is_silent: impl Fn(MemberId) -> bool, awaited: &mut Vec<MemberId>) {
+        // A request for several names cannot run before it has them all.
+        let waiters = self.queues.iter().flat_map(|queue| &queue.entries[queue.holders..]);
+        let waiting = BTreeSet::from_iter(waiters.map(|waiter| (waiter.member, waiter.id)));
         self.queues.retain(|queue| {
-            queue.entries[..queue.holders].iter_mut().for_each(|holder| holder.held_ticks += 1);
+            for holder in &mut queue.entries[..queue.holders] {
+                holder.held_ticks += u64::from(!waiting.contains(&(holder.member, holder.id)));
+            }
             let is_contended = queue.holders < queue.entries.len();
             let ticks_max = if is_contended { LOCK_HOLD_MS_MAX } else { LOCK_LEAK_MS } / LOCK_TICK_MS;
             queue.evict(|entry| entry.held_ticks > ticks_max || (is_contended && is_silent(entry.member)), &mut self.granted);
@@ -194,6 +200,22 @@ mod tests {
         assert_eq!((release(contended, 0), contended.len(), alone.len()), (vec![], 1, 1));
         (0..LOCK_LEAK_MS / LOCK_TICK_MS).for_each(|_| alone.tick(|_| false, &mut awaited));
         assert_eq!(alone.len(), 0);
+    }
+
+    #[test]
+    fn request_is_not_overdue_while_it_waits_for_another_name() {
+        let server = &mut server(&[Exclusive; 2]);
+        for number in [1, 2] {
+            server.acquire(
+                MemberId(number.into()),
+                Acquire { id: LockId(number), name: LockName(8), mode: Exclusive, digest_of: None },
+            );
+        }
+        assert_eq!(grants(server), [(0, false), (1, false)]);
+        (0..LOCK_HOLD_MS_MAX / LOCK_TICK_MS).for_each(|_| server.tick(|_| false, &mut Vec::new()));
+        assert_eq!(release(server, 0), [(1, false)]);
+        server.tick(|_| false, &mut Vec::new());
+        assert_eq!(grants(server), []);
     }
 
     #[test]
