@@ -20,6 +20,9 @@ pub(super) struct Claim {
     pub partition: PartitionId,
     /// Sorted by id, and asked one after the other, so that two claims cannot wait for each other.
     pub servers: SmallVec<[MemberId; 2]>,
+    /// The future first owner, before the switch of a ring change. Until then every peer also asks the current one, so the claim can
+    /// do without it, as it must if a cancel evicts it.
+    pub future_server: Option<MemberId>,
     /// The number of servers that have been asked.
     pub asked: usize,
     /// The number of grants that the last of them has yet to send.
@@ -39,16 +42,21 @@ impl Claim {
         names.dedup();
         mutant!(LockFirstKeyOnly, names.truncate(1));
         let partition = request.keys.first().map_or(PartitionId(0), |key| cluster.partition_of(key));
-        let (mut servers, mut is_ordered) = (SmallVec::new(), true);
+        let (mut servers, mut future_server, mut is_ordered) = (SmallVec::new(), None, true);
         for owners in layouts(cluster, partition).into_iter().flatten().filter(|_| !names.is_empty()) {
             let server = server_among(cluster, contacts, owners);
-            // Peers notice a failure at different times, so they may not agree on another server.
-            is_ordered &= server == owners.first().copied() && (owners.is_empty() || 2 * cluster.count_live(owners) > owners.len());
+            if !servers.is_empty() && cluster.phase() < Some(Phase::Switch) {
+                future_server = server.filter(|server| !servers.contains(server));
+            } else {
+                // Peers notice a failure at different times, so they may not agree on another server.
+                is_ordered &=
+                    server == owners.first().copied() && (owners.is_empty() || 2 * cluster.count_live(owners) > owners.len());
+            }
             servers.extend(server.filter(|server| !servers.contains(server)));
         }
         servers.sort_unstable();
         let (mode, began_tick) = (request.mode, contacts.ticks());
-        Claim { names, mode, partition, servers, asked: 0, missing_grants: 0, began_tick, is_ordered, waiting: None }
+        Claim { names, mode, partition, servers, future_server, asked: 0, missing_grants: 0, began_tick, is_ordered, waiting: None }
     }
 
     /// The server whose grants it waits for.

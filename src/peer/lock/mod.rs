@@ -146,7 +146,7 @@ impl Locks {
     #[inline]
     fn on_grant(&mut self, cluster: &Cluster, from: MemberId, Grant { id, digest, is_forced }: Grant) {
         let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.awaited() == Some(from)) else { return };
-        claim.is_ordered &= !is_forced;
+        claim.is_ordered &= !is_forced || claim.future_server == Some(from);
         claim.missing_grants -= 1;
         if claim.missing_grants == 0 {
             self.ask_next_server(cluster, id, digest.map(|digest| (from, digest)));
@@ -194,8 +194,20 @@ impl Locks {
         self.server.forget(member);
         self.contacts.forget(member);
         let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));
-        Vec::from_iter(affected.map(|(id, _)| id)).into_iter().for_each(|id| self.give_up(cluster, id));
+        Vec::from_iter(affected.map(|(id, _)| id)).into_iter().for_each(|id| self.lose_server(cluster, id, member));
         self.send_clock(cluster, member);
+    }
+
+    fn lose_server(&mut self, cluster: &Cluster, id: OperationId, server: MemberId) {
+        let Some(claim) = self.claims.get_mut(&id).filter(|claim| claim.future_server == Some(server)) else {
+            return self.give_up(cluster, id);
+        };
+        let was_awaited = claim.awaited() == Some(server);
+        claim.asked -= usize::from(claim.servers[..claim.asked].contains(&server));
+        claim.servers.retain(|other| *other != server);
+        if was_awaited {
+            self.ask_next_server(cluster, LockId(id.0), None);
+        }
     }
 
     /// A member that takes over as server must not be behind the timestamps of earlier holders.
