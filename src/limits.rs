@@ -86,8 +86,9 @@ pub(crate) const LOCK_TICK_MS: u64 = 50;
 /// A lock's server or holder counts as failed after this long without an answer (milliseconds). Well above a round trip between
 /// continents, and below the timeouts of Redis clients.
 pub(crate) const LOCK_SILENCE_MS: u64 = 250;
-/// A holder that keeps others waiting loses a lock after this long (milliseconds). Allows for the largest Redis string.
-pub(crate) const LOCK_HOLD_MS_MAX: u64 = 2_000;
+/// A holder that keeps others waiting loses a lock after this long (milliseconds). One request may take that long, even if
+/// every peer responds.
+pub(crate) const LOCK_HOLD_MS_MAX: u64 = REQUEST_DEADLINE_MS;
 /// The longest wait for a lock (milliseconds). Only a lost message or a queue of stalled holders takes that long.
 pub(crate) const LOCK_WAIT_MS_MAX: u64 = REQUEST_DEADLINE_MS;
 /// A lock that was never released is dropped after this long (milliseconds).
