@@ -3,22 +3,21 @@
 use super::Request;
 use crate::vclock::Timestamp;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 /// The first protocol version with locks.
 pub(crate) const PROTOCOL_LOCKS: u16 = 5;
 
 /// Identifies a [`LockRequest`] within one process. Ids should be close to consecutive.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LockId(pub u64);
 
 /// A keyed hash of a key. A collision only makes commands wait for each other.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LockName(pub u64);
 
 /// Whether a lock admits other holders.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockMode {
     /// For a single transaction, which consensus orders with the others.
     Shared,
@@ -49,7 +48,7 @@ pub enum LockedCall {
 }
 
 /// All that one peer has to tell another about locks in one batch.
-#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Default, Debug)]
 pub struct LockMessage {
     /// The sender's hybrid logical clock. It travels with the locks, so that timestamps follow their order.
     pub time: Timestamp,
@@ -66,7 +65,7 @@ pub struct LockMessage {
 }
 
 /// Joins the queue of one lock.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct Acquire {
     /// The sender's request.
     pub id: LockId,
@@ -79,7 +78,7 @@ pub struct Acquire {
 }
 
 /// Ends the wait for one lock.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Grant {
     /// The recipient's request.
     pub id: LockId,

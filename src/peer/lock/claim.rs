@@ -3,6 +3,7 @@
 use super::PendingCall;
 use super::contacts::Contacts;
 use crate::broken::mutant;
+use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
 use crate::message::lock::{LockMode, LockName, LockRequest, LockedCall, PROTOCOL_LOCKS};
 use crate::message::{OperationId, Request};
@@ -70,7 +71,7 @@ impl Claim {
     pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {
         let LockedCall::AcquireAndRun(_, Request::Get(get)) = &*self.waiting.as_ref()?.0.call else { return None };
         let is_pair = self.servers.len() == 1 && self.servers[0] != cluster.me() && cluster.is_owner(self.partition);
-        (is_pair && cluster.owners_of(self.partition).len() <= 3).then(|| get.key.clone())
+        (is_pair && cluster.owners_of(self.partition).len() <= 3 && get.key.len() <= KEY_BYTES_MAX).then(|| get.key.clone())
     }
 }
 
