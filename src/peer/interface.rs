@@ -43,13 +43,9 @@ pub enum Event {
         /// The call.
         call: Call,
     },
-    /// A frontend releases a lock that it has requested, or stops waiting for it. There is no response.
-    Unlock {
-        /// The request.
-        id: LockId,
-        /// The number of commands that ran under it, for the count of unordered ones.
-        commands: u32,
-    },
+    /// Frontends release locks that they have requested, or stop waiting for them. Each comes with the number of commands that ran
+    /// under it, for the count of unordered ones. There is no response.
+    Unlock(Vec<(LockId, u32)>),
     /// A message from another member.
     Message {
         /// The sender.

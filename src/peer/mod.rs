@@ -135,9 +135,6 @@ impl Peer {
         // Calls and replicated writes are large and frequent, so they are borrowed instead of moved.
         match event {
             Event::Call { from, call } => self.on_call(now, *from, call, lookup.first().copied().unwrap_or_default(), outbox),
-            Event::Unlock { id, commands } if self.state != State::Stopping => {
-                self.locks.unlock(&mut self.env.cx(now, outbox), *id, *commands)
-            }
             Event::Message {
                 from,
                 generation,
@@ -163,7 +160,11 @@ impl Peer {
             Event::LinkDown { member } => self.on_link_down(now, member, outbox),
             Event::Disk(done) => self.on_disk(now, done, outbox),
             Event::Wake => self.on_wake(now, outbox),
-            Event::Call { .. } | Event::Unlock { .. } => unreachable!("these are handled in place"),
+            Event::Unlock(locks) => {
+                let cx = &mut self.env.cx(now, outbox);
+                locks.into_iter().for_each(|(id, commands)| self.locks.unlock(cx, id, commands));
+            }
+            Event::Call { .. } => unreachable!("calls are handled in place"),
         }
     }
 

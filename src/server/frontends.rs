@@ -87,7 +87,7 @@ impl Frontends {
 
 /// Passes the port's calls and queries to the driver, for as long as the server runs.
 pub(super) async fn serve_port(driver: SharedDriver, calls: Calls) {
-    let (mut batch, mut unlocks) = (Vec::new(), Vec::new());
+    let mut batch = Vec::new();
     loop {
         let queries = poll_fn(|context| calls.0.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)).await;
         {
@@ -100,8 +100,9 @@ pub(super) async fn serve_port(driver: SharedDriver, calls: Calls) {
                     driver.admit(from, frontend, PROTOCOL, call);
                 }
             }
-            calls.0.take_unlocks(&mut unlocks);
-            unlocks.drain(..).for_each(|(id, commands)| driver.enqueue(Event::Unlock { id, commands }));
+            if let Some(unlocks) = calls.0.take_unlocks() {
+                driver.enqueue(Event::Unlock(unlocks));
+            }
         }
         // Callers on other threads could otherwise keep this task from ever yielding.
         tokio::task::coop::consume_budget().await;

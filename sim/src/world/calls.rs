@@ -125,7 +125,7 @@ impl World {
             format!("{} unlocks {} after {commands} commands", self.nodes[node].name, id.0)
         });
         if self.nodes[node].peer.is_some() {
-            self.enqueue(node, PeerEvent::Unlock { id, commands });
+            self.enqueue(node, PeerEvent::Unlock(vec![(id, commands)]));
         }
     }
 

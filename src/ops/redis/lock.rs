@@ -9,21 +9,34 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::ops::Deref;
+use std::rc::Rc;
 
-/// The keys while their locks are held. It must outlive the command's requests, and dropping it releases them.
-pub(super) struct Locked<B: RedisBackend> {
-    db: Database<B>,
+/// Releases locks when dropped. It must outlive the requests that run under them.
+pub(super) struct LockGuard<B: RedisBackend> {
+    backend: Rc<B>,
     id: LockId,
     /// The commands that depend on the locks for their order.
     commands: u32,
 }
 
+/// The keys while their locks are held.
+pub(super) struct Locked<B: RedisBackend> {
+    db: Database<B>,
+    guard: LockGuard<B>,
+}
+
 impl<B: RedisBackend> Database<B> {
-    /// Requests the locks together with the first read or write, which saves a trip through the backend.
+    /// A request for locks, which the caller must send, and its guard.
     #[inline]
-    pub(super) fn lock_lazily(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> Locked<B> {
+    pub(super) fn lock_request(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> (LockRequest, LockGuard<B>) {
         let (id, commands) = (self.backend.next_lock_id(), u32::from(!keys.iter().all(|key| self.is_linearizable(key))));
-        Locked { db: self.in_mode(Mode::Locked(Cell::new(Some(LockRequest { id, mode, keys })))), id, commands }
+        (LockRequest { id, mode, keys }, LockGuard { backend: self.backend.clone(), id, commands })
+    }
+
+    /// Requests the locks together with the first read or write, which saves a trip through the backend.
+    pub(super) fn lock_lazily(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> Locked<B> {
+        let (request, guard) = self.lock_request(keys, mode);
+        Locked { db: self.in_mode(Mode::Locked(Cell::new(Some(request)))), guard }
     }
 
     /// Waits for the locks of keys that share a partition.
@@ -51,7 +64,7 @@ impl<B: RedisBackend> Database<B> {
 impl<B: RedisBackend> Locked<B> {
     /// Records that the holder runs this many commands as one.
     pub(super) fn count_commands(&mut self, commands: usize) {
-        self.commands = self.commands.saturating_mul(u32::try_from(commands).unwrap_or(u32::MAX));
+        self.guard.commands = self.guard.commands.saturating_mul(u32::try_from(commands).unwrap_or(u32::MAX));
     }
 }
 
@@ -64,10 +77,10 @@ impl<B: RedisBackend> Deref for Locked<B> {
     }
 }
 
-impl<B: RedisBackend> Drop for Locked<B> {
+impl<B: RedisBackend> Drop for LockGuard<B> {
     #[inline]
     fn drop(&mut self) {
-        self.db.backend.unlock(self.id, self.commands);
+        self.backend.unlock(self.id, self.commands);
     }
 }
 

@@ -159,19 +159,17 @@ async fn put(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expir
         let options = SetOptions { condition: None, returns_previous: false, expiry };
         return Box::pin(atomic::set(db, key, value, options)).await.map(drop);
     }
-    db.update(key, Update::Put(value.clone(), expiry)).await.map(drop)
+    let update = Update::Put(value.clone(), expiry);
+    if let Some(put) = db.start_put(key, &update) {
+        return put.await;
+    }
+    Box::pin(db.update(key, update)).await.map(drop)
 }
 
 /// The write of an [`Update::Put`].
-#[inline]
 pub(super) async fn store(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
-    let change = || Change::Put(Body::Bytes(value.clone()));
-    let expiry = match expiry {
-        Expiry::Never | Expiry::After(_) => return Ok(db.write(key, change(), expiry).await.map(drop)?),
-        Expiry::At(_) => expiry,
-        Expiry::Keep => expiry::kept_expiry(Box::pin(db.sample(key, &[])).await?.as_ref())?,
-    };
-    Ok(Box::pin(db.write_until(key, change(), expiry)).await?)
+    let expiry = if expiry == Expiry::Keep { expiry::kept_expiry(db.sample(key, &[]).await?.as_ref())? } else { expiry };
+    Ok(db.write_until(key, Change::Put(Body::Bytes(value.clone())), expiry).await?)
 }
 
 /// `STRLEN key`.

@@ -6,11 +6,11 @@ use super::database::{Database, Mode, sample_of, whole_sample};
 use super::response::{CommandResult, Response};
 use super::{counters, expiry, hashes, keys, multi, sets, strings};
 use crate::broken::mutant;
-use crate::message::Expiry;
 use crate::message::lock::LockMode;
-use crate::ops::Part;
+use crate::message::{Body, Expiry};
+use crate::ops::{Change, Part, Write, WriteOptions, Written};
 use bytes::Bytes;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_64;
@@ -75,42 +75,88 @@ impl Default for Updates {
     }
 }
 
+/// Frees a slot of [`Updates::recent`] when dropped, unless another update has taken it or found it hot.
+struct Running<'a>(&'a Cell<Recent>, u16);
+
+impl Drop for Running<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.get() == Recent::Running(self.1) {
+            self.0.set(Recent::Free);
+        }
+    }
+}
+
+impl Updates {
+    #[inline]
+    fn slot(&self, hash: u64) -> (&Cell<Recent>, u16) {
+        (&self.recent[hash as usize % RECENT_SLOTS], (hash >> 48) as u16)
+    }
+
+    /// Records an update as running. `None` if it should join a group instead.
+    #[inline]
+    fn start_alone(&self, key: &[u8], update: &Update) -> Option<Running<'_>> {
+        let hash = update.hash(key);
+        let (slot, tag) = self.slot(hash);
+        if [Recent::Running(tag), Recent::Hot(tag)].contains(&slot.get()) || self.groups.contains(hash) {
+            return None;
+        }
+        slot.set(Recent::Running(tag));
+        Some(Running(slot, tag))
+    }
+}
+
 impl<B: RedisBackend> Database<B> {
     /// Runs an update in the order of the key's writes, and returns the command's reply. Requires: if the key is linearizable, it is
     /// one that reads first.
-    #[inline]
     pub(super) async fn update(&self, key: &Bytes, update: Update) -> CommandResult {
         let mut is_unlocked = matches!(self.mode, Mode::Staged(_));
         mutant!(SetUnlocked, is_unlocked |= matches!(update, Update::Put(..)));
         mutant!(UpdateUnlocked, is_unlocked |= !matches!(update, Update::Put(..)) && !self.is_linearizable(key));
-        let Updates { groups, recent } = &self.shared.updates;
-        let hash = XxHash3_64::oneshot(key).wrapping_add(update.kind());
-        let (slot, tag) = (&recent[hash as usize % RECENT_SLOTS], (hash >> 48) as u16);
-        let is_hot = [Recent::Running(tag), Recent::Hot(tag)].contains(&slot.get()) || groups.contains(hash);
-        // The rare branches are boxed, so that the future of a plain SET stays small.
+        // Boxed, since the largest kind of update would set the size of every future.
         if is_unlocked {
             return Ok(update.reply(&mut Box::pin(update.run(self, key)).await?));
         }
-        if is_hot || self.is_linearizable(key) {
-            slot.set(Recent::Hot(tag));
-            let combined = Box::pin(groups.run(self, hash, std::slice::from_ref(key), update)).await;
-            if combined.was_alone && slot.get() == Recent::Hot(tag) {
-                slot.set(Recent::Free);
-            }
-            return combined.result;
-        }
-        slot.set(Recent::Running(tag));
-        let locked = self.lock_lazily(smallvec![key.clone()], LockMode::Exclusive);
-        let effect = match &update {
-            Update::Put(value, expiry @ (Expiry::Never | Expiry::After(_))) => {
-                strings::store(&locked, key, value, *expiry).await.map(|()| Effect::Stored)
-            }
-            _ => Box::pin(update.run(&locked, key)).await,
+        let Some(_running) = self.shared.updates.start_alone(key, &update).filter(|_| !self.is_linearizable(key)) else {
+            return Box::pin(self.update_in_group(key, update)).await;
         };
-        if slot.get() == Recent::Running(tag) {
+        let locked = self.lock_lazily(SmallVec::from_buf([key.clone()]), LockMode::Exclusive);
+        Ok(update.reply(&mut Box::pin(update.run(&locked, key)).await?))
+    }
+
+    async fn update_in_group(&self, key: &Bytes, update: Update) -> CommandResult {
+        let (updates, hash) = (&self.shared.updates, update.hash(key));
+        let (slot, tag) = updates.slot(hash);
+        slot.set(Recent::Hot(tag));
+        let combined = updates.groups.run(self, hash, std::slice::from_ref(key), update).await;
+        if combined.was_alone && slot.get() == Recent::Hot(tag) {
             slot.set(Recent::Free);
         }
-        Ok(update.reply(&mut effect?))
+        combined.result
+    }
+
+    /// Starts an update at once if it is a single request and needs no group, as most SETs are. Thousands are in flight, and are
+    /// polled whenever another of their connection completes, so this future is as small and flat as it can be.
+    #[inline]
+    pub(super) fn start_put(
+        &self,
+        key: &Bytes,
+        update: &Update,
+    ) -> Option<impl Future<Output = Result<(), Response>> + use<'_, B>> {
+        mutant!(SetUnlocked, return None);
+        let Update::Put(value, expiry @ (Expiry::Never | Expiry::After(_))) = update else { return None };
+        if matches!(self.mode, Mode::Staged(_)) {
+            return None;
+        }
+        let running = self.shared.updates.start_alone(key, update)?;
+        let (lock, guard) = self.lock_request(SmallVec::from_buf([key.clone()]), LockMode::Exclusive);
+        let options = WriteOptions { expiry: *expiry, ..WriteOptions::default() };
+        let write = Write { key: key.clone(), change: Change::Put(Body::Bytes(value.clone())), options };
+        let reply = self.backend.call_locked(Some(lock), write.into_request());
+        Some(async move {
+            let _guards = (running, guard);
+            Ok(Written::of(reply.await).map(drop)?)
+        })
     }
 }
 
@@ -143,6 +189,12 @@ impl Job for Update {
 }
 
 impl Update {
+    /// Equal for the updates that can be merged.
+    #[inline]
+    fn hash(&self, key: &[u8]) -> u64 {
+        XxHash3_64::oneshot(key).wrapping_add(self.kind())
+    }
+
     /// Updates of one kind can be merged, and fail for the same reasons.
     #[inline]
     fn kind(&self) -> u64 {

@@ -33,7 +33,7 @@ fn begin_put(cluster: &mut TestCluster, node: usize, json: &str) -> u64 {
 }
 
 fn unlock(cluster: &mut TestCluster, node: usize, id: u64) {
-    cluster.step(node, Event::Unlock { id: LockId(id), commands: 1 });
+    cluster.step(node, Event::Unlock(vec![(LockId(id), 1)]));
     cluster.run();
 }
 

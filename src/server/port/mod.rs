@@ -219,9 +219,9 @@ impl Port {
         wake(driver);
     }
 
-    /// Moves the queued releases to an empty `batch`.
-    pub(super) fn take_unlocks(&self, batch: &mut Vec<(LockId, u32)>) {
-        std::mem::swap(batch, &mut self.lock().unlocks);
+    /// Removes the queued releases, if there are any.
+    pub(super) fn take_unlocks(&self) -> Option<Vec<(LockId, u32)>> {
+        Some(std::mem::take(&mut self.lock().unlocks)).filter(|unlocks| !unlocks.is_empty())
     }
 
     /// Submits the query that `ask` builds, and waits for the answer. `None` once the server has stopped.
