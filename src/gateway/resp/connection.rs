@@ -89,10 +89,9 @@ pub(super) async fn serve(shared: Rc<Shared>, socket: Socket, address: SocketAdd
     if let Err(error) = connection.run().await {
         tracing::debug!(%address, %error, "RESP connection ended");
     }
-    let mut queue = std::mem::take(&mut connection.queue);
-    drop(connection);
-    queue.abandon();
-    poll_fn(|context| queue.poll(context)).await;
+    // The writes that have started stay within the connection's budget until they end.
+    connection.queue.abandon();
+    poll_fn(|context| connection.queue.poll(context)).await;
 }
 
 impl Connection {

@@ -175,7 +175,8 @@ impl<B: RedisBackend> Command<B> {
 
     pub(super) fn access(&self, args: &Args) -> KeyAccess {
         match self.handler {
-            Handler::Scan(_) | Handler::Flush(_) => KeyAccess::All,
+            Handler::Scan(_) => KeyAccess::All { writes: false },
+            Handler::Flush(_) => KeyAccess::All { writes: true },
             Handler::Read(_) => KeyAccess::keys(self.keys(args), false),
             Handler::Write(_) => KeyAccess::keys(self.keys(args), true),
             _ => KeyAccess::Nothing,

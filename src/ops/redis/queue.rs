@@ -27,7 +27,10 @@ pub enum KeyAccess {
         writes: bool,
     },
     /// All keys, or more than `KEYS_MAX`.
-    All,
+    All {
+        /// True if the command may write them.
+        writes: bool,
+    },
 }
 
 /// Commands with more keys than this count as touching all.
@@ -36,7 +39,7 @@ const KEYS_MAX: usize = 32;
 impl KeyAccess {
     pub(crate) fn keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, writes: bool) -> KeyAccess {
         if keys.len() > KEYS_MAX {
-            return KeyAccess::All;
+            return KeyAccess::All { writes };
         }
         KeyAccess::Keys { hashes: keys.map(XxHash3_64::oneshot).collect(), writes }
     }
@@ -45,19 +48,24 @@ impl KeyAccess {
         match self {
             KeyAccess::Nothing => 1,
             KeyAccess::Keys { hashes, .. } => hashes.len().max(1),
-            KeyAccess::All => KEYS_MAX,
+            KeyAccess::All { .. } => KEYS_MAX,
         }
     }
 
-    fn may_write(&self) -> bool {
-        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All)
+    fn writes(&self) -> bool {
+        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { writes: true })
+    }
+
+    /// True if a read may have to wait for it.
+    fn may_block(&self) -> bool {
+        matches!(self, KeyAccess::Keys { writes: true, .. } | KeyAccess::All { .. })
     }
 
     /// True if the two commands conflict and must run in order.
     fn conflicts_with(&self, other: &KeyAccess) -> bool {
         match (self, other) {
             (KeyAccess::Nothing, _) | (_, KeyAccess::Nothing) => false,
-            (KeyAccess::All, _) | (_, KeyAccess::All) => true,
+            (KeyAccess::All { .. }, _) | (_, KeyAccess::All { .. }) => true,
             (KeyAccess::Keys { hashes, writes }, KeyAccess::Keys { hashes: others, writes: other_writes }) => {
                 (*writes || *other_writes) && hashes.iter().any(|hash| others.contains(hash))
             }
@@ -92,7 +100,7 @@ pub struct Queue<T> {
     slots: VecDeque<Slot<T>>,
     weight: usize,
     waiting: usize,
-    /// The number of commands that may write. Without any, a read need not be compared with the others.
+    /// The number of writes and barriers. Without any, a read need not be compared with the others.
     writers: usize,
     /// The number of responses that contain objects.
     with_objects: usize,
@@ -143,7 +151,7 @@ impl<T: Default> Queue<T> {
 
     /// Queues a command of size `bytes`. It starts on the first poll at which no earlier command blocks it.
     pub fn push(&mut self, future: CommandFuture, access: KeyAccess, tag: T, bytes: usize) {
-        self.writers += usize::from(access.may_write());
+        self.writers += usize::from(access.may_block());
         let waits = self.writers > 0 && self.slots.iter().any(|slot| slot.blocks(&access));
         let state = if waits { State::Waiting(future) } else { State::Running(future) };
         self.waiting += usize::from(waits);
@@ -160,7 +168,7 @@ impl<T: Default> Queue<T> {
         let slot = self.slots.pop_front()?;
         self.bytes -= slot.bytes;
         self.weight -= slot.access.weight();
-        self.writers -= usize::from(slot.access.may_write());
+        self.writers -= usize::from(slot.access.may_block());
         let State::Done(response) = slot.state else { return None };
         self.with_objects -= usize::from(response.has_object());
         Some((response, slot.tag))
@@ -169,7 +177,7 @@ impl<T: Default> Queue<T> {
     /// Drops all responses, and all commands except running writes. Those may hold locks, and run the commands of other clients.
     pub(crate) fn abandon(&mut self) {
         let mut kept = Queue { is_abandoned: true, ..Queue::default() };
-        for slot in self.slots.drain(..).filter(|slot| matches!(slot.state, State::Running(_)) && slot.access.may_write()) {
+        for slot in self.slots.drain(..).filter(|slot| matches!(slot.state, State::Running(_)) && slot.access.writes()) {
             (kept.bytes, kept.weight, kept.writers) =
                 (kept.bytes + slot.bytes, kept.weight + slot.access.weight(), kept.writers + 1);
             kept.slots.push_back(slot);
@@ -315,14 +323,14 @@ mod tests {
     fn command_on_all_keys_is_a_barrier() {
         let mut harness = Harness::default();
         harness.keys(&["a", "b"], true);
-        harness.push(KeyAccess::All);
+        harness.push(KeyAccess::All { writes: false });
         harness.push(KeyAccess::Nothing);
         harness.keys(&["c"], false);
         assert_eq!(harness.started(), [0, 2]);
         assert_eq!(harness.end(0), [1]);
         assert_eq!(harness.end(1), [3]);
         let many: Vec<String> = (0..=KEYS_MAX).map(|number| number.to_string()).collect();
-        assert_eq!(KeyAccess::keys(many.iter().map(|key| key.as_bytes()), false), KeyAccess::All);
+        assert_eq!(KeyAccess::keys(many.iter().map(|key| key.as_bytes()), false), KeyAccess::All { writes: false });
     }
 
     #[test]

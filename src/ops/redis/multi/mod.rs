@@ -213,7 +213,7 @@ fn watch(connection: &mut impl Connection, keys: &[Bytes]) -> Result<Step, Respo
         return Ok(Step::Response(Response::OK));
     }
     // A barrier: a pipelined read of any key with this hash tag could otherwise overtake it, and return an older value.
-    let (db, mut access) = (session.db.clone(), KeyAccess::All);
+    let (db, mut access) = (session.db.clone(), KeyAccess::All { writes: false });
     mutant!(WatchOvertaken, access = KeyAccess::keys(new.keys().map(|key| &key[..]), true));
     let read = async move {
         let outcome = db.transact(Transaction::new(new.keys().map(|key| operation(key, &whole_sample())))).await?;
@@ -244,7 +244,7 @@ fn exec(connection: &mut impl Connection) -> Result<Step, Response> {
              {BATCH_ADVICE}"
         )));
     }
-    let access = if scans { KeyAccess::All } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
+    let access = if scans { KeyAccess::All { writes: true } } else { KeyAccess::keys(keys.iter().map(|key| &key[..]), true) };
     let mut info_bytes = 0;
     let items = commands.into_iter().map(|(command, args)| start(connection, command, args, &mut info_bytes)).collect();
     Ok(Step::Block(Box::pin(run(db, items, is_one_group.then_some(keys), watches)), access, bytes))
