@@ -89,7 +89,7 @@ pub(crate) const LOCK_SILENCE_MS: u64 = 250;
 /// A holder that keeps others waiting loses a lock after this long (milliseconds). One request may take that long, even if
 /// every peer responds.
 pub(crate) const LOCK_HOLD_MS_MAX: u64 = REQUEST_DEADLINE_MS;
-/// The longest wait for a lock (milliseconds). Only a lost message or a queue of stalled holders takes that long.
+/// The longest wait in a queue that does not move (milliseconds). Only a lost message or a stalled holder takes that long.
 pub(crate) const LOCK_WAIT_MS_MAX: u64 = REQUEST_DEADLINE_MS;
 /// A lock that was never released is dropped after this long (milliseconds).
 pub(crate) const LOCK_LEAK_MS: u64 = 30_000;

@@ -60,6 +60,8 @@ pub struct LockMessage {
     pub acquires: Vec<Acquire>,
     /// To a lock server: ends a hold or a wait.
     pub releases: Vec<(LockId, LockName)>,
+    /// From a lock server: waiting requests whose queues have moved.
+    pub advanced: Vec<LockId>,
     /// From a lock server: one for each [`Acquire`], unless that is released first.
     pub grants: Vec<Grant>,
 }

@@ -28,7 +28,8 @@ pub(super) struct Claim {
     pub asked: usize,
     /// The number of grants that the last of them has yet to send.
     pub missing_grants: usize,
-    pub began_tick: u64,
+    /// When it began, or its queue last moved.
+    pub since_tick: u64,
     /// False once a fault may have let another peer write at the same time.
     pub is_ordered: bool,
     /// The call until it continues, and its id in the log.
@@ -56,8 +57,8 @@ impl Claim {
             servers.extend(server.filter(|server| !servers.contains(server)));
         }
         servers.sort_unstable();
-        let (mode, began_tick) = (request.mode, contacts.ticks());
-        Claim { names, mode, partition, servers, future_server, asked: 0, missing_grants: 0, began_tick, is_ordered, waiting: None }
+        let (mode, since_tick) = (request.mode, contacts.ticks());
+        Claim { names, mode, partition, servers, future_server, asked: 0, missing_grants: 0, since_tick, is_ordered, waiting: None }
     }
 
     /// The server whose grants it waits for.

@@ -30,6 +30,9 @@ use contacts::{Contacts, SILENCE_TICKS};
 use server::{Granted, LockServer};
 use std::collections::BTreeSet;
 
+/// Waiters are told this often that their queue moves, so that they do not take a long one for a stalled one.
+const PROGRESS_TICKS: u64 = 1_000 / LOCK_TICK_MS;
+
 /// This peer's part in locks, as their server and as their holder.
 #[derive(Debug)]
 pub(super) struct Locks {
@@ -153,6 +156,12 @@ impl Locks {
         }
     }
 
+    fn on_advanced(&mut self, id: LockId) {
+        if let Some(claim) = self.claims.get_mut(&OperationId(id.0)) {
+            claim.since_tick = self.contacts.ticks();
+        }
+    }
+
     /// Releases a lock under which this many commands have run. A call that still waits for it fails.
     #[inline]
     pub fn unlock(&mut self, cx: &mut Cx<'_>, id: LockId, commands: u32) {
@@ -186,6 +195,7 @@ impl Locks {
         self.contacts.on_message(from, &message);
         message.acquires.drain(..).for_each(|acquire| self.server.acquire(from, acquire));
         message.releases.drain(..).for_each(|(id, name)| self.server.release(from, id, name));
+        message.advanced.drain(..).for_each(|id| self.on_advanced(id));
         message.grants.drain(..).for_each(|grant| self.on_grant(cx.cluster, from, grant));
     }
 
@@ -233,11 +243,16 @@ impl Locks {
             return;
         }
         self.contacts.begin_tick();
+        if self.contacts.ticks().is_multiple_of(PROGRESS_TICKS) {
+            for (member, id) in self.server.take_advanced() {
+                if member == cx.cluster.me() { self.on_advanced(id) } else { self.contacts.message_to(member).advanced.push(id) }
+            }
+        }
         let (cluster, contacts) = (cx.cluster, &self.contacts);
         let (mut awaited, mut overdue, mut leaked) = (Vec::new(), Vec::new(), Vec::new());
         self.server.tick(|member| !is_responsive(cluster, contacts, member), &mut awaited);
         for (id, claim) in self.claims.iter() {
-            let ticks = contacts.ticks() - claim.began_tick;
+            let ticks = contacts.ticks() - claim.since_tick;
             // With an owner down, the holder may be waiting for its deadline.
             let is_degraded = || !cluster.owners_of(claim.partition).iter().all(|owner| is_responsive(cluster, contacts, *owner));
             let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_TICKS && is_degraded());

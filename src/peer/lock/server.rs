@@ -27,6 +27,8 @@ struct Queue {
     name: LockName,
     /// The number of leading entries that hold the lock.
     holders: usize,
+    /// True if a holder has released it since the waiters were last told.
+    has_moved: bool,
     entries: SmallVec<[Entry; 1]>,
 }
 
@@ -94,7 +96,7 @@ impl LockServer {
     #[inline]
     pub fn acquire(&mut self, member: MemberId, Acquire { id, name, mode, digest_of }: Acquire) {
         let slot = self.queues.entry(name.0, |queue| queue.name == name, |queue| queue.name.0);
-        let queue = slot.or_insert_with(|| Queue { name, holders: 0, entries: SmallVec::new() }).into_mut();
+        let queue = slot.or_insert_with(|| Queue { name, holders: 0, has_moved: false, entries: SmallVec::new() }).into_mut();
         if queue.position(member, id).is_none() {
             queue.entries.push(Entry { member, id, mode, digest_of, held_ticks: 0 });
             queue.advance(false, &mut self.granted);
@@ -111,9 +113,20 @@ impl LockServer {
             slot.remove();
         } else {
             queue.entries.remove(index);
+            queue.has_moved |= index < queue.holders;
             queue.holders -= usize::from(index < queue.holders);
             queue.advance(false, &mut self.granted);
         }
+    }
+
+    /// The waiters in the queues that have moved since the last call.
+    pub fn take_advanced(&mut self) -> Vec<(MemberId, LockId)> {
+        let mut advanced = Vec::new();
+        for queue in self.queues.iter_mut().filter(|queue| queue.has_moved) {
+            queue.has_moved = false;
+            advanced.extend(queue.entries[queue.holders..].iter().map(|waiter| (waiter.member, waiter.id)));
+        }
+        advanced
     }
 
     /// Drops the requests that came over a link which has closed.

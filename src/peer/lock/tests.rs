@@ -1,6 +1,6 @@
 //! Locks between the peers of a test cluster.
 
-use crate::limits::{LOCK_SILENCE_MS, LOCK_TICK_MS};
+use crate::limits::{LOCK_SILENCE_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX};
 use crate::membership::PROTOCOL;
 use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall, PROTOCOL_LOCKS};
 use crate::peer::testing::*;
@@ -52,6 +52,18 @@ fn holders_take_turns_for_as_long_as_they_answer() {
     }
     assert_eq!(cluster.found(b, KEY).value, json("4"));
     assert_eq!(nodes.map(|node| (cluster.peer(node).locks_in_use(), cluster.peer(node).unordered_commands())), [(0, 0); 4]);
+}
+
+#[test]
+fn long_queue_keeps_its_order_while_it_moves() {
+    let (mut cluster, nodes @ [a, b, c, x]) = cluster(PROTOCOL);
+    let turns = [b, c, x, b, a, c].map(|node| (node, begin_put(&mut cluster, node, "1")));
+    for (index, (node, id)) in turns.iter().enumerate() {
+        cluster.wait(LOCK_WAIT_MS_MAX / 2);
+        assert_eq!(turns.iter().filter(|(_, id)| is_written(&cluster, *id)).count(), index + 1);
+        unlock(&mut cluster, *node, *id);
+    }
+    assert_eq!(nodes.map(|node| cluster.peer(node).unordered_commands()), [0; 4]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 const ACQUIRE_SHARED: u8 = 0;
 const ACQUIRE_EXCLUSIVE: u8 = 1;
 const RELEASE: u8 = 2;
+const ADVANCED: u8 = 3;
 /// The tags from this one to 7 are grants, with two flags.
 const GRANT: u8 = 4;
 const HAS_DIGEST: u8 = 1;
@@ -23,7 +24,7 @@ const RECORD_BYTES: usize = 17;
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), WireError> {
-    let LockMessage { time, ping, pong, acquires, releases, grants } = message;
+    let LockMessage { time, ping, pong, acquires, releases, advanced, grants } = message;
     let mut payload = Vec::with_capacity(RECORD_BYTES * (acquires.len() + releases.len() + grants.len()) + 2 * acquires.len());
     for Acquire { id, name, mode, digest_of } in acquires {
         put_record(&mut payload, if *mode == LockMode::Shared { ACQUIRE_SHARED } else { ACQUIRE_EXCLUSIVE }, *id, name.0);
@@ -33,6 +34,7 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
         payload.put_slice(key);
     }
     releases.iter().for_each(|(id, name)| put_record(&mut payload, RELEASE, *id, name.0));
+    advanced.iter().for_each(|id| put_record(&mut payload, ADVANCED, *id, 0));
     for Grant { id, digest, is_forced } in grants {
         let tag = GRANT | if digest.is_some() { HAS_DIGEST } else { 0 } | if *is_forced { IS_FORCED } else { 0 };
         put_record(&mut payload, tag, *id, digest.unwrap_or(0));
@@ -78,6 +80,7 @@ fn take_record(payload: &mut &[u8], message: &mut LockMessage) -> Option<()> {
             message.acquires.push(Acquire { id, name: LockName(number), mode, digest_of });
         }
         RELEASE => message.releases.push((id, LockName(number))),
+        ADVANCED => message.advanced.push(id),
         GRANT..=7 => {
             message.grants.push(Grant { id, digest: (tag & HAS_DIGEST != 0).then_some(number), is_forced: tag & IS_FORCED != 0 })
         }

@@ -145,7 +145,8 @@ fn a_lock_message_matches_the_golden_file() {
         Acquire { id, name, mode: LockMode::Shared, digest_of: None },
     ];
     let grants = vec![Grant { id, digest: Some(0), is_forced: false }, Grant { id, digest: None, is_forced: true }];
-    let samples = [LockMessage { time: Timestamp(1), ping: 2, pong: 3, acquires, releases: vec![(id, name)], grants }];
+    let samples =
+        [LockMessage { time: Timestamp(1), ping: 2, pong: 3, acquires, releases: vec![(id, name)], advanced: vec![id], grants }];
     assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
 }
 
