@@ -6,8 +6,9 @@ use super::response::{CommandResult, Response};
 use super::strings::parse_integer;
 use super::update::Update;
 use crate::broken::mutant;
+use crate::coordinator::PrepareError;
 use crate::limits::TTL_MS_MAX;
-use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, ValueType};
+use crate::message::{Condition, Expiry, Failure, Found, KeyOperation, Mutation, ValueType};
 use crate::ops::{Change, Written};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -90,6 +91,10 @@ async fn set(
         };
         let operation = KeyOperation { conditions: options.conditions(expiry), ..KeyOperation::new(args[1].clone()) };
         return Ok(db.apply(operation.then(Mutation::Expire(expiry))).await?.flag());
+    }
+    // Checked here, since only the last of several combined times reaches the peer.
+    if at > 0 && at.unsigned_abs() > db.wall_ms().saturating_add(TTL_MS_MAX) {
+        return Err(Failure::from(PrepareError::TtlTooLong).into());
     }
     // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
     let is_past = !from_now && at.unsigned_abs() <= db.wall_ms();
@@ -226,6 +231,13 @@ mod tests {
             let db = Database::new(backend, Shared::new(Default::default(), 0).into());
             assert_eq!(run(persist(&db, &["PERSIST".into(), "k".into()])).is_err(), stood_in > 0);
         }
+    }
+
+    #[test]
+    fn expiry_beyond_the_limit_is_refused_before_it_can_be_combined() {
+        let db = Database::new(backend([], []), Shared::new(Default::default(), 0).into());
+        let refused = run(expire(&db, &["EXPIRE".into(), "k".into(), "1000000000000".into()]));
+        assert_eq!(refused, Err(Failure::from(PrepareError::TtlTooLong).into()));
     }
 
     #[test]
