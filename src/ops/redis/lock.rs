@@ -96,9 +96,9 @@ pub(super) struct Swaps<'a, B: RedisBackend> {
 }
 
 impl<'a, B: RedisBackend> Swaps<'a, B> {
-    /// For a command whose first attempt may only find out the key's shape.
+    /// For a command that assumes the key's shape. Those that race to create it need three attempts: it is missing, and then not.
     pub(super) fn optimistic(db: &'a Database<B>, key: &'a Bytes) -> Swaps<'a, B> {
-        Swaps { db, key, locked: None, started: 0, optimistic: 2 }
+        Swaps { db, key, locked: None, started: 0, optimistic: 3 }
     }
 
     /// For a command whose attempts are too costly to lose.
