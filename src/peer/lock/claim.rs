@@ -63,7 +63,7 @@ impl Claim {
 
     /// The server whose grants it waits for.
     #[inline]
-    pub fn awaited(&self) -> Option<MemberId> {
+    pub fn pending_server(&self) -> Option<MemberId> {
         self.waiting.as_ref().map(|_| self.servers[self.asked - 1])
     }
 

@@ -148,7 +148,7 @@ impl Locks {
 
     #[inline]
     fn on_grant(&mut self, cluster: &Cluster, from: MemberId, Grant { id, digest, is_forced }: Grant) {
-        let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.awaited() == Some(from)) else { return };
+        let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.pending_server() == Some(from)) else { return };
         claim.is_ordered &= !is_forced || claim.future_server == Some(from);
         claim.missing_grants -= 1;
         if claim.missing_grants == 0 {
@@ -212,7 +212,7 @@ impl Locks {
         let Some(claim) = self.claims.get_mut(&id).filter(|claim| claim.future_server == Some(server)) else {
             return self.give_up(cluster, id);
         };
-        let was_awaited = claim.awaited() == Some(server);
+        let was_awaited = claim.pending_server() == Some(server);
         claim.asked -= usize::from(claim.servers[..claim.asked].contains(&server));
         claim.servers.retain(|other| *other != server);
         if was_awaited {
@@ -256,7 +256,7 @@ impl Locks {
             // With an owner down, the holder may be waiting for its deadline.
             let is_degraded = || !cluster.owners_of(claim.partition).iter().all(|owner| is_responsive(cluster, contacts, *owner));
             let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_TICKS && is_degraded());
-            match claim.awaited() {
+            match claim.pending_server() {
                 Some(server) if is_responsive(cluster, contacts, server) && !is_overdue() => awaited.push(server),
                 Some(_) => overdue.push(id),
                 None => leaked.extend((ticks > LOCK_LEAK_MS / LOCK_TICK_MS).then_some(LockId(id.0))),
