@@ -1,9 +1,8 @@
 //! A machine's clocks: a monotonic clock for timers, and a wall clock that may jump or freeze.
 
+use crate::plan::EPOCH_MS;
 use henge::peer::Now;
 
-/// Wall-clock time at the start of a simulation (Unix milliseconds).
-pub const EPOCH_MS: u64 = 1_800_000_000_000;
 /// The rate of an accurate clock, in thousandths.
 pub const TRUE_RATE: u64 = 1_000;
 

@@ -23,6 +23,9 @@ use schedule::{Kind, Selection};
 use transactions::TransactionPlan;
 use tuning::Tuning;
 
+/// Wall-clock time at the start of a simulation (Unix milliseconds).
+pub const EPOCH_MS: u64 = 1_800_000_000_000;
+
 /// An environment bug, injected to test the oracles. Unlike a mutant, it lives in the simulator and leaves the peers unmodified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum EnvBug {

@@ -3,9 +3,9 @@
 
 use super::calls::{Call, Response};
 use super::{Event, World};
-use crate::node::clock::EPOCH_MS;
 use crate::oracle::Violation;
 use crate::oracle::collections::check;
+use crate::plan::EPOCH_MS;
 use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
 use crate::workload::collections::{Collection, Extent, Step};

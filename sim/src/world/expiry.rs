@@ -2,8 +2,8 @@
 
 use super::World;
 use crate::history::{KeyId, Outcome, Values, Write, key_name};
-use crate::node::clock::EPOCH_MS;
 use crate::oracle::{Violation, expiry, explained};
+use crate::plan::EPOCH_MS;
 use henge::limits::EXPIRY_GRACE_MS;
 use henge::message::FetchMode;
 use std::collections::BTreeSet;

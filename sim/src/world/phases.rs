@@ -3,11 +3,11 @@
 use super::{SMALL_CLUSTER_MAX, Stats, World};
 use crate::history::crdt;
 use crate::history::{KeyId, Values, key_name};
-use crate::node::clock::EPOCH_MS;
 use crate::oracle::crdts::{self, Guarantees};
 use crate::oracle::owners::{self, OwnerState};
 use crate::oracle::siblings::{self, HealedKey};
 use crate::oracle::{Violation, reads};
+use crate::plan::EPOCH_MS;
 use crate::plan::schedule::Occurrence;
 use crate::trace::filter::writes_of;
 use crate::workload::Operation;

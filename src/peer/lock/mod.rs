@@ -148,7 +148,9 @@ impl Locks {
 
     #[inline]
     fn on_grant(&mut self, cluster: &Cluster, from: MemberId, Grant { id, digest, is_forced }: Grant) {
-        let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.pending_server() == Some(from)) else { return };
+        let Some(claim) = self.claims.get_mut(&OperationId(id.0)).filter(|claim| claim.pending_server() == Some(from)) else {
+            return;
+        };
         claim.is_ordered &= !is_forced || claim.future_server == Some(from);
         claim.missing_grants -= 1;
         if claim.missing_grants == 0 {

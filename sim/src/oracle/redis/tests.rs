@@ -4,7 +4,7 @@ use super::additions::{Additions, check_scan};
 use super::atomic::{Guarantee, History};
 use super::expiry::{Circumstances, Model};
 use super::{OK, Outcome};
-use crate::node::clock::EPOCH_MS;
+use crate::plan::EPOCH_MS;
 use crate::workload::redis::expiry::{KeyType, Step};
 use crate::workload::redis::{DAY_MS, Request};
 use henge::unstable::redis::Response;

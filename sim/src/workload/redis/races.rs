@@ -2,7 +2,7 @@
 
 use super::atomic::{Round, Watched};
 use super::{DAY_MS, Request};
-use crate::node::clock::EPOCH_MS;
+use crate::plan::EPOCH_MS;
 use crate::rng::SimRng;
 
 /// Every peer treats the keys with this prefix as linearizable.

@@ -2,9 +2,9 @@
 
 use super::connection::Connection;
 use super::{Frontend, native, violation};
-use crate::node::clock::EPOCH_MS;
 use crate::oracle::redis::expiry::{Circumstances, Model};
 use crate::oracle::redis::{OK, Outcome};
+use crate::plan::EPOCH_MS;
 use crate::rng::SimRng;
 use crate::workload::redis::Request;
 use crate::workload::redis::expiry::{KeyType, NEAR_MS_MAX, Step};

@@ -1,7 +1,7 @@
 //! The commands on one key. As `docs/redis.md` says, string commands treat a hash as its JSON text.
 
-use crate::node::clock::EPOCH_MS;
 use crate::oracle::redis::OK;
+use crate::plan::EPOCH_MS;
 use crate::workload::redis::expiry::KeyType;
 use henge::unstable::redis::Response;
 use std::collections::BTreeMap;
