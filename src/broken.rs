@@ -399,6 +399,8 @@ pub enum Rule {
     LockDigestUnread = 250,
     /// A lock server that takes over is not sent the clock of the last one.
     LockServerClockStale = 251,
+    /// A block that writes nothing replies from the one replica that it has read.
+    UnconfirmedSnapshot = 252,
 }
 
 impl Rule {
@@ -590,6 +592,7 @@ impl Rule {
         ("lock_without_clock", "peer", Rule::LockWithoutClock),
         ("lock_digest_unread", "peer", Rule::LockDigestUnread),
         ("lock_server_clock_stale", "peer", Rule::LockServerClockStale),
+        ("unconfirmed_snapshot", "ops", Rule::UnconfirmedSnapshot),
     ];
 }
 

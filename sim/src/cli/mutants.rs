@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 118] = [
+    const QUICK: [&str; 119] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -208,6 +208,7 @@ mod enabled {
         "lock_without_clock",
         "lock_digest_unread",
         "lock_server_clock_stale",
+        "unconfirmed_snapshot",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 91] = [
+pub const DIRECTED: [Directed; 92] = [
     Directed { rule: Rule::UpdateUnlocked, name: "increments race at all owners", run: ordering::increments_race },
     Directed { rule: Rule::LockAtNearestOwner, name: "increments race at all owners", run: ordering::increments_race },
     Directed { rule: Rule::CombinedRepliesEqual, name: "increments race at all owners", run: ordering::increments_race },
@@ -43,6 +43,7 @@ pub const DIRECTED: [Directed; 91] = [
     },
     Directed { rule: Rule::LockWithoutClock, name: "a stale owner has a slow clock", run: ordering::stale_owner_with_slow_clock },
     Directed { rule: Rule::LockDigestUnread, name: "a stale owner has a slow clock", run: ordering::stale_owner_with_slow_clock },
+    Directed { rule: Rule::UnconfirmedSnapshot, name: "blocks run at a stale owner", run: ordering::blocks_at_a_stale_owner },
     Directed { rule: Rule::LockFirstKeyOnly, name: "a block races on each of its keys", run: ordering::block_races_on_each_key },
     Directed {
         rule: Rule::LinearizableReadPlain,

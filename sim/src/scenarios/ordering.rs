@@ -130,6 +130,21 @@ pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<V
     finish(world)
 }
 
+/// Each block runs at an owner that has missed the last write. On the old value, the first would write nothing.
+pub(super) fn blocks_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, true), print_trace);
+    let owners @ [first, _, stale] = owners(&world, PLAIN);
+    block_writes(&mut world, owners);
+    for (missed, block) in
+        [("SET $ 1", "GET $;EXPIRE $ 8640000 NX"), ("SET $ 2", "INCR $;EXPIRE $ 8640000 NX"), ("DEL $", "INCR $;GET $")]
+    {
+        race(&mut world, PLAIN, &[(first, missed)]);
+        race(&mut world, PLAIN, &[(stale, block)]);
+        race(&mut world, PLAIN, &[(first, "GET $;PTTL $")]);
+    }
+    finish(world)
+}
+
 /// A block on two keys races with plain writes of each.
 pub(super) fn block_races_on_each_key(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(plan(seed, true), print_trace);

@@ -3,6 +3,9 @@
 //! An attempt reads the keys in one transaction, and runs the commands on a copy. It then commits their writes in a second
 //! transaction, on the condition that the keys are unchanged.
 //!
+//! The holder of a key's lock has usually received the last holder's write. It first tries with the value at one replica, which saves
+//! the first transaction.
+//!
 //! Commands whose writes depend only on the types of their keys require only those, so other writers rarely make them start over.
 //! Their commit returns the values that it found, and they run on those again to get their replies.
 
@@ -11,12 +14,12 @@ use super::block::Watched;
 use crate::broken::mutant;
 use crate::coordinator::DryRun;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
-use crate::message::{Condition, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
+use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Quorum, Transaction, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
-use crate::ops::redis::database::{Database, Mode};
+use crate::ops::redis::database::{Database, Mode, whole_sample};
 use crate::ops::redis::response::Response;
-use crate::ops::{Backend, Part};
+use crate::ops::{Backend, Part, Read};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -103,17 +106,28 @@ pub(super) async fn run<B: RedisBackend, T>(
     program: impl AsyncFn(&Rc<Database<B>>, &Stage) -> T,
 ) -> Result<T, NotRun> {
     let mut attempts = Attempts::new(attempts_max, Backoff::UpTo(Duration::from_millis(RESP_EXEC_PAUSE_MS_MAX)));
-    while attempts.next(db.runtime()).await {
-        let snapshot = read(db, keys, &sample).await?;
+    let mut unconfirmed = match keys {
+        [key] if db.is_exclusive() && sample == whole_sample() && watched.is_empty() => read_one_replica(db, key).await,
+        _ => None,
+    };
+    while unconfirmed.is_some() || attempts.next(db.runtime()).await {
+        let mut is_confirmed = unconfirmed.is_none();
+        mutant!(UnconfirmedSnapshot, is_confirmed = true);
+        let snapshot = match unconfirmed.take() {
+            Some(snapshot) => snapshot,
+            None => read(db, keys, &sample).await?,
+        };
         let mut is_tripped = watched.iter().any(|(key, tag)| snapshot[*key].previous_etag != *tag);
         mutant!(WatchIgnored, is_tripped = false);
         if is_tripped {
             return Err(NotRun::Tripped);
         }
-        let Staged { output, writes, has_error } = stage(db, &snapshot, &program).await?;
-        if writes.is_empty() {
-            return Ok(output);
-        }
+        let Staged { output, writes, has_error } = match stage(db, &snapshot, &program).await {
+            Ok(staged) if !staged.writes.is_empty() => staged,
+            result if is_confirmed => return result.map(|staged| staged.output),
+            // No commit would show that the snapshot is current.
+            _ => continue,
+        };
         // A command that failed on this value might write another.
         let guards_types = may_guard_types && !has_error;
         match commit(db, &snapshot, &sample, writes, guards_types).await {
@@ -146,6 +160,14 @@ async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -
         keys.iter().zip(&outcome.results).for_each(|(key, result)| watches.on_read(key, result.previous_etag));
     }
     Ok(keys.iter().cloned().zip(outcome.results).collect())
+}
+
+/// A snapshot that may be stale. The commit's guards then fail, as they do after any other change.
+async fn read_one_replica(db: &Database<impl RedisBackend>, key: &Bytes) -> Option<Snapshot> {
+    let read = Read { part: whole_sample(), r: Quorum::Exactly(1), last_writer_wins: true, ..Read::of(key.clone()) };
+    let previous = read.send(db).await.ok()?.into_found();
+    let previous_etag = previous.as_ref().map(|found| ETag::of(&found.dots, true));
+    Some(Snapshot::from([(key.clone(), KeyResult { previous_etag, previous, ..KeyResult::default() })]))
 }
 
 async fn stage<B: RedisBackend, T>(
