@@ -91,6 +91,9 @@ pub(crate) const LOCK_SILENCE_MS: u64 = 250;
 pub(crate) const LOCK_HOLD_MS_MAX: u64 = REQUEST_DEADLINE_MS;
 /// The longest wait in a queue that does not move (milliseconds). Only a lost message or a stalled holder takes that long.
 pub(crate) const LOCK_WAIT_MS_MAX: u64 = REQUEST_DEADLINE_MS;
+/// The longest that a command with its lock waits for the other servers of its batch to answer (milliseconds). Above a round trip
+/// between busy peers of one site.
+pub(crate) const LOCK_COHORT_MS_MAX: u64 = 10;
 /// A lock that was never released is dropped after this long (milliseconds).
 pub(crate) const LOCK_LEAK_MS: u64 = 30_000;
 

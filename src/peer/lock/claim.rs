@@ -26,8 +26,12 @@ pub(super) struct Claim {
     pub future_server: Option<MemberId>,
     /// The number of servers that have been asked.
     pub asked: usize,
-    /// The number of grants that the last of them has yet to send.
+    /// The number of grants that it still awaits from the last of them.
     pub missing_grants: usize,
+    /// That server, and its digest of the key.
+    pub digest: Option<(MemberId, u64)>,
+    /// The ping of the batch in which it began.
+    pub cohort: u64,
     /// When it began, or its queue last moved.
     pub since_tick: u64,
     /// False once a fault may have let another peer write at the same time.
@@ -57,14 +61,26 @@ impl Claim {
             servers.extend(server.filter(|server| !servers.contains(server)));
         }
         servers.sort_unstable();
-        let (mode, since_tick) = (request.mode, contacts.ticks());
-        Claim { names, mode, partition, servers, future_server, asked: 0, missing_grants: 0, since_tick, is_ordered, waiting: None }
+        Claim {
+            names,
+            mode: request.mode,
+            partition,
+            servers,
+            future_server,
+            asked: 0,
+            missing_grants: 0,
+            digest: None,
+            cohort: contacts.current_ping(),
+            since_tick: contacts.ticks(),
+            is_ordered,
+            waiting: None,
+        }
     }
 
     /// The server whose grants it waits for.
     #[inline]
     pub fn pending_server(&self) -> Option<MemberId> {
-        self.waiting.as_ref().map(|_| self.servers[self.asked - 1])
+        (self.missing_grants > 0).then(|| self.servers[self.asked - 1])
     }
 
     /// The key of the waiting read, if the server and this peer are a majority of its owners.

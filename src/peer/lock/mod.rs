@@ -5,6 +5,7 @@
 //! if the server or a holder falls silent (`contacts`), the command runs without it, and its write merges like any other.
 
 mod claim;
+mod cohorts;
 mod contacts;
 mod server;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Request};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use claim::{Claim, is_responsive, server_among};
+use cohorts::Cohorts;
 use contacts::{Contacts, SILENCE_TICKS};
 use server::{Granted, LockServer};
 use std::collections::BTreeSet;
@@ -40,8 +42,11 @@ pub(super) struct Locks {
     contacts: Contacts,
     /// By the number of their [`LockId`].
     claims: OperationTable<Claim>,
-    /// Calls that continue at the end of the batch.
-    ready: Vec<Ready>,
+    /// The number of claims that began in this batch.
+    new_claims: usize,
+    /// Claims that wait for no further lock, and their cohorts.
+    granted: Vec<(LockId, u64)>,
+    cohorts: Cohorts,
     /// Claims from before the current epoch, which may have the servers of an earlier one.
     earlier_epochs: BTreeSet<OperationId>,
     /// Monotonic milliseconds; `None` while there is nothing to check.
@@ -58,23 +63,15 @@ pub(super) struct PendingCall {
     pub call: Box<LockedCall>,
 }
 
-/// A call whose wait has ended.
-#[derive(Debug)]
-struct Ready {
-    call: PendingCall,
-    logged_as: OperationId,
-    partition: PartitionId,
-    /// The server, and its digest of the key.
-    digest: Option<(MemberId, u64)>,
-}
-
 impl Locks {
     pub fn new() -> Locks {
         Locks {
             server: LockServer::default(),
             contacts: Contacts::default(),
             claims: OperationTable::new(),
-            ready: Vec::new(),
+            new_claims: 0,
+            granted: Vec::new(),
+            cohorts: Cohorts::default(),
             earlier_epochs: BTreeSet::new(),
             next_tick_ms: None,
             is_used: false,
@@ -94,7 +91,7 @@ impl Locks {
 
     #[inline]
     pub fn next_wake(&self) -> Option<u64> {
-        self.next_tick_ms
+        self.next_tick_ms.into_iter().chain(self.cohorts.next_wake()).min()
     }
 
     /// Handles a frontend's call. `lookup` is the prefetched lookup of its key, if that is locked already.
@@ -120,6 +117,7 @@ impl Locks {
         // The driver has logged the call under this id.
         let logged_as = cx.next_operation_id();
         self.claims.insert(OperationId(id.0), Claim { waiting: Some((call, logged_as)), ..claim });
+        self.new_claims += 1;
         self.ask_next_server(cx.cluster, id, None);
     }
 
@@ -132,8 +130,8 @@ impl Locks {
             if claim.asked > 1 && claim.servers[0] != cluster.me() {
                 self.contacts.message_to(claim.servers[0]);
             }
-            let partition = claim.partition;
-            return self.ready.extend(claim.waiting.take().map(|(call, logged_as)| Ready { call, logged_as, partition, digest }));
+            (claim.missing_grants, claim.digest) = (0, digest);
+            return self.granted.push((id, claim.cohort));
         };
         (claim.asked, claim.missing_grants) = (claim.asked + 1, claim.names.len());
         for name in &claim.names {
@@ -188,6 +186,12 @@ impl Locks {
         }
     }
 
+    /// Fails the calls that still wait. After a very long pause, a write that ran now would replace those of the meantime.
+    pub fn cancel_waiting(&mut self, cx: &mut Cx<'_>) {
+        let waiting = self.claims.iter().filter(|(_, claim)| claim.waiting.is_some());
+        Vec::from_iter(waiting.map(|(id, _)| LockId(id.0))).into_iter().for_each(|id| self.unlock(cx, id, 0));
+    }
+
     pub fn on_message(&mut self, cx: &mut Cx<'_>, from: MemberId, mut message: LockMessage) {
         mutant!(LockWithoutClock, message.time = Default::default());
         if !cx.clock.observe(message.time, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) {
@@ -195,6 +199,7 @@ impl Locks {
             message.grants.iter_mut().for_each(|grant| grant.is_forced = true);
         }
         self.contacts.on_message(from, &message);
+        self.cohorts.on_pong(from, message.pong);
         message.acquires.drain(..).for_each(|acquire| self.server.acquire(from, acquire));
         message.releases.drain(..).for_each(|(id, name)| self.server.release(from, id, name));
         message.advanced.drain(..).for_each(|id| self.on_advanced(id));
@@ -205,6 +210,7 @@ impl Locks {
     pub fn on_link_change(&mut self, cluster: &Cluster, member: MemberId) {
         self.server.forget(member);
         self.contacts.forget(member);
+        self.cohorts.on_pong(member, u64::MAX);
         let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));
         Vec::from_iter(affected.map(|(id, _)| id)).into_iter().for_each(|id| self.lose_server(cluster, id, member));
         self.send_clock(cluster, member);
@@ -275,8 +281,13 @@ impl Locks {
         while !self.server.granted.is_empty() {
             self.deliver_grants(cx.cluster, replica);
         }
+        if std::mem::take(&mut self.new_claims) > 1 {
+            self.cohorts.open(self.contacts.current_ping(), self.contacts.ping_servers(), cx.now.monotonic_ms);
+        }
         self.contacts.flush(cx);
-        if !self.ready.is_empty() {
+        self.granted.drain(..).for_each(|(id, cohort)| self.cohorts.push(cohort, id));
+        self.cohorts.close(cx.now.monotonic_ms);
+        if !self.cohorts.ready.is_empty() {
             self.run_ready(cx, replica, requests);
         }
         if self.next_tick_ms.is_none() && (self.len() > 0 || self.contacts.is_pinging()) {
@@ -305,15 +316,20 @@ impl Locks {
 
     fn run_ready(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests) {
         let mut lookups = Vec::new();
-        if self.ready.len() > 1 && cx.cluster.topology().is_some() {
-            lookups = replica.store().prefetch(self.ready.iter().map(|ready| {
-                let request = ready.call.call.request()?;
-                Some((ready.partition, key_of(request)?, !matches!(request, Request::Put(_))))
+        if self.cohorts.ready.len() > 1 && cx.cluster.topology().is_some() {
+            lookups = replica.store().prefetch(self.cohorts.ready.iter().map(|id| {
+                let claim = self.claims.get(&OperationId(id.0))?;
+                let request = claim.waiting.as_ref()?.0.call.request()?;
+                Some((claim.partition, key_of(request)?, !matches!(request, Request::Put(_))))
             }));
         }
         let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
-        for (ready, lookup) in self.ready.drain(..).zip(lookups) {
-            let Ready { call: PendingCall { from, mut call }, logged_as, partition, digest } = ready;
+        for (id, lookup) in self.cohorts.ready.drain(..).zip(lookups) {
+            // It may have been released meanwhile, or have continued already.
+            let Some(&mut Claim { ref mut waiting, partition, digest, .. }) = self.claims.get_mut(&OperationId(id.0)) else {
+                continue;
+            };
+            let Some((PendingCall { from, mut call }, logged_as)) = waiting.take() else { continue };
             let LockedCall::AcquireAndRun(_, request) = &mut *call else {
                 cx.outbox.push(Effect::Respond { to: from, response: Response::Locked, after: Lsn(0) });
                 continue;

@@ -1,8 +1,9 @@
 //! Locks between the peers of a test cluster.
 
-use crate::limits::{LOCK_SILENCE_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX};
+use crate::limits::{LOCK_COHORT_MS_MAX, LOCK_SILENCE_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, STALE_MS};
 use crate::membership::PROTOCOL;
 use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall, PROTOCOL_LOCKS};
+use crate::peer::LookupHints;
 use crate::peer::testing::*;
 
 const KEY: &str = "k";
@@ -18,14 +19,33 @@ fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
     (cluster, nodes)
 }
 
-/// Starts a request under the key's lock. Both get the returned id.
-fn begin(cluster: &mut TestCluster, node: usize, request: Request) -> u64 {
+/// A request under a key's lock. Both get the id `cluster.requests`.
+fn locked_call(cluster: &mut TestCluster, key: &str, request: Request) -> Event {
     cluster.requests += 1;
-    let lock = LockRequest { id: LockId(cluster.requests), mode: LockMode::Exclusive, keys: [KEY.into()].into() };
+    let lock = LockRequest { id: LockId(cluster.requests), mode: LockMode::Exclusive, keys: [bytes(key)].into() };
     let call = Call::Locked(Box::new(LockedCall::AcquireAndRun(lock, request)));
-    cluster.step(node, Event::Call { from: Origin { client: 1, request: cluster.requests }, call });
+    Event::Call { from: Origin { client: 1, request: cluster.requests }, call }
+}
+
+fn begin(cluster: &mut TestCluster, node: usize, request: Request) -> u64 {
+    let call = locked_call(cluster, KEY, request);
+    cluster.step(node, call);
     cluster.run();
     cluster.requests
+}
+
+/// Starts puts of [`KEY`] and of a key whose lock `node` serves itself, in one batch. Delivers no message.
+fn begin_cohort(cluster: &mut TestCluster, node: usize) -> [u64; 2] {
+    let own_key = (0..).map(|number| format!("own{number}")).find(|key| cluster.owners(key)[0] == node).unwrap();
+    let calls = [KEY, &own_key].map(|key| locked_call(cluster, key, put(key, "1", &Bytes::new())));
+    let machine = &mut cluster.machines[node];
+    let peer = machine.peer.as_mut().unwrap();
+    for mut call in calls {
+        peer.handle_event(cluster.now, &mut call, &mut LookupHints::default(), &mut machine.held);
+    }
+    peer.finish_batch(cluster.now, &mut machine.held);
+    cluster.flush(node);
+    [cluster.requests - 1, cluster.requests]
 }
 
 fn begin_put(cluster: &mut TestCluster, node: usize, json: &str) -> u64 {
@@ -130,6 +150,57 @@ fn cancelled_call_writes_nothing_and_leaves_the_queue() {
     unlock(&mut cluster, b, first);
     assert!(matches!(cluster.replies[&second], Reply::Failed(_)));
     assert_eq!((cluster.found(a, KEY).value, cluster.peer(a).locks_in_use()), (json("1"), 0));
+}
+
+#[test]
+fn calls_of_one_batch_continue_together() {
+    let (mut cluster, [_, b, ..]) = cluster(PROTOCOL);
+    let ids = begin_cohort(&mut cluster, b);
+    assert_eq!(cluster.peer(b).store().keys(), 0);
+    cluster.run();
+    assert_eq!(ids.map(|id| is_written(&cluster, id)), [true; 2]);
+}
+
+#[test]
+fn cohort_does_not_wait_for_a_held_lock() {
+    let (mut cluster, [_, b, c, _]) = cluster(PROTOCOL);
+    let holder = begin_put(&mut cluster, c, "0");
+    let ids = begin_cohort(&mut cluster, b);
+    cluster.run();
+    assert_eq!(ids.map(|id| is_written(&cluster, id)), [false, true]);
+    unlock(&mut cluster, c, holder);
+    assert!(is_written(&cluster, ids[0]));
+}
+
+#[test]
+fn cohort_waits_briefly_for_a_silent_server_and_later_ones_not_at_all() {
+    let (mut cluster, [a, b, ..]) = cluster(PROTOCOL);
+    cluster.machines[a].peer = None;
+    let ids = begin_cohort(&mut cluster, b);
+    cluster.run();
+    assert!(!is_written(&cluster, ids[1]));
+    cluster.now.monotonic_ms += LOCK_COHORT_MS_MAX;
+    assert!(cluster.peer(b).next_wake().is_some_and(|due_ms| due_ms <= cluster.now.monotonic_ms));
+    cluster.step(b, Event::Wake);
+    cluster.run();
+    assert_eq!(ids.map(|id| is_written(&cluster, id)), [false, true]);
+    unlock(&mut cluster, b, ids[1]);
+    cluster.wait(2 * LOCK_TICK_MS);
+    let ids = begin_cohort(&mut cluster, b);
+    cluster.run();
+    assert_eq!(ids.map(|id| is_written(&cluster, id)), [false, true]);
+}
+
+#[test]
+fn call_that_waited_through_a_very_long_pause_writes_nothing() {
+    let (mut cluster, [a, b, c, _]) = cluster(PROTOCOL);
+    begin_put(&mut cluster, c, "1");
+    let late = begin_put(&mut cluster, b, "2");
+    cluster.now.monotonic_ms += 2 * STALE_MS;
+    cluster.step(b, Event::Wake);
+    cluster.step(b, Event::LinkDown { member: cluster.id(a) });
+    assert!(matches!(cluster.replies[&late], Reply::Failed(_)));
+    assert_eq!(cluster.found(c, KEY).value, json("1"));
 }
 
 #[test]
