@@ -28,6 +28,8 @@ pub struct LocalClient {
     lane: LaneId,
     /// For calls that wait for a lock. In the same lane, they could keep out the requests of its holder.
     lock_lane: LaneId,
+    /// For transactions, which wait for their deadline if their proposer fails silently.
+    transaction_lane: LaneId,
     lifecycle: LifecycleWatch,
     objects: Objects,
     access: Arc<Access>,
@@ -117,7 +119,7 @@ impl LocalClient {
         bytes_max: usize,
     ) -> LocalClient {
         let (lane, open) = (LaneId::DEFAULT, Arc::default());
-        LocalClient { name: "", port, lane, lock_lane: lane, lifecycle, objects, access, open, bytes_max }
+        LocalClient { name: "", port, lane, lock_lane: lane, transaction_lane: lane, lifecycle, objects, access, open, bytes_max }
     }
 
     /// A client for the frontend of this name, with its own count of connections.
@@ -125,10 +127,11 @@ impl LocalClient {
         LocalClient { name, open: Arc::default(), ..self.clone() }
     }
 
-    /// A client that, with its clones, has at most `count` calls in the peer, and as many that request locks. Others wait, and are
-    /// cancelled if they are dropped. Only such a client may request locks.
+    /// A client that, with its clones, has at most `count` requests in the peer, and as many transactions and calls that request
+    /// locks. Others wait, and are cancelled if they are dropped. Only such a client may request locks.
     pub(crate) fn limited_to(self, count: usize) -> LocalClient {
-        LocalClient { lane: self.port.add_lane(count), lock_lane: self.port.add_lane(count), ..self }
+        let [lane, lock_lane, transaction_lane] = std::array::from_fn(|_| self.port.add_lane(count));
+        LocalClient { lane, lock_lane, transaction_lane, ..self }
     }
 
     pub(super) fn connections(&self) -> usize {
@@ -192,7 +195,7 @@ impl LocalClient {
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
-        let mut ticket = self.port.submit(self.lane, self.name, Call::Transaction(transaction));
+        let mut ticket = self.port.submit(self.transaction_lane, self.name, Call::Transaction(transaction));
         poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(is_write)
     }
 
