@@ -15,8 +15,8 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_64;
 
-/// The size of [`Updates::recent`], several times the number of writes that a busy listener has in flight.
-const RECENT_SLOTS: usize = 4_096;
+/// The size of [`Updates::recent`], which then takes one page. Every write touches it, and a collision only delays a group.
+const RECENT_SLOTS: usize = 1_024;
 /// Approximate size of an update or a member, besides its data.
 const OVERHEAD_BYTES: usize = 64;
 
