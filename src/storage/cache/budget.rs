@@ -67,6 +67,12 @@ impl Budget {
         self.pinned_max().saturating_sub(self.pinned)
     }
 
+    /// The memory that hints may take, given that they now take `held`. They stop well before clients' new keys are rejected.
+    pub fn hint_bytes_max(&self, held: usize) -> usize {
+        let available = self.free_bytes().saturating_add(held).saturating_sub(self.bytes_max / HINT_MARGIN_SHARE);
+        available.min(self.bytes_max / HINT_SHARE)
+    }
+
     pub fn is_short(&self) -> bool {
         self.pinned > self.pinned_max() || self.largest_partition > PARTITION_BYTES_MAX
     }
@@ -129,6 +135,10 @@ const TAIL_BYTES_MAX: usize = 64 << 20;
 const PENDING_SHARE: usize = 8;
 /// 1/n of the budget is headroom for data from other peers once clients' new keys are rejected.
 const REPAIR_SHARE: usize = 16;
+/// Hints take at most 1/n of the budget.
+const HINT_SHARE: usize = 8;
+/// They leave 1/n of the budget for new keys.
+const HINT_MARGIN_SHARE: usize = 16;
 /// Accounting reruns at the latest when the log has grown by 1/n of the budget; a key takes about as much memory as its record.
 const ACCOUNTING_SHARE: usize = 512;
 

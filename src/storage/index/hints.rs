@@ -28,6 +28,8 @@ pub(in crate::storage) struct Hints {
     memory_bytes: usize,
     bytes_max: u64,
     count_max: usize,
+    /// The limit of [`Hints::memory_bytes`].
+    memory_bytes_max: usize,
     /// Every dot ever stored in a hint. Populated only under the mutant `standin_clock`.
     mutant_clocks: BTreeMap<PartitionId, DotSet>,
 }
@@ -69,6 +71,7 @@ impl Default for Hints {
             memory_bytes: 0,
             bytes_max: HINT_BYTES_MAX,
             count_max: HINTS_MAX,
+            memory_bytes_max: usize::MAX,
             mutant_clocks: BTreeMap::new(),
         }
     }
@@ -224,14 +227,17 @@ impl Hints {
     /// True if storing a hint of `after` bytes, replacing one of `before` bytes if any, would exceed a limit.
     pub fn would_overflow(&self, before: Option<u64>, after: u64) -> bool {
         let grows = after > before.unwrap_or(0);
-        (before.is_none() && self.hints.len() >= self.count_max)
-            || (grows && self.bytes - before.unwrap_or(0) + after > self.bytes_max)
+        (before.is_none() && self.is_index_full()) || (grows && self.bytes - before.unwrap_or(0) + after > self.bytes_max)
     }
 
     /// True if hint storage is full or nearly so.
     pub fn is_full(&self) -> bool {
         // The last 1/64 counts as full: small hints still fit there, but larger ones are rejected.
-        self.hints.len() >= self.count_max || self.bytes >= self.bytes_max - self.bytes_max / 64
+        self.is_index_full() || self.bytes >= self.bytes_max - self.bytes_max / 64
+    }
+
+    fn is_index_full(&self) -> bool {
+        self.hints.len() >= self.count_max || self.memory_bytes() >= self.memory_bytes_max
     }
 
     pub fn len(&self) -> usize {
@@ -258,6 +264,11 @@ impl Hints {
 
     pub fn set_bounds(&mut self, bytes_max: u64, count_max: usize) {
         (self.bytes_max, self.count_max) = (bytes_max, count_max);
+    }
+
+    /// Limits the memory for new hints. Those that are stored stay.
+    pub fn set_memory_bytes_max(&mut self, bytes: usize) {
+        self.memory_bytes_max = bytes;
     }
 
     /// The clock from which the mutant `standin_clock` fills hint contexts.
