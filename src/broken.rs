@@ -401,6 +401,18 @@ pub enum Rule {
     LockServerClockStale = 251,
     /// A block that writes nothing replies from the one replica that it has read.
     UnconfirmedSnapshot = 252,
+    /// Requests and transactions are forwarded to an owner that is silent, stalled or cut off.
+    ImpairedOwnerChosen = 210,
+    /// A scan queries an owner that is silent or stalled.
+    ScanAsksStuckOwner = 211,
+    /// A chunk with a majority waits for an owner that is silent or stalled.
+    ChunkWaitsForStuckOwner = 212,
+    /// A forwarded write fails if the first owner has no space.
+    FullOwnerFailsWrite = 213,
+    /// A member counts as responsive while its messages keep arriving, however late.
+    LateMemberTrusted = 214,
+    /// A disk counts as healthy as soon as a slow write has ended.
+    SlowDiskForgotten = 215,
 }
 
 impl Rule {
@@ -593,6 +605,12 @@ impl Rule {
         ("lock_digest_unread", "peer", Rule::LockDigestUnread),
         ("lock_server_clock_stale", "peer", Rule::LockServerClockStale),
         ("unconfirmed_snapshot", "ops", Rule::UnconfirmedSnapshot),
+        ("impaired_owner_chosen", "peer", Rule::ImpairedOwnerChosen),
+        ("scan_asks_stuck_owner", "peer", Rule::ScanAsksStuckOwner),
+        ("chunk_waits_for_stuck_owner", "peer", Rule::ChunkWaitsForStuckOwner),
+        ("full_owner_fails_write", "peer", Rule::FullOwnerFailsWrite),
+        ("late_member_trusted", "peer", Rule::LateMemberTrusted),
+        ("slow_disk_forgotten", "peer", Rule::SlowDiskForgotten),
     ];
 }
 

@@ -81,11 +81,18 @@ pub const BROADCAST_BYTES_MAX: usize = 1_200;
 /// Maximum bytes in a response to a gossip view comparison: a few hundred records. The next comparison carries the rest.
 pub const CATCH_UP_BYTES_MAX: usize = 32 << 10;
 
+/// Interval between a peer's heartbeats to each other member (milliseconds).
+pub(crate) const HEARTBEAT_INTERVAL_MS: u64 = 100;
+/// Requests avoid a member after this long without a message from it, or if a round trip or a write to its log takes this long
+/// (milliseconds). Above a round trip between continents, and below the timeouts of Redis clients.
+pub(crate) const SILENCE_MS: u64 = 300;
+/// After a write that took that long, a disk counts as stalled until a faster one, or for this long (milliseconds).
+pub(crate) const SLOW_DISK_MS: u64 = 10_000;
+/// A step of the core that takes this long is logged (milliseconds). No other request of the peer advances meanwhile.
+pub(crate) const LONG_STEP_MS: u64 = 100;
+
 /// Interval at which waits for the locks of Redis commands are checked (milliseconds).
 pub(crate) const LOCK_TICK_MS: u64 = 50;
-/// A lock's server or holder counts as failed after this long without an answer (milliseconds). Well above a round trip between
-/// continents, and below the timeouts of Redis clients.
-pub(crate) const LOCK_SILENCE_MS: u64 = 250;
 /// A holder that keeps others waiting loses a lock after this long (milliseconds). One request may take that long, even if
 /// every peer responds.
 pub(crate) const LOCK_HOLD_MS_MAX: u64 = REQUEST_DEADLINE_MS;

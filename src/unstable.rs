@@ -1,5 +1,6 @@
 //! Internals for the simulator. They may change in any release.
 
+pub use crate::message::heartbeat::{Faults, Heartbeat};
 pub use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName, LockRequest, LockedCall};
 pub use crate::ops::patch::{Patch, PatchError};
 pub use crate::ops::{

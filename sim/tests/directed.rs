@@ -1,7 +1,7 @@
 //! Runs the directed scenarios without mutants. `cargo sim mutants` checks that each one catches its mutant.
 
 use sim::scenarios::directed::DIRECTED;
-use sim::scenarios::{large_string, large_string_races};
+use sim::scenarios::{full_disk, large_string, large_string_races};
 
 #[test]
 fn directed_runs_pass_without_mutants() {
@@ -21,4 +21,9 @@ fn redis_commands_store_large_strings_as_objects() {
 #[test]
 fn writes_of_large_strings_are_ordered_with_small_ones() {
     assert_eq!(large_string_races(0), []);
+}
+
+#[test]
+fn one_full_disk_fails_and_delays_no_request_at_other_peers() {
+    (0..3).for_each(|seed| assert_eq!(full_disk(seed), []));
 }

@@ -20,6 +20,8 @@ pub struct Scan {
     me: MemberId,
     /// Incomplete replicas. A key missing from their listing may still exist.
     excluded: BTreeSet<(MemberId, u16)>,
+    /// Members that are queried only if a partition has too few others.
+    avoided: BTreeSet<MemberId>,
     /// The partitions requested from each member, sorted.
     assignments: BTreeMap<MemberId, Vec<u16>>,
     pages: BTreeMap<MemberId, ScanPage>,
@@ -60,6 +62,7 @@ impl Scan {
             needed,
             me,
             excluded: BTreeSet::new(),
+            avoided: BTreeSet::new(),
             assignments: BTreeMap::new(),
             pages: BTreeMap::new(),
             visibility: BTreeMap::new(),
@@ -79,7 +82,7 @@ impl Scan {
                 return Err((*partition, owners.len()));
             }
             // Prefer members that are already being queried, to save messages.
-            owners.sort_by_key(|owner| (*owner != self.me, !assignments.contains_key(owner)));
+            owners.sort_by_key(|owner| (self.avoided.contains(owner), *owner != self.me, !assignments.contains_key(owner)));
             for owner in owners.into_iter().take(self.needed) {
                 assignments.entry(owner).or_default().push(*partition);
             }
@@ -155,6 +158,21 @@ impl Scan {
             self.pages.clear();
         }
         is_assigned
+    }
+
+    /// Prefers other members to these. Returns true if it no longer waits for one of them. The caller then sends the scan again under
+    /// a new id.
+    pub(crate) fn avoid(&mut self, members: BTreeSet<MemberId>) -> bool {
+        self.avoided = members;
+        if !self.avoided.iter().any(|member| self.waits_for(*member)) {
+            return false;
+        }
+        let before = self.assignments.clone();
+        let has_changed = self.assign().is_ok() && self.assignments != before;
+        if has_changed {
+            self.pages.clear();
+        }
+        has_changed
     }
 
     /// Records the result of reading a key on which the owners disagreed.

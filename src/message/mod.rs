@@ -7,6 +7,7 @@ mod etag;
 mod exchange;
 mod fence;
 mod gossip;
+pub(crate) mod heartbeat;
 pub(crate) mod lock;
 mod manifest;
 mod peer;

@@ -57,7 +57,9 @@ impl Peer {
         let is_accepted = match message {
             PeerMessage::Data(_) | PeerMessage::PartialFetch(_) => self.accepts_from(from, generation),
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
-            PeerMessage::Control(_) | PeerMessage::Lock(_) => self.env.cluster.is_linked(from, generation),
+            PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {
+                self.env.cluster.is_linked(from, generation)
+            }
         };
         if is_accepted {
             self.on_message(now, from, generation, message, outbox);
@@ -75,6 +77,7 @@ impl Peer {
             }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, from, *message),
+            PeerMessage::Heartbeat(heartbeat) => return self.on_heartbeat(now, from, *heartbeat, outbox),
         };
         match message {
             Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),

@@ -2,6 +2,7 @@
 
 use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
+use crate::message::heartbeat::Heartbeat;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
 use crate::message::{Failure, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
 use crate::ring::MemberId;
@@ -170,6 +171,8 @@ pub enum PeerMessage {
     Control(Box<Control>),
     /// Requests for locks, and grants, from protocol 5 on.
     Lock(Box<LockMessage>),
+    /// A sign of life, from protocol 5 on.
+    Heartbeat(Box<Heartbeat>),
 }
 
 impl Event {

@@ -6,6 +6,7 @@ use super::repair::completeness::incomplete;
 use super::{Effect, HandshakeVerdict, NodeIdentity, Now, Peer};
 use crate::gossip::{ClockReading, Event, GossipOutput, Swim};
 use crate::message::Gossip;
+use crate::message::heartbeat::Heartbeat;
 use crate::ring::{MemberId, MemberInfo};
 use crate::vclock::Generation;
 
@@ -84,8 +85,10 @@ impl Peer {
             return;
         }
         self.env.cluster.add_link(member, link);
+        let protocol = self.env.cluster.protocol_of(member).unwrap_or_default();
+        self.env.cluster.heartbeats.on_link_up(member, protocol, now.monotonic_ms);
         self.locks.on_link_change(&self.env.cluster, member);
-        if let (Some(agent), Some(protocol)) = (self.ring.agent_mut(now), self.env.cluster.protocol_of(member)) {
+        if let Some(agent) = self.ring.agent_mut(now) {
             agent.on_link_up(member, link.actor, protocol);
         }
         self.gossip_link_up(now, member, link, outbox);
@@ -95,6 +98,7 @@ impl Peer {
 
     pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
         if self.env.cluster.remove_link(member) {
+            self.env.cluster.heartbeats.on_link_down(member, now.monotonic_ms);
             self.env.latency.on_link_down(member);
             self.locks.on_link_change(&self.env.cluster, member);
             self.ring.agent_mut(now).into_iter().for_each(|agent| agent.on_link_down(member));
@@ -115,6 +119,26 @@ impl Peer {
         self.requests.on_link_lost(&mut self.env.cx(now, outbox), &mut self.replica, member);
         self.repair.anti_entropy.on_member_down(now, member);
         self.transactions.on_member_down(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, member);
+    }
+
+    pub(super) fn on_heartbeat(&mut self, now: Now, from: MemberId, heartbeat: Heartbeat, outbox: &mut Vec<Effect>) {
+        if self.env.cluster.on_heartbeat(from, heartbeat, now.monotonic_ms) {
+            self.avoid_impaired_members(now, outbox);
+        }
+    }
+
+    pub(super) fn wake_heartbeats(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        if self.env.cluster.wake_heartbeats(now.monotonic_ms, self.replica.store().is_full(), outbox) {
+            self.avoid_impaired_members(now, outbox);
+        }
+    }
+
+    /// Moves the work that waits for impaired members to others, as far as it can be repeated.
+    fn avoid_impaired_members(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        let cx = &mut self.env.cx(now, outbox);
+        self.locks.check_waits(cx, 0);
+        self.requests.avoid_stuck_members(cx, &mut self.replica);
+        self.transactions.avoid_impaired_proposers(cx, &self.replica, &mut self.requests);
     }
 
     pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Effect>) {

@@ -131,6 +131,9 @@ impl Peer {
         if self.state != State::Stopping && self.detect_pause(now, outbox) {
             self.state = State::DiscardingBatch;
         }
+        if let Event::Message { from, .. } = event {
+            self.env.cluster.heartbeats.on_message(*from, now.monotonic_ms);
+        }
         let is_running = self.state == State::Running;
         // Calls and replicated writes are large and frequent, so they are borrowed instead of moved.
         match event {
@@ -213,7 +216,11 @@ impl Peer {
     /// The next WAL batch, if there is data to write and no batch is in flight. The driver runs WAL writes in order and reports
     /// completion with [`Event::Disk`].
     pub fn take_log_write(&mut self, now: Now) -> Option<DiskJob> {
-        self.replica.store_mut().take_log_write(now.monotonic_ms)
+        let job = self.replica.store_mut().take_log_write(now.monotonic_ms);
+        if job.is_some() || self.replica.store().waits_for_segment() {
+            self.env.cluster.heartbeats.on_log_wait(now.monotonic_ms);
+        }
+        job
     }
 
     /// The durable LSN. Effects whose `after` is at or below it may be sent.
@@ -238,6 +245,7 @@ impl Peer {
             store.next_rehash(),
             self.replica.next_reclaim(self.env.now),
             self.env.cluster.gossip().next_wake(),
+            self.env.cluster.heartbeats.next_wake(),
             self.repair.next_wake(&self.env.cluster, store),
         ];
         timers.into_iter().flatten().min()
@@ -322,6 +330,7 @@ impl Peer {
             self.requests.forget_partition_hash(partition);
         }
         self.wake_gossip(now, outbox);
+        self.wake_heartbeats(now, outbox);
         let cx = &mut self.env.cx(now, outbox);
         while let Some(id) = self.requests.pop_due_check(now) {
             if !self.transactions.check(cx, &mut self.requests, id) {
@@ -338,6 +347,9 @@ impl Peer {
     }
 
     fn on_disk(&mut self, now: Now, done: DiskDone, outbox: &mut Vec<Effect>) {
+        if matches!(done, DiskDone::Written(_)) {
+            self.env.cluster.heartbeats.on_log_written(now.monotonic_ms);
+        }
         match self.replica.store_mut().on_disk(done) {
             DiskEvent::Progress => {}
             DiskEvent::Record { ticket, result } => self.on_record(now, ticket, result, outbox),

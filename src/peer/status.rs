@@ -105,6 +105,12 @@ impl Peer {
         disk.into_iter().chain(store.is_short_of_memory().then_some(memory)).map(str::to_string)
     }
 
+    /// The number of live members that requests avoid.
+    pub(crate) fn stuck_members(&self) -> usize {
+        let cluster = &self.env.cluster;
+        cluster.members().iter().filter(|known| cluster.is_live(known.member) && cluster.is_stuck(known.member)).count()
+    }
+
     /// The number of hints delivered to a member since startup.
     pub(crate) fn delivered_hints(&self, target: MemberId) -> u64 {
         self.repair.hints.delivered(target)

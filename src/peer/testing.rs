@@ -183,7 +183,11 @@ impl TestCluster {
                     Effect::Respond { response: Response::Transaction(reply), .. } => self.transaction_reply = Some(reply),
                     Effect::Send {
                         to,
-                        message: message @ (PeerMessage::PartialFetch(_) | PeerMessage::Consensus(_) | PeerMessage::Lock(_)),
+                        message:
+                            message @ (PeerMessage::PartialFetch(_)
+                            | PeerMessage::Consensus(_)
+                            | PeerMessage::Lock(_)
+                            | PeerMessage::Heartbeat(_)),
                         ..
                     } => self.machines[node].extensions.push((to, message)),
                     Effect::Send { message: PeerMessage::Control(_), .. }

@@ -11,8 +11,8 @@ use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
-    ExtensionKind, RefusalCode, decode_consensus, decode_control, decode_http_address, decode_lock, decode_message,
-    decode_partial_fetch, decode_token_sync,
+    ExtensionKind, RefusalCode, decode_consensus, decode_control, decode_heartbeat, decode_http_address, decode_lock,
+    decode_message, decode_partial_fetch, decode_token_sync,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +74,9 @@ fn submit_frames(
             driver.enqueue(received(PeerMessage::Consensus(Box::new(message))));
         } else if ExtensionKind::Lock.matches(&frame, protocol) {
             driver.enqueue(received(PeerMessage::Lock(Box::new(decode_lock(&frame).map_err(|error| error.to_string())?))));
+        } else if ExtensionKind::Heartbeat.matches(&frame, protocol) {
+            let heartbeat = decode_heartbeat(&frame).map_err(|error| error.to_string())?;
+            driver.enqueue(received(PeerMessage::Heartbeat(Box::new(heartbeat))));
         } else if ExtensionKind::PartialFetch.matches(&frame, protocol) {
             driver.enqueue(received(PeerMessage::PartialFetch(decode_partial_fetch(&frame).map_err(|error| error.to_string())?)));
         } else if ExtensionKind::Control.matches(&frame, protocol) {

@@ -57,6 +57,8 @@ pub use extension::{
     ExtensionError, ExtensionKind, decode_admin_reply, decode_admin_request, decode_control, encode_admin_reply,
     encode_admin_request, encode_control,
 };
+#[doc(hidden)]
+pub use extension::{decode_heartbeat, encode_heartbeat};
 pub use frame::{Frame, take_frame};
 pub(crate) use frame::{HEADER_BYTES, declared_frame_bytes};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 119] = [
+    const QUICK: [&str; 125] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -209,6 +209,12 @@ mod enabled {
         "lock_digest_unread",
         "lock_server_clock_stale",
         "unconfirmed_snapshot",
+        "impaired_owner_chosen",
+        "scan_asks_stuck_owner",
+        "chunk_waits_for_stuck_owner",
+        "full_owner_fails_write",
+        "late_member_trusted",
+        "slow_disk_forgotten",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

@@ -147,6 +147,12 @@ pub struct Node {
     pub(crate) tentative_epoch: Option<(u64, Lsn)>,
     /// Control messages to it are lost. Used only by directed runs.
     pub(crate) drops_control: bool,
+    /// Its heartbeats report no faults. Used only by directed runs.
+    pub(crate) hides_faults: bool,
+    /// Added to each disk job (microseconds). Used only by directed runs.
+    pub(crate) disk_delay: u64,
+    /// Added to each message from and to it (microseconds). Used only by directed runs.
+    pub(crate) link_delay: u64,
     /// Its actor, if it last reported that it can vote.
     pub(crate) voter: Option<Actor>,
     zone: String,
@@ -206,6 +212,9 @@ impl Node {
             epoch: None,
             tentative_epoch: None,
             drops_control: false,
+            hides_faults: false,
+            disk_delay: 0,
+            link_delay: 0,
             voter: None,
             zone: format!("zone {}", index as u64 % zones),
             tuning,

@@ -10,7 +10,7 @@ pub const REDIS_SEEDS: u64 = 2 * OBJECT_SEEDS;
 const STREAM: u64 = 44;
 /// Fraction of the runs with Redis clients and faults whose faults are removed.
 const HEALTHY_FRACTION: f64 = 0.3;
-/// The longest delay in a healthy cluster. A round trip stays below the time after which a peer counts as silent (microseconds).
+/// The longest delay in a healthy cluster. A round trip stays below the time after which a peer is unresponsive (microseconds).
 const RESPONSIVE_DELAY_MAX: u64 = 100_000;
 
 /// The numbers of Redis clients of each kind; 0 in a scripted run.

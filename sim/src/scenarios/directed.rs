@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{objects, ordering, prior_reads, redis, replica_repair, rewrites, ring_changes, transactions};
+use super::{isolation, objects, ordering, prior_reads, redis, replica_repair, rewrites, ring_changes, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,21 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 92] = [
+pub const DIRECTED: [Directed; 102] = [
+    Directed { rule: Rule::ImpairedOwnerChosen, name: "a peer is frozen", run: isolation::frozen },
+    Directed { rule: Rule::ImpairedOwnerChosen, name: "a peer is cut off from all", run: isolation::cut_off_from_all },
+    Directed {
+        rule: Rule::ImpairedOwnerChosen,
+        name: "a peer is cut off from all but one",
+        run: isolation::cut_off_from_all_but_one,
+    },
+    Directed { rule: Rule::ImpairedOwnerChosen, name: "a peer receives nothing", run: isolation::receives_nothing },
+    Directed { rule: Rule::ImpairedOwnerChosen, name: "a disk stalls", run: isolation::stalled_disk },
+    Directed { rule: Rule::LateMemberTrusted, name: "the links of a peer are congested", run: isolation::congested_links },
+    Directed { rule: Rule::SlowDiskForgotten, name: "every write of a disk is slow", run: isolation::slow_disk },
+    Directed { rule: Rule::ScanAsksStuckOwner, name: "a peer is frozen", run: isolation::frozen },
+    Directed { rule: Rule::ChunkWaitsForStuckOwner, name: "a disk stalls", run: isolation::stalled_disk },
+    Directed { rule: Rule::FullOwnerFailsWrite, name: "a peer has no memory", run: isolation::no_memory },
     Directed { rule: Rule::UpdateUnlocked, name: "increments race at all owners", run: ordering::increments_race },
     Directed { rule: Rule::LockAtNearestOwner, name: "increments race at all owners", run: ordering::increments_race },
     Directed { rule: Rule::CombinedRepliesEqual, name: "increments race at all owners", run: ordering::increments_race },

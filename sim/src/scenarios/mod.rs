@@ -1,6 +1,7 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
 pub mod directed;
+mod isolation;
 mod objects;
 mod ordering;
 mod prior_reads;
@@ -10,6 +11,7 @@ mod rewrites;
 mod ring_changes;
 mod transactions;
 
+pub use isolation::full_disk;
 pub use ordering::large_string_races;
 pub use redis::large_string;
 

@@ -24,7 +24,7 @@ const CHUNK_BYTES: u64 = 4 << 10;
 /// The chunks of an object, which make three stripes.
 const CHUNKS: u64 = 10;
 
-fn plan(seed: u64, peers: usize) -> Plan {
+pub(super) fn plan(seed: u64, peers: usize) -> Plan {
     let mut settings = Settings::default();
     (settings.chunk_bytes, settings.stripe_chunks, settings.lease_ms) = (CHUNK_BYTES as u32, 4, LEASE / 1_000);
     // A disk keeps several segments in reserve, so they must be small beside the data that fills it.
@@ -48,7 +48,7 @@ fn non_owner(owners: [usize; 3]) -> usize {
     (0..4).find(|n| !owners.contains(n)).expect("one of four peers is no owner")
 }
 
-fn object() -> UploadSpec {
+pub(super) fn object() -> UploadSpec {
     UploadSpec::new(key(), CHUNKS * CHUNK_BYTES)
 }
 

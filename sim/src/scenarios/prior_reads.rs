@@ -16,7 +16,7 @@ use std::rc::Rc;
 const KEY: Bytes = Bytes::from_static(b"document");
 const DEADLINE_MS: u32 = 2_000;
 
-fn call(world: &mut World, peer: usize, call: Call) -> Response {
+pub(super) fn call(world: &mut World, peer: usize, call: Call) -> Response {
     let response = Rc::new(RefCell::new(None));
     let slot = response.clone();
     world.call(900, peer, &call, DEADLINE_MS, move |_, end| *slot.borrow_mut() = Some(end));
@@ -60,8 +60,11 @@ fn with_stale_first_owner(seed: u64, print_trace: bool) -> (World, Vec<usize>, u
 }
 
 /// A peer that reaches all owners reads and writes while the first is cut off, and then while all are cut off from each other.
+/// The owners do not report that, like those of an older release.
 pub(crate) fn requests_through_another_peer(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, owners, other) = with_stale_first_owner(seed, print_trace);
+    owners.iter().for_each(|owner| world.nodes[*owner].hides_faults = true);
+    wait(&mut world, SECOND / 5);
     expect_value(&mut world, other, r#"{"n":2}"#);
     // A hint would make up for a write at the first owner.
     block_applies(&mut world, {

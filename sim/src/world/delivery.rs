@@ -12,7 +12,7 @@ use henge::consensus::ConsensusMessage;
 use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
 use henge::peer::Origin;
 use henge::ring::MemberId;
-use henge::unstable::{Call as PeerCall, Event as PeerEvent, PeerMessage};
+use henge::unstable::{Call as PeerCall, Event as PeerEvent, Heartbeat, PeerMessage};
 use henge::vclock::{DotSet, Dots, Entry, Generation, pack, unpack};
 
 impl World {
@@ -37,7 +37,7 @@ impl World {
         // The duplicate of a forwarded transaction is recognized only by the process that received the original.
         let may_repeat_late = may_repeat
             && !matches!(payload, PeerMessage::Consensus(message) if matches!(**message, ConsensusMessage::Forward { .. }));
-        let is_open = self.network.considers_up(from, to) && self.network.link(from, to).is_up && !self.network.is_cut(from, to);
+        let is_open = self.is_open(from, to);
         let (loss, duplicates, late_duplicates) = (network.loss, network.duplicates, network.late_duplicates);
         let describe = |world: &World, what: &str| {
             format!("{what}: {} → {}: {}", world.nodes[from].name, world.nodes[to].name, frames::describe(payload))
@@ -56,7 +56,7 @@ impl World {
             self.record(injection.name, |world| describe(world, &format!("redelivered after {} ms", late / 1_000)));
             late
         });
-        let delay = self.delay(base_delay, |world| describe(world, "slow"));
+        let delay = self.delay(base_delay, |world| describe(world, "slow")) + self.congestion(from, to);
         let suffix = if is_sent { "" } else { " (lost)" };
         self.trace.frame(&frames::category(payload), self.time, format_args!("send {from} {to} {is_sent}"), &frame, || {
             format!("{} → {}: {}{suffix}", self.nodes[from].name, self.nodes[to].name, frames::describe(payload))
@@ -96,6 +96,29 @@ impl World {
             let arrival = order.arrival(self.time + delay, matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_)));
             self.after(arrival - self.time, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
+    }
+
+    /// Heartbeats outnumber all other messages, and would draw most of the faults. So only a cut or a closed link loses them.
+    pub(super) fn send_heartbeat(&mut self, from: usize, to: &[MemberId], mut heartbeat: Heartbeat) {
+        if self.nodes[from].hides_faults {
+            heartbeat.faults = Default::default();
+        }
+        let payload = PeerMessage::Heartbeat(Box::new(heartbeat));
+        let frame = frames::of_payload(&payload).expect("a heartbeat is small");
+        for member in to {
+            let Some(to) = self.index_of(*member).filter(|to| self.is_open(from, *to)) else { continue };
+            let (start, session) = (self.nodes[from].start, Some(self.network.link(from, to).session));
+            let delay = self.plan.network.base_delay(self.link_rngs.link(from, to)) + self.congestion(from, to);
+            self.after(delay, Event::Deliver { from, start, to, session, frame: frame.clone() });
+        }
+    }
+
+    fn congestion(&self, from: usize, to: usize) -> u64 {
+        self.nodes[from].link_delay + self.nodes[to].link_delay
+    }
+
+    fn is_open(&self, from: usize, to: usize) -> bool {
+        self.network.considers_up(from, to) && self.network.link(from, to).is_up && !self.network.is_cut(from, to)
     }
 
     /// Returns `base_delay` (microseconds), occasionally multiplied by a slow-message fault.

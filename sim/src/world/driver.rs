@@ -155,6 +155,7 @@ impl World {
     /// Executes a released effect. From here on the oracles treat it as a guarantee about the requests that it responds to.
     fn emit(&mut self, n: usize, Held { effect, requests, .. }: Held) {
         match effect {
+            Effect::Send { to, message: PeerMessage::Heartbeat(heartbeat), .. } => return self.send_heartbeat(n, &to, *heartbeat),
             Effect::Send { to, message: payload, .. } => {
                 match &payload {
                     PeerMessage::Data(message) => {
@@ -230,6 +231,7 @@ impl World {
         if matches!(job, DiskJob::Write(_)) {
             latency += self.stall(n);
         }
+        latency += self.nodes[n].disk_delay;
         self.nodes[n].jobs.insert(number, job);
         let incarnation = self.nodes[n].incarnation;
         self.after(latency, Event::Job { node: n, incarnation, job: number });

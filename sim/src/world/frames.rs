@@ -9,9 +9,10 @@ use henge::membership::PROTOCOL;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
 use henge::unstable::PeerMessage;
 use henge::wire::{
-    ExtensionKind, Frame, WireError, decode_consensus, decode_control, decode_lock, decode_message, decode_partial_fetch,
-    decode_reply, decode_request, decode_transaction, decode_transaction_reply, encode_consensus, encode_control, encode_lock,
-    encode_message, encode_partial_fetch, encode_reply, encode_request, encode_transaction, encode_transaction_reply, take_frame,
+    ExtensionKind, Frame, WireError, decode_consensus, decode_control, decode_heartbeat, decode_lock, decode_message,
+    decode_partial_fetch, decode_reply, decode_request, decode_transaction, decode_transaction_reply, encode_consensus,
+    encode_control, encode_heartbeat, encode_lock, encode_message, encode_partial_fetch, encode_reply, encode_request,
+    encode_transaction, encode_transaction_reply, take_frame,
 };
 
 /// The trace category of a message between peers.
@@ -45,6 +46,7 @@ pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
         PeerMessage::Consensus(message) => encode_consensus(message, out),
         PeerMessage::PartialFetch(partial) => encode_partial_fetch(partial, out),
         PeerMessage::Lock(message) => encode_lock(message, out),
+        PeerMessage::Heartbeat(heartbeat) => encode_heartbeat(heartbeat, out),
         other => unreachable!("the simulated driver does not encode {other:?}"),
     })
 }
@@ -74,6 +76,9 @@ pub(super) fn payload(frame: Bytes) -> Result<PeerMessage, String> {
     let frame = parse_frame(frame)?;
     if ExtensionKind::PartialFetch.matches(&frame, PROTOCOL) {
         return decode_partial_fetch(&frame).map(PeerMessage::PartialFetch).map_err(|error| error.to_string());
+    }
+    if ExtensionKind::Heartbeat.matches(&frame, PROTOCOL) {
+        return decode_heartbeat(&frame).map(Box::new).map(PeerMessage::Heartbeat).map_err(|error| error.to_string());
     }
     if ExtensionKind::Lock.matches(&frame, PROTOCOL) {
         return decode_lock(&frame).map(Box::new).map(PeerMessage::Lock).map_err(|error| error.to_string());

@@ -164,6 +164,7 @@ impl LatencyTracker {
             let known = known(owner);
             let responsiveness = match known {
                 _ if !cluster.is_live(*owner) => Responsiveness::Down,
+                _ if *owner != cluster.me() && cluster.is_stuck(*owner) => Responsiveness::Slow,
                 Some(known) if known.is_late(now_ms) => Responsiveness::Slow,
                 _ => Responsiveness::Quick,
             };

@@ -1,6 +1,7 @@
 //! This peer's view of the cluster: members, partition ownership, links, liveness and latency.
 
 pub(super) mod handshake;
+mod heartbeats;
 pub(super) mod latency;
 mod liveness;
 pub(super) mod membership;
@@ -14,6 +15,7 @@ use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation};
 use handshake::KnownGeneration;
+use heartbeats::Heartbeats;
 use liveness::Liveness;
 use ownership::Role;
 use std::collections::BTreeMap;
@@ -47,6 +49,7 @@ pub(super) struct Cluster {
     /// The newest generation of each member seen on a link.
     generations: BTreeMap<MemberId, KnownGeneration>,
     gossip: Liveness,
+    pub heartbeats: Heartbeats,
 }
 
 impl Cluster {
@@ -65,6 +68,7 @@ impl Cluster {
             links: BTreeMap::new(),
             generations: BTreeMap::new(),
             gossip,
+            heartbeats: Heartbeats::default(),
         }
     }
 

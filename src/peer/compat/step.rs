@@ -284,7 +284,7 @@ impl Untaken {
                 PeerMessage::Consensus(message) => self.transactions.push(TransactionOutput::Send { to, message: *message }),
                 PeerMessage::Control(message) => self.ring.push(RingOutput::Send { to: to[0], message: *message }),
                 // The released interface has no way to request a lock or to receive such a message.
-                PeerMessage::Lock(_) => {}
+                PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {}
             },
             Effect::Respond { to, response, after } => match response {
                 Response::Request(reply) => outbox.push(Output::Reply { to, reply, after }),

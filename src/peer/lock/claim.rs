@@ -1,7 +1,6 @@
 //! A local frontend's request for locks, and the choice of its servers.
 
 use super::PendingCall;
-use super::contacts::Contacts;
 use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
@@ -41,7 +40,7 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    pub fn new(cluster: &Cluster, contacts: &Contacts, request: &LockRequest) -> Claim {
+    pub fn new(cluster: &Cluster, request: &LockRequest, cohort: u64, since_tick: u64) -> Claim {
         let hasher = SipHasher13::new_with_key(cluster.placement().map_or(&[0; 16], |placement| placement.secret()));
         let mut names: SmallVec<[LockName; 1]> = request.keys.iter().map(|key| LockName(hasher.hash(key))).collect();
         names.sort_unstable();
@@ -50,7 +49,7 @@ impl Claim {
         let partition = request.keys.first().map_or(PartitionId(0), |key| cluster.partition_of(key));
         let (mut servers, mut future_server, mut is_ordered) = (SmallVec::new(), None, true);
         for owners in layouts(cluster, partition).into_iter().flatten().filter(|_| !names.is_empty()) {
-            let server = server_among(cluster, contacts, owners);
+            let server = server_among(cluster, owners);
             if !servers.is_empty() && cluster.phase() < Some(Phase::Switch) {
                 future_server = server.filter(|server| !servers.contains(server));
             } else {
@@ -70,8 +69,8 @@ impl Claim {
             asked: 0,
             missing_grants: 0,
             digest: None,
-            cohort: contacts.current_ping(),
-            since_tick: contacts.ticks(),
+            cohort,
+            since_tick,
             is_ordered,
             waiting: None,
         }
@@ -107,20 +106,19 @@ fn layouts(cluster: &Cluster, partition: PartitionId) -> [Option<&[MemberId]>; 2
 
 /// The first responsive owner. Latency must play no part, since peers would disagree about it.
 #[inline]
-pub(super) fn server_among(cluster: &Cluster, contacts: &Contacts, owners: &[MemberId]) -> Option<MemberId> {
+pub(super) fn server_among(cluster: &Cluster, owners: &[MemberId]) -> Option<MemberId> {
     mutant!(
         LockAtNearestOwner,
         if owners.contains(&cluster.me()) {
             return Some(cluster.me());
         }
     );
-    let can_serve =
-        |owner: &MemberId| is_responsive(cluster, contacts, *owner) && cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS);
+    let can_serve = |owner: &MemberId| is_responsive(cluster, *owner) && cluster.protocol_of(*owner) >= Some(PROTOCOL_LOCKS);
     owners.iter().copied().find(can_serve)
 }
 
 #[inline]
-pub(super) fn is_responsive(cluster: &Cluster, contacts: &Contacts, member: MemberId) -> bool {
+pub(super) fn is_responsive(cluster: &Cluster, member: MemberId) -> bool {
     mutant!(LockWaitsForSilent, return cluster.is_live(member));
-    cluster.is_live(member) && !contacts.is_silent(member)
+    cluster.is_responsive(member)
 }

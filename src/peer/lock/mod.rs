@@ -2,14 +2,14 @@
 //!
 //! The key's first owner serves its lock from memory (`server`). The peer that takes a command holds the lock (`claim`) from before
 //! its majority read until its write has a majority, so each holder sees the writes of all earlier ones. No data depends on a lock:
-//! if the server or a holder falls silent (`contacts`), the command runs without it, and its write merges like any other.
+//! if the server or a holder is unresponsive, the command runs without it, and its write merges like any other.
 
 mod claim;
 mod cohorts;
-mod contacts;
 mod server;
 #[cfg(test)]
 mod tests;
+mod unsent;
 
 use super::cluster::Cluster;
 use super::env::Cx;
@@ -21,16 +21,17 @@ use super::request::operation::ReplyTo;
 use super::request::table::OperationTable;
 use super::{Effect, Origin, Response};
 use crate::broken::mutant;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX};
+use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockedCall, PROTOCOL_LOCKS};
 use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Request};
+use crate::prefetch::prefetch;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use claim::{Claim, is_responsive, server_among};
 use cohorts::Cohorts;
-use contacts::{Contacts, SILENCE_TICKS};
 use server::{Granted, LockServer};
 use std::collections::BTreeSet;
+use unsent::Unsent;
 
 /// Waiters are told this often that their queue moves, so that they do not take a long one for a stalled one.
 const PROGRESS_TICKS: u64 = 1_000 / LOCK_TICK_MS;
@@ -39,7 +40,7 @@ const PROGRESS_TICKS: u64 = 1_000 / LOCK_TICK_MS;
 #[derive(Debug)]
 pub(super) struct Locks {
     server: LockServer,
-    contacts: Contacts,
+    unsent: Unsent,
     /// By the number of their [`LockId`].
     claims: OperationTable<Claim>,
     /// The number of claims that began in this batch.
@@ -49,6 +50,8 @@ pub(super) struct Locks {
     cohorts: Cohorts,
     /// Claims from before the current epoch, which may have the servers of an earlier one.
     earlier_epochs: BTreeSet<OperationId>,
+    /// The number of ticks so far. Waits are counted in these, so that a pause of this peer does not end them.
+    ticks: u64,
     /// Monotonic milliseconds; `None` while there is nothing to check.
     next_tick_ms: Option<u64>,
     /// True once this peer has served or requested a lock.
@@ -67,12 +70,13 @@ impl Locks {
     pub fn new() -> Locks {
         Locks {
             server: LockServer::default(),
-            contacts: Contacts::default(),
+            unsent: Unsent::default(),
             claims: OperationTable::new(),
             new_claims: 0,
             granted: Vec::new(),
             cohorts: Cohorts::default(),
             earlier_epochs: BTreeSet::new(),
+            ticks: 0,
             next_tick_ms: None,
             is_used: false,
             unordered_commands: 0,
@@ -108,12 +112,12 @@ impl Locks {
             LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) => request,
             LockedCall::Run(request) => {
                 let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
-                let coordinator = remote_coordinator(cx, &self.contacts, requests, partition);
+                let coordinator = remote_coordinator(cx, requests, partition);
                 let locked = Locked { partition, lookup, coordinator, digest: None };
                 return requests.admit_locked(cx, replica, ReplyTo::Client(call.from), request, locked);
             }
         };
-        let (id, claim) = (request.id, Claim::new(cx.cluster, &self.contacts, request));
+        let (id, claim) = (request.id, Claim::new(cx.cluster, request, self.unsent.current_ping(), self.ticks));
         // The driver has logged the call under this id.
         let logged_as = cx.next_operation_id();
         self.claims.insert(OperationId(id.0), Claim { waiting: Some((call, logged_as)), ..claim });
@@ -128,7 +132,7 @@ impl Locks {
         let Some(server) = claim.servers.get(claim.asked).copied() else {
             // The first server may coordinate the write, so it needs the clock of the second.
             if claim.asked > 1 && claim.servers[0] != cluster.me() {
-                self.contacts.message_to(claim.servers[0]);
+                self.unsent.message_to(claim.servers[0]);
             }
             (claim.missing_grants, claim.digest) = (0, digest);
             return self.granted.push((id, claim.cohort));
@@ -139,7 +143,7 @@ impl Locks {
             if server == cluster.me() {
                 self.server.acquire(server, acquire);
             } else {
-                self.contacts.message_to(server).acquires.push(acquire);
+                self.unsent.message_to(server).acquires.push(acquire);
             }
         }
     }
@@ -158,7 +162,7 @@ impl Locks {
 
     fn on_advanced(&mut self, id: LockId) {
         if let Some(claim) = self.claims.get_mut(&OperationId(id.0)) {
-            claim.since_tick = self.contacts.ticks();
+            claim.since_tick = self.ticks;
         }
     }
 
@@ -171,7 +175,7 @@ impl Locks {
                 if *server == cx.cluster.me() {
                     self.server.release(*server, id, *name);
                 } else {
-                    self.contacts.message_to(*server).releases.push((id, *name));
+                    self.unsent.message_to(*server).releases.push((id, *name));
                 }
             }
         }
@@ -198,7 +202,9 @@ impl Locks {
             // A write from here may get an older timestamp than those of earlier holders.
             message.grants.iter_mut().for_each(|grant| grant.is_forced = true);
         }
-        self.contacts.on_message(from, &message);
+        if message.ping != 0 {
+            self.unsent.message_to(from).pong = message.ping;
+        }
         self.cohorts.on_pong(from, message.pong);
         message.acquires.drain(..).for_each(|acquire| self.server.acquire(from, acquire));
         message.releases.drain(..).for_each(|(id, name)| self.server.release(from, id, name));
@@ -209,7 +215,7 @@ impl Locks {
     /// Called when a link opens or closes. Both ends drop the locks that they had from each other.
     pub fn on_link_change(&mut self, cluster: &Cluster, member: MemberId) {
         self.server.forget(member);
-        self.contacts.forget(member);
+        self.unsent.forget(member);
         self.cohorts.on_pong(member, u64::MAX);
         let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));
         Vec::from_iter(affected.map(|(id, _)| id)).into_iter().for_each(|id| self.lose_server(cluster, id, member));
@@ -232,7 +238,7 @@ impl Locks {
     fn send_clock(&mut self, cluster: &Cluster, member: MemberId) {
         mutant!(LockServerClockStale, return);
         if self.is_used && cluster.protocol_of(member) >= Some(PROTOCOL_LOCKS) {
-            self.contacts.message_to(member);
+            self.unsent.message_to(member);
         }
     }
 
@@ -245,34 +251,36 @@ impl Locks {
         }
     }
 
-    /// Ends the waits that a fault has made pointless, and pings the members that the others depend on.
     pub fn on_wake(&mut self, cx: &mut Cx<'_>) {
         if self.next_tick_ms.take_if(|due_ms| *due_ms <= cx.now.monotonic_ms).is_none() {
             return;
         }
-        self.contacts.begin_tick();
-        if self.contacts.ticks().is_multiple_of(PROGRESS_TICKS) {
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(PROGRESS_TICKS) {
             for (member, id) in self.server.take_advanced() {
-                if member == cx.cluster.me() { self.on_advanced(id) } else { self.contacts.message_to(member).advanced.push(id) }
+                if member == cx.cluster.me() { self.on_advanced(id) } else { self.unsent.message_to(member).advanced.push(id) }
             }
         }
-        let (cluster, contacts) = (cx.cluster, &self.contacts);
-        let (mut awaited, mut overdue, mut leaked) = (Vec::new(), Vec::new(), Vec::new());
-        self.server.tick(|member| !is_responsive(cluster, contacts, member), &mut awaited);
+        self.check_waits(cx, 1);
+    }
+
+    /// Ends the waits that a fault has made pointless. `elapsed` is the number of ticks since the last check.
+    pub fn check_waits(&mut self, cx: &mut Cx<'_>, elapsed: u64) {
+        let (cluster, mut overdue, mut leaked) = (cx.cluster, Vec::new(), Vec::new());
+        self.server.tick(elapsed, |member| !is_responsive(cluster, member));
         for (id, claim) in self.claims.iter() {
-            let ticks = contacts.ticks() - claim.since_tick;
+            let ticks = self.ticks - claim.since_tick;
             // With an owner down, the holder may be waiting for its deadline.
-            let is_degraded = || !cluster.owners_of(claim.partition).iter().all(|owner| is_responsive(cluster, contacts, *owner));
-            let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_TICKS && is_degraded());
+            let is_degraded = || !cluster.owners_of(claim.partition).iter().all(|owner| is_responsive(cluster, *owner));
+            let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_MS / LOCK_TICK_MS && is_degraded());
             match claim.pending_server() {
-                Some(server) if is_responsive(cluster, contacts, server) && !is_overdue() => awaited.push(server),
+                Some(server) if is_responsive(cluster, server) && !is_overdue() => {}
                 Some(_) => overdue.push(id),
                 None => leaked.extend((ticks > LOCK_LEAK_MS / LOCK_TICK_MS).then_some(LockId(id.0))),
             }
         }
         overdue.into_iter().for_each(|id| self.give_up(cluster, id));
         leaked.into_iter().for_each(|id| self.unlock(cx, id, 0));
-        self.contacts.ping(awaited.into_iter().filter(|member| *member != cluster.me()));
     }
 
     /// Delivers the grants of this batch, sends its messages, and continues the calls that have their locks.
@@ -282,15 +290,15 @@ impl Locks {
             self.deliver_grants(cx.cluster, replica);
         }
         if std::mem::take(&mut self.new_claims) > 1 {
-            self.cohorts.open(self.contacts.current_ping(), self.contacts.ping_servers(), cx.now.monotonic_ms);
+            self.cohorts.open(self.unsent.current_ping(), self.unsent.ping_servers(), cx.now.monotonic_ms);
         }
-        self.contacts.flush(cx);
+        self.unsent.flush(cx);
         self.granted.drain(..).for_each(|(id, cohort)| self.cohorts.push(cohort, id));
         self.cohorts.close(cx.now.monotonic_ms);
         if !self.cohorts.ready.is_empty() {
             self.run_ready(cx, replica, requests);
         }
-        if self.next_tick_ms.is_none() && (self.len() > 0 || self.contacts.is_pinging()) {
+        if self.next_tick_ms.is_none() && self.len() > 0 {
             (self.next_tick_ms, self.is_used) = (Some(cx.now.monotonic_ms + LOCK_TICK_MS), true);
         }
     }
@@ -306,7 +314,7 @@ impl Locks {
             if member == cluster.me() {
                 self.on_grant(cluster, member, Grant { id, digest, is_forced });
             } else {
-                self.contacts.message_to(member).grants.push(Grant { id, digest, is_forced });
+                self.unsent.message_to(member).grants.push(Grant { id, digest, is_forced });
             }
         }
         if self.server.granted.is_empty() {
@@ -317,8 +325,11 @@ impl Locks {
     fn run_ready(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests) {
         let mut lookups = Vec::new();
         if self.cohorts.ready.len() > 1 && cx.cluster.topology().is_some() {
-            lookups = replica.store().prefetch(self.cohorts.ready.iter().map(|id| {
-                let claim = self.claims.get(&OperationId(id.0))?;
+            let claims = self.cohorts.ready.iter().map(|id| self.claims.get(&OperationId(id.0)));
+            // The calls have left the CPU cache during their round trip.
+            claims.clone().flatten().flat_map(|claim| &claim.waiting).for_each(|(pending, _)| prefetch(&*pending.call));
+            lookups = replica.store().prefetch(claims.map(|claim| {
+                let claim = claim?;
                 let request = claim.waiting.as_ref()?.0.call.request()?;
                 Some((claim.partition, key_of(request)?, !matches!(request, Request::Put(_))))
             }));
@@ -336,7 +347,7 @@ impl Locks {
             };
             let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
             tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
-            let coordinator = remote_coordinator(cx, &self.contacts, requests, partition);
+            let coordinator = remote_coordinator(cx, requests, partition);
             requests.admit_locked(cx, replica, ReplyTo::Client(from), request, Locked { partition, lookup, coordinator, digest });
         }
     }
@@ -356,10 +367,10 @@ impl Locks {
 
 /// The lock server, if this peer is no owner and may forward to it. Another owner may lack the timestamps of earlier holders.
 #[inline]
-fn remote_coordinator(cx: &Cx<'_>, contacts: &Contacts, requests: &Requests, partition: PartitionId) -> Option<MemberId> {
+fn remote_coordinator(cx: &Cx<'_>, requests: &Requests, partition: PartitionId) -> Option<MemberId> {
     if cx.cluster.is_owner(partition) {
         return None;
     }
-    let best = requests.best_owner(cx, partition, Purpose::Locked, |owner| !contacts.is_silent(owner));
-    server_among(cx.cluster, contacts, cx.cluster.owners_of(partition)).filter(|server| best == Some(*server))
+    let best = requests.best_owner(cx, partition, Purpose::Locked, |_| true);
+    server_among(cx.cluster, cx.cluster.owners_of(partition)).filter(|server| best == Some(*server))
 }

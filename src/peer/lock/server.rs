@@ -138,21 +138,18 @@ impl LockServer {
         self.granted.retain(|granted| granted.member != member);
     }
 
-    /// Passes over holders that keep others waiting, if they are silent or overdue. Appends the remaining ones to `awaited`.
-    pub fn tick(&mut self, is_silent: impl Fn(MemberId) -> bool, awaited: &mut Vec<MemberId>) {
+    /// Passes over holders that keep others waiting, if they are silent or overdue.
+    pub fn tick(&mut self, elapsed: u64, is_silent: impl Fn(MemberId) -> bool) {
         // A request for several names cannot run before it has them all.
         let waiters = self.queues.iter().flat_map(|queue| &queue.entries[queue.holders..]);
         let waiting = BTreeSet::from_iter(waiters.map(|waiter| (waiter.member, waiter.id)));
         self.queues.retain(|queue| {
             for holder in &mut queue.entries[..queue.holders] {
-                holder.held_ticks += u64::from(!waiting.contains(&(holder.member, holder.id)));
+                holder.held_ticks += elapsed * u64::from(!waiting.contains(&(holder.member, holder.id)));
             }
             let is_contended = queue.holders < queue.entries.len();
             let ticks_max = if is_contended { LOCK_HOLD_MS_MAX } else { LOCK_LEAK_MS } / LOCK_TICK_MS;
             queue.evict(|entry| entry.held_ticks > ticks_max || (is_contended && is_silent(entry.member)), &mut self.granted);
-            if queue.holders < queue.entries.len() {
-                awaited.extend(queue.entries[..queue.holders].iter().map(|holder| holder.member));
-            }
             !queue.entries.is_empty()
         });
         if self.queues.is_empty() && self.queues.capacity() > CAPACITY_KEPT {
@@ -201,17 +198,16 @@ mod tests {
     #[test]
     fn holder_is_passed_over_only_when_overdue_and_in_the_way() {
         let (alone, contended) = (&mut server(&[Exclusive]), &mut server(&[Exclusive, Exclusive]));
-        let mut awaited = Vec::new();
         for _ in 0..LOCK_HOLD_MS_MAX / LOCK_TICK_MS {
-            alone.tick(|_| true, &mut Vec::new());
-            contended.tick(|_| false, &mut awaited);
+            alone.tick(1, |_| true);
+            contended.tick(1, |_| false);
         }
-        assert_eq!((grants(contended), awaited[0]), (vec![(0, false)], MemberId(0)));
-        contended.tick(|_| false, &mut awaited);
+        assert_eq!(grants(contended), [(0, false)]);
+        contended.tick(1, |_| false);
         assert_eq!(grants(contended), [(1, true)]);
         // The late release must not end the next hold.
         assert_eq!((release(contended, 0), contended.len(), alone.len()), (vec![], 1, 1));
-        (0..LOCK_LEAK_MS / LOCK_TICK_MS).for_each(|_| alone.tick(|_| false, &mut awaited));
+        (0..LOCK_LEAK_MS / LOCK_TICK_MS).for_each(|_| alone.tick(1, |_| false));
         assert_eq!(alone.len(), 0);
     }
 
@@ -225,9 +221,9 @@ mod tests {
             );
         }
         assert_eq!(grants(server), [(0, false), (1, false)]);
-        (0..LOCK_HOLD_MS_MAX / LOCK_TICK_MS).for_each(|_| server.tick(|_| false, &mut Vec::new()));
+        (0..LOCK_HOLD_MS_MAX / LOCK_TICK_MS).for_each(|_| server.tick(1, |_| false));
         assert_eq!(release(server, 0), [(1, false)]);
-        server.tick(|_| false, &mut Vec::new());
+        server.tick(1, |_| false);
         assert_eq!(grants(server), []);
     }
 
@@ -235,7 +231,7 @@ mod tests {
     fn silent_and_disconnected_members_lose_their_places() {
         let server = &mut server(&[Exclusive; 4]);
         grants(server);
-        server.tick(|member| member.0 % 2 == 0, &mut Vec::new());
+        server.tick(1, |member| member.0 % 2 == 0);
         assert_eq!(grants(server), [(2, true), (1, true)]);
         server.forget(MemberId(1));
         assert_eq!(grants(server), [(3, true)]);

@@ -1,14 +1,12 @@
 //! Locks between the peers of a test cluster.
 
-use crate::limits::{LOCK_COHORT_MS_MAX, LOCK_SILENCE_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, STALE_MS};
+use crate::limits::{LOCK_COHORT_MS_MAX, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS, STALE_MS};
 use crate::membership::PROTOCOL;
 use crate::message::lock::{LockId, LockMode, LockRequest, LockedCall, PROTOCOL_LOCKS};
 use crate::peer::LookupHints;
 use crate::peer::testing::*;
 
 const KEY: &str = "k";
-/// The longest wait for a member that does not answer.
-const SILENCE_MS: u64 = LOCK_SILENCE_MS + LOCK_TICK_MS;
 
 /// Four peers: the key's owners in order, and then one that is none.
 fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
@@ -105,13 +103,13 @@ fn grant_is_the_second_response_of_a_read_only_if_the_digests_match() {
 fn silent_server_delays_only_the_first_commands_until_it_answers() {
     let (mut cluster, [a, b, _, x]) = cluster(PROTOCOL);
     let frozen = cluster.machines[a].peer.take();
+    let first = begin_put(&mut cluster, x, "1");
+    cluster.wait(SILENCE_MS - LOCK_TICK_MS);
+    assert!(!is_written(&cluster, first));
+    cluster.wait(2 * LOCK_TICK_MS);
+    assert!(is_written(&cluster, first));
+    unlock(&mut cluster, x, first);
     for node in [b, x] {
-        let first = begin_put(&mut cluster, node, "1");
-        cluster.wait(LOCK_SILENCE_MS);
-        assert!(!is_written(&cluster, first));
-        cluster.wait(LOCK_TICK_MS);
-        assert!(is_written(&cluster, first));
-        unlock(&mut cluster, node, first);
         let second = begin_put(&mut cluster, node, "2");
         assert!(is_written(&cluster, second));
         unlock(&mut cluster, node, second);
@@ -121,7 +119,7 @@ fn silent_server_delays_only_the_first_commands_until_it_answers() {
     let third = begin_put(&mut cluster, b, "3");
     assert_eq!(cluster.peer(a).locks_in_use(), 1);
     unlock(&mut cluster, b, third);
-    assert_eq!([b, x].map(|node| cluster.peer(node).unordered_commands()), [2, 2]);
+    assert_eq!([b, x].map(|node| cluster.peer(node).unordered_commands()), [1, 2]);
 }
 
 #[test]
@@ -134,7 +132,7 @@ fn failed_holder_loses_its_lock() {
             cluster.kill(b);
         } else {
             cluster.machines[b].peer = None;
-            cluster.wait(SILENCE_MS);
+            cluster.wait(SILENCE_MS + LOCK_TICK_MS);
         }
         assert!(is_written(&cluster, next));
         unlock(&mut cluster, c, next);
@@ -173,7 +171,7 @@ fn cohort_does_not_wait_for_a_held_lock() {
 }
 
 #[test]
-fn cohort_waits_briefly_for_a_silent_server_and_later_ones_not_at_all() {
+fn cohort_waits_briefly_for_a_silent_server() {
     let (mut cluster, [a, b, ..]) = cluster(PROTOCOL);
     cluster.machines[a].peer = None;
     let ids = begin_cohort(&mut cluster, b);
@@ -182,11 +180,6 @@ fn cohort_waits_briefly_for_a_silent_server_and_later_ones_not_at_all() {
     cluster.now.monotonic_ms += LOCK_COHORT_MS_MAX;
     assert!(cluster.peer(b).next_wake().is_some_and(|due_ms| due_ms <= cluster.now.monotonic_ms));
     cluster.step(b, Event::Wake);
-    cluster.run();
-    assert_eq!(ids.map(|id| is_written(&cluster, id)), [false, true]);
-    unlock(&mut cluster, b, ids[1]);
-    cluster.wait(2 * LOCK_TICK_MS);
-    let ids = begin_cohort(&mut cluster, b);
     cluster.run();
     assert_eq!(ids.map(|id| is_written(&cluster, id)), [false, true]);
 }
@@ -200,6 +193,7 @@ fn call_that_waited_through_a_very_long_pause_writes_nothing() {
     cluster.step(b, Event::Wake);
     cluster.step(b, Event::LinkDown { member: cluster.id(a) });
     assert!(matches!(cluster.replies[&late], Reply::Failed(_)));
+    cluster.wait(LOCK_TICK_MS);
     assert_eq!(cluster.found(c, KEY).value, json("1"));
 }
 

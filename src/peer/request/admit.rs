@@ -3,6 +3,7 @@
 use super::Requests;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
+use super::read::avoided_by_scans;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use super::write_request::{WriteExpiry, WriteRequest};
@@ -207,9 +208,10 @@ impl Requests {
             (partition, owners.filter(|owner| cx.cluster.is_live(*owner)).collect::<Vec<_>>())
         });
         let bounds = (list.prefix.clone(), list.after.clone(), list.limit as usize);
-        let scan = Scan::new(bounds, live_owners, r, cx.cluster.me()).map_err(|(partition, live)| {
+        let mut scan = Scan::new(bounds, live_owners, r, cx.cluster.me()).map_err(|(partition, live)| {
             too_few_replicas(cx.cluster, live, r, "owner", cx.cluster.owners_of(PartitionId(partition)))
         })?;
+        scan.avoid(avoided_by_scans(cx.cluster));
         let id = cx.next_operation_id();
         scan.send(id, cx.outgoing.messages());
         let operation = Operation {

@@ -1,8 +1,8 @@
 //! Request forwarding, used when this peer does not own the key or its disk is full.
 //!
-//! A request goes to the first owner that is reachable and not slow. A read that takes longer than usual is hedged to another owner
-//! (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do not share their dedup
-//! tables, so two would apply it twice. The next owner is tried only after a failure that means that nothing was written.
+//! A request goes to the first owner that is reachable, and neither impaired nor slow. A read that takes longer than usual is hedged
+//! to another owner (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do not share
+//! their dedup tables, so two would apply it twice. The next owner is tried only after a failure that means that nothing was written.
 
 use super::Requests;
 use super::admit::{Rejection, deadline, deadline_of, too_few_replicas, unconfirmed};
@@ -13,7 +13,7 @@ use super::write_request::WriteRequest;
 use crate::broken::mutant;
 use crate::coordinator::Responsiveness;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Attempt, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry, is_internal_key};
+use crate::message::{Attempt, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -49,10 +49,6 @@ impl Forwarding {
         self.request.as_deref()
     }
 
-    fn writes_chunk(&self) -> bool {
-        self.request.as_deref().and_then(WriteRequest::from_request).is_some_and(|write| is_internal_key(write.key))
-    }
-
     /// The owner that it was forwarded to last.
     pub(super) fn target(&self) -> MemberId {
         self.targets[self.targets.len() - 1].0
@@ -71,7 +67,6 @@ impl Forwarding {
 
 impl Requests {
     /// The owner that should serve a call: the first that is reachable and eligible, unless a later one is in better condition.
-    /// Draining owners come last of all.
     pub fn best_owner(
         &self,
         cx: &Cx<'_>,
@@ -85,7 +80,10 @@ impl Requests {
             let mut is_cut_off =
                 matches!(purpose, Purpose::Write | Purpose::Locked) && self.cut_off.contains(*owner, cx.now.monotonic_ms);
             mutant!(CutOffOwnerWrites, is_cut_off = false);
-            (self.is_draining(cx.cluster, *owner), is_slow, is_cut_off)
+            let mut is_unresponsive = !cx.cluster.is_responsive(*owner);
+            let mut is_impaired = cx.cluster.is_impaired(*owner, partition);
+            mutant!(ImpairedOwnerChosen, (is_unresponsive, is_impaired) = (false, false));
+            (is_unresponsive, self.is_draining(cx.cluster, *owner), is_impaired, is_slow, is_cut_off)
         };
         let is_candidate = |(owner, responsiveness): &(MemberId, _)| *responsiveness != Responsiveness::Down && is_eligible(*owner);
         cx.classify_owners(partition).into_iter().filter(is_candidate).min_by_key(rank).map(|(owner, _)| owner)
@@ -319,9 +317,9 @@ impl Requests {
         }
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
         let has_failed = |kind| matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == kind);
-        // A client would avoid a full owner itself, but a stream is tied to this peer.
-        let is_unavailable =
-            has_failed(FailureKind::Unavailable) || (has_failed(FailureKind::Storage) && forwarding.writes_chunk());
+        let mut lacks_space = forwarding.is_write() && (has_failed(FailureKind::Storage) || has_failed(FailureKind::OutOfMemory));
+        mutant!(FullOwnerFailsWrite, lacks_space = false);
+        let is_unavailable = has_failed(FailureKind::Unavailable) || lacks_space;
         let has_time = self.operations.get(&id).is_some_and(|operation| cx.now.monotonic_ms < operation.deadline_ms);
         if is_last && is_unavailable && has_time && self.forward_to_next(cx, id) {
             return;

@@ -241,6 +241,14 @@ impl Requests {
         }
     }
 
+    /// Stops waiting for stuck members in scans and chunk writes. Reads are hedged anyway, and other writes wait for no one member.
+    pub fn avoid_stuck_members(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        for id in Vec::from_iter(self.operations.iter().map(|(id, _)| id)) {
+            self.reassign_scan(cx, replica, id);
+            self.prune_stragglers(cx, replica, id);
+        }
+    }
+
     /// Ends an operation that has not reached its quorum, with the best available result or an error.
     pub(super) fn end_without_quorum(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         let Some(operation) = self.operations.get_mut(&id) else { return };

@@ -7,6 +7,7 @@ use super::admit::Rejection;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use super::retry::plan_retry;
+use super::write::paces_uploads;
 use crate::broken::mutant;
 use crate::coordinator::{
     Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write, WriteConcern, capped_quorum_size,
@@ -175,7 +176,7 @@ impl Requests {
                     write.probe_first();
                 } else if is_internal_key(&pending.key) {
                     write.linger_for(
-                        route.writers().filter(|writer| cx.cluster.is_live(*writer)).collect(),
+                        route.writers().filter(|writer| paces_uploads(cx.cluster, *writer)).collect(),
                         cx.now.monotonic_ms + OBJECT_LINGER_MS,
                     );
                 }

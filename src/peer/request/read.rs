@@ -10,11 +10,13 @@ use crate::coordinator::{
 };
 use crate::limits::COLLECTION_REPAIR_MS;
 use crate::message::{Agreed, Apply, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
+use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::MemberId;
 use crate::vclock::{Path, Selection, pack};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Requests {
@@ -182,6 +184,15 @@ impl Requests {
         }
     }
 
+    /// Continues a scan at other owners, if it waits for one that is stuck.
+    pub(super) fn reassign_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        if let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine)
+            && scan.avoid(avoided_by_scans(cx.cluster))
+        {
+            self.advance_scan(cx, replica, id, Outcome::Again);
+        }
+    }
+
     fn on_scan_key(&mut self, cx: &mut Cx<'_>, id: OperationId, key: &Bytes, is_live: bool) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Scan(scan) = &mut operation.machine else { return };
@@ -258,6 +269,11 @@ impl Requests {
             self.end_without_quorum(cx, replica, id);
         }
     }
+}
+
+pub(super) fn avoided_by_scans(cluster: &Cluster) -> BTreeSet<MemberId> {
+    mutant!(ScanAsksStuckOwner, return BTreeSet::new());
+    cluster.members().iter().map(|known| known.member).filter(|member| cluster.is_stuck(*member)).collect()
 }
 
 pub(super) fn read_failure(failure: &ReadFailure) -> String {

@@ -5,6 +5,7 @@ use super::operation::{Machine, Operation, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Acknowledged, Outcome, Written, receipt};
 use crate::message::{Applied, Attempt, Lsn, Message, OperationId, Reply};
+use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
@@ -48,10 +49,10 @@ impl Requests {
         }
     }
 
-    /// Completes a write that has its quorum and only waits for stragglers that are down or overdue.
+    /// Completes a write that has its quorum and only waits for stragglers that are stuck or overdue.
     pub(super) fn prune_stragglers(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            let outcome = write.prune_stragglers(cx.now.monotonic_ms, |member| cx.cluster.is_live(member));
+            let outcome = write.prune_stragglers(cx.now.monotonic_ms, |member| paces_uploads(cx.cluster, member));
             self.finish_round(cx, replica, id, outcome);
         }
     }
@@ -110,4 +111,10 @@ impl Requests {
         self.operations.end(&id);
         send_reply(cx, to, Reply::Written(receipt), Lsn(0));
     }
+}
+
+/// True if a chunk waits for this replica beyond its majority.
+pub(super) fn paces_uploads(cluster: &Cluster, member: MemberId) -> bool {
+    mutant!(ChunkWaitsForStuckOwner, return cluster.is_live(member));
+    !cluster.is_stuck(member)
 }

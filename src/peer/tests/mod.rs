@@ -2,6 +2,7 @@
 
 mod batches;
 mod drain;
+mod heartbeats;
 mod loading;
 mod pauses;
 mod uptime;

@@ -225,6 +225,13 @@ impl Transactions {
         }
     }
 
+    /// Fails over the reads that were forwarded to an impaired member. A write waits for it, since it may have been proposed there.
+    pub fn avoid_impaired_proposers(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests) {
+        for call in self.router.take_stuck_reads(cx.cluster) {
+            self.route(cx, replica, requests, call, None);
+        }
+    }
+
     /// No round outlives its epoch, so the barrier between phases need not wait for any.
     pub fn on_new_epoch(&mut self, cx: &Cx<'_>) {
         self.schedule.for_each(Rounds::reset);

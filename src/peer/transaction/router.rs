@@ -1,9 +1,10 @@
-//! Finds a proposer for each transaction. All peers prefer the first live owner, so proposers rarely compete.
+//! Finds a proposer for each transaction. All peers prefer the first owner that is not impaired, so proposers rarely compete.
 
 use super::admit::{check_proposer, no_quorum};
 use super::in_flight::{InFlight, PendingCall, can_take_part};
 use crate::consensus::ConsensusMessage;
 use crate::message::{Failure, FailureKind, OperationId, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction};
+use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::peer::request::Requests;
@@ -76,6 +77,17 @@ impl Router {
     /// Removes the transactions that were forwarded to a member.
     pub fn take_sent_to(&mut self, member: MemberId) -> Vec<PendingCall> {
         self.forwarded.extract_if(.., |_, call| call.tried.last() == Some(&member)).map(|(_, call)| call).collect()
+    }
+
+    /// Removes the forwarded reads whose proposer is impaired, if an owner that is not has yet to be tried.
+    pub fn take_stuck_reads(&mut self, cluster: &Cluster) -> Vec<PendingCall> {
+        let is_stuck = |call: &PendingCall| {
+            let partition = call.partition(cluster);
+            let is_impaired = |owner: &MemberId| cluster.is_impaired(*owner, partition);
+            let is_better = |owner: &MemberId| !call.tried.contains(owner) && can_take_part(cluster, *owner) && !is_impaired(owner);
+            call.tried.last().is_some_and(is_impaired) && cluster.owners_of(partition).iter().any(is_better)
+        };
+        self.forwarded.extract_if(.., |_, call| call.transaction.is_read_only() && is_stuck(call)).map(|(_, call)| call).collect()
     }
 
     /// Ends a forwarded transaction at its deadline. Returns false if the id belongs to none.

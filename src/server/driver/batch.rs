@@ -88,7 +88,7 @@ impl Driver {
             PeerMessage::Data(message) => self.trace_data(from, message),
             PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
             PeerMessage::Consensus(message) => self.trace_consensus(from, message),
-            PeerMessage::Control(_) | PeerMessage::Lock(_) => {}
+            PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {}
         }
     }
 

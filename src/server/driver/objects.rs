@@ -47,7 +47,7 @@ impl Driver {
 
     /// See `Objects::http_address_of_owner`.
     pub(in crate::server) fn http_address_of_owner(&self, key: &[u8]) -> Option<String> {
-        let owners = self.peer.live_owners(key);
+        let owners = self.peer.available_owners(key);
         if owners.contains(&self.me) {
             return None;
         }

@@ -63,6 +63,11 @@ impl Store {
         self.flush.take_write(&mut self.log, monotonic_ms).map(DiskJob::Write)
     }
 
+    /// True if records cannot be written until a new segment is ready, which on a full disk may be never.
+    pub(crate) fn waits_for_segment(&self) -> bool {
+        self.log.waits_for_segment()
+    }
+
     /// The next timer deadline for [`Store::take_log_write`] or [`Store::take_background_job`], in monotonic milliseconds.
     pub fn next_wake(&self) -> Option<u64> {
         let quiet_from = self.compaction.quiet_from(&self.log, &self.checkpoints, &self.flush);

@@ -1,4 +1,4 @@
-//! The frame of protocol 5, which carries the locks of Redis commands.
+//! The frame that carries the locks of Redis commands.
 //!
 //! Every Redis write adds three records to these frames, so they have a fixed layout in the payload, which is cheaper than MessagePack.
 

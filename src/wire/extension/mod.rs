@@ -16,6 +16,7 @@ use crate::limits::{
 };
 use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES};
 use crate::message::PROTOCOL_PARTIAL_READS;
+use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::message::lock::PROTOCOL_LOCKS;
 use bytes::BytesMut;
 use serde::Serialize;
@@ -60,6 +61,8 @@ pub enum ExtensionKind {
     PartialFetch = 100,
     /// The locks of Redis commands, on a link.
     Lock = 101,
+    /// A sign of life, with the sender's faults, on a link.
+    Heartbeat = 102,
 }
 
 impl ExtensionKind {
@@ -82,6 +85,7 @@ impl ExtensionKind {
         Self::TokenSync,
         Self::PartialFetch,
         Self::Lock,
+        Self::Heartbeat,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -101,6 +105,7 @@ impl ExtensionKind {
             }
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
+            Self::Heartbeat => protocol >= PROTOCOL_HEARTBEATS,
         }
     }
 
@@ -113,7 +118,7 @@ impl ExtensionKind {
     fn body_bytes_max(self) -> usize {
         match self {
             Self::AdminRequest | Self::AdminReply | Self::Control | Self::HttpAddress => MEMBERSHIP_BODY_BYTES_MAX,
-            Self::AccessReply | Self::TokenSync => MEMBERSHIP_BODY_BYTES_MAX,
+            Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData => 0,
             Self::Transaction | Self::StreamRequest => REQUEST_FRAME_BYTES_MAX,
@@ -144,6 +149,22 @@ pub fn encode_control(message: &Control, out: &mut BytesMut) -> Result<(), WireE
 /// If the frame has another kind, or is oversized or malformed. The caller must close the link.
 pub fn decode_control(frame: &Frame) -> Result<Control, ExtensionError> {
     decode(ExtensionKind::Control, frame)
+}
+
+/// Appends a heartbeat to a send buffer.
+///
+/// # Errors
+/// `FrameTooLarge`; the buffer's contents are unchanged.
+pub fn encode_heartbeat(heartbeat: &Heartbeat, out: &mut BytesMut) -> Result<(), WireError> {
+    encode_body(ExtensionKind::Heartbeat, 0, heartbeat, out)
+}
+
+/// Decodes a heartbeat.
+///
+/// # Errors
+/// If the frame has another kind, or is oversized or malformed. The caller must close the link.
+pub fn decode_heartbeat(frame: &Frame) -> Result<Heartbeat, ExtensionError> {
+    decode_body(ExtensionKind::Heartbeat, frame)
 }
 
 /// Appends an admin request to a send buffer. The reply echoes `id`.

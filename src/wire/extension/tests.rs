@@ -6,6 +6,7 @@ use crate::membership::paxos::{Acceptor, Ballot};
 use crate::membership::{
     Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
 };
+use crate::message::heartbeat::Faults;
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::message::{Fetch, FetchMode, OperationId, PartialFetch};
 use crate::ring::{Change, ClusterId, Founder, MemberId};
@@ -148,6 +149,13 @@ fn a_lock_message_matches_the_golden_file() {
     let samples =
         [LockMessage { time: Timestamp(1), ping: 2, pong: 3, acquires, releases: vec![(id, name)], advanced: vec![id], grants }];
     assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
+}
+
+#[test]
+fn a_heartbeat_matches_the_golden_file() {
+    let faults = Faults { is_stalled: true, unreachable: vec![crate::ring::MemberId(7)] };
+    let samples = [Heartbeat { time_ms: 1, echo_ms: Some(2), faults }];
+    assert_golden(ExtensionKind::Heartbeat, &samples, encode_heartbeat, decode_heartbeat);
 }
 
 #[test]

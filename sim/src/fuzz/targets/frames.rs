@@ -8,13 +8,14 @@ use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
 use henge::wire::{
     Frame, WireError, decode_access_reply, decode_access_request, decode_admin_reply, decode_admin_request, decode_authenticate,
-    decode_authenticated, decode_consensus, decode_control, decode_hello, decode_http_address, decode_lock, decode_message,
-    decode_partial_fetch, decode_proof, decode_refused, decode_reply, decode_request, decode_stream_data, decode_stream_reply,
-    decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply, encode_access_reply,
-    encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate, encode_authenticated, encode_consensus,
-    encode_control, encode_hello, encode_http_address, encode_lock, encode_message, encode_partial_fetch, encode_proof,
-    encode_refused, encode_reply, encode_request, encode_stream_data, encode_stream_reply, encode_stream_request,
-    encode_token_sync, encode_transaction, encode_transaction_reply, take_frame, take_stream_data_header,
+    decode_authenticated, decode_consensus, decode_control, decode_heartbeat, decode_hello, decode_http_address, decode_lock,
+    decode_message, decode_partial_fetch, decode_proof, decode_refused, decode_reply, decode_request, decode_stream_data,
+    decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply,
+    encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate,
+    encode_authenticated, encode_consensus, encode_control, encode_heartbeat, encode_hello, encode_http_address, encode_lock,
+    encode_message, encode_partial_fetch, encode_proof, encode_refused, encode_reply, encode_request, encode_stream_data,
+    encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction, encode_transaction_reply, take_frame,
+    take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -78,6 +79,7 @@ pub(super) fn targets() -> Vec<Target> {
         body("transactions", || [28..=28, 43..=43, 97..=97].map(frames_of_kinds).concat(), check_transaction, result_memory_max),
         body("partial-fetches", || frames_of_kinds(100..=100), check_partial_fetch, result_memory_max),
         body("locks", || frames_of_kinds(101..=101), check_lock, list_memory_max),
+        body("heartbeats", || frames_of_kinds(102..=102), check_heartbeat, list_memory_max),
         body("transfers", || [29..=30, 44..=44, 98..=98].map(frames_of_kinds).concat(), check_transfer, result_memory_max),
         body("messages", || frames_of_kinds(MESSAGES), |input, probe| check_message(MESSAGES, input, probe), list_memory_max),
         body("gossip", || frames_of_kinds(GOSSIP), |input, probe| check_message(GOSSIP, input, probe), |bytes| 2_048 + 16 * bytes),
@@ -291,6 +293,10 @@ fn check_transaction(input: &[u8], probe: &mut Probe) -> Result<Outcome, String>
 
 fn check_lock(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     check_frame(input, probe, decode_lock, |_, message, out: &mut BytesMut| encode_lock(message, out))
+}
+
+fn check_heartbeat(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    check_frame(input, probe, decode_heartbeat, |_, heartbeat, out: &mut BytesMut| encode_heartbeat(heartbeat, out))
 }
 
 fn check_partial_fetch(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {

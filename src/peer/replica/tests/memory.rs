@@ -58,6 +58,31 @@ fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
 }
 
 #[test]
+fn write_is_forwarded_past_an_owner_without_memory() {
+    let mut cluster = TestCluster::new(4);
+    let nodes = cluster.owners("k");
+    cluster.limit_memory(nodes[0], OVERHEAD_CRITICAL);
+    cluster.put(nodes[3], "k", "1", &NONE);
+    assert_eq!(cluster.found(nodes[3], "k").value, json("1"));
+}
+
+#[test]
+fn hints_are_refused_before_new_keys_and_none_is_dropped() {
+    const WRITES: usize = 4_000;
+    let mut cluster = TestCluster::new(4);
+    let [_, coordinator, down, fallback] = cluster.owners("{tag}").try_into().unwrap();
+    cluster.kill(down);
+    // Hints may take a megabyte at most.
+    cluster.limit_memory(fallback, MEMORY_BYTES / 4 * 3 - (1 << 20));
+    (0..WRITES).for_each(|number| drop(cluster.put(coordinator, &format!("{{tag}}{number}"), "1", &NONE)));
+    let store = cluster.peer(fallback).store();
+    let hints = store.hints();
+    assert!((100..WRITES * 3 / 4).contains(&hints) && store.hints_full() && !store.is_short_of_memory(), "{hints} hints");
+    cluster.limit_memory(fallback, OVERHEAD_HIGH);
+    assert_eq!(cluster.peer(fallback).store().hints(), hints);
+}
+
+#[test]
 fn cache_shrinks_under_memory_pressure() {
     let mut cluster = TestCluster::new(3);
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));

@@ -1,0 +1,195 @@
+//! The test of responsiveness that all requests share.
+//!
+//! Gossip takes seconds to declare a member dead, because that has costs: hints, failed requests and repair. Heartbeats only decide
+//! which owner a request prefers, so they can judge quickly and be wrong. An impaired member is still used if there is no other.
+
+use super::Cluster;
+use crate::broken::mutant;
+use crate::limits::{HEARTBEAT_INTERVAL_MS, SILENCE_MS, SLOW_DISK_MS};
+use crate::message::Lsn;
+use crate::message::heartbeat::{Faults, Heartbeat, PROTOCOL_HEARTBEATS};
+use crate::peer::{Effect, PeerMessage};
+use crate::ring::{MemberId, PartitionId};
+use smallvec::smallvec;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Times are monotonic milliseconds.
+#[derive(Default, Debug)]
+pub(in crate::peer) struct Heartbeats {
+    /// The time of the last message from each linked member that sends heartbeats.
+    received_ms: BTreeMap<MemberId, u64>,
+    /// The time in each member's last heartbeat, and when that arrived.
+    stamps: BTreeMap<MemberId, (u64, u64)>,
+    silent: BTreeSet<MemberId>,
+    /// The members whose last round trip was too long.
+    late: BTreeSet<MemberId>,
+    /// The members, including this one, that have last reported a fault.
+    faults: BTreeMap<MemberId, Faults>,
+    /// Since when the log has waited for its next write to end.
+    writing_since_ms: Option<u64>,
+    /// Until then the disk counts as stalled, because its last write was slow.
+    slow_until_ms: u64,
+    send_ms: u64,
+    wake_ms: u64,
+    /// This peer has missed a heartbeat. Until then, that explains long round trips, and reports of its silence.
+    excused_until_ms: u64,
+}
+
+impl Heartbeats {
+    #[inline]
+    pub fn next_wake(&self) -> Option<u64> {
+        (!self.received_ms.is_empty()).then_some(self.wake_ms)
+    }
+
+    /// Records that a write to the log is in progress, or waits for space.
+    #[inline]
+    pub fn on_log_wait(&mut self, now_ms: u64) {
+        self.writing_since_ms.get_or_insert(now_ms);
+    }
+
+    #[inline]
+    pub fn on_log_written(&mut self, now_ms: u64) {
+        self.discount_pause(now_ms);
+        let mut was_slow = self.writing_since_ms.take().is_some_and(|since_ms| now_ms >= since_ms + SILENCE_MS);
+        mutant!(SlowDiskForgotten, was_slow = false);
+        self.slow_until_ms = if was_slow { now_ms + SLOW_DISK_MS } else { 0 };
+    }
+
+    pub fn on_link_up(&mut self, member: MemberId, protocol: u16, now_ms: u64) {
+        self.on_link_down(member, now_ms);
+        if protocol >= PROTOCOL_HEARTBEATS {
+            self.received_ms.insert(member, now_ms);
+        }
+    }
+
+    pub fn on_link_down(&mut self, member: MemberId, now_ms: u64) {
+        self.discount_pause(now_ms);
+        self.received_ms.remove(&member);
+        self.stamps.remove(&member);
+        self.silent.remove(&member);
+        self.late.remove(&member);
+        // Without a link that has heartbeats, nothing would update this peer's own entry.
+        self.faults.retain(|other, _| *other != member && !self.received_ms.is_empty());
+        (self.send_ms, self.wake_ms) = (now_ms, now_ms);
+    }
+
+    /// Any message ends a silence.
+    #[inline]
+    pub fn on_message(&mut self, from: MemberId, now_ms: u64) {
+        self.discount_pause(now_ms);
+        if let Some(received_ms) = self.received_ms.get_mut(&from) {
+            *received_ms = now_ms;
+            if self.silent.remove(&from) {
+                tracing::info!(member = %from, "a silent member responds again");
+                self.wake_ms = now_ms;
+            }
+        }
+    }
+
+    /// Time in which this peer did not run is no evidence against others, or against its disk.
+    #[inline]
+    fn discount_pause(&mut self, now_ms: u64) {
+        if self.next_wake().is_some_and(|wake_ms| wake_ms < now_ms) {
+            let late_ms = now_ms - std::mem::replace(&mut self.wake_ms, now_ms);
+            for time_ms in self.received_ms.values_mut().chain(&mut self.writing_since_ms) {
+                *time_ms = now_ms.min(*time_ms + late_ms);
+            }
+            if now_ms >= self.send_ms + HEARTBEAT_INTERVAL_MS {
+                self.excused_until_ms = now_ms + SILENCE_MS;
+            }
+        }
+    }
+
+    #[inline]
+    fn is_silent_or_late(&self, member: MemberId) -> bool {
+        self.silent.contains(&member) || self.late.contains(&member)
+    }
+
+    /// Returns true if they differ from the member's last.
+    fn record(&mut self, member: MemberId, faults: &Faults) -> bool {
+        if *faults == Faults::default() {
+            self.faults.remove(&member).is_some()
+        } else {
+            self.faults.insert(member, faults.clone()).as_ref() != Some(faults)
+        }
+    }
+
+    fn send(&mut self, faults: &Faults, now_ms: u64, outbox: &mut Vec<Effect>) {
+        self.send_ms = now_ms + HEARTBEAT_INTERVAL_MS;
+        for member in self.received_ms.keys() {
+            let echo_ms = self.stamps.get(member).map(|(time_ms, arrived_ms)| time_ms.saturating_add(now_ms - arrived_ms));
+            let message = PeerMessage::Heartbeat(Box::new(Heartbeat { time_ms: now_ms, echo_ms, faults: faults.clone() }));
+            outbox.push(Effect::Send { to: smallvec![*member], message, after: Lsn(0) });
+        }
+    }
+}
+
+impl Cluster {
+    /// True if a member is live, and messages flow promptly in both directions.
+    #[inline]
+    pub fn is_responsive(&self, member: MemberId) -> bool {
+        self.is_live(member)
+            && !self.heartbeats.is_silent_or_late(member)
+            && self.heartbeats.faults.get(&member).is_none_or(|faults| !faults.unreachable.contains(&self.me))
+    }
+
+    /// True if a request to a member's replica may wait: it is unresponsive, or its disk is stalled or full.
+    #[inline]
+    pub fn is_stuck(&self, member: MemberId) -> bool {
+        !self.is_responsive(member) || self.heartbeats.faults.get(&member).is_some_and(|fault| fault.is_stalled)
+    }
+
+    /// True if a member would be a bad coordinator for a partition: it is stuck, or does not reach a majority of the owners.
+    #[inline]
+    pub fn is_impaired(&self, member: MemberId, partition: PartitionId) -> bool {
+        let is_cut_off = |fault: &Faults| {
+            let owners = self.owners_of(partition);
+            2 * owners.iter().filter(|owner| fault.unreachable.contains(owner)).count() >= owners.len()
+        };
+        self.is_stuck(member) || self.heartbeats.faults.get(&member).is_some_and(is_cut_off)
+    }
+
+    /// Returns true if the sender's condition has changed.
+    pub fn on_heartbeat(&mut self, from: MemberId, Heartbeat { time_ms, echo_ms, mut faults }: Heartbeat, now_ms: u64) -> bool {
+        let state = &mut self.heartbeats;
+        state.stamps.insert(from, (time_ms, now_ms));
+        let mut is_late = echo_ms.is_some_and(|echo_ms| now_ms.saturating_sub(echo_ms) >= SILENCE_MS);
+        mutant!(LateMemberTrusted, is_late = false);
+        if now_ms < state.excused_until_ms {
+            faults.unreachable.retain(|member| *member != self.me);
+            is_late &= state.late.contains(&from);
+        }
+        let has_changed = if is_late { state.late.insert(from) } else { state.late.remove(&from) };
+        if has_changed {
+            tracing::info!(member = %from, is_late, "the round trip to a member has crossed the limit");
+        }
+        state.record(from, &faults) || has_changed
+    }
+
+    /// Detects silence and a stalled disk, and sends a heartbeat if it is due or has news. Returns true in the latter case.
+    pub fn wake_heartbeats(&mut self, now_ms: u64, is_disk_full: bool, outbox: &mut Vec<Effect>) -> bool {
+        let state = &mut self.heartbeats;
+        if state.next_wake().is_none_or(|wake_ms| now_ms < wake_ms) {
+            return false;
+        }
+        state.discount_pause(now_ms);
+        let is_overdue = |since_ms: u64| now_ms >= since_ms + SILENCE_MS;
+        for (member, _) in state.received_ms.iter().filter(|(_, received_ms)| is_overdue(**received_ms)) {
+            if state.silent.insert(*member) {
+                tracing::info!(%member, "a member is silent; requests prefer other owners");
+            }
+        }
+        // On a full disk, the log may stop at any record.
+        let is_stalled = is_disk_full || now_ms < state.slow_until_ms || state.writing_since_ms.is_some_and(is_overdue);
+        let members = self.members.iter().map(|known| known.member);
+        let unreachable = members.filter(|member| !self.is_live(*member) || self.heartbeats.is_silent_or_late(*member)).collect();
+        let (state, faults) = (&mut self.heartbeats, Faults { is_stalled, unreachable });
+        let has_news = state.record(self.me, &faults);
+        if has_news || now_ms >= state.send_ms {
+            state.send(&faults, now_ms, outbox);
+        }
+        let deadlines = state.received_ms.values().chain(&state.writing_since_ms).map(|since_ms| since_ms + SILENCE_MS);
+        state.wake_ms = deadlines.filter(|due_ms| *due_ms > now_ms).fold(state.send_ms, u64::min);
+        has_news
+    }
+}

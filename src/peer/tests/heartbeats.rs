@@ -1,0 +1,56 @@
+//! Work that is in flight when a member falls silent, and pauses of the peer that judges.
+
+use super::*;
+use crate::limits::{HEARTBEAT_INTERVAL_MS, SILENCE_MS};
+use crate::membership::PROTOCOL;
+use crate::message::{KeyOperation, Transaction};
+
+/// Four peers: the owners of `k` in order, and then one that is none.
+fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
+    let mut cluster = TestCluster::new(4);
+    cluster.protocol = protocol;
+    (0..4).for_each(|node| cluster.connect(node));
+    let nodes: [usize; 4] = cluster.owners("k").try_into().unwrap();
+    cluster.put(nodes[0], "k", "1", &NONE);
+    cluster.wait(2_000);
+    (cluster, nodes)
+}
+
+#[test]
+fn scans_and_linearizable_reads_in_flight_leave_a_silent_member() {
+    let (mut cluster, [a, _, _, x]) = cluster(PROTOCOL);
+    cluster.machines[a].peer = None;
+    let list = List { prefix: bytes("{k}"), after: Bytes::new(), limit: 1, r: Quorum::Default, deadline_ms: 0 };
+    let scan = cluster.begin(x, Request::List(list));
+    let call = Call::Transaction(Transaction::new([KeyOperation::new("k").returning_value()]));
+    cluster.step(x, Event::Call { from: Origin { client: 1, request: 0 }, call });
+    cluster.wait(HEARTBEAT_INTERVAL_MS);
+    assert!(!cluster.replies.contains_key(&scan) && cluster.transaction_reply.is_none());
+    cluster.wait(SILENCE_MS);
+    assert!(matches!(cluster.replies[&scan], Reply::Listed(_)));
+    assert_eq!(cluster.transaction_reply.unwrap().unwrap().results[0].previous.as_ref().unwrap().value, json("1"));
+}
+
+#[test]
+fn paused_peer_blames_no_other_and_is_trusted_again_at_once() {
+    let (mut cluster, nodes @ [a, b, ..]) = cluster(PROTOCOL);
+    let paused = cluster.machines[a].peer.take();
+    cluster.wait(2 * SILENCE_MS);
+    assert_eq!(cluster.peer(b).stuck_members(), 1);
+    assert_eq!(cluster.peer(b).available_owners(b"k"), [cluster.id(b), cluster.id(nodes[2])]);
+    cluster.machines[a].peer = paused;
+    // Its heartbeat reports the paused peer as silent.
+    cluster.now.monotonic_ms += HEARTBEAT_INTERVAL_MS;
+    cluster.step(b, Event::Wake);
+    cluster.run();
+    cluster.step(a, Event::Wake);
+    assert_eq!(cluster.peer(a).stuck_members(), 0);
+    cluster.run();
+    assert_eq!(nodes.map(|node| cluster.peer(node).stuck_members()), [0; 4]);
+}
+
+#[test]
+fn older_members_send_no_heartbeats_and_are_not_judged() {
+    let (cluster, nodes) = cluster(4);
+    assert_eq!(nodes.map(|node| cluster.peer(node).stuck_members()), [0; 4]);
+}
