@@ -1,4 +1,4 @@
-//! Plain commands while one of three owners is frozen or dead. They run unordered, and must stay available and lose nothing.
+//! Commands while one of three owners is frozen or dead. Plain ones run unordered, and must stay available and lose nothing.
 
 use super::metered::{Metered, clients, race, sorted_integers};
 use crate::harness::until;
@@ -27,6 +27,22 @@ async fn plain_commands_succeed_while_an_owner_is_dead() {
     peers.cluster.peers[FAILING].wait().await;
     peers.cluster.peers[FAILING].start().await;
     check_recovery(&mut peers, &tags).await;
+}
+
+/// A command that went to the frozen owner would fail, unless gossip had declared that dead by then.
+#[tokio::test]
+async fn conditional_commands_avoid_a_frozen_owner_that_no_request_has_revealed() {
+    let mut peers = Metered::start("resp-frozen-idle", 3, &[]).await;
+    let tag = &tags_by_first_owner(&peers).await[FAILING];
+    let mut redis = Redis::connect(&peers.addresses[0]).await;
+    until("a first transaction", async || (redis.call(&format!("SET {tag}first v GET")).await.get(..1) != Some("-")).then_some(()))
+        .await;
+    peers.cluster.peers[FAILING].signal(Signal::STOP);
+    let is_noticed = async || peers.http(0, "GET /metrics", "", "").await.contains("\nhenge_members_stuck 1").then_some(());
+    until("the silence is noticed", is_noticed).await;
+    assert_eq!(redis.call(&format!("SET {tag}lock v NX")).await, "+OK");
+    assert_eq!(redis.call(&format!("HINCRBY {tag}hash field 2")).await, ":2");
+    peers.cluster.peers[FAILING].signal(Signal::CONT);
 }
 
 /// For each peer, a hash tag of which it is the first owner.

@@ -8,6 +8,7 @@ use crate::peer::{Effect, Event, LookupHints, PeerMessage};
 use crate::ring::MemberId;
 use crate::server::metrics::RequestId;
 use crate::storage::DiskDone;
+use std::time::Instant;
 
 impl Driver {
     /// Adds an event to the pending batch, and runs the batch if it is full.
@@ -50,7 +51,7 @@ impl Driver {
             inbox.retain(|(event, _)| matches!(event, Event::Disk(DiskDone::Written(_) | DiskDone::Prepared(_))));
         }
         if !inbox.is_empty() && self.signals.halted.borrow().is_none() {
-            let now = self.clock.now();
+            let (now, began) = (self.clock.now(), Instant::now());
             self.request_metrics.refresh_clock();
             let mut hints = match batch_size {
                 0..=1 => LookupHints::default(),
@@ -64,6 +65,7 @@ impl Driver {
                     Event::Message { from, message, .. } if tracing::enabled!(tracing::Level::DEBUG) => self.trace(*from, message),
                     _ => {}
                 }
+                self.step_metrics.add_event(event);
                 self.peer.handle_event(now, event, &mut hints, &mut self.outbox);
                 if matches!(self.outbox.last(), Some(Effect::Halt { .. })) {
                     // Events after a halt must get no response.
@@ -72,6 +74,7 @@ impl Driver {
             }
             self.peer.finish_batch(now, &mut self.outbox);
             self.execute_effects();
+            self.step_metrics.end_step(began.elapsed());
         }
         inbox.clear();
         self.inbox = inbox;

@@ -16,7 +16,7 @@ use super::connection::{BufferBudget, Connection};
 use super::disk::DiskThreads;
 use super::frontends::Frontends;
 use super::local_client::Usage;
-use super::metrics::{self, Queues, RequestMetrics, slot_key};
+use super::metrics::{self, Queues, RequestMetrics, StepMetrics, slot_key};
 use super::port::FRONTEND_CLIENT_ID;
 use super::survey::SurveyRequests;
 use crate::limits;
@@ -51,6 +51,7 @@ pub(super) struct Driver {
     pub(super) access: Arc<Access>,
     pub(super) tokens: TokenReplica,
     pub(super) request_metrics: RequestMetrics,
+    step_metrics: StepMetrics,
     pub(super) surveys: Rc<SurveyRequests>,
     /// The garbage collector's last report.
     pub(super) object_usage: ObjectUsage,
@@ -133,6 +134,7 @@ impl Driver {
             access,
             tokens,
             request_metrics,
+            step_metrics: StepMetrics::default(),
             surveys: Rc::default(),
             object_usage: ObjectUsage::default(),
             http_address: None,
@@ -211,6 +213,7 @@ impl Driver {
             held_replies: self.held_replies.len(),
             held_messages: self.held_messages.len(),
             unsent_bytes: self.unsent.bytes(),
+            steps: &self.step_metrics,
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
         metrics::render(

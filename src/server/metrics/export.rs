@@ -5,6 +5,7 @@
 //! Counters and histograms are exported from the start, at 0: `rate()` does not count the value with which a series first appears.
 
 use super::requests::{Labels, LatencyHistogram, OutcomeLabels, RequestMetrics, Series};
+use super::steps::StepMetrics;
 use crate::membership::{MemberReport, Phase, RingReport};
 use crate::message::{ComparisonStatus, Status, ViewState};
 use crate::object::ObjectUsage;
@@ -24,8 +25,8 @@ use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The driver's connection counts and queue depths.
-pub(in crate::server) struct Queues {
+/// The driver's connection counts, queue depths and step times.
+pub(in crate::server) struct Queues<'a> {
     /// Open connections per frontend.
     pub connections: Vec<(&'static str, usize)>,
     /// Responses and messages waiting for local WAL durability.
@@ -38,6 +39,7 @@ pub(in crate::server) struct Queues {
     pub stream_bytes: usize,
     /// Bytes queued on each link.
     pub links: Vec<(MemberId, usize)>,
+    pub steps: &'a StepMetrics,
 }
 
 type Labelled<M> = Family<Vec<(&'static str, String)>, M>;
@@ -104,7 +106,7 @@ pub(in crate::server) fn render(
     peer: &Peer,
     now: Now,
     request_metrics: &RequestMetrics,
-    queues: &Queues,
+    queues: &Queues<'_>,
     object_usage: ObjectUsage,
     access: &Access,
     disk: Option<&DiskMetrics>,
@@ -116,6 +118,13 @@ pub(in crate::server) fn render(
     names.apply(&mut status);
     requests(&mut scrape, request_metrics, queues);
     queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
+    let help = "Time for the core thread to handle one batch of requests, messages and timers";
+    scrape.registry.register_with_unit("step", help, Unit::Seconds, queues.steps.durations.clone());
+    scrape.gauge(
+        "members_stuck",
+        "Live members, including this one, that are silent or have a stalled or full disk",
+        peer.stuck_members(),
+    );
     transactions(&mut scrape, peer.transaction_stats());
     let help = "Redis writes that ran without the lock of their key's first owner, and may have merged with others";
     scrape.counter("resp_unordered_commands", help, peer.unordered_commands());
@@ -174,7 +183,17 @@ impl EncodeMetric for Latencies {
     }
 }
 
-fn requests(scrape: &mut Scrape, request_metrics: &RequestMetrics, queues: &Queues) {
+impl EncodeMetric for LatencyHistogram {
+    fn encode(&self, encoder: MetricEncoder<'_>) -> fmt::Result {
+        LatencyHistogram::encode(self, encoder)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
+    }
+}
+
+fn requests(scrape: &mut Scrape, request_metrics: &RequestMetrics, queues: &Queues<'_>) {
     let all_series = request_metrics.all_series(queues.connections.iter().map(|(frontend, _)| *frontend));
     let requests = Family::<OutcomeLabels, Counter>::default();
     for (labels, count) in all_series.iter().flat_map(Series::outcome_counts) {
@@ -194,7 +213,7 @@ fn requests(scrape: &mut Scrape, request_metrics: &RequestMetrics, queues: &Queu
     scrape.counter("siblings_hidden", "Siblings hidden from responses by last-writer-wins", request_metrics.hidden);
 }
 
-fn queue_depths(scrape: &mut Scrape, queues: &Queues, status: &Status, load: Load, pending_bytes: usize) {
+fn queue_depths(scrape: &mut Scrape, queues: &Queues<'_>, status: &Status, load: Load, pending_bytes: usize) {
     let connections = queues.connections.iter().map(|(frontend, open)| (frontend.to_string(), *open as i64));
     scrape.gauges("connections", "Open client connections, by frontend (door)", "door", connections);
     scrape.gauge("requests_in_flight", "Requests in flight at this coordinator", status.member.in_flight);
@@ -224,7 +243,7 @@ fn transactions(scrape: &mut Scrape, stats: TransactionStats) {
     scrape.gauge("partitions_unsettled", "Partitions with a batch that is not known to be committed", stats.unsettled_partitions);
 }
 
-fn objects(scrape: &mut Scrape, usage: ObjectUsage, queues: &Queues) {
+fn objects(scrape: &mut Scrape, usage: ObjectUsage, queues: &Queues<'_>) {
     scrape.gauge("objects", "Large objects in the partitions whose garbage this peer collects", usage.objects);
     scrape.bytes("object_stored", "Chunks of published objects in those partitions", usage.stored_bytes);
     scrape.bytes("object_uploading", "Chunks of unfinished uploads in those partitions", usage.uploading_bytes);
@@ -334,7 +353,7 @@ fn repair(scrape: &mut Scrape, status: &Status) {
     );
 }
 
-fn membership(scrape: &mut Scrape, status: &Status, queues: &Queues) {
+fn membership(scrape: &mut Scrape, status: &Status, queues: &Queues<'_>) {
     let links = status.links.iter().map(|link| (link.name.clone(), i64::from(link.up)));
     scrape.gauges("link_up", "1 while there is a connection to the member", "member", links);
     let gossip = &status.gossip;

@@ -2,6 +2,8 @@
 
 mod export;
 mod requests;
+mod steps;
 
 pub(super) use export::{Queues, render, resident_bytes};
 pub(super) use requests::{RequestId, RequestMetrics, histogram, slot_key};
+pub(super) use steps::StepMetrics;

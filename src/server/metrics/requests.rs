@@ -161,7 +161,7 @@ impl Series {
 }
 
 impl LatencyHistogram {
-    fn observe(&mut self, elapsed: u64) {
+    pub(super) fn observe(&mut self, elapsed: u64) {
         self.counts[BUCKETS_NS.iter().take_while(|end| **end < elapsed).count()] += 1;
         self.nanoseconds += u128::from(elapsed);
     }

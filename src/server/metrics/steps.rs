@@ -1,0 +1,85 @@
+//! The durations of the core's steps, each of which handles one batch of events. No request advances during another's step.
+
+use super::requests::LatencyHistogram;
+use crate::limits::LONG_STEP_MS;
+use crate::message::{Message, Request};
+use crate::peer::{Call, Event, PeerMessage};
+use std::time::{Duration, Instant};
+
+/// The least time between two reports of long steps.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(in crate::server) struct StepMetrics {
+    pub(super) durations: LatencyHistogram,
+    /// The kinds of the events in the current step.
+    causes: Vec<&'static str>,
+    logged_at: Option<Instant>,
+}
+
+impl StepMetrics {
+    /// Call this before the peer handles the event, and moves out of it.
+    #[inline]
+    pub(in crate::server) fn add_event(&mut self, event: &Event) {
+        self.causes.push(kind_of(event));
+    }
+
+    pub(in crate::server) fn end_step(&mut self, duration: Duration) {
+        self.durations.observe(duration.as_nanos() as u64);
+        if duration >= Duration::from_millis(LONG_STEP_MS) && self.logged_at.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
+            self.logged_at = Some(Instant::now());
+            tracing::warn!(took_ms = duration.as_millis() as u64, events = %self.describe(), "long step");
+        }
+        self.causes.clear();
+    }
+
+    fn describe(&mut self) -> String {
+        self.causes.sort_unstable();
+        Vec::from_iter(self.causes.chunk_by(|a, b| a == b).map(|same| format!("{} x {}", same.len(), same[0]))).join(", ")
+    }
+}
+
+#[inline]
+fn kind_of(event: &Event) -> &'static str {
+    match event {
+        Event::Call { call: Call::Transaction(_), .. } => "transaction",
+        Event::Call { call, .. } => match call.request() {
+            Some(Request::Get(_)) => "read",
+            Some(Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_)) => "write",
+            Some(Request::List(_)) => "scan",
+            _ => "other call",
+        },
+        Event::Message { message: PeerMessage::Data(message), .. } => match message {
+            Message::Apply(_) | Message::ApplyAll(_) => "replicated write",
+            Message::Fetch(_) | Message::Confirm(_) => "replica read",
+            Message::Fetched(_) | Message::Agreed(_) | Message::Confirmed(_) => "read response",
+            Message::Applied(_) => "acknowledgement",
+            Message::ScanAsk(_) | Message::ScanPage(_) => "scan",
+            Message::Forward(_) | Message::Forwarded(_) => "forwarded request",
+            Message::Comparing(_) => "anti-entropy",
+            _ => "other message",
+        },
+        Event::Message { message: PeerMessage::PartialFetch(_), .. } => "replica read",
+        Event::Message { message: PeerMessage::Consensus(_), .. } => "consensus",
+        Event::Message { message: PeerMessage::Control(_), .. } => "ring change",
+        Event::Message { message: PeerMessage::Lock(_), .. } | Event::Unlock(_) => "lock",
+        Event::Message { message: PeerMessage::Heartbeat(_), .. } => "heartbeat",
+        Event::LinkUp { .. } | Event::LinkDown { .. } => "link change",
+        Event::Disk(_) => "disk job",
+        Event::Wake => "timer",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn step_is_described_by_its_own_events() {
+        let mut steps = StepMetrics::default();
+        steps.add_event(&Event::Wake);
+        steps.end_step(Duration::ZERO);
+        [Event::Wake, Event::Unlock(Vec::new()), Event::Wake].iter().for_each(|event| steps.add_event(event));
+        assert_eq!(steps.describe(), "1 x lock, 2 x timer");
+    }
+}
