@@ -19,6 +19,8 @@ pub(super) struct Stats {
     started_ms: u64,
     /// Operator alarms, kept until the process exits.
     alarms: Vec<String>,
+    /// True if the driver has recently refused an upload or download for lack of memory.
+    pub is_refusing_streams: bool,
 }
 
 impl Stats {
@@ -31,6 +33,7 @@ impl Stats {
             fallback_reads: 0,
             started_ms: now.monotonic_ms,
             alarms: Vec::new(),
+            is_refusing_streams: false,
         }
     }
 

@@ -102,7 +102,14 @@ impl Peer {
         let store = self.replica.store();
         let disk = store.is_full().then_some("its disk is full: writes are rejected. Free disk space, or remove keys");
         let memory = "it has no memory left for new keys. Start it with a larger --memory, or remove keys";
-        disk.into_iter().chain(store.is_short_of_memory().then_some(memory)).map(str::to_string)
+        let streams = "it refuses some uploads or downloads. Start it with a larger --memory, or spread them over more peers";
+        let others = [(store.is_short_of_memory(), memory), (self.env.stats.is_refusing_streams, streams)];
+        disk.into_iter().chain(others.into_iter().filter_map(|(is_active, text)| is_active.then_some(text))).map(str::to_string)
+    }
+
+    /// Raises or clears the alarm for uploads and downloads that are refused for lack of memory.
+    pub(crate) fn set_refusing_streams(&mut self, is_refusing: bool) {
+        self.env.stats.is_refusing_streams = is_refusing;
     }
 
     /// The number of live members that requests avoid.

@@ -174,11 +174,12 @@ impl Driver {
         let streams = self.frontends.objects().fit_budget(self.peer.store().resources().memory_free as usize);
         self.peer.set_memory_overhead(limits::MEMORY_BYTES_BASELINE + connections + streams);
         let now_ms = self.clock.now().monotonic_ms;
-        if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS
-            && let Some(resident) = metrics::resident_bytes()
-        {
+        if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
-            self.peer.set_resident_memory(resident as usize);
+            self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
+            if let Some(resident) = metrics::resident_bytes() {
+                self.peer.set_resident_memory(resident as usize);
+            }
         }
         self.peer.next_wake()
     }

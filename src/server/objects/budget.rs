@@ -1,6 +1,6 @@
 //! Each stream's handle on the shared [`Ledger`], which adds the clock and the waiting.
 
-use super::ledger::{IDLE_TIMEOUT, Ledger, State, Stream};
+use super::ledger::{Direction, IDLE_TIMEOUT, Ledger, State, Stream};
 use crate::message::{Failure, FailureKind};
 use slotmap::DefaultKey;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,6 +10,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a stream waits for memory before stalled ones are evicted for it.
 const EVICTION_DELAY: Duration = Duration::from_millis(100);
+
+/// How long a refused stream is reported.
+const REFUSAL_MEMORY: Duration = Duration::from_secs(60);
 
 /// Streams get at most 1/n of the process's memory.
 const CEILING_SHARE: usize = 4;
@@ -47,11 +50,12 @@ impl Budget {
     }
 
     /// Waits for a stream's admission.
-    pub async fn reserve(&self, bytes: usize) -> Result<Reservation, Failure> {
+    pub async fn reserve(&self, direction: Direction, bytes: usize) -> Result<Reservation, Failure> {
         let (wake, started) = (Arc::new(Notify::new()), Instant::now());
-        let reservation = Reservation { budget: self.clone(), id: self.ledger().open(bytes, wake.clone()), wake };
+        let reservation = Reservation { budget: self.clone(), id: self.ledger().open(direction, bytes, wake.clone()), wake };
         while reservation.state() == State::Queued {
             if started.elapsed() >= IDLE_TIMEOUT {
+                self.ledger().refused_at = Some(Instant::now());
                 let message = "too many transfers for this peer's --memory; nothing was changed; retry later or use another peer";
                 return Err(Failure::new(FailureKind::Overloaded, message));
             }
@@ -64,6 +68,11 @@ impl Budget {
 
     pub fn load(&self) -> (usize, usize) {
         self.ledger().load()
+    }
+
+    /// True if a stream has recently been refused.
+    pub fn is_refusing(&self) -> bool {
+        self.ledger().refused_at.is_some_and(|time| time.elapsed() < REFUSAL_MEMORY)
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {

@@ -5,6 +5,7 @@
 
 use super::backend::PeerBackend;
 use super::budget::{Budget, Reservation};
+use super::ledger::Direction;
 use super::{Objects, UPKEEP_INTERVAL};
 use crate::limits::STREAM_PIECE_BYTES;
 use crate::message::{Failure, FailureKind, Manifest};
@@ -105,7 +106,7 @@ struct Feeder {
 
 impl Feeder {
     async fn run(mut self, budget: &Budget, bytes: usize, demand: &Notify, pieces: &mpsc::Sender<Bytes>) -> Result<(), Failure> {
-        let reservation = self.with_upkeep(None, budget.reserve(bytes)).await?;
+        let reservation = self.with_upkeep(None, budget.reserve(Direction::Download, bytes)).await?;
         while let Some(chunk) = self.download.next(reservation.open_window()).await? {
             self.upkeep_at = Instant::now() + UPKEEP_INTERVAL;
             for piece in chunk.chunks(STREAM_PIECE_BYTES) {

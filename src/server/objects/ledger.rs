@@ -1,6 +1,7 @@
 //! The policy that divides memory among streams. It has no clock and never waits.
 //!
-//! * Streams are admitted in order of arrival, with all the memory that they need. None waits for memory while it holds some.
+//! * Uploads are admitted in order of arrival, and so are downloads, with all the memory that they need. None waits for memory while
+//!   it holds some. Each direction leaves a share to the other, since its streams can last for hours.
 //! * While streams wait, those whose clients lag the most are evicted, which ends them. Their memory goes to the newest
 //!   streams, which thus do not wait for a whole backlog of stalled ones to take their turns.
 //! * A stream's *window* holds further chunks in flight. Windows are optional, and are equal shares of a separate pool.
@@ -22,21 +23,42 @@ const STEADY_BYTES_PER_SECOND: f64 = 32_768.0;
 const LAG_MAX: Duration = Duration::from_secs(5);
 /// Chunks in all windows. More would only wait in the backend.
 const WINDOW_POOL_CHUNKS_MAX: usize = 4 * OBJECT_WINDOW_CHUNKS;
+/// One direction leaves 1/n of the memory to the other.
+const RESERVED_SHARE: usize = 4;
 /// Every waiting stream asks for evictions; this bounds how often all streams are examined.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     streams: SlotMap<DefaultKey, Stream>,
-    /// The memory of all admitted streams, without their windows.
-    bytes: usize,
+    /// Indexed by [`Direction`].
+    lanes: [Lane; 2],
+    /// The limit for all admitted streams, without their windows.
     bytes_max: usize,
-    queue: VecDeque<DefaultKey>,
+    /// The same for one direction.
+    lane_bytes_max: usize,
+    /// When a stream last gave up waiting.
+    pub refused_at: Option<Instant>,
     next_eviction: Option<Instant>,
     /// The open windows' sizes, in chunks.
     windows: BTreeMap<DefaultKey, usize>,
     window_chunks: usize,
     window_chunks_max: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Direction {
+    #[default]
+    Upload,
+    Download,
+}
+
+/// The streams of one direction.
+#[derive(Debug, Default)]
+struct Lane {
+    /// The memory of the admitted ones, without their windows.
+    bytes: usize,
+    queue: VecDeque<DefaultKey>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -51,6 +73,7 @@ pub(super) enum State {
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     state: State,
+    direction: Direction,
     /// Notified when the state changes.
     wake: Arc<Notify>,
     bytes: usize,
@@ -111,31 +134,34 @@ impl Ledger {
     pub fn set_limit(&mut self, bytes: usize) {
         self.window_chunks_max = (bytes / 4 / OBJECT_CHUNK_BYTES as usize).min(WINDOW_POOL_CHUNKS_MAX);
         self.bytes_max = bytes - self.window_chunks_max * OBJECT_CHUNK_BYTES as usize;
+        self.lane_bytes_max = self.bytes_max - self.bytes_max / RESERVED_SHARE;
         self.admit();
     }
 
     /// The number of streams, and the size of their buffers and windows.
     pub fn load(&self) -> (usize, usize) {
-        (self.streams.len(), self.bytes + self.window_chunks * OBJECT_CHUNK_BYTES as usize)
+        (self.streams.len(), self.admitted_bytes() + self.window_chunks * OBJECT_CHUNK_BYTES as usize)
     }
 
     /// Queues a stream that needs this much memory.
-    pub fn open(&mut self, bytes: usize, wake: Arc<Notify>) -> DefaultKey {
-        let id = self.streams.insert(Stream { bytes, wake, ..Stream::default() });
-        self.queue.push_back(id);
+    pub fn open(&mut self, direction: Direction, bytes: usize, wake: Arc<Notify>) -> DefaultKey {
+        let id = self.streams.insert(Stream { direction, bytes, wake, ..Stream::default() });
+        self.lanes[direction as usize].queue.push_back(id);
         self.admit();
         id
     }
 
     pub fn close(&mut self, id: DefaultKey) {
         self.close_window(id);
-        match self.streams.remove(id) {
-            Some(Stream { state: State::Admitted, bytes, .. }) => self.bytes -= bytes,
-            Some(Stream { state: State::Evicted, bytes, .. }) => {
-                self.bytes -= bytes;
-                self.queue.rotate_right(self.queue.len().min(1));
+        let Some(Stream { state, direction, bytes, .. }) = self.streams.remove(id) else { return };
+        let lane = &mut self.lanes[direction as usize];
+        match state {
+            State::Queued => lane.queue.retain(|queued| *queued != id),
+            State::Admitted => lane.bytes -= bytes,
+            State::Evicted => {
+                lane.bytes -= bytes;
+                self.lanes.iter_mut().for_each(|lane| lane.queue.rotate_right(lane.queue.len().min(1)));
             }
-            _ => self.queue.retain(|queued| *queued != id),
         }
         self.admit();
     }
@@ -147,7 +173,7 @@ impl Ledger {
     /// Takes back a part of an admitted stream's memory for good.
     pub fn release(&mut self, id: DefaultKey, bytes: usize) {
         self.streams[id].bytes -= bytes;
-        self.bytes -= bytes;
+        self.lanes[self.streams[id].direction as usize].bytes -= bytes;
         self.admit();
     }
 
@@ -157,16 +183,19 @@ impl Ledger {
             return;
         }
         self.next_eviction = Some(now + EVICTION_INTERVAL);
-        let mut wanted: usize =
-            self.streams.values().filter(|stream| stream.state != State::Evicted).map(|stream| stream.bytes).sum();
+        let mut wanted = [0; 2];
+        for stream in self.streams.values().filter(|stream| stream.state != State::Evicted) {
+            wanted[stream.direction as usize] += stream.bytes;
+        }
         let mut laggards: Vec<&mut Stream> = self.streams.values_mut().filter(|stream| stream.overdue(now).is_some()).collect();
         laggards.sort_by_key(|stream| Reverse(stream.overdue(now)));
         for stream in laggards {
-            if wanted <= self.bytes_max {
-                break;
+            let total: usize = wanted.iter().map(|bytes| self.lane_bytes_max.min(*bytes)).sum();
+            let lane = &mut wanted[stream.direction as usize];
+            if total > self.bytes_max || *lane > self.lane_bytes_max {
+                *lane -= stream.bytes;
+                stream.enter(State::Evicted);
             }
-            wanted -= stream.bytes;
-            stream.enter(State::Evicted);
         }
     }
 
@@ -187,12 +216,22 @@ impl Ledger {
         chunks
     }
 
-    /// One stream can run under any limit.
+    fn admitted_bytes(&self) -> usize {
+        self.lanes[0].bytes + self.lanes[1].bytes
+    }
+
+    /// One stream in each direction can run under any limit.
     fn admit(&mut self) {
-        while let Some(id) = self.queue.pop_front_if(|id| self.bytes == 0 || self.bytes + self.streams[*id].bytes <= self.bytes_max)
-        {
-            self.bytes += self.streams[id].bytes;
-            self.streams[id].enter(State::Admitted);
+        let mut total = self.admitted_bytes();
+        for Lane { bytes, queue } in &mut self.lanes {
+            while let Some(id) = queue.pop_front_if(|id| {
+                let needed = self.streams[*id].bytes;
+                *bytes == 0 || (total + needed <= self.bytes_max && *bytes + needed <= self.lane_bytes_max)
+            }) {
+                let stream = &mut self.streams[id];
+                (*bytes, total) = (*bytes + stream.bytes, total + stream.bytes);
+                stream.enter(State::Admitted);
+            }
         }
     }
 }

@@ -106,6 +106,11 @@ impl Objects {
         self.budget.load()
     }
 
+    /// See [`Budget::is_refusing`].
+    pub(super) fn is_refusing(&self) -> bool {
+        self.budget.is_refusing()
+    }
+
     /// See [`Budget::fit`].
     pub(super) fn fit_budget(&self, free_bytes: usize) -> usize {
         self.budget.fit(free_bytes)

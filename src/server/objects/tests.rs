@@ -1,5 +1,6 @@
 //! The service without a peer. `tests/` covers publication.
 
+use super::ledger::Direction;
 use super::*;
 use crate::limits::{OBJECT_BYTES_MAX, OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
 use crate::message::{Expiry, Found, InternalKey, KeyOperation, ObjectId, Reply, Request, Value};
@@ -104,7 +105,7 @@ async fn streams_leave_half_of_the_free_memory_to_keys() {
     for free_bytes in [0, 20 << 20] {
         let (budget, mut admitted) = (Budget::new(256 << 20), Vec::new());
         budget.fit(free_bytes);
-        while let Ok(reservation) = tokio::time::timeout(Duration::ZERO, budget.reserve(CHUNK_BYTES)).await {
+        while let Ok(reservation) = tokio::time::timeout(Duration::ZERO, budget.reserve(Direction::Download, CHUNK_BYTES)).await {
             admitted.push(reservation.unwrap());
         }
         assert!(admitted.len() > 8 && budget.fit(free_bytes) <= free_bytes / 2);

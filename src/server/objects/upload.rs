@@ -2,6 +2,7 @@
 
 use super::backend::PeerBackend;
 use super::budget::Reservation;
+use super::ledger::Direction;
 use super::{Objects, Source, UPKEEP_INTERVAL};
 use crate::limits::{OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
 use crate::message::{Body, Failure, FailureKind, TransactionOutcome};
@@ -64,7 +65,8 @@ pub(super) async fn run(
     declared_length.map(Publication::check_length).transpose()?;
     let may_be_small = declared_length.is_none_or(|length| length <= Body::verbatim_bytes_max(&publication.content_type) as u64);
     let buffer_bytes = if may_be_small { VALUE_BYTES_MAX } else { CHUNK_BYTES };
-    let reservation = objects.unless_interrupted(objects.budget.reserve(buffer_bytes + source.piece_bytes_max())).await?;
+    let reservation =
+        objects.unless_interrupted(objects.budget.reserve(Direction::Upload, buffer_bytes + source.piece_bytes_max())).await?;
     let writer = Writer { reservation: &reservation, upload: None, upkeep_at: Instant::now() + UPKEEP_INTERVAL };
     let mut receiver = Receiver { source, declared_length, length: 0, piece: Bytes::new(), buffer: Vec::new(), writer };
     if let Some(outcome) = objects.unless_interrupted(receiver.receive(&objects.backend, publication, may_be_small)).await? {

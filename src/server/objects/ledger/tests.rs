@@ -1,5 +1,6 @@
 //! Bounds, fairness and eviction.
 
+use super::Direction::{Download, Upload};
 use super::State::{Admitted, Evicted, Queued};
 use super::*;
 
@@ -7,7 +8,7 @@ const MIB: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn ledger(bytes_max: usize) -> Ledger {
-    Ledger { bytes_max, ..Ledger::default() }
+    Ledger { bytes_max, lane_bytes_max: bytes_max, ..Ledger::default() }
 }
 
 fn wait(stream: &mut Stream, duration: Duration) {
@@ -19,7 +20,7 @@ fn wait(stream: &mut Stream, duration: Duration) {
 #[test]
 fn streams_are_admitted_in_order_and_within_the_limit() {
     let mut ledger = ledger(4 * MIB);
-    let [first, abandoned, large, small] = [3, 2, 2, 1].map(|size| ledger.open(size * MIB, Arc::default()));
+    let [first, abandoned, large, small] = [3, 2, 2, 1].map(|size| ledger.open(Download, size * MIB, Arc::default()));
     ledger.close(abandoned);
     assert_eq!([first, large, small].map(|id| ledger.stream(id).state), [Admitted, Queued, Queued]);
     ledger.release(first, MIB);
@@ -35,7 +36,7 @@ fn streams_are_admitted_in_order_and_within_the_limit() {
 fn newcomers_evict_the_worst_laggards_but_no_steady_stream() {
     let (mut ledger, mut now) = (ledger(3 * MIB), Instant::now());
     let ids = [50 << 10, 8 << 10, 0].map(|bytes_per_second| {
-        let id = ledger.open(MIB, Arc::default());
+        let id = ledger.open(Download, MIB, Arc::default());
         let stream = ledger.stream(id);
         stream.record_progress(513 << 10);
         for _ in 0..10 {
@@ -50,7 +51,23 @@ fn newcomers_evict_the_worst_laggards_but_no_steady_stream() {
         now += EVICTION_INTERVAL;
         ledger.evict(now);
         assert_eq!(ids.map(|id| ledger.stream(id).state == Evicted), [false, waiting > 1, waiting > 0]);
-        ledger.open(MIB, Arc::default());
+        ledger.open(Download, MIB, Arc::default());
+    }
+}
+
+#[test]
+fn a_backlog_in_one_direction_leaves_a_share_to_the_other() {
+    for (busy, other) in [(Download, Upload), (Upload, Download)] {
+        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        ledger.set_limit(MIB);
+        let backlog = [(); 400].map(|()| ledger.open(busy, MIB / 16, Arc::default()));
+        let late = [(); 5].map(|()| ledger.open(other, MIB / 16, Arc::default()));
+        assert_eq!(late.map(|id| ledger.stream(id).state), [Admitted, Admitted, Admitted, Admitted, Queued]);
+        ledger.close(late[4]);
+        // The backlog could not use this stream's memory.
+        ledger.stream(late[0]).begin_wait(now);
+        ledger.evict(now + LAG_MAX);
+        assert_eq!([late[0], backlog[11], backlog[12]].map(|id| ledger.stream(id).state), [Admitted, Admitted, Queued]);
     }
 }
 
@@ -69,14 +86,14 @@ fn a_trickle_times_out_unless_it_is_kept_alive() {
 #[test]
 fn windows_converge_on_equal_shares() {
     let mut ledger = Ledger { window_chunks_max: 6, ..Ledger::default() };
-    let ids = [(); 2].map(|()| ledger.open(0, Arc::default()));
+    let ids = [(); 2].map(|()| ledger.open(Download, 0, Arc::default()));
     assert_eq!([(); 5].map(|()| ids.map(|id| ledger.open_window(id))), [[6, 0], [5, 1], [4, 2], [3, 3], [3, 3]]);
 }
 
 #[test]
 fn a_newcomer_overtakes_a_backlog_of_stalled_streams() {
     let (mut ledger, now) = (ledger(MIB), Instant::now());
-    let ids = [(); 100].map(|()| ledger.open(MIB, Arc::default()));
+    let ids = [(); 100].map(|()| ledger.open(Download, MIB, Arc::default()));
     ledger.stream(ids[0]).begin_wait(now);
     ledger.evict(now + LAG_MAX);
     ledger.close(ids[0]);
