@@ -29,6 +29,9 @@ use bytes::Bytes;
 
 /// Deltas of this size are tolerated however small the entry has become.
 const DELTA_BYTES_MIN: usize = 1 << 10;
+/// A patch that removes more than this many versions, and most of the collection, rewrites it instead. Removing a version in place
+/// decodes its whole block.
+const PATCH_REMOVALS_MIN: usize = 64;
 /// What a version is assumed to take in a record besides its path and value.
 const VERSION_BYTES: usize = 64;
 
@@ -111,8 +114,9 @@ impl Store {
             let more = Size::of(patch.versions());
             size.bytes + more.bytes + (size.leaves + more.leaves) * VERSION_BYTES <= RECORD_BYTES_MAX / 2
         };
-        let Some(patch) = unpack(incoming).ok().filter(fits) else {
-            // The general path words the error.
+        let is_small = |patch: &Entry| collection.versions.count_dots(patch.context()) <= (size.leaves / 2).max(PATCH_REMOVALS_MIN);
+        let Some(patch) = unpack(incoming).ok().filter(fits).filter(is_small) else {
+            // The general path words the errors.
             self.keep_collection(partition, key.clone(), collection);
             return self.apply(partition, &key, incoming, dedup_entry);
         };

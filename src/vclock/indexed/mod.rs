@@ -9,6 +9,7 @@ use super::packed::{BLOCK_LEAVES, Blocks};
 use super::{Dot, DotSet, Entry, Kind, Path, Selection, Size, Totals, Version};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Memory of an added version or a row of the totals, apart from its path and value.
@@ -121,20 +122,32 @@ impl IndexedEntry {
 
     /// The versions with these dots, in any order.
     pub fn with_dots(&self, dots: &DotSet) -> Vec<Version> {
-        let (mut leaves, mut versions) = (Vec::new(), Vec::new());
-        for (actor, interval) in dots.runs().flat_map(|(actor, run)| run.iter().map(move |interval| (actor, interval))) {
-            let range = Dot { actor, counter: interval.first }..=Dot { actor, counter: interval.last };
-            let from = self.base_dots.partition_point(|(dot, _)| dot < range.start());
-            let in_base = self.base_dots[from..].iter().take_while(|(dot, _)| range.contains(dot));
-            leaves.extend(in_base.map(|(_, leaf)| *leaf as usize).filter(|leaf| self.is_live(*leaf)));
-            versions.extend(self.added_paths.range(range).map(|(dot, path)| self.added[&(path.clone(), *dot)].clone()));
-        }
+        let mut versions = Vec::from_iter(self.added_with_dots(dots).map(|(dot, path)| self.added[&(path.clone(), *dot)].clone()));
+        let mut leaves = Vec::from_iter(self.leaves_with_dots(dots));
         leaves.sort_unstable();
         for in_block in leaves.chunk_by(|a, b| a / BLOCK_LEAVES == b / BLOCK_LEAVES) {
             let block = self.decode(&self.blocks(), in_block[0] / BLOCK_LEAVES);
             versions.extend(in_block.iter().map(|leaf| block[leaf % BLOCK_LEAVES].clone()));
         }
         versions
+    }
+
+    /// The number of versions with these dots. Decodes none.
+    pub(crate) fn count_dots(&self, dots: &DotSet) -> usize {
+        self.added_with_dots(dots).count() + self.leaves_with_dots(dots).count()
+    }
+
+    fn added_with_dots<'a>(&'a self, dots: &'a DotSet) -> impl Iterator<Item = (&'a Dot, &'a Path)> {
+        ranges(dots).flat_map(|range| self.added_paths.range(range))
+    }
+
+    /// The live leaves of the base with these dots.
+    fn leaves_with_dots<'a>(&'a self, dots: &'a DotSet) -> impl Iterator<Item = usize> {
+        let in_base = ranges(dots).flat_map(|range| {
+            let from = self.base_dots.partition_point(|(dot, _)| dot < range.start());
+            self.base_dots[from..].iter().take_while(move |(dot, _)| range.contains(dot))
+        });
+        in_base.map(|(_, leaf)| *leaf as usize).filter(|leaf| self.is_live(*leaf))
     }
 
     /// Removes live versions, then adds some whose dots are not live.
@@ -198,3 +211,8 @@ impl IndexedEntry {
 }
 
 const VALID: &str = "the base was decoded in full when it was indexed";
+
+fn ranges(dots: &DotSet) -> impl Iterator<Item = RangeInclusive<Dot>> {
+    let intervals = dots.runs().flat_map(|(actor, run)| run.iter().map(move |interval| (actor, interval)));
+    intervals.map(|(actor, interval)| Dot { actor, counter: interval.first }..=Dot { actor, counter: interval.last })
+}

@@ -52,6 +52,18 @@ fn cost(cluster: &TestCluster) -> [u64; 3] {
     [work().map(|work| work.log_bytes).sum(), cluster.sent_bytes.unwrap(), work().map(|work| work.decoded_versions).sum()]
 }
 
+#[test]
+fn deleting_a_collection_decodes_each_member_only_a_few_times() {
+    const MEMBERS: u64 = 2_000;
+    let mut cluster = filled(MEMBERS);
+    written(cluster.request(0, add([MEMBERS])));
+    let [.., before] = cost(&cluster);
+    written(cluster.request(1, remove("set", "", &NONE)));
+    let per_replica = (cost(&cluster)[2] - before) / 3;
+    assert!(per_replica <= 5 * MEMBERS, "{per_replica} versions decoded");
+    assert!(matches!(cluster.get(2, "set"), Reply::Missing(_)));
+}
+
 type Operation = fn(&mut TestCluster, usize, u64);
 
 #[test]
