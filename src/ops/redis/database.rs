@@ -12,7 +12,8 @@ use crate::broken::mutant;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::lock::{LockMode, LockRequest};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Reply, Request, Transaction, TransactionOutcome, TransactionReply,
+    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Quorum, Reply, Request, Transaction, TransactionOutcome,
+    TransactionReply,
 };
 use crate::ops::{Backend, Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
 use crate::vclock::{Path, element_name};
@@ -173,6 +174,14 @@ impl<B: RedisBackend> Database<B> {
                 mutant!(LinearizableReadPlain, consistency = Consistency::Sloppy);
                 Ok(Read { part, consistency, ..read_of(key) }.send(self).await?.into_found())
             }
+        }
+    }
+
+    /// Like [`Database::peek`], but from one replica, which may be stale.
+    pub(super) async fn peek_one_replica(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
+        match &self.mode {
+            Mode::Staged(stage) => stage.read(key, &part),
+            _ => Ok(Read { part, r: Quorum::Exactly(1), ..read_of(key) }.send(self).await?.into_found()),
         }
     }
 

@@ -9,7 +9,7 @@ use super::response::{CommandResult, Response};
 use super::strings::Failures;
 use super::update::Update;
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{Expiry, Value};
+use crate::message::{Expiry, FailureKind, Value};
 use crate::ops::{Change, Part};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -44,9 +44,15 @@ pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
 
 /// The write of an [`Update::Delete`].
 pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
-    // Read first, because the receipt also lists expired versions that are not yet reclaimed. A failed read must not prevent the
-    // delete.
-    let was_missing = matches!(db.peek(key, Part::Whole).await, Ok(None));
+    // Read first, because the receipt also lists expired versions that are not yet reclaimed.
+    let was_missing = match db.peek(key, Part::Whole).await {
+        // A key can be too large for a majority read, and must then be deleted all the same.
+        Err(failure) if failure.kind == FailureKind::Unavailable => {
+            Box::pin(db.peek_one_replica(key, Part::Whole)).await.ok().flatten().ok_or(failure)?;
+            false
+        }
+        read => matches!(read, Ok(None)),
+    };
     Ok(!db.write(key, Change::DELETE_KEY, Expiry::Never).await?.into_receipt()?.covered.is_empty() && !was_missing)
 }
 

@@ -84,6 +84,16 @@ fn refused_write_is_repeated_one_by_one_but_an_unknown_one_is_not() {
 }
 
 #[test]
+fn delete_after_an_unavailable_read_needs_a_replica_with_a_live_value() {
+    let unavailable = || Reply::Failed(Failure::new(FailureKind::Unavailable, "no"));
+    for (second_read, writes) in [(holding(Value::Bytes("v".into())), true), (missing(), false), (unavailable(), false)] {
+        let backend = backend([unavailable(), second_read, written()], []);
+        let reply = replies(group(&backend, &["DEL k"])).remove(0);
+        assert_eq!((matches!(reply, Response::Integer(_)), backend.replies.borrow().is_empty()), (writes, writes));
+    }
+}
+
+#[test]
 fn followers_run_alone_if_the_leader_is_dropped_while_it_waits() {
     let backend = backend([written(), written()], []);
     let followers = group(&backend, &["SET k 1", "SET k 2", "SET k 3"]).split_off(1);

@@ -14,12 +14,12 @@ use super::block::Watched;
 use crate::broken::mutant;
 use crate::coordinator::DryRun;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
-use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Quorum, Transaction, ValueType};
+use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::{Database, Mode, whole_sample};
 use crate::ops::redis::response::Response;
-use crate::ops::{Backend, Part, Read};
+use crate::ops::{Backend, Part};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -164,8 +164,7 @@ async fn read(db: &Database<impl RedisBackend>, keys: &[Bytes], sample: &Part) -
 
 /// A snapshot that may be stale. The commit's guards then fail, as they do after any other change.
 async fn read_one_replica(db: &Database<impl RedisBackend>, key: &Bytes) -> Option<Snapshot> {
-    let read = Read { part: whole_sample(), r: Quorum::Exactly(1), last_writer_wins: true, ..Read::of(key.clone()) };
-    let previous = read.send(db).await.ok()?.into_found();
+    let previous = db.peek_one_replica(key, whole_sample()).await.ok()?;
     let previous_etag = previous.as_ref().map(|found| ETag::of(&found.dots, true));
     Some(Snapshot::from([(key.clone(), KeyResult { previous_etag, previous, ..KeyResult::default() })]))
 }
