@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 102] = [
+pub const DIRECTED: [Directed; 103] = [
     Directed { rule: Rule::ImpairedOwnerChosen, name: "a peer is frozen", run: isolation::frozen },
     Directed { rule: Rule::ImpairedOwnerChosen, name: "a peer is cut off from all", run: isolation::cut_off_from_all },
     Directed {
@@ -94,6 +94,7 @@ pub const DIRECTED: [Directed; 102] = [
     Directed { rule: Rule::PersistSkipsMembers, name: "only one member has a TTL", run: redis::persist_short_lived_member },
     Directed { rule: Rule::StaleSampleTrusted, name: "an owner has missed a member", run: redis::remove_missed_member },
     Directed { rule: Rule::StaleSampleTrusted, name: "an owner has missed an expiry", run: redis::persist_missed_expiry },
+    Directed { rule: Rule::PartWrittenBack, name: "owners differ on a field", run: prior_reads::field_differs_in_a_round },
     Directed { rule: Rule::SloppyReadKept, name: "the first owner is cut off", run: prior_reads::requests_through_another_peer },
     Directed { rule: Rule::CutOffOwnerWrites, name: "the first owner is cut off", run: prior_reads::requests_through_another_peer },
     Directed { rule: Rule::SloppyAtStartup, name: "a stale owner restarts", run: prior_reads::read_at_a_starting_owner },

@@ -1,7 +1,7 @@
 //! Directed runs for reads on which a write depends: at an owner that has no links to the other owners, and of a key's expiry.
 
-use super::directed::{SECOND, start_cluster, wait};
-use super::transactions::{block_applies, sever};
+use super::directed::{SECOND, start, start_cluster, wait};
+use super::transactions::{self, block_applies, sever};
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::world::World;
@@ -107,5 +107,22 @@ pub(crate) fn field_beside_a_short_lived_one(seed: u64, print_trace: bool) -> Ve
     call(&mut world, 1, Call::Transaction(Transaction::new([set])));
     wait(&mut world, 5 * SECOND);
     expect_value(&mut world, 2, r#"{"name":"b"}"#);
+    world.violations
+}
+
+/// A transaction reads one field of a collection, on which the two owners of its quorum differ. The other fields must stay.
+pub(crate) fn field_differs_in_a_round(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut plan = transactions::plan(seed, 3);
+    plan.tuning.collection_bytes_min = 0;
+    let mut world = start(plan, print_trace);
+    let [first, second, stale] = world.owners_of(world.partition_of(&KEY)).try_into().expect("there are three owners");
+    merge(&mut world, first, r#"{"a":1,"b":1,"c":1,"d":1}"#, 0);
+    wait(&mut world, SECOND);
+    block_applies(&mut world, move |_, to, _| to == stale);
+    merge(&mut world, first, r#"{"c":2}"#, 0);
+    block_applies(&mut world, |_, _, _| false);
+    sever(&mut world, first, second);
+    call(&mut world, first, Call::Transaction(Transaction::new([KeyOperation::new(KEY).at("c").returning_value()])));
+    expect_value(&mut world, first, r#"{"a":1,"b":1,"c":2,"d":1}"#);
     world.violations
 }
