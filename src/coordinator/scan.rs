@@ -160,8 +160,8 @@ impl Scan {
         is_assigned
     }
 
-    /// Prefers other members to these. Returns true if it no longer waits for one of them. The caller then sends the scan again under
-    /// a new id.
+    /// Prefers other members to these. Returns true if it no longer waits for one of them. The caller then sends the scan again
+    /// under a new id.
     pub(crate) fn avoid(&mut self, members: BTreeSet<MemberId>) -> bool {
         self.avoided = members;
         if !self.avoided.iter().any(|member| self.waits_for(*member)) {

@@ -2,7 +2,7 @@
 //!
 //! A request goes to the first owner that is reachable, and neither impaired nor slow. A read that takes longer than usual is hedged
 //! to another owner (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do not share
-//! their dedup tables, so two would apply it twice. The next owner is tried only after a failure that means that nothing was written.
+//! their dedup tables, so two would apply it twice. The next owner is tried only after a failure without effect.
 
 use super::Requests;
 use super::admit::{Rejection, deadline, deadline_of, too_few_replicas, unconfirmed};

@@ -3,8 +3,8 @@
 //! An attempt reads the keys in one transaction, and runs the commands on a copy. It then commits their writes in a second
 //! transaction, on the condition that the keys are unchanged.
 //!
-//! The holder of a key's lock has usually received the last holder's write. It first tries with the value at one replica, which saves
-//! the first transaction.
+//! The holder of a key's lock has usually received the last holder's write. It first tries with the value at one replica, which
+//! saves the first transaction.
 //!
 //! Commands whose writes depend only on the types of their keys require only those, so other writers rarely make them start over.
 //! Their commit returns the values that it found, and they run on those again to get their replies.
