@@ -80,14 +80,16 @@ async fn a_declared_large_value_is_refused_before_its_data() {
 }
 
 #[tokio::test]
-async fn an_upload_is_not_read_until_a_download_has_left_its_memory() {
+async fn an_upload_is_not_read_until_another_has_left_its_memory_but_waits_for_no_download() {
     let (lifecycle, object) = (Lifecycle::default(), data(2 * CHUNK_BYTES + 9));
     let (objects, manifest) = service(&lifecycle, object.clone());
     let (mut download, mut source) = (objects.download(manifest, 5..u64::MAX), data(10));
     let first = download.next().await.unwrap().unwrap();
     assert!(objects.load().1 > CHUNK_BYTES + first.len());
+    let earlier = objects.upload(publication(), None, data(1)).await.unwrap();
     assert!(tokio::time::timeout(Duration::ZERO, objects.upload(publication(), None, &mut source)).await.is_err());
     assert_eq!(source.len(), 10);
+    drop(earlier);
     let (stored, rest) = tokio::join!(objects.upload(publication(), None, source), read_all(download));
     assert!(stored.is_ok() && [first.to_vec(), rest].concat() == object[5..]);
 }
