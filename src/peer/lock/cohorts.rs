@@ -22,7 +22,7 @@ struct Cohort {
     /// The ping that went with its requests.
     ping: u64,
     /// The servers that have yet to answer it.
-    awaited: SmallVec<[MemberId; 2]>,
+    pending: SmallVec<[MemberId; 2]>,
     /// Monotonic milliseconds.
     due_ms: u64,
     /// Its calls that have their locks.
@@ -31,8 +31,8 @@ struct Cohort {
 
 impl Cohorts {
     /// Holds back the calls that were requested together with this ping. Pings must ascend.
-    pub fn open(&mut self, ping: u64, awaited: SmallVec<[MemberId; 2]>, now_ms: u64) {
-        self.open.push_back(Cohort { ping, awaited, due_ms: now_ms + LOCK_COHORT_MS_MAX, granted: Vec::new() });
+    pub fn open(&mut self, ping: u64, pending: SmallVec<[MemberId; 2]>, now_ms: u64) {
+        self.open.push_back(Cohort { ping, pending, due_ms: now_ms + LOCK_COHORT_MS_MAX, granted: Vec::new() });
     }
 
     /// Adds a call that has its locks to its cohort, if that is still open.
@@ -47,7 +47,7 @@ impl Cohorts {
     /// Stops waiting for a server's answers to the pings up to this one.
     pub fn on_pong(&mut self, server: MemberId, pong: u64) {
         for cohort in self.open.iter_mut().take_while(|cohort| cohort.ping <= pong) {
-            cohort.awaited.retain(|member| *member != server);
+            cohort.pending.retain(|member| *member != server);
         }
     }
 
@@ -55,7 +55,7 @@ impl Cohorts {
     #[inline]
     pub fn close(&mut self, now_ms: u64) {
         self.open.retain_mut(|cohort| {
-            let is_open = !cohort.awaited.is_empty() && now_ms < cohort.due_ms;
+            let is_open = !cohort.pending.is_empty() && now_ms < cohort.due_ms;
             if !is_open {
                 self.ready.append(&mut cohort.granted);
             }
