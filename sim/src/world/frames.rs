@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_MAX;
 use henge::membership::PROTOCOL;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
-use henge::unstable::PeerMessage;
+use henge::unstable::{Event, PeerMessage};
 use henge::wire::{
     ExtensionKind, Frame, WireError, decode_consensus, decode_control, decode_heartbeat, decode_lock, decode_message,
     decode_partial_fetch, decode_reply, decode_request, decode_transaction, decode_transaction_reply, encode_consensus,
@@ -22,6 +22,15 @@ pub(super) fn category(payload: &PeerMessage) -> Category<'_> {
         PeerMessage::Consensus(_) | PeerMessage::Lock(_) => Category::Consensus,
         _ => Category::Background,
     }
+}
+
+/// Reads only the kind, which follows the frame's length.
+pub(super) fn is_heartbeat(frame: &[u8]) -> bool {
+    frame.get(size_of::<u32>()) == Some(&(ExtensionKind::Heartbeat as u8))
+}
+
+pub(super) fn is_heartbeat_event(event: &Event) -> bool {
+    matches!(event, Event::Message { message: PeerMessage::Heartbeat(_), .. })
 }
 
 /// Summarizes a message between peers.

@@ -457,8 +457,10 @@ impl World {
     pub(crate) fn is_quiet(&self) -> bool {
         !self.queue.values().any(|event| match event {
             Event::Job { node, job, .. } => !matches!(self.nodes[*node].jobs.get(job), Some(DiskJob::Gather(_))),
-            Event::Deliver { .. } | Event::LateDuplicate { .. } => true,
-            Event::Request { .. } | Event::Batch { .. } | Event::Response { .. } => true,
+            // Heartbeats never stop, and carry no data.
+            Event::Deliver { frame, .. } => !frames::is_heartbeat(frame),
+            Event::Batch { node, .. } => !self.nodes[*node].inbox.iter().all(frames::is_heartbeat_event),
+            Event::LateDuplicate { .. } | Event::Request { .. } | Event::Response { .. } => true,
             _ => false,
         })
     }
