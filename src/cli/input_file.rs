@@ -7,6 +7,7 @@ use indicatif::ProgressBar;
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Seek};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -21,6 +22,8 @@ pub(super) struct InputFile {
     /// Known for a large regular file. The sizes that `/proc` and `/sys` report for their small ones are wrong.
     pub(super) length: Option<u64>,
     file: File,
+    /// Where the next read starts, if there is a `length`. A copy of this input shares the position of `file`.
+    offset: u64,
     opened: Metadata,
 }
 
@@ -40,9 +43,16 @@ impl InputFile {
         let remaining = opened.len().saturating_sub(file.stream_position().unwrap_or(0));
         let length = (opened.is_file() && remaining > VALUE_BYTES_MAX as u64).then_some(remaining);
         (&file).take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut head)?;
-        let input = InputFile { name: name.into(), head: head.into(), length, file, opened };
+        let offset = file.stream_position().unwrap_or(0);
+        let input = InputFile { name: name.into(), head: head.into(), length, file, offset, opened };
         input.check_unchanged()?;
         Ok(input)
+    }
+
+    /// A copy that yields the same bytes; `None` if they can be read only once.
+    pub(super) fn try_clone(&self) -> Option<InputFile> {
+        let (file, opened) = (self.length.and(self.file.try_clone().ok())?, self.opened.clone());
+        Some(InputFile { name: self.name.clone(), head: self.head.clone(), file, opened, ..*self })
     }
 
     /// Streams the whole input. It is read by a detached thread, because a blocked task of the runtime would delay the exit.
@@ -59,11 +69,12 @@ impl InputFile {
 
     fn next_piece(&mut self, buffer: &mut [u8]) -> io::Result<Option<Bytes>> {
         let count = loop {
-            match self.file.read(buffer) {
+            match if self.length.is_some() { self.file.read_at(buffer, self.offset) } else { self.file.read(buffer) } {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => break result?,
             }
         };
+        self.offset += count as u64;
         self.check_unchanged()?;
         Ok((count > 0).then(|| Bytes::copy_from_slice(&buffer[..count])))
     }

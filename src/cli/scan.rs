@@ -4,11 +4,16 @@ use super::request_flags::ReadFlags;
 use super::{Exit, GlobalArgs, output};
 use crate::client::Client;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
-use crate::message::{Failure, Manifest, Value};
-use crate::ops::{Lookup, Read, Scan};
+use crate::message::{Manifest, Value};
+use crate::ops::{Lookup, Read, Retry, Scan};
+use crate::system::SystemRuntime;
 use crate::vclock::SignedContext;
 use bytes::Bytes;
 use serde_json::json;
+use std::time::Duration;
+
+/// Once a scan has begun, each of its requests is retried for this long, which outlasts the restart of a peer.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The flags of `henge scan`.
 #[derive(clap::Args, Clone, Debug)]
@@ -42,9 +47,11 @@ pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> 
     let (read, mut remaining) = (args.flags.read_of(Bytes::new())?, args.limit.unwrap_or(u64::MAX));
     let (after, r, deadline_ms) = (args.after.clone().into(), read.r, read.deadline_ms);
     let mut rest = Some(Scan { after, r, deadline_ms, ..Scan::of(args.prefix.clone().into()) });
+    let mut patience = Duration::ZERO;
     while let Some(scan) = rest.filter(|_| remaining > 0) {
         let scan = Scan { page_keys: remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32, ..scan };
-        let page = scan.page(client).await.map_err(Failure::from)?;
+        let page = Retry::for_up_to(patience).run(&SystemRuntime, || async { Ok(scan.page(client).await?) }).await?;
+        patience = PATIENCE;
         remaining = remaining.saturating_sub(page.keys.len() as u64);
         show_page(&args, page.keys, &read, client, json).await?;
         rest = page.next;
@@ -70,7 +77,7 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, read: &Read, client: &Client, 
             .iter()
             .map(|key| {
                 let (client, read) = (client.clone(), Read { key: key.clone(), ..read.clone() });
-                tokio::spawn(async move { read.send(&client).await })
+                tokio::spawn(async move { Retry::for_up_to(PATIENCE).run(&SystemRuntime, || read.send(&client)).await })
             })
             .collect();
         for (key, response) in chunk.iter().zip(tasks) {
