@@ -413,6 +413,16 @@ pub enum Rule {
     LateMemberTrusted = 214,
     /// A disk counts as healthy as soon as a slow write has ended.
     SlowDiskForgotten = 215,
+    /// The members of a collection are counted at the coordinator, although another replica differs.
+    CountUnconfirmed = 216,
+    /// A fallback node skips a costly hint although the write needs it for W.
+    NeededHintSkipped = 217,
+    /// A checkpoint file counts as up to date although its partition changed while it was encoded.
+    CheckpointStepsClean = 218,
+    /// A large entry replaces a collection although it has not seen all of its versions.
+    ReplacementDropsUnseen = 219,
+    /// A hint is read and delivered without the changes that were logged as deltas.
+    HintDeltasIgnored = 207,
 }
 
 impl Rule {
@@ -611,6 +621,11 @@ impl Rule {
         ("full_owner_fails_write", "peer", Rule::FullOwnerFailsWrite),
         ("late_member_trusted", "peer", Rule::LateMemberTrusted),
         ("slow_disk_forgotten", "peer", Rule::SlowDiskForgotten),
+        ("count_unconfirmed", "peer", Rule::CountUnconfirmed),
+        ("needed_hint_skipped", "peer", Rule::NeededHintSkipped),
+        ("checkpoint_steps_clean", "storage", Rule::CheckpointStepsClean),
+        ("replacement_drops_unseen", "storage", Rule::ReplacementDropsUnseen),
+        ("hint_deltas_ignored", "storage", Rule::HintDeltasIgnored),
     ];
 }
 

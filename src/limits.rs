@@ -304,6 +304,9 @@ pub const COMPACTION_BYTES_MIN: u64 = 64 << 20;
 pub const IDLE_COMPACTION_PERCENT: u64 = 60;
 /// Bytes per compaction step; a fraction of this under write load. The core spends about a millisecond per thousand small records.
 pub const COMPACTION_STEP_BYTES: usize = 512 << 10;
+/// Other background work also goes in steps of that size, for which a key counts as this many bytes. A step takes under a
+/// millisecond.
+pub(crate) const STEP_BYTES_PER_KEY: usize = 128;
 /// Maximum segment size (bytes). Small enough to be compacted and reused soon, large enough to amortize a directory sync.
 pub const SEGMENT_BYTES_MAX: u64 = 32 << 20;
 /// Bytes per step when scanning segments and other files for corruption. Occupies a disk thread for a few milliseconds.

@@ -18,7 +18,8 @@ pub(crate) struct Pulls {
     /// Finished pulls whose results are not yet durable.
     pending_sync: VecDeque<FinishedPull>,
     throttle: Throttle,
-    /// While a ring change yields to clients: the shortest response time of each source (milliseconds).
+    has_remote_clients: bool,
+    /// While pulls yield to clients: the shortest response time of each source (milliseconds).
     best_ms: Option<BTreeMap<MemberId, u64>>,
 }
 
@@ -118,14 +119,16 @@ impl Pulls {
         self.mark_ready(id);
     }
 
-    /// Throttles pulls while many client requests are in flight.
-    pub fn set_client_load(&mut self, requests: usize) {
-        self.throttle.set_busy(requests >= PULL_THROTTLE_OPERATIONS || self.best_ms.is_some());
+    /// Throttles pulls while the peer or the ring change has clients, or many `requests` are in flight.
+    pub fn set_client_load(&mut self, requests: usize, has_clients: bool) {
+        let is_yielding = has_clients || self.has_remote_clients;
+        self.best_ms = is_yielding.then(|| self.best_ms.take().unwrap_or_default());
+        self.throttle.set_busy(is_yielding || requests >= PULL_THROTTLE_OPERATIONS);
     }
 
     /// Throttles pulls regardless of local load. A joiner coordinates nothing, but its pulls compete with its sources' clients.
     pub fn yield_to_clients(&mut self, is_yielding: bool) {
-        self.best_ms = is_yielding.then(|| self.best_ms.take().unwrap_or_default());
+        self.has_remote_clients = is_yielding;
     }
 
     /// Advances the next ready pull, if the limits allow. `outstanding` counts the requests in flight.

@@ -2,6 +2,7 @@
 
 mod offline;
 mod online;
+mod pace;
 mod sink;
 pub(super) mod summary;
 

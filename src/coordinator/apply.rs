@@ -22,6 +22,18 @@ impl Apply {
         self.relief
     }
 
+    /// A hint. If it is optional, the recipient may ignore it, and anti-entropy then repairs the targets.
+    pub(crate) fn hint(operation: OperationId, key: Bytes, entry: Bytes, targets: &[MemberId], is_optional: bool) -> Apply {
+        // A fallback node reports no dots whatever it is asked, so earlier releases store both forms.
+        let naming = if is_optional { DotReport::Rest } else { DotReport::Nothing };
+        Apply { naming, owed: targets.to_vec(), ..Apply::new(operation, key, entry) }
+    }
+
+    #[inline]
+    pub(crate) fn is_optional_hint(&self) -> bool {
+        !self.owed.is_empty() && matches!(self.naming, DotReport::Rest)
+    }
+
     /// The owners for which the recipient stores a hint. Empty if it applies the entry as an owner.
     #[inline]
     pub(crate) fn hint_targets(&self) -> &[MemberId] {

@@ -1,5 +1,9 @@
 //! Prepares a write: the leaves it creates, the dots it supersedes, and the scope in which replicas report siblings.
 
+mod steps;
+
+pub(crate) use steps::Planner;
+
 use super::write::{Plan, ReceiptContext};
 use crate::broken::mutant;
 use crate::limits::{

@@ -25,6 +25,7 @@ mod write;
 pub use compat::*;
 pub use counter_compaction::CounterCompaction;
 pub use dedup::{Acknowledged, DedupTable, FirstAttempt, RecordedWrite};
+pub(crate) use draft::Planner;
 pub use draft::{Draft, DraftError, Intent, View};
 pub use fallback::PreferenceList;
 pub(crate) use prepare::PrepareError;

@@ -62,7 +62,7 @@ pub struct Read {
 }
 
 /// The result of a local read on a coordinator that owns the key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LocalRead {
     /// The entry, with its context filled from the partition clock.
     pub entry: Entry,
@@ -230,6 +230,11 @@ impl Read {
         let expected = witnesses(&merged.entry);
         self.responses().all(|(_, response)| witnesses(self.entry_of(response)) == expected)
             && Totals::of(&merged.entry).is_uniform()
+    }
+
+    /// True if all responses but the local one were digest matches.
+    pub(crate) fn is_unanimous(&self) -> bool {
+        self.responses().skip(1).all(|(_, response)| response.entry.is_none())
     }
 
     /// True if this replica has responded, and with the merged versions.

@@ -87,6 +87,8 @@ struct SlowPath {
     /// During a ring change, the owners and W of both layouts. The one that serves reads is first.
     joint: Option<[(Recipients, usize); 2]>,
     fallbacks: Fallbacks,
+    /// True while the owners are expected to reach W by themselves.
+    are_hints_optional: bool,
     reported: DotSet,
     /// The entry for the second round, if the first is a probe.
     withheld: Option<Bytes>,
@@ -138,6 +140,21 @@ impl Write {
             _ => return Outcome::Pending,
         }
         self.outcome()
+    }
+
+    /// Lets fallback nodes ignore the next round if enough owners are healthy. A resend asks them again, and that they must accept.
+    #[cold]
+    pub(crate) fn relax_hints(&mut self, is_healthy: impl Fn(MemberId) -> bool) {
+        let has_quorum = |owners: &[MemberId], w| owners.iter().filter(|owner| is_healthy(**owner)).count() >= w;
+        let has_quorums = has_quorum(self.tally.group(), self.concern.w)
+            && self.joint().into_iter().flatten().all(|(owners, w)| has_quorum(owners, *w));
+        // A bulky write is not resent.
+        let are_optional = has_quorums && !self.is_bulky();
+        self.slow_path.get_or_insert_default().are_hints_optional = are_optional;
+    }
+
+    fn require_hints(&mut self) {
+        self.slow_path.iter_mut().for_each(|slow_path| slow_path.are_hints_optional = false);
     }
 
     /// Turns the first round of a key delete into a probe. Call this before sending.
@@ -211,7 +228,7 @@ impl Write {
         effects: &mut Effects,
     ) -> Option<Apply> {
         self.send_to_others(me, id, effects);
-        let mut local = (is_holder && !self.tally.has_answered(me)).then(|| self.apply(id, &[]));
+        let mut local = (is_holder && !self.tally.has_answered(me)).then(|| self.apply(id));
         self.assign_fallbacks(id, preference_list, false, |member, apply| match member == me {
             true => local = Some(apply),
             false => effects.send(member, Message::Apply(apply)),
@@ -221,6 +238,7 @@ impl Write {
 
     /// Resends the entry to all owners and fallback nodes that have not acknowledged it.
     pub fn send(&mut self, id: OperationId, preference_list: &PreferenceList, effects: &mut Effects) {
+        self.require_hints();
         self.send_to_owners(self.tally.missing().collect(), id, effects);
         self.assign_fallbacks(id, preference_list, false, |member, apply| effects.send(member, Message::Apply(apply)));
     }
@@ -237,12 +255,13 @@ impl Write {
         // Sorted, so that writes to different partitions with the same owners can be batched.
         owners.sort_unstable();
         if !owners.is_empty() {
-            effects.send_entry(owners, self.apply(id, &[]));
+            effects.send_entry(owners, self.apply(id));
         }
     }
 
     /// Sends the entry to newly assigned fallback nodes, after an owner went down or a fallback node rejected it.
     pub fn send_to_new(&mut self, id: OperationId, preference_list: &PreferenceList, effects: &mut Effects) {
+        self.require_hints();
         self.assign_fallbacks(id, preference_list, true, |member, apply| effects.send(member, Message::Apply(apply)));
     }
 
@@ -263,22 +282,16 @@ impl Write {
         let mut slow_path = self.slow_path.take().unwrap_or_default();
         slow_path.fallbacks.assign(preference_list, |owner| self.tally.has_answered(owner) || !self.tally.group().contains(&owner));
         for (member, hint_targets) in slow_path.fallbacks.due(only_new) {
-            send(member, self.apply(id, hint_targets));
+            let mut is_optional = slow_path.are_hints_optional;
+            mutant!(NeededHintSkipped, is_optional = true);
+            send(member, Apply::hint(id, self.plan.key.clone(), self.plan.entry.clone(), hint_targets, is_optional));
         }
         self.slow_path = Some(slow_path);
     }
 
     #[inline(always)]
-    fn apply(&self, operation: OperationId, hint_targets: &[MemberId]) -> Apply {
-        let naming = if hint_targets.is_empty() { self.plan.naming.clone() } else { DotReport::Nothing };
-        Apply {
-            operation,
-            key: self.plan.key.clone(),
-            entry: self.plan.entry.clone(),
-            naming,
-            owed: hint_targets.to_vec(),
-            relief: false,
-        }
+    fn apply(&self, operation: OperationId) -> Apply {
+        Apply { naming: self.plan.naming.clone(), ..Apply::new(operation, self.plan.key.clone(), self.plan.entry.clone()) }
     }
 
     /// Handles a response from an owner or fallback node.

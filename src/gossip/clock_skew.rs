@@ -15,6 +15,10 @@ pub(super) struct ClockSkew {
 }
 
 impl ClockSkew {
+    pub(super) fn is_empty(&self) -> bool {
+        self.remote.is_empty()
+    }
+
     pub(super) fn remove(&mut self, member: MemberId) {
         self.remote.remove(&member);
     }

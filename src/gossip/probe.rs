@@ -20,6 +20,10 @@ pub(super) struct Prober {
     period_ms: Option<u64>,
     /// Relayed probes, by local sequence number.
     relays: BTreeMap<u64, Relay>,
+    /// The sequence number and time of a probe that only measures the clock.
+    clock_probe: Option<(u64, u64)>,
+    /// The target of the last such probe.
+    clock_target: Option<MemberId>,
     /// The last sequence number used.
     sequence: u64,
 }
@@ -59,6 +63,8 @@ impl Prober {
             current: None,
             period_ms: None,
             relays: BTreeMap::new(),
+            clock_probe: None,
+            clock_target: None,
             sequence: generation.base(),
         }
     }
@@ -104,6 +110,22 @@ impl Swim {
     pub(super) fn begin_probing(&mut self, now: ClockReading) {
         if self.prober.period_ms.is_none() && self.view.len() > 0 {
             self.prober.period_ms = Some(now.monotonic_ms + random_below(self.config.period_ms as usize, &mut self.rng) as u64);
+        }
+    }
+
+    /// Probes a member out of turn, unless a clock has been measured or such a probe is under way. A lost one is no suspicion.
+    pub(crate) fn measure_clock(&mut self, now: ClockReading, out: &mut GossipOutput) {
+        let is_under_way = self.prober.clock_probe.is_some_and(|(_, sent_ms)| now.monotonic_ms < sent_ms + self.config.timeout_ms);
+        if is_under_way || !self.clock_skew.is_empty() {
+            return;
+        }
+        // A repeated probe goes to another member, since the last one may be frozen.
+        let previous = self.prober.clock_target;
+        if let Some(target) = self.linked.iter().find(|member| Some(**member) > previous).or(self.linked.first()).copied() {
+            self.prober.clock_target = Some(target);
+            let sequence = self.prober.next_sequence();
+            self.prober.clock_probe = Some((sequence, now.monotonic_ms));
+            out.sends.push((target, Gossip::Probe(self.probe(now, target, sequence))));
         }
     }
 
@@ -204,6 +226,8 @@ impl Swim {
                 self.clock_skew.record(from, now, current.sent_ms, wall_ms);
             }
             self.health.improve();
+        } else if let Some((_, sent_ms)) = self.prober.clock_probe.take_if(|probe| probe.0 == sequence) {
+            self.clock_skew.record(from, now, sent_ms, wall_ms);
         } else if let Some(relay) = self.prober.relays.get(&sequence)
             && relay.target == from
         {

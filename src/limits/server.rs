@@ -2,6 +2,11 @@
 
 /// Unsent bytes on a peer link above which messages are dropped, so that a stuck peer cannot exhaust memory.
 pub const LINK_QUEUE_BYTES_MAX: usize = 64 << 20;
+/// Bulk frames cross a link in fragments of this size (bytes), and the kernel holds about as much unsent data. Other frames wait
+/// for both, which takes 5 ms at 100 Mbit/s.
+pub(crate) const FRAGMENT_BYTES: usize = 32 << 10;
+/// On a saturated link, bulk frames still get one part in this many.
+pub(crate) const BULK_SHARE_DIVISOR: usize = 8;
 /// Maximum client connections per peer.
 pub const CLIENT_CONNECTIONS_MAX: usize = 4_096;
 /// Maximum connections for each of the HTTP and RESP frontends. Browsers and connection pools hold many, mostly idle.

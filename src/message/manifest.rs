@@ -41,6 +41,11 @@ pub fn is_internal_key(key: &[u8]) -> bool {
     key.first_chunk() == Some(INTERNAL_PREFIX)
 }
 
+#[inline]
+pub(crate) fn is_chunk_key(key: &[u8]) -> bool {
+    is_internal_key(key) && matches!(InternalKey::parse(key), Some(InternalKey::Chunk(..)))
+}
+
 /// True for the key of a control record. Records are written even when space is short, since reclaiming it depends on them.
 pub(crate) fn is_record_key(key: &[u8]) -> bool {
     matches!(InternalKey::parse(key), Some(InternalKey::Record(_)))

@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod cardinality;
 mod compat;
 mod etag;
 mod exchange;
@@ -32,7 +33,7 @@ pub use gossip::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Probe, Rank,
 #[doc(hidden)]
 pub use manifest::{INTERNAL_PREFIX, InternalKey, is_internal_key};
 pub use manifest::{Manifest, ObjectId};
-pub(crate) use manifest::{check_no_manifest, check_unreserved, is_record_key};
+pub(crate) use manifest::{check_no_manifest, check_unreserved, is_chunk_key, is_record_key};
 #[doc(hidden)]
 pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,

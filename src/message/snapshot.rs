@@ -1,6 +1,6 @@
 //! The lossless form of one key, which a backup reads from one cluster and restores into another.
 
-use super::{Get, Manifest, Quorum};
+use super::{Found, Get, Manifest, Quorum, Reply};
 use crate::vclock::{DotSet, Entry, Kind, PackError, Timestamp, Typed, Version, Versions, is_leaf_text, pack, unpack};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -209,6 +209,24 @@ impl Get {
     #[inline]
     pub(crate) fn snapshot_bytes_max(&self) -> Option<u32> {
         self.path.strip_prefix(SNAPSHOT_PATH)?.parse().ok()
+    }
+}
+
+impl Reply {
+    /// Tells the reader of a snapshot whether its coordinator has other clients. A snapshot hides no siblings, so that count is
+    /// free.
+    pub(crate) fn reporting_clients(mut self, has_clients: bool) -> Reply {
+        if let Reply::Found(found) = &mut self {
+            found.hidden = has_clients.into();
+        }
+        self
+    }
+}
+
+impl Found {
+    /// See [`Reply::reporting_clients`].
+    pub(crate) fn reports_clients(&self) -> bool {
+        self.hidden != 0
     }
 }
 

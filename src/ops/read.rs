@@ -4,7 +4,7 @@ use super::{Backend, Runtime, invalid, unexpected, unexpected_reply};
 use crate::message::{
     Explained, Failure, FailureKind, Found, Get, KeyOperation, Manifest, Missing, Quorum, Reply, Request, Transaction, Why,
 };
-use crate::vclock::{Path, Selection};
+use crate::vclock::{PageRequest, Path, Selection};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub(crate) enum Part {
     /// The whole value, except that it may omit what is not at or below these paths. It has the key's type, and the time at which
     /// all of the key has expired. It has no context.
     Sample(Vec<Path>),
+    /// A sample with a page of members and a [cardinality](Found::cardinality), or else the whole value. Only for plain reads.
+    Cardinality(PageRequest),
 }
 
 /// The guarantee of a read, weakest first.
@@ -86,8 +88,12 @@ impl Read {
                 _ => Lookup::of(backend.call(self.with_part(part).into_request()).await),
             };
             match result {
-                // The coordinator predates samples.
-                Err(failure) if failure.kind == FailureKind::BadRequest && matches!(part, Part::Sample(_)) => part = &Part::Whole,
+                // The coordinator predates this kind of read.
+                Err(failure)
+                    if failure.kind == FailureKind::BadRequest && matches!(part, Part::Sample(_) | Part::Cardinality(_)) =>
+                {
+                    part = &Part::Whole
+                }
                 Ok(Lookup::Found(found)) if self.consistency == Consistency::Strict => {
                     return found.require_owners().map(|()| Lookup::Found(found));
                 }
@@ -156,6 +162,7 @@ impl Part {
             Part::Whole => String::new(),
             Part::Path(path) => path.clone(),
             Part::Sample(paths) => Selection::sample_path(paths),
+            Part::Cardinality(page) => page.to_path(),
         }
     }
 }

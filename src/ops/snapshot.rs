@@ -16,13 +16,15 @@ pub(crate) enum SnapshotRead {
     Missing,
 }
 
-/// Reads a key's snapshot from `r` complete owners, unless it has more than `bytes_max` bytes.
-pub(crate) async fn read(backend: &impl Backend, key: Bytes, r: Quorum, bytes_max: u32) -> Result<SnapshotRead, Failure> {
+/// Reads a key's snapshot from `r` complete owners, unless it has more than `bytes_max` bytes. The flag is true if the
+/// coordinator has other clients.
+pub(crate) async fn read(backend: &impl Backend, key: Bytes, r: Quorum, bytes_max: u32) -> Result<(SnapshotRead, bool), Failure> {
     let lookup = Lookup::of(backend.call(Request::Get(Get::snapshot(key, r, bytes_max))).await);
     if let Ok(Lookup::Found(found)) = &lookup {
         found.require_owners()?;
     }
-    match lookup {
+    let has_clients = matches!(&lookup, Ok(Lookup::Found(found)) if found.reports_clients());
+    let read = match lookup {
         Ok(Lookup::Missing(_)) => Ok(SnapshotRead::Missing),
         Ok(Lookup::Found(Found { value: None, .. })) => Ok(SnapshotRead::TooLarge),
         Ok(Lookup::Found(Found { value: Some(Value::Bytes(packed)), .. })) => {
@@ -34,7 +36,8 @@ pub(crate) async fn read(backend: &impl Backend, key: Bytes, r: Quorum, bytes_ma
             Err(invalid("an owner of the key runs a release without online backups: upgrade every peer first"))
         }
         Err(failure) => Err(failure),
-    }
+    };
+    Ok((read?, has_clients))
 }
 
 /// Restores encoded snapshots under keys of one partition. Returns one result for each.

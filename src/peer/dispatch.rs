@@ -81,9 +81,15 @@ impl Peer {
         };
         match message {
             Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),
-            Message::Fetch(fetch) => self.replica.on_fetch(cx, from, fetch, None),
+            Message::Fetch(fetch) => {
+                self.chunk_reads.on_request(from, fetch.operation, &fetch.key);
+                self.replica.on_fetch(cx, from, fetch, None)
+            }
             Message::ScanAsk(request) => self.replica.on_scan_request(cx, from, &request),
             Message::Forward(mut forward) => {
+                if let Request::Get(get) = &forward.request {
+                    self.chunk_reads.on_request(from, forward.operation, &get.key);
+                }
                 self.requests.on_forward(cx, from, forward.operation);
                 self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, LookupHint::default(), outbox);
             }
@@ -140,15 +146,16 @@ impl Peer {
     fn resume_task(&mut self, now: Now, partition: PartitionId, task: Task, outbox: &mut Vec<Effect>) {
         let cx = &mut self.env.cx(now, outbox);
         match task {
-            Task::Apply(from, apply, dedup_entry) => {
+            Task::Apply(from, apply, dedup_entry, method) => {
                 let lookup = (partition, LookupHint::default());
-                if let Some(ack) = self.replica.apply_in_order(cx, from, lookup, &apply, dedup_entry.as_deref()) {
+                if let Some(ack) = self.replica.apply_in_order(cx, from, lookup, &apply, dedup_entry.as_deref(), method) {
                     self.replica.acknowledge(cx, from, &apply, ack);
                 }
             }
             Task::Fetch(from, fetch, selection) => self.replica.fetch_in_order(cx, partition, from, fetch, selection),
             Task::Prepare(key, id) => self.requests.resume_write(cx, &mut self.replica, partition, key, id),
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
+            Task::Read(_, id) => self.requests.resume_read(cx, &mut self.replica, id),
             Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Ok(())),
             Task::Expire(key, by_ms) => self.replica.expire(cx, partition, key, by_ms),
             Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
@@ -156,6 +163,14 @@ impl Peer {
                 self.repair.anti_entropy.serve(cx, &mut self.replica, partition, key, response, slot)
             }
         }
+    }
+
+    /// Takes a step of a long task, if one is due.
+    pub(super) fn take_step(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        let Some((partition, mut tasks)) = self.replica.take_step(now) else { return };
+        tasks.pop_front().into_iter().for_each(|task| self.resume_task(now, partition, task, outbox));
+        self.replica.end_step();
+        tasks.into_iter().for_each(|task| self.resume_task(now, partition, task, outbox));
     }
 
     /// Resumes a key's tasks after a disk read.
@@ -173,11 +188,12 @@ impl Peer {
     fn reject_task(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Effect>) {
         let cx = &mut self.env.cx(now, outbox);
         match task {
-            Task::Apply(from, apply, _) => {
+            Task::Apply(from, apply, ..) => {
                 self.replica.reject_write(cx, from, apply.operation, reason.to_string());
             }
             Task::Fetch(from, fetch, _) => self.replica.reject_fetch(cx, from, fetch.operation, fetch.mode),
             Task::Prepare(_, id) => self.requests.fail(cx, &mut self.replica, id, FailureKind::Storage, reason.to_string(), 0),
+            Task::Read(_, id) => self.requests.stop_waiting(cx, &mut self.replica, id),
             Task::ReadForRound(_, id) => self.transactions.resume_read(cx, &mut self.replica, id, Err(reason.to_string())),
             Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.
@@ -232,7 +248,13 @@ impl Peer {
         }
     }
 
-    pub(super) fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+    /// Repairs keys whose records have been found to be corrupt.
+    pub(super) fn repair_keys(&mut self, now: Now, keys: Vec<(PartitionId, Bytes)>, outbox: &mut Vec<Effect>) {
+        self.repair.records.enqueue(keys);
+        self.start_queued_repairs(now, outbox);
+    }
+
+    fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         while let Some(key_id) = self.repair.records.next_queued(&self.replica) {
             self.repair_record(now, key_id, VecDeque::new(), "found next to another corrupt record", outbox);
         }

@@ -153,6 +153,13 @@ impl Peer {
         });
     }
 
+    /// A proposer waits until its clock has been compared with another, which would take up to a probe period after its start.
+    pub(super) fn measure_clock(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        if !self.env.cluster.is_clock_trusted(now) {
+            self.with_gossip(now, outbox, Swim::measure_clock);
+        }
+    }
+
     fn gossip_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Effect>) {
         self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, link.actor, link.generation, out));
         self.refresh_reachability(now, member, outbox);

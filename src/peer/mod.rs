@@ -14,6 +14,7 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod admin;
+mod bulk;
 mod cluster;
 mod compat;
 mod dispatch;
@@ -53,6 +54,8 @@ use crate::gossip::View;
 use crate::message::{Lsn, MemberRecord, Message, OperationId};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store};
+use bulk::ChunkReads;
+use bytes::Bytes;
 use cluster::Link;
 use env::Env;
 use lock::Locks;
@@ -87,6 +90,7 @@ pub struct Peer {
     locks: Locks,
     transactions: Transactions,
     ring: RingControl,
+    chunk_reads: ChunkReads,
     state: State,
     untaken: compat::Untaken,
 }
@@ -110,9 +114,19 @@ impl Peer {
         let env = Env::new(&store, config, seed, now);
         let requests = Requests::new(store.take_dedup_entries(), seed, now);
         let (replica, repair, ring) = (Replica::new(store, now), Repair::new(now), RingControl::new(seed));
-        let (transactions, untaken) = Default::default();
-        let mut peer =
-            Peer { env, replica, repair, requests, locks: Locks::new(), transactions, ring, state: State::Running, untaken };
+        let (transactions, chunk_reads, untaken) = Default::default();
+        let mut peer = Peer {
+            env,
+            replica,
+            repair,
+            requests,
+            locks: Locks::new(),
+            transactions,
+            ring,
+            chunk_reads,
+            state: State::Running,
+            untaken,
+        };
         // Without links and requests, this has no effects.
         peer.start_ring(now, Lsn(0), &mut Vec::new());
         peer
@@ -193,6 +207,7 @@ impl Peer {
         self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
         while self.transactions.is_due(now) || self.requests.has_diverted() {
+            self.measure_clock(now, outbox);
             self.transactions.reroute(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
             self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
             self.flush_messages(now, outbox);
@@ -243,6 +258,7 @@ impl Peer {
             store.next_wake(),
             store.next_unload(),
             store.next_rehash(),
+            self.replica.next_step(),
             self.replica.next_reclaim(self.env.now),
             self.env.cluster.gossip().next_wake(),
             self.env.cluster.heartbeats.next_wake(),
@@ -305,6 +321,12 @@ impl Peer {
         self.locks.len()
     }
 
+    /// The key of a large collection that the last batch had to process whole.
+    #[inline]
+    pub(crate) fn take_costly_key(&mut self) -> Option<Bytes> {
+        self.replica.store_mut().take_costly_key()
+    }
+
     /// The underlying store, for the simulator's checkers.
     pub fn store(&self) -> &Store {
         self.replica.store()
@@ -329,6 +351,10 @@ impl Peer {
         if let Some(partition) = self.replica.store_mut().rehash_idle_collection(now.monotonic_ms) {
             self.requests.forget_partition_hash(partition);
         }
+        if let Some(keys) = self.replica.store_mut().take_corrupt_keys() {
+            self.repair_keys(now, keys, outbox);
+        }
+        self.take_step(now, outbox);
         self.wake_gossip(now, outbox);
         self.wake_heartbeats(now, outbox);
         let cx = &mut self.env.cx(now, outbox);
@@ -354,10 +380,7 @@ impl Peer {
             DiskEvent::Progress => {}
             DiskEvent::Record { ticket, result } => self.on_record(now, ticket, result, outbox),
             DiskEvent::Loaded { partition } => self.on_loaded(now, partition, outbox),
-            DiskEvent::Damage { keys } => {
-                self.repair.records.enqueue(keys);
-                self.start_queued_repairs(now, outbox);
-            }
+            DiskEvent::Damage { keys } => self.repair_keys(now, keys, outbox),
             DiskEvent::Lost { reason } => outbox.push(Effect::Restart { reason }),
             DiskEvent::Failed { reason } => outbox.push(Effect::Halt { reason }),
         }

@@ -13,6 +13,7 @@ pub(super) struct Stats {
     /// The last sample for `has_clients`: its time (monotonic milliseconds), the request count and the result.
     sample: (u64, u64, bool),
     transactions: u64,
+    backup_reads: u64,
     read_repairs: u64,
     /// Number of reads served with the help of fallback nodes.
     fallback_reads: u64,
@@ -29,6 +30,7 @@ impl Stats {
             counts: RequestCounts::default(),
             sample: (now.monotonic_ms, 0, false),
             transactions: 0,
+            backup_reads: 0,
             read_repairs: 0,
             fallback_reads: 0,
             started_ms: now.monotonic_ms,
@@ -50,13 +52,21 @@ impl Stats {
         self.transactions += 1;
     }
 
-    /// True if this peer coordinated more than a trickle of requests between the last two samples, which this call takes.
+    /// Marks the last read as one of a backup.
+    pub fn count_backup_read(&mut self) {
+        self.backup_reads += 1;
+    }
+
+    /// True if this peer coordinated more than a trickle of requests between the last two samples, which this call takes. Backups
+    /// and scans do not count.
     pub fn has_clients(&mut self, now: Now) -> bool {
         const SAMPLE_MS: u64 = 250;
         const REQUESTS_PER_SECOND_MIN: u64 = 20;
-        let RequestCounts { puts, removes, updates, gets, lists, .. } = self.counts;
-        let (requests, elapsed_ms) =
-            (puts + removes + updates + gets + lists + self.transactions, now.monotonic_ms.saturating_sub(self.sample.0));
+        let RequestCounts { puts, removes, updates, gets, .. } = self.counts;
+        let (requests, elapsed_ms) = (
+            puts + removes + updates + gets + self.transactions - self.backup_reads,
+            now.monotonic_ms.saturating_sub(self.sample.0),
+        );
         if elapsed_ms >= SAMPLE_MS {
             self.sample = (now.monotonic_ms, requests, requests - self.sample.1 >= elapsed_ms * REQUESTS_PER_SECOND_MIN / 1_000);
         }

@@ -1,8 +1,9 @@
 //! The write half of a connection: send queue and backpressure.
 
+use super::bulk_queue::BulkQueue;
 use crate::limits;
 use crate::transport::Writer;
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use std::cell::{Cell, Ref, RefCell};
 use std::io::ErrorKind;
 use std::rc::Rc;
@@ -52,6 +53,8 @@ pub(super) struct Connection {
     socket: Writer,
     /// Encoded frames that wait for the flusher.
     queue: RefCell<BytesMut>,
+    /// Only links use it, so it does not count towards `budget`.
+    bulk: RefCell<BulkQueue>,
     /// When the queue was last long. `None` if a large buffer is freed at once.
     last_burst: Cell<Option<Instant>>,
     /// Unsent bytes of all connections that share this bound.
@@ -73,6 +76,7 @@ impl Connection {
             address,
             socket,
             queue: RefCell::default(),
+            bulk: RefCell::default(),
             last_burst: Cell::new(None),
             budget,
             flush_scheduled: Cell::new(false),
@@ -88,7 +92,7 @@ impl Connection {
         &self.socket
     }
 
-    /// Saves regrowing the queue for every few chunks of a stream. Only for links, where gossip causes the write that frees it.
+    /// Saves regrowing the queue for every few large values. Only for links, where gossip causes the write that frees it.
     pub(super) fn keep_buffer_between_bursts(&self) {
         self.last_burst.set(Some(Instant::now()));
     }
@@ -105,13 +109,22 @@ impl Connection {
         !self.flush_scheduled.replace(true)
     }
 
+    /// Like [`Connection::queue`], for a frame that later ones may overtake. See [`BulkQueue::push`].
+    pub(super) fn queue_bulk(&self, frame: Bytes, may_split: bool) -> bool {
+        if self.closed.get() {
+            return false;
+        }
+        self.bulk.borrow_mut().push(frame, may_split);
+        !self.flush_scheduled.replace(true)
+    }
+
     /// The tail of the queue, which must hold at least `bytes` bytes.
     fn queue_tail(&self, bytes: usize) -> Ref<'_, [u8]> {
         Ref::map(self.queue.borrow(), |queue| &queue[queue.len() - bytes..])
     }
 
     pub(super) fn queued_bytes(&self) -> usize {
-        self.queue.borrow().len()
+        self.queue.borrow().len() + self.bulk.borrow().bytes()
     }
 
     /// Writes as much of the queue as the socket accepts, usually in one system call, and spawns a task to drain the rest.
@@ -134,16 +147,24 @@ impl Connection {
         if queue.len() > RETAINED_BYTES_MAX {
             self.last_burst.set(self.last_burst.get().map(|_| Instant::now()));
         }
-        while !queue.is_empty() {
+        let mut bulk = self.bulk.borrow_mut();
+        loop {
+            let before = queue.len();
+            bulk.refill(&mut queue);
+            self.budget.add(queue.len() - before);
+            if queue.is_empty() {
+                break;
+            }
             match self.socket.try_write(&queue) {
                 Ok(written) => {
                     queue.advance(written);
+                    bulk.on_written(written);
                     self.budget.subtract(written);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) => {
                     tracing::debug!(address = %self.address, %error, "write to a connection failed");
-                    drop(queue);
+                    drop((queue, bulk));
                     self.close();
                     return true;
                 }
@@ -161,6 +182,7 @@ impl Connection {
         self.closed.set(true);
         let unsent = std::mem::take(&mut *self.queue.borrow_mut());
         self.budget.subtract(unsent.len());
+        self.bulk.take();
         self.wake.notify_one();
     }
 

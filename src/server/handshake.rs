@@ -349,6 +349,7 @@ impl Handshake {
 
     fn into_link(self, address: String) -> Established {
         tcp::limit_retransmission(self.socket.tcp());
+        tcp::limit_unsent(self.socket.tcp(), limits::FRAGMENT_BYTES);
         self.finish(address, BufferBudget::default())
     }
 

@@ -11,7 +11,7 @@ use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
-    ExtensionKind, RefusalCode, decode_consensus, decode_control, decode_heartbeat, decode_http_address, decode_lock,
+    ExtensionKind, Reassembly, RefusalCode, decode_consensus, decode_control, decode_heartbeat, decode_http_address, decode_lock,
     decode_message, decode_partial_fetch, decode_token_sync,
 };
 use std::cell::RefCell;
@@ -26,8 +26,9 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
     let (member, generation) = (other.member, other.start);
     let Some(link_id) = driver.borrow_mut().add_link(&other, protocol, connection.clone()) else { return connection.close() };
     connection.keep_buffer_between_bursts();
+    let mut reassembly = Reassembly::default();
     while !connection.is_closed() {
-        match submit_frames(&driver, &mut reader, &connection, (member, generation), link_id, protocol) {
+        match submit_frames(&driver, &mut reader, &mut reassembly, &connection, (member, generation), link_id, protocol) {
             Ok(true) => tokio::task::yield_now().await,
             Ok(false) => {
                 if !reader.read(&connection).await {
@@ -48,6 +49,7 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
 fn submit_frames(
     driver: &SharedDriver,
     reader: &mut FrameReader,
+    reassembly: &mut Reassembly,
     connection: &Connection,
     (member, generation): (MemberId, Generation),
     link_id: u64,
@@ -61,7 +63,11 @@ fn submit_frames(
         if connection.is_closed() {
             return Ok(false);
         }
-        let Some(frame) = reader.next_frame().map_err(|error| error.to_string())? else { return Ok(false) };
+        let Some(mut frame) = reader.next_frame().map_err(|error| error.to_string())? else { return Ok(false) };
+        if ExtensionKind::Fragment.matches(&frame, protocol) {
+            let Some(whole) = reassembly.push(&frame).map_err(|error| error.to_string())? else { continue };
+            frame = whole;
+        }
         if let Some(refused) = handshake::refusal(&frame) {
             if refused.code == RefusalCode::OldStart {
                 driver.signals.halt_stale(handshake::describe_refusal(&connection.address, &refused));

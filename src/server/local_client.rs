@@ -266,3 +266,37 @@ impl LocalClient {
         self.lifecycle.disconnected()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::KeyOperation;
+    use crate::server::lifecycle::Lifecycle;
+    use crate::server::{Config, ServeOptions};
+    use std::task::{Context, Waker};
+
+    fn client(port: &Arc<Port>, lifecycle: &Lifecycle) -> LocalClient {
+        let (dir, listen, advertise, name, zone, weight, secret, found, quarantine, replace) = Default::default();
+        let (sync, hedges, slow_request, memory_bytes, unload_after, stop_at_eof) = Default::default();
+        #[rustfmt::skip]
+        let config = Config {
+            dir, listen, advertise, name, zone, weight, secret, found, quarantine, replace,
+            sync, hedges, slow_request, memory_bytes, unload_after, stop_at_eof,
+        };
+        let objects = Objects::new(port.clone(), Default::default(), 1 << 20, lifecycle.watch(), Principal::unrestricted());
+        let access = Arc::new(Access::new(&config, &ServeOptions::default(), Vec::new()));
+        LocalClient::new(port.clone(), lifecycle.watch(), objects, access, 1 << 20)
+    }
+
+    #[tokio::test]
+    async fn stalled_transactions_leave_a_frontend_its_plain_requests() {
+        let (port, lifecycle, context) = (Arc::default(), Lifecycle::default(), &mut Context::from_waker(Waker::noop()));
+        let client = client(&port, &lifecycle).limited_to(2);
+        let mut stalled = [(); 5].map(|()| Box::pin(client.transact(Transaction::new([KeyOperation::new("k")]))));
+        assert!(stalled.iter_mut().all(|transaction| transaction.as_mut().poll(context).is_pending()));
+        let (_read, mut batch) = (client.submit(crate::ops::Read::of("k".into()).into_request()), Vec::new());
+        drop(port.poll_admit(context, &mut batch, 100));
+        let transactions = batch.iter().filter(|admitted| matches!(admitted.call, Call::Transaction(_))).count();
+        assert_eq!((transactions, batch.len()), (2, 3));
+    }
+}

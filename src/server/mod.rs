@@ -7,6 +7,7 @@
 
 mod access;
 mod address;
+mod bulk_queue;
 mod clients;
 mod clock;
 mod compat;

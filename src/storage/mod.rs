@@ -68,12 +68,14 @@ pub use meta::identity::{Identity, IdentityError, load_identity, store_identity}
 pub use recovery::open_log::{OpenError, OpenOptions, Opened, open};
 pub use recovery::rebuild::{REFUSED_FILE, replace, replace_in, store_refusal};
 pub use recovery::scan::Recovered;
+pub(crate) use store::collections::Slice;
 pub use store::collections::{Part, Work};
 pub use store::exchange::clock_digest;
 pub use store::hints::{HintBacklog, LostHint, PendingHint};
 pub use store::jobs::{DiskEvent, ReadFailure};
 pub use store::open::{RecoverySummary, StoreBounds, StoreOpenError, StoreOptions};
 pub use store::read::LookupHint;
+pub(crate) use store::replace::Replacement;
 pub use store::{ApplyOutcome, KeyState, ListedKey, Store, StoreError};
 #[cfg(test)]
 pub(crate) use testing::memory_disk;

@@ -9,8 +9,8 @@ use crate::membership::{RingConfig, RingState};
 use crate::message::Lsn;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::storage::checkpoint::{
-    DedupLog, FileKind, GlobalState, HEADER_BYTES as CHECKPOINT_HEADER_BYTES, Header, Manifest, ManifestEntry, Part, encode_global,
-    encode_partition,
+    DedupLog, FileKind, GlobalEncoder, GlobalState, HEADER_BYTES as CHECKPOINT_HEADER_BYTES, Header, Manifest, ManifestEntry, Part,
+    PartitionEncoder,
 };
 use crate::storage::index::Index;
 use crate::storage::index::hints::Hint;
@@ -220,7 +220,8 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let packed = pack(&plain_entry());
     let hint = Hint { location, position: Lsn(41), ..Hint::new(&key, &plain_entry(), &packed, vec![MEMBER], WALL_MS) };
     index.hints_mut().set(&(partition, key), hint, std::iter::empty());
-    let file = encode_partition(&file_header(FileKind::Partition(PARTITION), 9), &index, partition);
+    let (header, budget) = (file_header(FileKind::Partition(PARTITION), 9), &mut { usize::MAX });
+    let file = PartitionEncoder::new(&header, &mut index, partition, budget).advance(&mut index, budget).unwrap();
     examples.insert("image-header", file[..CHECKPOINT_HEADER_BYTES].to_vec());
     blocks(examples, &file, &["image-facts", "image-chunks", "image-contexts", "image-expiries", "image-hints"]);
     examples.insert("image-end", file[file.len() - 24..].to_vec());
@@ -249,7 +250,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
         repaired: &[range].into(),
         dedup: &dedup,
     };
-    let file = encode_global(&file_header(FileKind::Global, 10), &view);
+    let file = GlobalEncoder::new(&file_header(FileKind::Global, 10), &view, budget).advance(&dedup, budget).unwrap();
     blocks(examples, &file, &["image-fences", "image-retries", "image-gaps"]);
 
     let entry = |number, reflects| ManifestEntry { number, bytes: 1_000, position: Lsn(42), reflects: Lsn(reflects) };

@@ -25,3 +25,11 @@ pub fn limit_retransmission(stream: &TcpStream) {
     #[cfg(target_os = "linux")]
     let _ = SockRef::from(stream).set_tcp_user_timeout(Some(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES));
 }
+
+/// Makes writes block once the kernel has this many bytes that it cannot send yet (Linux only). Later data can then overtake the
+/// rest.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+pub fn limit_unsent(stream: &TcpStream, bytes: usize) {
+    #[cfg(target_os = "linux")]
+    let _ = SockRef::from(stream).set_tcp_notsent_lowat(bytes as u32);
+}

@@ -37,6 +37,9 @@ impl Generation {
 pub type Dots = SmallVec<[Dot; 1]>;
 
 impl Dot {
+    /// Sorts before every other dot.
+    pub(super) const LOWEST: Dot = Dot { actor: Actor(0), counter: 0 };
+
     /// The generation in which this dot was issued.
     pub fn generation(self) -> Generation {
         Generation((self.counter >> 32) as u32)

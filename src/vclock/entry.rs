@@ -71,6 +71,11 @@ impl Entry {
         Entry { versions, context }
     }
 
+    /// Like [`Entry::new`], for versions that are sorted and have distinct dots.
+    pub(crate) fn from_sorted(versions: impl Into<Versions>, context: DotSet) -> Entry {
+        Entry { versions: versions.into(), context }
+    }
+
     /// The live versions, sorted by path, then dot.
     pub fn versions(&self) -> &[Version] {
         &self.versions
@@ -167,17 +172,15 @@ impl Entry {
     pub fn apply(&mut self, mut incoming: Entry, clock: &mut DotSet) -> Vec<Dot> {
         let mut new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
         drop_superseded(&mut incoming.versions, clock, &self.versions);
+        // No context here can supersede a new dot.
+        let is_all_live = self.context.is_empty();
         self.merge(incoming);
         clock.extend(new.iter().copied());
-        // A replica that is catching up has a hole in its clock for each missed write that was superseded since. Subtracting that
-        // clock exactly would store the list of holes with every key.
-        self.context.trim(clock);
-        if !self.context.is_empty() {
-            // Repair of a corrupt record relies on the explicit context holding only superseded dots.
-            self.context.subtract(&self.dots().collect());
-            self.context.trim(clock);
+        strip_context(&mut self.context, clock, || self.versions.iter().map(|version| version.dot).collect());
+        if is_all_live {
+            return Vec::new();
         }
-        let live = LiveDots::new(&self.versions);
+        let live = DotLookup::new(&self.versions);
         new.retain(|dot| !live.contains(*dot));
         new
     }
@@ -194,6 +197,19 @@ impl Entry {
         });
         self.context.union_with(context);
         superseded
+    }
+}
+
+/// Reduces an explicit context to what an owner stores beside its clock and the `live` dots.
+#[inline]
+pub(crate) fn strip_context(context: &mut DotSet, clock: &DotSet, live: impl FnOnce() -> DotSet) {
+    // A replica that is catching up has a hole in its clock for each missed write that was superseded since. Subtracting that clock
+    // exactly would store the list of holes with every key.
+    context.trim(clock);
+    if !context.is_empty() {
+        // Repair of a corrupt record relies on the explicit context holding only superseded dots.
+        context.subtract(&live());
+        context.trim(clock);
     }
 }
 
@@ -261,20 +277,20 @@ impl Version {
 }
 
 /// Membership tests on live dots. A document can have 65,536, so repeated linear searches would take billions of steps.
-struct LiveDots<'a> {
+struct DotLookup<'a> {
     versions: &'a [Version],
     /// Empty if there are so few versions that a linear search is faster.
     sorted: Vec<Dot>,
 }
 
-impl LiveDots<'_> {
-    fn new(versions: &[Version]) -> LiveDots<'_> {
+impl DotLookup<'_> {
+    fn new(versions: &[Version]) -> DotLookup<'_> {
         let mut sorted = Vec::new();
         if versions.len() > 8 {
             sorted.extend(versions.iter().map(|version| version.dot));
             sorted.sort_unstable();
         }
-        LiveDots { versions, sorted }
+        DotLookup { versions, sorted }
     }
 
     fn contains(&self, dot: Dot) -> bool {
@@ -290,7 +306,7 @@ fn drop_superseded(versions: &mut Versions, seen: &DotSet, live: &[Version]) {
     if versions.is_empty() || seen.is_empty() {
         return;
     }
-    let live = LiveDots::new(live);
+    let live = DotLookup::new(live);
     versions.retain(|version| !seen.contains(version.dot) || live.contains(version.dot));
 }
 

@@ -5,6 +5,7 @@
 //! 128-bit key, which is stored in membership change 0 and never shown to clients. The 1-3 variant is the usual choice for hash
 //! tables, whose outputs are likewise hidden.
 
+use super::packed::VersionRef;
 use super::{Dot, Entry, Kind, Version};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
@@ -16,17 +17,40 @@ pub fn leaf_hash(key: &[u8], entry: &Entry, hash_key: &[u8; 16]) -> u64 {
     if entry.versions().is_empty() {
         return 0;
     }
-    let mut hasher = hasher_for_key(key, hash_key);
-    for Version { dot, path, kind, value, expiry_ms, .. } in entry.versions() {
-        hash_version(&mut hasher, *dot, *kind, *expiry_ms, path.as_bytes(), value);
-    }
+    let mut hasher = LeafHasher::new(key, hash_key);
+    entry.versions().iter().for_each(|version| hasher.add(version));
     hasher.finish()
+}
+
+/// Computes the [`leaf_hash`] of an entry one version at a time.
+#[derive(Debug)]
+pub(crate) struct LeafHasher(SipHasher13);
+
+impl LeafHasher {
+    pub fn new(key: &[u8], hash_key: &[u8; 16]) -> LeafHasher {
+        LeafHasher(hasher_for_key(key, hash_key))
+    }
+
+    #[inline]
+    pub fn add(&mut self, version: &Version) {
+        self.add_ref(version.into());
+    }
+
+    #[inline]
+    pub(super) fn add_ref(&mut self, VersionRef { dot, path, kind, value, expiry_ms, .. }: VersionRef<'_>) {
+        self.0.write(&fixed_fields(dot, kind, expiry_ms, path.len(), value));
+        self.0.write(path);
+    }
+
+    pub fn finish(&self) -> u64 {
+        self.0.finish()
+    }
 }
 
 /// The hash of one version. Their sum identifies a state as [`leaf_hash`] does, and can be updated in constant time.
 pub(crate) fn version_hash(key: &[u8], version: &Version, hash_key: &[u8; 16]) -> u64 {
-    let mut hasher = hasher_for_key(key, hash_key);
-    hash_version(&mut hasher, version.dot, version.kind, version.expiry_ms, version.path.as_bytes(), &version.value);
+    let mut hasher = LeafHasher::new(key, hash_key);
+    hasher.add(version);
     hasher.finish()
 }
 
@@ -53,11 +77,6 @@ fn hasher_for_key(key: &[u8], hash_key: &[u8; 16]) -> SipHasher13 {
     hasher.write(&(key.len() as u64).to_le_bytes());
     hasher.write(key);
     hasher
-}
-
-fn hash_version(hasher: &mut SipHasher13, dot: Dot, kind: Kind, expiry_ms: u64, path: &[u8], value: &[u8]) {
-    hasher.write(&fixed_fields(dot, kind, expiry_ms, path.len(), value));
-    hasher.write(path);
 }
 
 /// Packs a version's fixed-size fields for a single write; many small writes would cost more than the hashing.

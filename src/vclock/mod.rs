@@ -37,12 +37,14 @@ pub use dot::{Actor, Dot, Dots, Generation};
 pub use dot_set::{DotSet, Interval};
 pub use dot_set_codec::{decode_dot_set, encode_dot_set};
 pub use element::{element_member, element_name};
-pub(crate) use entry::Expiries;
 pub use entry::{Entry, Kind, Version, Versions, effective_expiry, increment_expiry};
-pub(crate) use indexed::IndexedEntry;
-pub(crate) use leaf_hash::version_hash;
+pub(crate) use entry::{Expiries, strip_context};
+#[doc(hidden)]
+pub use indexed::PageRequest;
+pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, member_position};
+pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
-pub(crate) use packed::pack_single;
+pub(crate) use packed::{LiveDots, Packer, Unpacker, live_dots, pack_single};
 pub use packed::{
     PackError, PlainHeader, WithoutContext, pack, pack_plain, pack_without_values, plain, plain_with_context, select, unpack,
     without_context,

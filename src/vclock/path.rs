@@ -180,6 +180,11 @@ impl Path {
         Some(Path(self.0.slice(..end)))
     }
 
+    /// The child of the root that contains this path; `None` for the root.
+    pub(crate) fn first_segment(&self) -> Option<Path> {
+        Some(Path(self.0.slice(..=self.0.iter().position(|byte| *byte == END)?)))
+    }
+
     /// The proper ancestors, starting with the root.
     pub fn ancestors(&self) -> impl Iterator<Item = Path> {
         (0..self.0.len()).filter(|end| *end == 0 || self.0[end - 1] == END).map(|end| Path(self.0.slice(..end)))
@@ -270,6 +275,10 @@ pub(super) fn segment_name(escaped: &[u8]) -> Cow<'_, str> {
 pub(super) fn check_encoded(encoded: &[u8]) -> Result<(), PathError> {
     if encoded.len() > PATH_BYTES_MAX {
         return Err(PathError::TooLong);
+    }
+    // Most paths are one name of printable ASCII.
+    if encoded.split_last().is_some_and(|(last, name)| *last == END && name.iter().all(|byte| (2..0x80).contains(byte))) {
+        return Ok(());
     }
     let (mut depth, mut escaping) = (0, false);
     for byte in encoded {

@@ -29,6 +29,13 @@ impl Selection {
         Selection { subtrees: BTreeSet::from([path.clone()]), ..Selection::default() }
     }
 
+    /// A sample that shows only the key's type and expiry.
+    pub(crate) fn summary() -> Selection {
+        let mut selection = Selection::default();
+        selection.add_sample();
+        selection
+    }
+
     /// The `path` of a [`Get`](crate::message::Get) that returns a *sample*: the whole value, except that it may omit what is
     /// not at or below these paths. It has the key's type, and the key's expiry: the time when all of it is gone. It has no context.
     pub fn sample_path<'a>(paths: impl IntoIterator<Item = &'a Path>) -> String {

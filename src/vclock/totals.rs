@@ -23,10 +23,22 @@ impl Size {
     }
 }
 
+/// Counts of the values below the root. Counter TTLs are no values.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct MemberCounts {
+    /// Children of the root with a value at their own path.
+    pub flat: usize,
+    /// Those of them whose newest value there is a string.
+    pub strings: usize,
+    /// Values further down.
+    pub nested_versions: usize,
+}
+
 /// Sums over the versions of an entry.
 #[derive(Default, Debug)]
 pub(crate) struct Totals {
     size: Size,
+    members: MemberCounts,
     /// Versions at the root, other than empty objects.
     root_values: usize,
     /// The paths of sets, once per element.
@@ -59,6 +71,17 @@ impl Totals {
     fn count(&mut self, versions: &[Version], step: fn(usize, usize) -> usize) {
         let (size, expiries) = (Size::of(versions), Expiries::new(versions));
         self.size = Size { leaves: step(self.size.leaves, size.leaves), bytes: step(self.size.bytes, size.bytes) };
+        let values = || versions.iter().filter(|version| version.kind != Kind::Term);
+        match values().max_by_key(|version| (version.time, version.dot)).map(|newest| (newest, newest.path.depth())) {
+            None | Some((_, 0)) => {}
+            Some((newest, 1)) => {
+                let is_string = matches!(newest.kind, Kind::Bytes | Kind::Typed)
+                    || (newest.kind == Kind::Scalar && newest.value.starts_with(b"\""));
+                self.members.flat = step(self.members.flat, 1);
+                self.members.strings = step(self.members.strings, usize::from(is_string));
+            }
+            Some(_) => self.members.nested_versions = step(self.members.nested_versions, values().count()),
+        }
         for version in versions {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
             if version.kind == Kind::Element
@@ -77,6 +100,15 @@ impl Totals {
 
     pub fn size(&self) -> Size {
         self.size
+    }
+
+    pub(super) fn members(&self) -> MemberCounts {
+        self.members
+    }
+
+    /// The latest of the versions' own expiry times; 0 if none has one.
+    pub fn last_expiry_ms(&self) -> u64 {
+        self.expiries.keys().next_back().copied().unwrap_or(0)
     }
 
     /// True if a set at this path has elements.

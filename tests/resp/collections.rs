@@ -92,3 +92,36 @@ async fn online_and_offline_backups_hold_the_latest_changes_to_a_large_hash() {
         assert_replies(&mut redis, &[("HLEN h", ":1999"), fields, ("EXPIRETIME h", ":4000000000"), ("DEL h", ":1")]).await;
     }
 }
+
+#[tokio::test]
+async fn counts_types_and_pages_of_large_collections_are_right_at_owners_and_others() {
+    let (_cluster, addresses) = resp_cluster("resp-cardinality", 4, &["--sync", "never"]).await;
+    let names = BTreeSet::from_iter((0..3_000).map(|number| format!("m{number}")));
+    let pairs = Vec::from_iter(names.iter().map(|name| format!("{name} v"))).join(" ");
+    let mut redis = Redis::connect(&addresses[0]).await;
+    assert_replies(&mut redis, &[(&format!("HSET h {pairs}"), ":3000"), (&format!("SADD s {pairs}"), ":3001"), ("SREM s v", ":1")])
+        .await;
+    let wrong_type = "-WRONGTYPE Operation against a key holding the wrong kind of value";
+    for address in &addresses {
+        let mut redis = Redis::connect(address).await;
+        let counts = [("HLEN h", ":3000"), ("SCARD s", ":3000"), ("TYPE h", "+hash"), ("TYPE s", "+set")];
+        assert_replies(&mut redis, &counts).await;
+        assert_replies(&mut redis, &["HLEN s", "SCARD h", "HSCAN s 0", "SSCAN h 0"].map(|command| (command, wrong_type))).await;
+        // Another member than the first makes it a document.
+        let number = [("JSON.SET h $.m999 1", "+OK"), ("TYPE h", "+string"), ("HSET h m999 v", ":0"), ("TYPE h", "+hash")];
+        assert_replies(&mut redis, &number).await;
+        for scan in ["HSCAN h # NOVALUES", "SSCAN s #"] {
+            let (mut cursor, mut listed) = (None, Vec::new());
+            while cursor.as_deref() != Some("0") {
+                let page = redis.call(&format!("{} COUNT 200", scan.replace('#', cursor.as_deref().unwrap_or("0")))).await;
+                let mut words = page.split([' ', '[', ']']).filter(|word| !word.is_empty()).map(str::to_string);
+                cursor = words.next();
+                listed.extend(words);
+            }
+            listed.sort();
+            assert!(listed.iter().eq(&names), "{scan} at {address}");
+        }
+    }
+    let gone = [("PEXPIREAT h 4000000000000", ":1"), ("HLEN h", ":3000"), ("DEL h s", ":2"), ("HLEN h", ":0"), ("TYPE s", "+none")];
+    assert_replies(&mut redis, &gone).await;
+}

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 125] = [
+    const QUICK: [&str; 130] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -215,6 +215,11 @@ mod enabled {
         "full_owner_fails_write",
         "late_member_trusted",
         "slow_disk_forgotten",
+        "count_unconfirmed",
+        "needed_hint_skipped",
+        "checkpoint_steps_clean",
+        "replacement_drops_unseen",
+        "hint_deltas_ignored",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

@@ -24,10 +24,12 @@ pub struct Link {
 }
 
 /// The order of the messages in one direction. They overtake one another freely, except that none passes or is passed by a barrier.
+/// Bulk messages pass no barrier either, but any message may pass them.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct MessageOrder {
     last_arrival: u64,
     last_barrier: u64,
+    last_bulk_arrival: u64,
 }
 
 impl MessageOrder {
@@ -37,6 +39,12 @@ impl MessageOrder {
         if is_barrier {
             self.last_barrier = self.last_arrival;
         }
+        earliest.max(self.last_barrier)
+    }
+
+    /// The same for a bulk message.
+    pub fn bulk_arrival(&mut self, earliest: u64) -> u64 {
+        self.last_bulk_arrival = self.last_bulk_arrival.max(earliest);
         earliest.max(self.last_barrier)
     }
 }
@@ -102,7 +110,12 @@ impl Network {
 
     /// When the last of the messages sent so far arrives.
     pub fn last_arrival(&self) -> u64 {
-        self.links.iter().flat_map(|link| &link.order).map(|order| order.last_arrival).max().unwrap_or(0)
+        self.links
+            .iter()
+            .flat_map(|link| &link.order)
+            .map(|order| order.last_arrival.max(order.last_bulk_arrival))
+            .max()
+            .unwrap_or(0)
     }
 
     /// All pairs, the lower index first.
@@ -174,6 +187,7 @@ mod tests {
         let mut order = MessageOrder::default();
         let sent = [(5, false), (3, false), (4, true), (4, false), (9, false), (7, false)];
         assert_eq!(sent.map(|(earliest, is_barrier)| order.arrival(earliest, is_barrier)), [5, 3, 5, 5, 9, 7]);
+        assert_eq!([order.bulk_arrival(1), order.bulk_arrival(50), order.arrival(10, true)], [5, 50, 10]);
     }
 
     #[test]

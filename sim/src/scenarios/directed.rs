@@ -28,7 +28,19 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 103] = [
+pub const DIRECTED: [Directed; 107] = [
+    Directed {
+        rule: Rule::HintDeltasIgnored,
+        name: "only a hint's delta holds a field",
+        run: prior_reads::field_only_in_a_hint_delta,
+    },
+    Directed {
+        rule: Rule::ReplacementDropsUnseen,
+        name: "a replacement meets a newer field",
+        run: prior_reads::replacement_meets_a_newer_field,
+    },
+    Directed { rule: Rule::CountUnconfirmed, name: "a stale owner counts fields", run: prior_reads::count_at_a_stale_owner },
+    Directed { rule: Rule::NeededHintSkipped, name: "a write needs a costly hint", run: prior_reads::costly_hint_is_needed },
     Directed { rule: Rule::ImpairedOwnerChosen, name: "a peer is frozen", run: isolation::frozen },
     Directed { rule: Rule::ImpairedOwnerChosen, name: "a peer is cut off from all", run: isolation::cut_off_from_all },
     Directed {

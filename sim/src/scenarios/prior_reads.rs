@@ -1,13 +1,18 @@
 //! Directed runs for reads on which a write depends: at an owner that has no links to the other owners, and of a key's expiry.
 
 use super::directed::{SECOND, start, start_cluster, wait};
+use super::ring_changes::expect;
 use super::transactions::{self, block_applies, sever};
 use crate::node::Down;
 use crate::oracle::Violation;
 use crate::world::World;
 use crate::world::calls::{Call, Response};
+use crate::world::redis::{Connection, Frontend};
 use bytes::Bytes;
-use henge::message::{Expiry, Get, KeyOperation, Mutation, PatchBody, Quorum, Reply, Request, Transaction, Update, Value};
+use henge::message::{
+    Body, Expiry, Found, Get, KeyOperation, Mutation, PatchBody, Put, Quorum, Reply, Request, Transaction, Update, Value,
+};
+use henge::unstable::redis::Response as RedisResponse;
 use henge::vclock::Selection;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -39,9 +44,9 @@ fn read(world: &mut World, peer: usize, path: String) -> Reply {
     call(world, peer, Call::Request(Request::Get(get))).into_reply()
 }
 
-fn expect_value(world: &mut World, peer: usize, json: &'static str) {
+fn expect_value(world: &mut World, peer: usize, json: &str) {
     match read(world, peer, String::new()) {
-        Reply::Found(found) if found.value == Some(Value::Json(json.into())) => {}
+        Reply::Found(found) if found.value == Some(Value::Json(json.to_string().into())) => {}
         other => world.violations.push(Violation::new("e", format!("{json} was acknowledged, but peer {peer} read {other:?}"))),
     }
 }
@@ -124,5 +129,77 @@ pub(crate) fn field_differs_in_a_round(seed: u64, print_trace: bool) -> Vec<Viol
     sever(&mut world, first, second);
     call(&mut world, first, Call::Transaction(Transaction::new([KeyOperation::new(KEY).at("c").returning_value()])));
     expect_value(&mut world, first, r#"{"a":1,"b":1,"c":2,"d":1}"#);
+    world.violations
+}
+
+/// An owner that has missed a field counts the fields of a collection.
+pub(crate) fn count_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut plan = transactions::plan(seed, 3);
+    plan.tuning.collection_bytes_min = 0;
+    let mut world = start(plan, print_trace);
+    merge(&mut world, 0, r#"{"a":1,"b":1}"#, 0);
+    wait(&mut world, SECOND);
+    block_applies(&mut world, |_, to, _| to == 2);
+    merge(&mut world, 0, r#"{"c":1}"#, 0);
+    let count = world.run_task(2, async |task| Connection::new(&Frontend::new(task)).send("HLEN document".to_string()).await);
+    expect(
+        &mut world,
+        "s",
+        count == Some(RedisResponse::Integer(3)),
+        &format!("three fields were acknowledged, but HLEN is {count:?}"),
+    );
+    world.violations
+}
+
+/// Two owners are down, so the write needs a fallback node, whose hint for the key is already large.
+pub(crate) fn costly_hint_is_needed(seed: u64, print_trace: bool) -> Vec<Violation> {
+    change_large_hint(seed, print_trace).violations
+}
+
+/// The one owner that took those writes loses its disk, and the fallback node restarts before it delivers them.
+pub(crate) fn field_only_in_a_hint_delta(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = change_large_hint(seed, print_trace);
+    let owners = world.owners_of(world.partition_of(&KEY));
+    world.lose_disk(owners[0]);
+    (0..4).filter(|n| !owners.contains(n)).for_each(|fallback| world.go_down_for(fallback, Down::Kill, SECOND));
+    wait(&mut world, 30 * SECOND);
+    expect_value(&mut world, owners[1], &MANY_FIELDS.replace('}', r#","z":1}"#));
+    world.violations
+}
+
+const MANY_FIELDS: &str =
+    r#"{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1,"h":1,"i":1,"j":1,"k":1,"l":1,"m":1,"n":1,"o":1,"p":1,"q":1,"r":1}"#;
+
+fn change_large_hint(seed: u64, print_trace: bool) -> World {
+    let mut plan = transactions::plan(seed, 4);
+    plan.tuning.collection_bytes_min = 0;
+    let mut world = start(plan, print_trace);
+    let owners = world.owners_of(world.partition_of(&KEY));
+    owners[1..].iter().for_each(|owner| world.go_down_for(*owner, Down::Kill, 10 * SECOND));
+    wait(&mut world, 3 * SECOND);
+    for json in [MANY_FIELDS, r#"{"z":1}"#] {
+        let reply = merge(&mut world, owners[0], json, 0);
+        expect(&mut world, "i", matches!(reply, Reply::Written(_)), &format!("a sloppy quorum was reachable, but: {reply:?}"));
+    }
+    world
+}
+
+/// A document is replaced in steps by a client that has not seen its newest field.
+pub(crate) fn replacement_meets_a_newer_field(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut plan = transactions::plan(seed, 3);
+    (plan.tuning.collection_bytes_min, plan.tuning.bounds.compaction_piece_bytes) = (0, 200);
+    let mut world = start(plan, print_trace);
+    merge(&mut world, 0, r#"{"a":1,"b":1}"#, 0);
+    let (path, r, session) = (String::new(), Quorum::Default, Bytes::new());
+    let get = Get { key: KEY, path, r, session, last_writer_wins: false, deadline_ms: DEADLINE_MS, wants_context: true };
+    let Reply::Found(Found { context, .. }) = call(&mut world, 0, Call::Request(Request::Get(get))).into_reply() else {
+        return vec![Violation::new("e", "the document was acknowledged, but is not found".to_string())];
+    };
+    merge(&mut world, 0, r#"{"c":1}"#, 0);
+    let (body, w) = (Body::Json(r#"{"x":1,"y":1,"z":1}"#.into()), Quorum::Default);
+    let put =
+        Put { key: KEY, body, context, w, deadline_ms: DEADLINE_MS, retry: None, strict: false, ttl_ms: 0, wants_context: false };
+    call(&mut world, 0, Call::Request(Request::Put(put)));
+    expect_value(&mut world, 1, r#"{"c":1,"x":1,"y":1,"z":1}"#);
     world.violations
 }

@@ -345,6 +345,11 @@ pub(super) fn proposer_loses_partition(seed: u64, print_trace: bool) -> Vec<Viol
 
 /// Each batch of the successor outdates the former owner's ballot, so that only a short pause lets the latter win a round.
 pub(super) fn successor_is_busy(seed: u64, print_trace: bool) -> Vec<Violation> {
+    // Pauses are random, so even a long back-off wins in some runs.
+    (0..4).flat_map(|run| compete_with_busy_successor(seed + 1_000 * run, print_trace)).collect()
+}
+
+fn compete_with_busy_successor(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = move_undecided_batch(seed, print_trace);
     let deadline = world.time + u64::from(DEADLINE_MS) * 1_000;
     stall_in(&mut world, Phase::Drain);

@@ -90,10 +90,17 @@ impl World {
         if duplicate.is_some() {
             self.stats.count_fault("duplicate");
         }
+        let recipient = [self.nodes[to].member];
+        let is_bulk = match (payload, &mut self.nodes[from].peer) {
+            (PeerMessage::Data(message), Some(peer)) => peer.take_is_bulk(&recipient, message),
+            _ => false,
+        };
         for delay in duplicate.map(|_| duplicate_delay).into_iter().chain([delay]) {
             // Consensus and locks rely on the order of a connection; the other protocols do not.
             let order = &mut self.network.link_mut(from, to).order[usize::from(from > to)];
-            let arrival = order.arrival(self.time + delay, matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_)));
+            let is_barrier = matches!(payload, PeerMessage::Consensus(_) | PeerMessage::Lock(_));
+            let arrival =
+                if is_bulk { order.bulk_arrival(self.time + delay) } else { order.arrival(self.time + delay, is_barrier) };
             self.after(arrival - self.time, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
     }

@@ -1,6 +1,7 @@
 //! Backs up a running cluster: one scan lists the keys, and many quorum reads at a time fetch their snapshots.
 
 use super::Args;
+use super::pace::Pace;
 use super::sink::Sink;
 use super::summary::{self, Summary, quoted};
 use crate::backup::{Losses, Origin};
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
+use tokio::time::Instant;
 
 const READS_IN_FLIGHT: usize = 512;
 /// A larger snapshot is read again, with few others at a time. The scan gives no sizes, so this is what bounds the memory.
@@ -26,6 +28,7 @@ struct Source {
     client: Client,
     r: Quorum,
     patience: Patience,
+    pace: Pace,
     large_reads: Arc<Semaphore>,
 }
 
@@ -38,11 +41,12 @@ struct Fetched {
 
 pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Result<(Summary, u64), Exit> {
     let client = global.connect().await?;
-    let origin = Origin { cluster: client.ring_table().await?.cluster, started_ms: wall_ms(), prefix: prefix.clone() };
+    let ring = client.ring_table().await?;
+    let origin = Origin { cluster: ring.cluster, started_ms: wall_ms(), prefix: prefix.clone() };
     let progress = summary::progress(None);
     let mut sink = Sink::create(&args.dest, origin, &progress)?;
     let (patience, large_reads) = (Patience::new(args.patience, &progress), Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT)));
-    let source = Arc::new(Source { client, r: args.r, patience, large_reads });
+    let source = Arc::new(Source { client, r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads });
     let list = |scan| tokio::spawn(source.clone().list(scan));
     let (mut next_page, mut reads) = (Some(list(Scan { r: args.r, ..Scan::of(prefix) })), JoinSet::new());
     while let Some(page) = next_page {
@@ -51,6 +55,9 @@ pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Resu
         for key in keys {
             if reads.len() == READS_IN_FLIGHT {
                 source.write_next(&mut reads, &mut sink).await?;
+            }
+            if let Some(pause) = source.pace.next_pause(Instant::now()) {
+                tokio::time::sleep(pause).await;
             }
             reads.spawn(source.clone().fetch(key));
         }
@@ -78,8 +85,11 @@ impl Source {
     }
 
     async fn read(&self, key: &Bytes, bytes_max: u32) -> Result<SnapshotRead, Exit> {
+        let sent = Instant::now();
         let read = self.patience.retry(|| snapshot::read(&self.client, key.clone(), self.r, bytes_max)).await;
-        read.map_err(|failure| unreadable(key, failure))
+        let (read, has_clients) = read.map_err(|failure| unreadable(key, failure))?;
+        self.pace.record(sent, Instant::now(), has_clients);
+        Ok(read)
     }
 
     /// Writes the key whose read finishes next.

@@ -16,7 +16,7 @@ use crate::message::{
     TransactionReply,
 };
 use crate::ops::{Backend, Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
-use crate::vclock::{Path, element_name};
+use crate::vclock::{PageRequest, Path, element_name};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -198,12 +198,23 @@ impl<B: RedisBackend> Database<B> {
     /// Starts a [`Database::get`] at once if that is a single request, so that several can overlap without a task for each.
     #[inline]
     pub(super) fn start_get(&self, key: &Bytes) -> Option<impl Future<Output = Reply> + use<'_, B>> {
+        self.reads_plainly(key).then(|| self.backend.call(read_of(key).into_request()))
+    }
+
+    /// True if a read of the key is one quorum read.
+    #[inline]
+    fn reads_plainly(&self, key: &Bytes) -> bool {
         let is_plain = match &self.mode {
             Mode::Direct => true,
             Mode::Watching(watches) => !watches.shares_tag_with(key),
             Mode::Locked(_) | Mode::Staged(_) => false,
         };
-        (is_plain && !self.is_linearizable(key)).then(|| self.backend.call(read_of(key).into_request()))
+        is_plain && !self.is_linearizable(key)
+    }
+
+    /// Like [`Database::get`], but a value that has a [cardinality](Found::cardinality) may lack the members outside the page.
+    pub(super) async fn cardinality(&self, key: &Bytes, page: PageRequest) -> Result<Option<Found>, Response> {
+        self.read(key, if self.reads_plainly(key) { Part::Cardinality(page) } else { Part::Whole }).await
     }
 
     /// Interprets the reply to [`Database::start_get`].

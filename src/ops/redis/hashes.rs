@@ -8,14 +8,13 @@ use super::expiry::kept_expiry;
 use super::lock::Swaps;
 use super::member_scan;
 use super::response::{CommandResult, Response, wrong_arity, wrong_type};
-use super::scan::parse_cursor;
 use super::shape::{Attempt, Shape};
 use super::strings::{bounded, parse_integer};
 use super::update::Update;
 use crate::limits::PATH_BYTES_MAX;
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, Value, ValueType};
-use crate::ops::{Backend, Change, unexpected_reply};
-use crate::vclock::{Path, element_member, element_name};
+use crate::ops::{Change, unexpected_reply};
+use crate::vclock::{PageRequest, Path, element_member, element_name};
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -226,12 +225,13 @@ pub(super) async fn hvals(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
 
 /// `HLEN key`.
 pub(super) async fn hlen(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    read_all(db, args, |fields| Response::count(fields.len())).await
+    let found = db.cardinality(&args[1], PageRequest::default()).await?;
+    let (cardinality, hash) = (found.as_ref().and_then(Found::cardinality), Hash::of(found)?);
+    Ok(Response::count(cardinality.map_or(hash.fields.len(), |cardinality| cardinality.members as usize)))
 }
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
 pub(super) async fn hscan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let cursor = parse_cursor(&args[2])?;
-    let fields = Hash::whole(db, &args[1]).await?.fields;
-    member_scan::page(db.runtime(), fields.into_iter().map(|(name, value)| (name, Some(value))).collect(), cursor, &args[3..]).await
+    member_scan::scan(db, args, |found| Ok(Hash::of(found)?.fields.into_iter().map(|(name, value)| (name, Some(value))).collect()))
+        .await
 }

@@ -9,8 +9,9 @@ use super::response::{CommandResult, Response};
 use super::strings::Failures;
 use super::update::Update;
 use crate::limits::KEY_BYTES_MAX;
-use crate::message::{Expiry, FailureKind, Value};
+use crate::message::{Expiry, FailureKind, Found, Value};
 use crate::ops::{Change, Part};
+use crate::vclock::PageRequest;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -45,10 +46,10 @@ pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
 /// The write of an [`Update::Delete`].
 pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
     // Read first, because the receipt also lists expired versions that are not yet reclaimed.
-    let was_missing = match db.peek(key, Part::Whole).await {
+    let was_missing = match db.peek(key, Part::SUMMARY).await {
         // A key can be too large for a majority read, and must then be deleted all the same.
         Err(failure) if failure.kind == FailureKind::Unavailable => {
-            Box::pin(db.peek_one_replica(key, Part::Whole)).await.ok().flatten().ok_or(failure)?;
+            Box::pin(db.peek_one_replica(key, Part::SUMMARY)).await.ok().flatten().ok_or(failure)?;
             false
         }
         read => matches!(read, Ok(None)),
@@ -77,10 +78,12 @@ pub(super) async fn kind(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 
 /// The Redis type name of a key's value.
 pub(super) async fn type_name(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<&'static str, Response> {
-    Ok(match db.get(key).await?.map(|found| found.value) {
+    let found = db.cardinality(key, PageRequest::default()).await?;
+    let may_be_hash = found.as_ref().and_then(Found::cardinality).is_none_or(|cardinality| cardinality.has_only_strings);
+    Ok(match found.map(|found| found.value) {
         None => "none",
         Some(Some(Value::Set(_))) => "set",
-        Some(Some(value)) if is_hash(&value) => "hash",
+        Some(Some(value)) if may_be_hash && is_hash(&value) => "hash",
         Some(_) => "string",
     })
 }

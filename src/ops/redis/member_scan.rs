@@ -1,48 +1,74 @@
-//! The pages of HSCAN and SSCAN.
-//!
-//! Members are visited in the order of their hashes, and a cursor is the next hash. It thus needs no state, works on every peer,
-//! and stays correct while members are added and removed.
+//! The pages of HSCAN and SSCAN. Members are visited in the order of their hashes, and a cursor is the next hash.
 
+use super::backend::RedisBackend;
+use super::database::Database;
 use super::glob::Pattern;
 use super::response::{CommandResult, Response, syntax_error};
-use super::scan::{COUNT_DEFAULT, parse_count};
+use super::scan::{COUNT_DEFAULT, parse_count, parse_cursor};
 use crate::limits::RESP_MEMBER_PAGES_MAX;
-use crate::ops::Runtime;
+use crate::message::Found;
+use crate::ops::Backend;
+use crate::vclock::{PageRequest, member_position};
 use bytes::Bytes;
-use twox_hash::XxHash3_64;
 
-/// Below 2^52, so that languages without integers keep a cursor exact.
-fn position(member: &[u8]) -> u64 {
-    XxHash3_64::oneshot(member) >> 12
+/// A member, with its value if it is the field of a hash.
+pub(super) type Member = (Bytes, Option<Bytes>);
+
+struct Options {
+    pattern: Option<Pattern>,
+    count: usize,
+    omits_values: bool,
 }
 
-/// The reply for one page. The members of a hash have values.
-pub(super) async fn page(
-    runtime: &impl Runtime,
-    members: Vec<(Bytes, Option<Bytes>)>,
-    cursor: u64,
-    options: &[Bytes],
-) -> CommandResult {
-    let (mut pattern, mut count, mut wants_values) = (None, COUNT_DEFAULT, true);
-    // Redis ignores the options if the key is missing.
-    let mut options = if members.is_empty() { &[] } else { options };
-    while let Some(option) = options.split_off_first() {
-        let mut argument = || options.split_off_first().ok_or_else(syntax_error);
-        match &option.to_ascii_uppercase()[..] {
-            b"MATCH" => pattern = Some(Pattern::new(argument()?)?),
-            b"COUNT" => count = parse_count(argument()?)?,
-            b"NOVALUES" if members[0].1.is_some() => wants_values = false,
-            _ => return Err(syntax_error()),
+impl Options {
+    fn parse(mut args: &[Bytes]) -> Result<Options, Response> {
+        let mut options = Options { pattern: None, count: COUNT_DEFAULT, omits_values: false };
+        while let Some(option) = args.split_off_first() {
+            let mut argument = || args.split_off_first().ok_or_else(syntax_error);
+            match &option.to_ascii_uppercase()[..] {
+                b"MATCH" => options.pattern = Some(Pattern::new(argument()?)?),
+                b"COUNT" => options.count = parse_count(argument()?)?,
+                b"NOVALUES" => options.omits_values = true,
+                _ => return Err(syntax_error()),
+            }
         }
+        Ok(options)
     }
-    let count = count.max(members.len().div_ceil(RESP_MEMBER_PAGES_MAX));
-    let mut ahead: Vec<u64> = members.iter().map(|(name, _)| position(name)).filter(|at| *at >= cursor).collect();
-    let last = if ahead.len() > count { *ahead.select_nth_unstable(count - 1).1 } else { u64::MAX };
-    let mut wanted: Vec<_> = members.into_iter().filter(|(name, _)| (cursor..=last).contains(&position(name))).collect();
+}
+
+/// Runs `HSCAN` or `SSCAN`. `members_of` checks the type of a value and lists its members.
+pub(super) async fn scan(
+    db: &Database<impl RedisBackend>,
+    args: &[Bytes],
+    members_of: fn(Option<Found>) -> Result<Vec<Member>, Response>,
+) -> CommandResult {
+    let (cursor, options) = (parse_cursor(&args[2])?, Options::parse(&args[3..]));
+    let count = options.as_ref().map_or(0, |options| u32::try_from(options.count).unwrap_or(u32::MAX));
+    let found = db.cardinality(&args[1], PageRequest { from: cursor, members: count }).await?;
+    let cardinality = found.as_ref().and_then(Found::cardinality);
+    let members = members_of(found)?;
+    // Redis ignores the options if the key is missing.
+    let Some((_, first_value)) = members.first() else { return Ok(reply(u64::MAX, Vec::new())) };
+    let Options { pattern, count, omits_values } = options?;
+    if omits_values && first_value.is_none() {
+        return Err(syntax_error());
+    }
+    let last = cardinality.map_or_else(|| page_end(&members, cursor, count), |cardinality| cardinality.page_end);
+    let mut page: Vec<Member> = members.into_iter().filter(|(name, _)| (cursor..=last).contains(&member_position(name))).collect();
     if let Some(pattern) = pattern {
-        wanted = pattern.filter(runtime, wanted, |(name, _)| name).await;
+        page = pattern.filter(db.runtime(), page, |(name, _)| name).await;
     }
-    let items =
-        wanted.into_iter().flat_map(|(name, value)| [Some(name), value.filter(|_| wants_values)]).flatten().map(Response::Bulk);
-    Ok(Response::Array(vec![Response::Bulk(last.wrapping_add(1).to_string().into()), Response::Array(items.collect())]))
+    let items = page.into_iter().flat_map(|(name, value)| [Some(name), value.filter(|_| !omits_values)]).flatten();
+    Ok(reply(last, items.map(Response::Bulk).collect()))
+}
+
+/// The last position of a page of a value that had to be read whole. That may happen for every page, so they are few.
+fn page_end(members: &[Member], cursor: u64, count: usize) -> u64 {
+    let count = count.max(members.len().div_ceil(RESP_MEMBER_PAGES_MAX));
+    let mut ahead: Vec<u64> = members.iter().map(|(name, _)| member_position(name)).filter(|at| *at >= cursor).collect();
+    if ahead.len() > count { *ahead.select_nth_unstable(count - 1).1 } else { u64::MAX }
+}
+
+fn reply(last: u64, items: Vec<Response>) -> Response {
+    Response::Array(vec![Response::Bulk(last.wrapping_add(1).to_string().into()), Response::Array(items)])
 }

@@ -6,11 +6,10 @@ use super::database::Database;
 use super::expiry::kept_expiry;
 use super::member_scan;
 use super::response::{CommandResult, Response, wrong_type};
-use super::scan::parse_cursor;
 use super::update::Update;
 use crate::message::{Expiry, Found, Value};
-use crate::ops::Backend;
 use crate::ops::Change;
+use crate::vclock::PageRequest;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -86,12 +85,12 @@ fn is_member(members: &Members, member: &Bytes) -> Response {
 
 /// `SCARD key`.
 pub(super) async fn scard(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    Ok(Response::count(members(db, &args[1]).await?.len()))
+    let found = db.cardinality(&args[1], PageRequest::default()).await?;
+    let (cardinality, set) = (found.as_ref().and_then(Found::cardinality), as_set(found)?);
+    Ok(Response::count(cardinality.map_or(set.len(), |cardinality| cardinality.members as usize)))
 }
 
 /// `SSCAN key cursor [MATCH pattern] [COUNT count]`.
 pub(super) async fn sscan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let cursor = parse_cursor(&args[2])?;
-    let existing = members(db, &args[1]).await?;
-    member_scan::page(db.runtime(), existing.into_iter().map(|member| (member, None)).collect(), cursor, &args[3..]).await
+    member_scan::scan(db, args, |found| Ok(as_set(found)?.into_iter().map(|member| (member, None)).collect())).await
 }

@@ -122,3 +122,9 @@ pub(super) fn is_responsive(cluster: &Cluster, member: MemberId) -> bool {
     mutant!(LockWaitsForSilent, return cluster.is_live(member));
     cluster.is_responsive(member)
 }
+
+#[inline]
+pub(super) fn is_stuck(cluster: &Cluster, member: MemberId) -> bool {
+    mutant!(LockWaitsForSilent, return !cluster.is_live(member));
+    cluster.is_stuck(member)
+}

@@ -27,7 +27,7 @@ use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Request};
 use crate::prefetch::prefetch;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
-use claim::{Claim, is_responsive, server_among};
+use claim::{Claim, is_responsive, is_stuck, server_among};
 use cohorts::Cohorts;
 use server::{Granted, LockServer};
 use std::collections::BTreeSet;
@@ -270,8 +270,8 @@ impl Locks {
         self.server.tick(elapsed, |member| !is_responsive(cluster, member));
         for (id, claim) in self.claims.iter() {
             let ticks = self.ticks - claim.since_tick;
-            // With an owner down, the holder may be waiting for its deadline.
-            let is_degraded = || !cluster.owners_of(claim.partition).iter().all(|owner| is_responsive(cluster, *owner));
+            // With an owner down or stalled, the holder may be waiting for its deadline.
+            let is_degraded = || cluster.owners_of(claim.partition).iter().any(|owner| is_stuck(cluster, *owner));
             let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_MS / LOCK_TICK_MS && is_degraded());
             match claim.pending_server() {
                 Some(server) if is_responsive(cluster, server) && !is_overdue() => {}

@@ -60,7 +60,7 @@ fn is_written(cluster: &TestCluster, id: u64) -> bool {
 }
 
 #[test]
-fn holders_take_turns_for_as_long_as_they_answer() {
+fn holders_take_steps_for_as_long_as_they_answer() {
     let (mut cluster, nodes @ [a, b, c, x]) = cluster(PROTOCOL);
     let turns = [(b, "1"), (x, "2"), (a, "3"), (c, "4")].map(|(node, json)| (node, begin_put(&mut cluster, node, json)));
     for (index, (node, id)) in turns.iter().enumerate() {
@@ -206,4 +206,18 @@ fn older_owners_are_not_asked() {
         unlock(&mut cluster, node, id);
         assert_eq!(cluster.peer(node).unordered_commands(), 1);
     }
+}
+
+#[test]
+fn holder_is_overtaken_while_an_owner_has_a_stalled_disk() {
+    let (mut cluster, [a, b, c, x]) = cluster(PROTOCOL);
+    begin_put(&mut cluster, x, "1");
+    let next = begin_put(&mut cluster, b, "2");
+    cluster.wait(2 * SILENCE_MS);
+    assert!(!is_written(&cluster, next));
+    let now_ms = cluster.now.monotonic_ms;
+    cluster.peer_mut(c).env.cluster.heartbeats.on_log_wait(now_ms - SILENCE_MS);
+    cluster.peer_mut(c).env.cluster.heartbeats.on_log_written(now_ms);
+    cluster.wait(SILENCE_MS);
+    assert!(is_written(&cluster, next) && cluster.found(a, KEY).value == json("2"));
 }

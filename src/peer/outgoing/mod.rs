@@ -107,8 +107,8 @@ impl Outgoing {
             let is_read = match &message {
                 Message::Fetch(_) | Message::Confirm(_) => Some(true),
                 Message::Forward(forward) => Some(matches!(forward.request, Request::Get(_))),
-                // A read repair is not acknowledged.
-                Message::Apply(apply) => (apply.operation != OperationId(0)).then_some(false),
+                // A read repair is not acknowledged, and an optional hint need not be.
+                Message::Apply(apply) => (apply.operation != OperationId(0) && !apply.is_optional_hint()).then_some(false),
                 Message::ApplyAll(_) => Some(false),
                 _ => None,
             };

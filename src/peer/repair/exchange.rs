@@ -204,7 +204,7 @@ impl AntiEntropy {
 
     /// Advances the ready pulls round-robin, within the concurrency and rate limits.
     pub fn drive_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, client_requests: usize) {
-        self.pulls.set_client_load(client_requests);
+        self.pulls.set_client_load(client_requests, cx.stats.has_clients(cx.now));
         let mut outstanding = self.pulls.requests_in_flight();
         while let Some((id, next)) = self.pulls.poll(cx.now.monotonic_ms, replica.store_mut(), &mut outstanding) {
             match next {

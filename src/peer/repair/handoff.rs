@@ -29,6 +29,10 @@ impl HintSender {
         self.handoff.progress(target).0
     }
 
+    pub fn is_delivery(&self, id: OperationId) -> bool {
+        self.handoff.delivery(id).is_some()
+    }
+
     pub fn next_wake(&self, store: &Store) -> Option<u64> {
         // Hints wait while the disk has no space to record a delivery.
         if store.accepts_deletes() { self.handoff.next_wake() } else { None }

@@ -1,6 +1,6 @@
 //! Applies replicated writes to the store and acknowledges them.
 
-use super::{Replica, Task};
+use super::{Blocked, Replica, Task};
 use crate::broken::mutant;
 use crate::coordinator::select_scope;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX, PROTOCOL_UNKNOWN_MS};
@@ -17,12 +17,23 @@ use smallvec::smallvec;
 
 /// A skewed clock affects every write, so the warning about it is rate-limited.
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
+/// That of the first release that reads storage format 5.
+const PROTOCOL_HINT_DELTAS: u16 = 5;
 
 /// The acknowledgement of an applied write.
 pub(in crate::peer) struct WriteAck {
     pub applied: Applied,
     /// The LSN that must be durable before it is delivered.
     pub after: Lsn,
+}
+
+/// How a write may be applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum Method {
+    /// As a replacement in steps, if it is one.
+    Any,
+    /// That has failed. Another attempt would let the key's record leave the cache again before the merge, perhaps forever.
+    Merge,
 }
 
 impl Replica {
@@ -34,7 +45,7 @@ impl Replica {
             let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
             if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
                 self.reject_write(cx, from, apply.operation, reason);
-            } else if let Some(ack) = self.apply_in_order(cx, from, (partition, lookup), apply, None) {
+            } else if let Some(ack) = self.apply_in_order(cx, from, (partition, lookup), apply, None, Method::Any) {
                 self.acknowledge(cx, from, apply, ack);
             }
         }
@@ -49,7 +60,8 @@ impl Replica {
         if from == cluster.me() { Ok(()) } else { self.check_space(cluster, partition, &apply.key, &apply.entry) }
     }
 
-    /// Applies a valid write and returns its ack. If it has to wait or fails, the response is sent to `from` later instead.
+    /// Applies a valid write and returns its ack. If it has to wait or fails, the response is sent to `from` later instead. An
+    /// optional hint that would be costly gets none.
     #[inline(always)]
     pub fn apply_in_order(
         &mut self,
@@ -58,6 +70,7 @@ impl Replica {
         (partition, lookup): (PartitionId, LookupHint),
         apply: &Apply,
         dedup_entry: Option<&DedupEntry>,
+        mut method: Method,
     ) -> Option<WriteAck> {
         // Checked again when a queued write resumes, because the ring may have changed.
         if (!cx.cluster.is_holder(partition) || !apply.hint_targets().is_empty())
@@ -71,14 +84,17 @@ impl Replica {
             );
             return None;
         }
+        if apply.is_optional_hint() && self.store.is_hint_costly(partition, &apply.key, &apply.entry) {
+            return None;
+        }
         let applied = match self.check_ready(partition, &apply.key) {
-            Ok(()) => self.try_apply(cx, from, (partition, lookup), apply, dedup_entry).map_err(Into::into),
+            Ok(()) => self.try_apply(cx, from, (partition, lookup), apply, dedup_entry, &mut method),
             Err(blocked) => Err(blocked),
         };
         match applied {
             Ok(ack) => Some(ack),
             Err(blocked) => {
-                let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new));
+                let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new), method);
                 if let Err(reason) = self.defer(cx, partition, task, blocked) {
                     self.reject_write(cx, from, apply.operation, reason);
                 }
@@ -123,13 +139,20 @@ impl Replica {
         (partition, lookup): (PartitionId, LookupHint),
         apply: &Apply,
         dedup_entry: Option<&DedupEntry>,
-    ) -> Result<WriteAck, StoreError> {
-        let (store, started_ms, is_holder) = (&mut self.store, self.started_ms, cx.cluster.is_holder(partition));
+        method: &mut Method,
+    ) -> Result<WriteAck, Blocked> {
+        let (store, is_holder) = (&mut self.store, cx.cluster.is_holder(partition));
         let outcome = match is_holder {
             true => match store.apply_plain(partition, (&apply.key, lookup), &apply.entry, dedup_entry) {
                 Some(outcome) => outcome,
-                None => apply_general(cx, (store, started_ms), partition, apply, dedup_entry)?,
+                None => match self.replace_in_steps(partition, apply, dedup_entry, method)? {
+                    Some(outcome) => outcome,
+                    None => apply_general(cx, (&mut self.store, self.started_ms), partition, apply, dedup_entry)?,
+                },
             },
+            false if may_log_hint_deltas(cx.cluster) => {
+                store.patch_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)?
+            }
             false => store.store_hint(partition, &apply.key, &apply.entry, apply.hint_targets(), cx.now.wall_ms)?,
         };
         if !cx.clock.observe(outcome.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
@@ -145,6 +168,25 @@ impl Replica {
             complete: is_holder && self.counts_as_complete(partition),
         };
         Ok(WriteAck { applied, after: self.ack_barrier(apply, &outcome) })
+    }
+
+    /// Applies a large entry that replaces a collection. `None` for any other.
+    fn replace_in_steps(
+        &mut self,
+        partition: PartitionId,
+        Apply { key, entry, naming, .. }: &Apply,
+        dedup_entry: Option<&DedupEntry>,
+        method: &mut Method,
+    ) -> Result<Option<ApplyOutcome>, Blocked> {
+        if let Some(ready) = self.steps.ready.take_if(|ready| ready.is_of(entry)) {
+            *method = Method::Merge;
+            return Ok(self.store.finish_replacement(partition, key, *ready, dedup_entry));
+        }
+        // The other reports are empty if only the written versions remain.
+        if *method == Method::Merge || matches!(naming, DotReport::Of(_)) || self.steps.is_full() {
+            return Ok(None);
+        }
+        self.store.begin_replacement(partition, key, entry)?.map_or(Ok(None), |begun| Err(Blocked::Unfinished(Some(begun))))
     }
 
     /// Queues the ack of a write. A read repair, which belongs to no operation, gets none.
@@ -180,6 +222,13 @@ fn apply_general(
     dedup_entry: Option<&DedupEntry>,
 ) -> Result<ApplyOutcome, StoreError> {
     let monotonic_ms = cx.now.monotonic_ms;
+    // A dedup record is logged together with the value.
+    if dedup_entry.is_none()
+        && selects_every_version(naming)
+        && let Some(outcome) = store.probe(partition, key, entry)
+    {
+        return Ok(outcome);
+    }
     let reported = match naming {
         DotReport::Nothing if store.is_collection(partition, key) => Some(Selection::default()),
         DotReport::Of(filter) if store.is_collection(partition, key) => Some(select_scope(&filter.scope)),
@@ -189,17 +238,16 @@ fn apply_general(
     let is_upgraded = |protocol: Option<u16>| {
         protocol.map_or(monotonic_ms >= started_ms + PROTOCOL_UNKNOWN_MS, |protocol| protocol >= PROTOCOL_PARTIAL_READS)
     };
-    let outcome = match reported.filter(|_| cx.cluster.last_protocols().all(is_upgraded)) {
+    match reported.filter(|_| cx.cluster.last_protocols().all(is_upgraded)) {
         Some(reported) => store.apply_patch(partition, (key, &reported), entry, dedup_entry, monotonic_ms),
         None => store.apply_entry(partition, key, entry, dedup_entry),
-    };
-    match outcome {
-        // A dedup record is logged together with the value.
-        Err(cold @ StoreError::Cold(_)) if dedup_entry.is_none() && selects_every_version(naming) => {
-            store.probe(partition, key, entry).ok_or(cold)
-        }
-        outcome => outcome,
     }
+}
+
+/// True if no member may still run an older release. A hint's target is down, so it may not have linked since this peer started.
+fn may_log_hint_deltas(cluster: &Cluster) -> bool {
+    cluster.topology().is_some_and(|topology| topology.config().protocol >= PROTOCOL_HINT_DELTAS)
+        || cluster.last_protocols().all(|protocol| protocol >= Some(PROTOCOL_HINT_DELTAS))
 }
 
 /// The live dots that a write without a context should have superseded here but did not. They are reported to the coordinator.

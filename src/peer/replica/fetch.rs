@@ -9,9 +9,19 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{ListedKey, LookupHint, Part, StoreError};
-use crate::vclock::{PlainHeader, Selection, pack, pack_without_values};
+use crate::vclock::{Cardinality, PageRequest, PlainHeader, Selection, pack, pack_without_values};
 use bytes::Bytes;
 use std::sync::Arc;
+
+/// A collection, as counted at this replica.
+#[derive(Debug)]
+pub(in crate::peer) struct LocalCardinality {
+    pub cardinality: Cardinality,
+    /// A sample with the requested page, and the digest of the whole collection.
+    pub sample: LocalRead,
+    /// The LSN that must be durable before responding.
+    pub after: Lsn,
+}
 
 impl Replica {
     pub fn on_fetch(&mut self, cx: &mut Cx<'_>, from: MemberId, fetch: Fetch, selection: Option<Arc<Selection>>) {
@@ -58,6 +68,26 @@ impl Replica {
         }
         entry.fill(self.store.clock(partition));
         Some(LocalRead { entry, hash, complete: self.counts_as_complete(partition) })
+    }
+
+    /// Counts an owned collection, if that is possible immediately and without reading all of it.
+    pub fn read_cardinality(
+        &mut self,
+        cluster: &Cluster,
+        partition: PartitionId,
+        key: &Bytes,
+        page: PageRequest,
+    ) -> Option<LocalCardinality> {
+        if !self.can_read_locally(cluster, partition, key) || !self.counts_as_complete(partition) {
+            return None;
+        }
+        let (cardinality, Part { mut entry, hash, position, .. }) = self.store.read_cardinality(partition, key, page)?;
+        entry.fill(self.store.clock(partition));
+        Some(LocalCardinality {
+            cardinality,
+            sample: LocalRead { entry, hash, complete: true },
+            after: self.read_barrier(position),
+        })
     }
 
     /// The hash of an owned key's state, 0 if it is absent. `None` unless this replica could serve it now, as a complete one.
@@ -119,7 +149,11 @@ impl Replica {
             _ => None,
         };
         let digest_match = match &part {
-            Some(part) => (fetch.hash != 0 && part.hash == fetch.hash).then_some(part.position),
+            // Equal collections have equal parts.
+            Some(part) => {
+                let is_equal = part.hash == fetch.hash || self.store.collection_digest(partition, &fetch.key) == Some(fetch.hash);
+                (fetch.hash != 0 && is_equal).then_some(part.position)
+            }
             None => is_holder.then(|| self.store.match_digest(partition, &fetch.key, fetch.hash)).flatten(),
         };
         if let Some(lsn) = digest_match {

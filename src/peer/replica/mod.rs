@@ -5,8 +5,12 @@ mod expiry;
 mod fetch;
 mod losses;
 mod maintenance;
+mod steps;
 #[cfg(test)]
 mod tests;
+
+pub(super) use apply::Method;
+pub(super) use fetch::LocalCardinality;
 
 use super::env::Cx;
 use super::{Effect, Now};
@@ -14,7 +18,7 @@ use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
 use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{ApplyOutcome, DedupEntry, DiskJob, Location, Store, StoreError};
+use crate::storage::{ApplyOutcome, DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
 use crate::vclock::{DotSet, Selection};
 use bytes::Bytes;
 use expiry::ExpirySweep;
@@ -22,6 +26,7 @@ use losses::Losses;
 use maintenance::Maintenance;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use steps::Steps;
 
 /// The store, and the tasks waiting for records that are not in memory.
 #[derive(Debug)]
@@ -40,6 +45,7 @@ pub(super) struct Replica {
     expiry: ExpirySweep,
     maintenance: Maintenance,
     losses: Losses,
+    steps: Steps,
 }
 
 /// The ticket of tasks waiting for their partition's index to load.
@@ -49,10 +55,12 @@ const LOADING: u64 = u64::MAX;
 #[derive(Debug)]
 pub(super) enum Task {
     /// Apply a write from this member. A local write brings the dedup entry to log with it.
-    Apply(MemberId, Apply, Option<Box<DedupEntry>>),
+    Apply(MemberId, Apply, Option<Box<DedupEntry>>, Method),
     Fetch(MemberId, Fetch, Option<Arc<Selection>>),
     /// Resume a write that this peer coordinates.
     Prepare(Bytes, OperationId),
+    /// Resume a read that this peer coordinates.
+    Read(Bytes, OperationId),
     /// Continue a proposer's read.
     ReadForRound(Bytes, (MemberId, OperationId)),
     /// Deliver a hint under this operation id.
@@ -70,6 +78,8 @@ pub(super) enum Task {
 pub(super) enum Blocked {
     /// Earlier tasks for the key are queued, or the partition's index is being loaded.
     NotReady,
+    /// The task needs more steps: to prepare this replacement, or else of its own.
+    Unfinished(Option<Box<Replacement>>),
     Store(StoreError),
 }
 
@@ -82,8 +92,9 @@ impl From<StoreError> for Blocked {
 impl Task {
     pub fn key(&self) -> &Bytes {
         match self {
-            Task::Apply(_, Apply { key, .. }, _) | Task::Fetch(_, Fetch { key, .. }, _) => key,
+            Task::Apply(_, Apply { key, .. }, ..) | Task::Fetch(_, Fetch { key, .. }, _) => key,
             Task::Prepare(key, _)
+            | Task::Read(key, _)
             | Task::ReadForRound(key, _)
             | Task::DeliverHint(key, _)
             | Task::Expire(key, _)
@@ -94,7 +105,8 @@ impl Task {
 }
 
 impl Replica {
-    pub fn new(store: Store, now: Now) -> Replica {
+    pub fn new(mut store: Store, now: Now) -> Replica {
+        store.search_in_steps();
         Replica {
             store,
             waiting: BTreeMap::new(),
@@ -106,6 +118,7 @@ impl Replica {
             expiry: ExpirySweep::new(now),
             maintenance: Maintenance::new(now),
             losses: Losses::default(),
+            steps: Steps::default(),
         }
     }
 
@@ -261,6 +274,7 @@ impl Replica {
     pub fn defer(&mut self, cx: &mut Cx<'_>, partition: PartitionId, task: Task, blocked: Blocked) -> Result<(), String> {
         match blocked {
             Blocked::NotReady => self.enqueue(partition, task),
+            Blocked::Unfinished(replacement) => self.wait_for_step(cx.now, partition, task, replacement),
             Blocked::Store(StoreError::Cold(location)) => {
                 cx.outbox.push(Effect::Disk(self.wait_for_record(partition, task, location)))
             }

@@ -155,6 +155,7 @@ impl Requests {
             expiry_ms,
             id,
             caught_up: None,
+            expiry_rewrite: None,
             first_attempt,
         };
         self.start_write(cx, replica, caller, pending, lookup);
@@ -179,6 +180,9 @@ impl Requests {
         }
         cx.stats.counts_mut().gets += 1;
         let params = read_params(cx, to, get, partition, deadline(cx.now, get.deadline_ms))?;
+        if matches!(params.mode, ReadMode::Snapshot { .. }) {
+            cx.stats.count_backup_read();
+        }
         self.read(cx, replica, params, lookup);
         Ok(())
     }

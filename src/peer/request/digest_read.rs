@@ -6,9 +6,10 @@
 //! write that only the other replicas had applied would have changed their hashes.
 //!
 //! This is only a fast path. A read falls back to a regular quorum read (`read`) if the partition changed recently, a hash
-//! differs, the value is not in memory, or the request times out.
+//! differs, or the request times out.
 
 use super::Requests;
+use super::cardinality::reply_with_cardinality;
 use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
 use super::operation::{ReadParams, send_reply};
 use super::read_mode::ReadMode;
@@ -254,7 +255,10 @@ impl Requests {
         for (Waiting { params, hash, is_confirmed }, lookup) in round.reads.drain(..).zip(lookup) {
             // Local changes made since the request are unconfirmed.
             let is_confirmed = is_confirmed && has_all && self.cached_hash(cx, replica, params.partition).hash == hash;
-            if !(is_confirmed && reply_from_local(cx, replica, &params, lookup)) {
+            if is_confirmed && reply_from_local(cx, replica, &params, lookup) {
+                continue;
+            }
+            if let Some(params) = if is_confirmed { self.wait_for_record(cx, replica, params) } else { Some(params) } {
                 self.digest_reads.back_off(params.partition, cx.now.monotonic_ms);
                 self.begin_read(cx, replica, params);
             }
@@ -268,6 +272,7 @@ impl Requests {
     /// queried owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are
     /// actually lost, and quorum reads would multiply the load on a busy cluster.
     pub fn wake_digest_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        self.end_waiting_reads(cx, replica, cx.now.monotonic_ms);
         while let Some(index) = self.digest_reads.sent.iter().position(|round| round.due_ms <= cx.now.monotonic_ms) {
             let round = &self.digest_reads.sent[index];
             let waited_ms = cx.now.monotonic_ms.saturating_sub(round.sent_ms);
@@ -287,6 +292,7 @@ impl Requests {
         while !self.digest_reads.sent.is_empty() {
             self.end_round(cx, replica, 0);
         }
+        self.end_waiting_reads(cx, replica, u64::MAX);
     }
 
     /// Falls back to quorum reads for the rounds waiting on a member that has become unreachable.
@@ -313,16 +319,24 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
         send_reply(cx, params.to, reply, Lsn(0));
         return true;
     }
+    if let Some(cardinality) = params.count_locally(cx.cluster, replica) {
+        reply_with_cardinality(cx, params, cardinality, answered);
+        return true;
+    }
     let selection = params.selection(cx.cluster, replica);
     let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key, selection.as_deref()) else { return false };
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
     let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());
     let reply = match params.mode {
-        ReadMode::Sample(_) => sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins),
+        ReadMode::Sample(_) | ReadMode::Cardinality { .. } => {
+            sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins)
+        }
         ReadMode::Value => {
             found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys)
         }
-        ReadMode::Snapshot { bytes_max } => snapshot_reply(&merged, cx.now.wall_ms, bytes_max),
+        ReadMode::Snapshot { bytes_max } => {
+            snapshot_reply(&merged, cx.now.wall_ms, bytes_max).reporting_clients(cx.stats.has_clients(cx.now))
+        }
     };
     send_reply(cx, params.to, reply, Lsn(0));
     true

@@ -16,7 +16,7 @@ use crate::vclock::Generation;
 use std::collections::BTreeMap;
 
 /// The operation id of a drain notice and of its acknowledgement.
-pub(super) const DRAIN_NOTICE: OperationId = OperationId(0);
+pub(in crate::peer) const DRAIN_NOTICE: OperationId = OperationId(0);
 
 #[derive(Default, Debug)]
 pub(super) struct Drain {

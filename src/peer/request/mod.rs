@@ -4,9 +4,11 @@
 //! passes through `admit`, `forward`, `digest_read` and, unless digests settle it, `read`.
 
 pub(super) mod admit;
+mod cardinality;
 mod cut_off;
 mod digest_read;
 mod drain;
+mod expiry_rewrite;
 pub(super) mod forward;
 mod hedge;
 pub(super) mod locked;
@@ -18,9 +20,12 @@ mod retry;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
+mod waiting_read;
 mod why;
 mod write;
 mod write_request;
+
+pub(super) use drain::DRAIN_NOTICE;
 
 use super::Now;
 use super::env::Cx;
@@ -41,6 +46,7 @@ use rand::{RngExt, SeedableRng};
 use retry::recorded_write;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use table::OperationTable;
+use waiting_read::WaitingReads;
 
 /// The requests that this peer coordinates or has forwarded.
 #[derive(Debug)]
@@ -53,6 +59,7 @@ pub(super) struct Requests {
     dedup: DedupTable,
     counter_compaction: CounterCompaction,
     digest_reads: DigestReads,
+    waiting_reads: WaitingReads,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
     batch_salt: u128,
     rng: ChaCha8Rng,
@@ -82,6 +89,7 @@ impl Requests {
             dedup,
             counter_compaction: CounterCompaction::with_seed(seed),
             digest_reads: DigestReads::default(),
+            waiting_reads: WaitingReads::default(),
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
@@ -95,7 +103,7 @@ impl Requests {
 
     /// The number of requests in flight.
     pub fn in_flight(&self) -> usize {
-        self.operations.len() + self.digest_reads.len()
+        self.operations.len() + self.digest_reads.len() + self.waiting_reads.len()
     }
 
     /// Prefetches the state of operations that are about to receive a response.
@@ -113,7 +121,13 @@ impl Requests {
 
     /// The next operation check or digest read timeout (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        self.checks.front().map(|check| check.0).into_iter().chain(self.digest_reads.next_wake()).min()
+        self.checks
+            .front()
+            .map(|check| check.0)
+            .into_iter()
+            .chain(self.digest_reads.next_wake())
+            .chain(self.waiting_reads.next_wake())
+            .min()
     }
 
     /// Called before a new configuration takes effect. Operations keep the owners that they have, and hold up the next phase.

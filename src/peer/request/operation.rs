@@ -2,6 +2,7 @@
 //! them.
 
 use super::Requests;
+use super::expiry_rewrite::ExpiryRewrite;
 use super::forward::Forwarding;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
@@ -11,7 +12,7 @@ use crate::limits::RETRY_AFTER_MS;
 use crate::message::{Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Quorum, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
-use crate::peer::replica::Replica;
+use crate::peer::replica::{LocalCardinality, Replica};
 use crate::peer::{CHECK_MS, Effect, Now, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{DotSet, Path, Selection, SignedContext};
@@ -102,6 +103,7 @@ pub(in crate::peer) struct PendingWrite {
     /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
     /// `waits_for_first_attempt` or `repeated_delete` applies.
     pub first_attempt: Option<Box<RecordedWrite>>,
+    pub expiry_rewrite: Option<Box<ExpiryRewrite>>,
 }
 
 impl PendingWrite {
@@ -152,6 +154,13 @@ impl ReadParams {
             _ => None,
         }
     }
+
+    /// For a count of members, its result at the local replica.
+    #[inline]
+    pub fn count_locally(&self, cluster: &Cluster, replica: &mut Replica) -> Option<LocalCardinality> {
+        let ReadMode::Cardinality { page, .. } = self.mode else { return None };
+        replica.read_cardinality(cluster, self.partition, &self.key, page)
+    }
 }
 
 /// The response options of a read.
@@ -164,6 +173,8 @@ pub(in crate::peer) struct ReplyOptions {
     pub precedes_write: bool,
     /// The parameters of a partial read, which may have to start over for the whole key.
     pub partial: Option<Box<ReadParams>>,
+    /// The result, if the partial read only has to confirm it.
+    pub cardinality: Option<Box<LocalCardinality>>,
 }
 
 impl Requests {

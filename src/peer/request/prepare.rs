@@ -4,13 +4,14 @@
 
 use super::Requests;
 use super::admit::Rejection;
+use super::expiry_rewrite::rewrite_in_steps;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use super::retry::plan_retry;
 use super::write::paces_uploads;
 use crate::broken::mutant;
 use crate::coordinator::{
-    Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write, WriteConcern, capped_quorum_size,
+    Draft, DraftError, Intent, Plan, Planner, PrepareError, ReadFilter, View, Write, WriteConcern, capped_quorum_size,
 };
 use crate::limits::{OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
@@ -19,10 +20,10 @@ use crate::message::{
 };
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
-use crate::peer::replica::{Replica, Task};
+use crate::peer::replica::{Blocked, Replica, Task};
 use crate::ring::PartitionId;
 use crate::storage::{LookupHint, Part, Store, StoreError};
-use crate::vclock::{Dot, DotSet, Entry, Kind, Path, SignedContext, Size};
+use crate::vclock::{Dot, DotSet, Entry, Kind, PageRequest, Path, SignedContext, Size};
 use bytes::Bytes;
 
 /// As much of a key's local state as a write needs.
@@ -31,6 +32,8 @@ enum LocalState {
     Plain(Option<Dot>),
     /// The entry or a part of it, and the size of the rest.
     Entry(Box<(Entry, Size)>),
+    /// The write itself, if it was prepared in steps.
+    Encoded(Box<Planner>),
 }
 
 /// A write that is ready for replication.
@@ -77,6 +80,8 @@ impl PendingWrite {
         let (entry, _) = match is_holder {
             // A patch needs the document's paths, and a retry replicates the values.
             true if self.first_attempt.is_some() || self.intent.needs_values() => store.read(partition, key)?,
+            // Without a context it supersedes every version, whatever its path and size.
+            true if self.signed.is_none() => store.read_only_dots(partition, key)?,
             true => store.read_dots(partition, key)?,
             // A fallback node has only its hint for the key.
             false => store.read_hint(partition, key)?.unwrap_or_default(),
@@ -123,7 +128,7 @@ impl Requests {
     /// Resumes a suspended write, in order with the other tasks for its key.
     pub fn resume_write(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, partition: PartitionId, key: Bytes, id: OperationId) {
         let ready = replica.check_ready(partition, &key);
-        if let Err(blocked) = ready.and_then(|()| Ok(self.try_resume_write(cx, replica, id)?))
+        if let Err(blocked) = ready.and_then(|()| self.try_resume_write(cx, replica, id))
             && let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked)
         {
             self.fail(cx, replica, id, FailureKind::Storage, reason, 0);
@@ -131,7 +136,7 @@ impl Requests {
     }
 
     /// Continues a suspended write whose turn for its key has come. After an error it stays suspended.
-    fn try_resume_write(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) -> Result<(), StoreError> {
+    fn try_resume_write(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) -> Result<(), Blocked> {
         let Some(operation) = self.operations.get_mut(&id) else { return Ok(()) };
         let caller = operation.caller(id);
         let Machine::PendingWrite(pending) = &mut operation.machine else { return Ok(()) };
@@ -141,7 +146,10 @@ impl Requests {
             pending.first_attempt = first.filter(|first| first.digest == write.digest).cloned().map(Box::new);
         }
         let lookup = LookupHint::default();
-        let state = pending.read_state(replica.store_mut(), cx.cluster.is_holder(pending.partition), lookup)?;
+        let state = match rewrite_in_steps(cx, replica, pending)? {
+            Some(planner) => LocalState::Encoded(planner),
+            None => pending.read_state(replica.store_mut(), cx.cluster.is_holder(pending.partition), lookup)?,
+        };
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
             self.continue_write(cx, replica, caller, *pending, (state, lookup));
         }
@@ -160,6 +168,7 @@ impl Requests {
         let prepared = match state {
             LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
             LocalState::Entry(part) => self.prepare_general(cx, replica, &pending, &part),
+            LocalState::Encoded(planner) => prepare_encoded(cx, replica, &pending, *planner),
         };
         match prepared {
             Ok(Prepared { plan, first_dot }) => {
@@ -316,7 +325,8 @@ impl Requests {
         let (partition, key) = (pending.partition, pending.key.clone());
         let must_see = pending.signed.as_ref().map(|signed| signed.live.clone()).filter(|live| !live.is_empty());
         // An expiry change gives every version that it reads a new dot, which would restore those that a stale replica has kept.
-        let mut is_strict = matches!(pending.intent, Intent::Expire { .. });
+        let is_expiry = matches!(pending.intent, Intent::Expire { .. });
+        let mut is_strict = is_expiry;
         mutant!(ExpireSloppy, is_strict = false);
         let params = ReadParams {
             to: ReplyTo::Write(self.suspend(cx, caller, PendingWrite { caught_up: Some(Box::new(path.clone())), ..pending })),
@@ -328,7 +338,8 @@ impl Requests {
             is_strict,
             must_see: must_see.map(Box::new),
             path,
-            mode: ReadMode::Value,
+            // If the owners agree on a collection, the local replica is up to date without a read of all members.
+            mode: if is_expiry { ReadMode::Cardinality { page: PageRequest::default(), attempts: 0 } } else { ReadMode::Value },
             last_writer_wins: false,
             wants_context: false,
             precedes_write: true,
@@ -350,6 +361,12 @@ fn prepare_plain(
     let version = leaf.into_version(dot, cx.clock.issue(cx.now.wall_ms), pending.expiry_ms);
     let clock = replica.store().clock(pending.partition);
     Ok(Prepared { plan: Plan::plain(pending.key.clone(), &version, current, clock, wants_context), first_dot: Some(dot) })
+}
+
+#[cold]
+fn prepare_encoded(cx: &Cx<'_>, replica: &mut Replica, pending: &PendingWrite, planner: Planner) -> Result<Prepared, NotPrepared> {
+    let first = issue_dots(cx.cluster, replica, pending.partition, planner.dots())?;
+    Ok(Prepared { plan: planner.finish(pending.key.clone(), first), first_dot: Some(first) })
 }
 
 /// Issues consecutive dots and returns the first.

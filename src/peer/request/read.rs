@@ -12,7 +12,7 @@ use crate::limits::COLLECTION_REPAIR_MS;
 use crate::message::{Agreed, Apply, Fetched, Listed, Lsn, OperationId, Reply, ScanPage};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
-use crate::peer::replica::Replica;
+use crate::peer::replica::{LocalCardinality, Replica};
 use crate::ring::MemberId;
 use crate::vclock::{Path, Selection, pack};
 use bytes::Bytes;
@@ -22,17 +22,28 @@ use std::sync::Arc;
 impl Requests {
     /// Starts a read.
     pub(super) fn begin_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams) {
-        let selection = params.selection(cx.cluster, replica);
-        self.read_selection(cx, replica, params, selection);
+        let cardinality = params.count_locally(cx.cluster, replica).map(Box::new);
+        let is_blocked = cardinality.is_none() && matches!(params.mode, ReadMode::Cardinality { .. });
+        let Some(params) = (if is_blocked { self.wait_for_collection(cx, replica, params) } else { Some(params) }) else { return };
+        let selection =
+            if cardinality.is_some() { Some(Arc::new(Selection::summary())) } else { params.selection(cx.cluster, replica) };
+        self.read_selection(cx, replica, params, selection, cardinality);
     }
 
     /// Follows a partial read with one of the whole key.
     pub(super) fn read_whole(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams) {
         let id = self.renumber(cx, params.id);
-        self.read_selection(cx, replica, ReadParams { id, ..params }, None);
+        self.read_selection(cx, replica, ReadParams { id, ..params }, None, None);
     }
 
-    fn read_selection(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams, selection: Option<Arc<Selection>>) {
+    pub(super) fn read_selection(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        params: ReadParams,
+        selection: Option<Arc<Selection>>,
+        cardinality: Option<Box<LocalCardinality>>,
+    ) {
         let partial = selection.is_some().then(|| Box::new(params.clone()));
         let ReadParams { id, to, deadline_ms, partition, key, r, must_see, mut path, last_writer_wins, wants_context, .. } = params;
         if partial.is_none() && matches!(to, ReplyTo::Write(_) | ReplyTo::Repair) {
@@ -42,7 +53,10 @@ impl Requests {
         probe_slow_owners(cx, &key, &targets.owners);
         self.shuffle(&mut targets.owners);
         self.cut_off.sort_first(&mut targets.owners, cx.now.monotonic_ms);
-        let local = replica.read_local(cx.cluster, partition, &key, selection.as_deref());
+        let local = match &cardinality {
+            Some(cardinality) => Some(cardinality.sample.clone()),
+            None => replica.read_local(cx.cluster, partition, &key, selection.as_deref()),
+        };
         let filter = ReadFilter { path: path.clone(), wall_ms: cx.now.wall_ms };
         let mut read = Read::new((key, filter), targets, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());
         selection.into_iter().for_each(|selection| read.select(selection));
@@ -50,7 +64,8 @@ impl Requests {
             read.require_owners();
         }
         let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.messages());
-        let options = ReplyOptions { path, last_writer_wins, mode: params.mode, precedes_write: params.precedes_write, partial };
+        let options =
+            ReplyOptions { path, last_writer_wins, mode: params.mode, precedes_write: params.precedes_write, partial, cardinality };
         let machine = Machine::Read { read, options };
         self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
         if let Outcome::Done(merged) = outcome {
@@ -108,9 +123,14 @@ impl Requests {
     }
 
     pub(super) fn finish_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, merged: &Merged) {
-        let Some(operation) = self.operations.remove(&id) else { return };
-        let Machine::Read { read, options } = &operation.machine else { return };
+        let Some(mut operation) = self.operations.remove(&id) else { return };
+        let Machine::Read { read, options } = &mut operation.machine else { return };
         record_unanswered(cx, read);
+        if let Some(cardinality) = options.cardinality.take()
+            && let Some(params) = options.partial.take()
+        {
+            return self.finish_cardinality(cx, replica, *params, *cardinality, read, merged);
+        }
         let mut partial = options.partial.as_deref();
         mutant!(PartRepairs, partial = partial.filter(|params| matches!(params.mode, ReadMode::Sample(_))));
         match partial {
@@ -154,9 +174,11 @@ impl Requests {
                 let lww = options.last_writer_wins;
                 let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
                 let reply = match options.mode {
-                    ReadMode::Sample(_) => sample_reply(merged, read.key(), cx.now.wall_ms, lww),
+                    ReadMode::Sample(_) | ReadMode::Cardinality { .. } => sample_reply(merged, read.key(), cx.now.wall_ms, lww),
                     ReadMode::Value => found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys),
-                    ReadMode::Snapshot { bytes_max } => snapshot_reply(merged, cx.now.wall_ms, bytes_max),
+                    ReadMode::Snapshot { bytes_max } => {
+                        snapshot_reply(merged, cx.now.wall_ms, bytes_max).reporting_clients(cx.stats.has_clients(cx.now))
+                    }
                 };
                 send_reply(cx, to, reply, Lsn(0));
             }

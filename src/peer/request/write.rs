@@ -7,7 +7,7 @@ use crate::coordinator::{Acknowledged, Outcome, Written, receipt};
 use crate::message::{Applied, Attempt, Lsn, Message, OperationId, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
-use crate::peer::replica::Replica;
+use crate::peer::replica::{Method, Replica};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DedupEntry, LookupHint};
 
@@ -25,12 +25,15 @@ impl Requests {
     ) {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         let me = cx.cluster.me();
-        let local =
-            write.start((me, cx.cluster.is_holder(partition)), id, &cx.cluster.preference_list(partition), cx.outgoing.messages());
+        let preference_list = cx.cluster.preference_list(partition);
+        if !preference_list.down.is_empty() {
+            write.relax_hints(|owner| !cx.cluster.is_stuck(owner));
+        }
+        let local = write.start((me, cx.cluster.is_holder(partition)), id, &preference_list, cx.outgoing.messages());
         self.register(cx.now, id, is_resumed, operation);
         let Some(apply) = local else { return };
         mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Lsn(0)));
-        match replica.apply_in_order(cx, me, (partition, lookup), &apply, dedup_entry) {
+        match replica.apply_in_order(cx, me, (partition, lookup), &apply, dedup_entry, Method::Any) {
             Some(ack) if ack.after <= replica.store().durable() => self.on_write_applied(cx, replica, me, id, &ack.applied),
             Some(ack) => replica.acknowledge(cx, me, &apply, ack),
             None => {}

@@ -54,3 +54,27 @@ fn older_members_send_no_heartbeats_and_are_not_judged() {
     let (cluster, nodes) = cluster(4);
     assert_eq!(nodes.map(|node| cluster.peer(node).stuck_members()), [0; 4]);
 }
+
+#[test]
+fn status_says_while_streams_are_refused() {
+    let (mut cluster, [a, ..]) = cluster(PROTOCOL);
+    for is_refusing in [true, false] {
+        cluster.peer_mut(a).set_refusing_streams(is_refusing);
+        assert_eq!(format!("{:?}", cluster.request(a, Request::Status)).contains("refuses some uploads"), is_refusing);
+    }
+}
+
+#[test]
+fn a_restarted_proposer_compares_clocks_at_once() {
+    let (mut cluster, [proposer, ..]) = cluster(PROTOCOL);
+    for _ in 0..3 {
+        cluster.wait(2_000);
+        cluster.kill(proposer);
+        cluster.start(proposer);
+        cluster.connect(proposer);
+        let before_ms = cluster.now.monotonic_ms;
+        let transaction = Transaction::new([KeyOperation::new("k").returning_value()]);
+        cluster.transact(proposer, transaction).unwrap();
+        assert!(cluster.now.monotonic_ms <= before_ms + 100);
+    }
+}

@@ -1,6 +1,7 @@
 //! Tests that span the subsystems of a peer.
 
 mod batches;
+mod bulk;
 mod drain;
 mod heartbeats;
 mod loading;

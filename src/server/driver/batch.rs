@@ -74,7 +74,7 @@ impl Driver {
             }
             self.peer.finish_batch(now, &mut self.outbox);
             self.execute_effects();
-            self.step_metrics.end_step(began.elapsed());
+            self.step_metrics.end_step(began.elapsed(), self.peer.take_costly_key().as_deref());
         }
         inbox.clear();
         self.inbox = inbox;

@@ -1,7 +1,7 @@
 //! Executes the peer's effects.
 
 use super::Driver;
-use crate::message::Recipients;
+use crate::message::{Message, Recipients};
 use crate::peer::{Effect, Origin, PeerMessage, Response};
 use crate::ring::MemberId;
 use crate::server::connection::queue_for_all;
@@ -67,6 +67,7 @@ impl Driver {
 
     fn send(&mut self, to: &[MemberId], message: &PeerMessage) {
         match message {
+            PeerMessage::Data(message) if self.peer.take_is_bulk(to, message) => self.send_bulk(to, message),
             PeerMessage::Data(message) => self.send_frame(to, |out| wire::encode_message(message, out)),
             PeerMessage::PartialFetch(partial) => {
                 self.send_extension(ExtensionKind::PartialFetch, to, &|out| wire::encode_partial_fetch(partial, out))
@@ -96,21 +97,41 @@ impl Driver {
         self.send_frame(&to, encode);
     }
 
+    fn send_bulk(&mut self, to: &[MemberId], message: &Message) {
+        let mut frame = BytesMut::new();
+        report_oversized(to, wire::encode_message(message, &mut frame));
+        let frame = frame.freeze();
+        for link in to.iter().filter_map(|member| self.links.get(member)) {
+            if link.connection.queue_bulk(frame.clone(), ExtensionKind::Fragment.is_in(link.protocol)) {
+                self.unflushed.push(link.connection.clone());
+            }
+        }
+        self.close_overflowing_links(to);
+    }
+
     /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
     fn send_frame(&mut self, to: &[MemberId], encode: impl Fn(&mut BytesMut) -> Result<(), WireError>) {
-        let links = to.iter().filter_map(|member| Some((member, &self.links.get(member)?.connection)));
         queue_for_all(
-            links.clone().map(|(_, connection)| connection),
-            |out| {
-                if let Err(error) = encode(out) {
-                    tracing::error!(%error, ?to, "dropped a message that exceeds the frame size limit");
-                }
-            },
+            to.iter().filter_map(|member| Some(&self.links.get(member)?.connection)),
+            |out| report_oversized(to, encode(out)),
             |connection| self.unflushed.push(connection.clone()),
         );
+        self.close_overflowing_links(to);
+    }
+
+    #[inline]
+    fn close_overflowing_links(&self, to: &[MemberId]) {
+        let links = to.iter().filter_map(|member| Some((member, &self.links.get(member)?.connection)));
         for (member, connection) in links.filter(|(_, connection)| connection.queued_bytes() > self.link_queue_bytes_max) {
             tracing::warn!(%member, "closed a link: the peer is not reading its messages");
             connection.close();
         }
+    }
+}
+
+#[inline]
+fn report_oversized(to: &[MemberId], encoded: Result<(), WireError>) {
+    if let Err(error) = encoded {
+        tracing::error!(%error, ?to, "dropped a message that exceeds the frame size limit");
     }
 }

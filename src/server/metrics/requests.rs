@@ -362,7 +362,7 @@ fn failure_outcome(failure: &Failure) -> usize {
 }
 
 /// A truncated, escaped key for logs.
-fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
+pub(super) fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
     key[..key.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii()
 }
 

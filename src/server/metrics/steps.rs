@@ -1,6 +1,6 @@
 //! The durations of the core's steps, each of which handles one batch of events. No request advances during another's step.
 
-use super::requests::LatencyHistogram;
+use super::requests::{LatencyHistogram, display_key};
 use crate::limits::LONG_STEP_MS;
 use crate::message::{Message, Request};
 use crate::peer::{Call, Event, PeerMessage};
@@ -24,11 +24,13 @@ impl StepMetrics {
         self.causes.push(kind_of(event));
     }
 
-    pub(in crate::server) fn end_step(&mut self, duration: Duration) {
+    /// `key` is that of a large collection that the step has processed whole.
+    pub(in crate::server) fn end_step(&mut self, duration: Duration, key: Option<&[u8]>) {
         self.durations.observe(duration.as_nanos() as u64);
         if duration >= Duration::from_millis(LONG_STEP_MS) && self.logged_at.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             self.logged_at = Some(Instant::now());
-            tracing::warn!(took_ms = duration.as_millis() as u64, events = %self.describe(), "long step");
+            let key = key.map(|key| tracing::field::display(display_key(key)));
+            tracing::warn!(took_ms = duration.as_millis() as u64, events = %self.describe(), key, "long step");
         }
         self.causes.clear();
     }
@@ -78,7 +80,7 @@ mod tests {
     fn step_is_described_by_its_own_events() {
         let mut steps = StepMetrics::default();
         steps.add_event(&Event::Wake);
-        steps.end_step(Duration::ZERO);
+        steps.end_step(Duration::ZERO, None);
         [Event::Wake, Event::Unlock(Vec::new()), Event::Wake].iter().for_each(|event| steps.add_event(event));
         assert_eq!(steps.describe(), "1 x lock, 2 x timer");
     }

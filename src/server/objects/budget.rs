@@ -51,10 +51,19 @@ impl Budget {
 
     /// Waits for a stream's admission.
     pub async fn reserve(&self, direction: Direction, bytes: usize) -> Result<Reservation, Failure> {
+        self.reserve_within(IDLE_TIMEOUT, direction, bytes).await
+    }
+
+    pub(super) async fn reserve_within(
+        &self,
+        patience: Duration,
+        direction: Direction,
+        bytes: usize,
+    ) -> Result<Reservation, Failure> {
         let (wake, started) = (Arc::new(Notify::new()), Instant::now());
         let reservation = Reservation { budget: self.clone(), id: self.ledger().open(direction, bytes, wake.clone()), wake };
         while reservation.state() == State::Queued {
-            if started.elapsed() >= IDLE_TIMEOUT {
+            if started.elapsed() >= patience {
                 self.ledger().refused_at = Some(Instant::now());
                 let message = "too many transfers for this peer's --memory; nothing was changed; retry later or use another peer";
                 return Err(Failure::new(FailureKind::Overloaded, message));

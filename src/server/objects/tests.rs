@@ -125,3 +125,13 @@ async fn shutdown_fails_a_download_that_is_not_being_read() {
     assert!(stream.next().await.unwrap().unwrap_err().message.contains("stopping"));
     assert!(stream.next().await.is_none());
 }
+
+#[tokio::test]
+async fn downloads_that_use_all_memory_are_refused_and_reported_while_uploads_continue() {
+    let (budget, mut admitted) = (Budget::new(256 << 20), Vec::new());
+    assert!(!budget.is_refusing());
+    while let Ok(reservation) = budget.reserve_within(Duration::ZERO, Direction::Download, CHUNK_BYTES).await {
+        admitted.push(reservation);
+    }
+    assert!(budget.is_refusing() && budget.reserve_within(Duration::ZERO, Direction::Upload, CHUNK_BYTES).await.is_ok());
+}

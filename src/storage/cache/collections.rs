@@ -6,7 +6,7 @@
 use crate::limits::COLLECTION_BYTES_MIN;
 use crate::message::Lsn;
 use crate::ring::PartitionId;
-use crate::vclock::IndexedEntry;
+use crate::vclock::{IndexedEntry, LeafHasher, Path};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,9 +25,15 @@ pub(in crate::storage) struct Collection {
     pub last_delta: Lsn,
     /// While its slot holds `hash_sum`: when that is replaced by the canonical hash, in monotonic milliseconds.
     pub rehash_ms: Option<u64>,
+    /// The canonical hash of the versions before this path, if earlier steps have begun it.
+    pub rehashed: Option<(LeafHasher, Path)>,
 }
 
 impl Collection {
+    pub fn clean(versions: IndexedEntry, hash_sum: u64) -> Box<Collection> {
+        Box::new(Collection { versions, hash_sum, delta_bytes: 0, last_delta: Lsn(0), rehash_ms: None, rehashed: None })
+    }
+
     pub fn is_dirty(&self) -> bool {
         self.delta_bytes > 0
     }

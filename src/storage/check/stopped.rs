@@ -76,7 +76,7 @@ impl<D: Disk> StoppedStore<D> {
         let mut salvaged: BTreeMap<(PartitionId, Bytes), Entry> = BTreeMap::new();
         for (partition, partial) in replay.lost {
             let (entries, hints) = partial.into_parts();
-            let hints = hints.into_iter().filter_map(|(key, hint)| Some((key, unpack(&hint.entry).ok()?)));
+            let hints = hints.into_iter().map(|(key, hint)| (key, hint.entries.merge_into(Entry::default())));
             entries.into_iter().chain(hints).for_each(|(key, entry)| salvaged.entry((partition, key)).or_default().merge(entry));
         }
         let records = Records::new(recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info)).collect());
@@ -129,6 +129,7 @@ impl<D: Disk> StoppedStore<D> {
         };
         let hint = self.read_entry(self.index.hints().get(&id).map(|hint| hint.location), &id, true)?;
         let is_corrupt = replica.is_none() || hint.is_none();
+        let hint = self.index.hints().get(&id).map(|indexed| indexed.deltas.merge_into(hint.unwrap_or_default()));
         // Without its versions, the replica's clock would delete them from the other copies.
         let mut entry = replica.map_or_else(Entry::default, |replica| {
             let mut context: DotSet = self.index.context(partition, key);

@@ -6,6 +6,7 @@ use crate::storage::log::record::{DedupRecord, Record};
 use bytes::{Buf, BufMut, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;
+use std::ops::Range;
 
 /// Recent dedup entries, oldest first: as many as the coordinator keeps, plus up to one page (`Page`). Every write adds an entry,
 /// so pages are used to avoid per-entry allocation and to evict entries without visiting them.
@@ -96,9 +97,18 @@ impl DedupLog {
         self.pages.len() * PAGE_BYTES
     }
 
-    /// The encoded entries, each a record kind and body.
-    pub(in crate::storage) fn encoded(&self) -> impl Iterator<Item = &[u8]> {
-        let rows = (self.appended - self.count as u64..).zip(self.pages.iter().flat_map(Page::rows));
+    /// The sequence numbers of the entries.
+    pub(in crate::storage) fn numbers(&self) -> Range<u64> {
+        self.appended - self.count as u64..self.appended
+    }
+
+    /// The remaining entries with these numbers, each encoded as a record kind and body.
+    pub(in crate::storage) fn encoded(&self, numbers: Range<u64>) -> impl Iterator<Item = &[u8]> {
+        let (mut first, mut pages) = (self.numbers().start, self.pages.iter().peekable());
+        while let Some(page) = pages.next_if(|page| first + page.count as u64 <= numbers.start) {
+            first += page.count as u64;
+        }
+        let rows = (first..numbers.end).zip(pages.flat_map(Page::rows)).skip_while(move |(number, _)| *number < numbers.start);
         rows.filter(|(number, (partition, _))| self.removed_at.get(partition).is_none_or(|at| number >= at))
             .map(|(_, (_, row))| row)
     }
@@ -120,7 +130,7 @@ mod tests {
             Ok(Record::Entry { retry: Some(dedup_entry), .. }) => dedup_entry.number,
             other => panic!("{other:?}"),
         };
-        log.encoded().map(number).collect()
+        log.encoded(log.numbers()).map(number).collect()
     }
 
     #[test]

@@ -30,6 +30,8 @@ pub(super) const VERSION: u32 = 1;
 pub(super) const VERSION_RING_STATE: u32 = 2;
 /// The format version of a file with registers.
 pub(super) const VERSION_REGISTERS: u32 = 3;
+/// The format version of a file with the deltas of hints.
+pub(super) const VERSION_HINT_DELTAS: u32 = 5;
 
 /// The type of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,6 +81,8 @@ pub(in crate::storage) mod block {
     pub const REPAIRED_RANGES: u8 = 7;
     /// The manifest's file list.
     pub const FILES: u8 = 8;
+    /// The deltas of hints.
+    pub const HINT_DELTAS: u8 = 9;
 }
 
 /// Why a checkpoint file cannot be read.
@@ -88,7 +92,7 @@ pub(in crate::storage) enum BadFile {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version of henge.
-    #[error("format version {0}, but this program supports only versions up to {VERSION_REGISTERS}")]
+    #[error("format version {0}, but this program supports only versions up to {VERSION_HINT_DELTAS}")]
     Version(u32),
     /// Corrupt or inconsistent contents.
     #[error("{0}")]
@@ -100,6 +104,7 @@ pub(in crate::storage) fn corrupt(message: impl Into<String>) -> BadFile {
 }
 
 /// Builds a checkpoint file in memory.
+#[derive(Debug, Default)]
 pub(in crate::storage) struct Writer {
     bytes: BytesMut,
     salt: u64,
@@ -107,7 +112,7 @@ pub(in crate::storage) struct Writer {
 }
 
 /// A block is closed once it reaches this size.
-const BLOCK_BYTES: usize = 256 << 10;
+pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
 impl Writer {
     pub(in crate::storage) fn new(header: &Header) -> Writer {
@@ -116,6 +121,11 @@ impl Writer {
 
     pub(super) fn with_version(header: &Header, version: u32) -> Writer {
         Writer { bytes: BytesMut::from(&encode_header(header, version)[..]), salt: header.salt, blocks: 0 }
+    }
+
+    /// Allocates room for this many more bytes, so that no later step has to copy the whole file.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes);
     }
 
     /// Appends a block.
@@ -183,7 +193,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
     }
     let mut reader = Reader::new(&bytes[8..]);
     let version = reader.u32().ok_or_else(no_header)?;
-    if !(VERSION..=VERSION_REGISTERS).contains(&version) {
+    if ![VERSION, VERSION_RING_STATE, VERSION_REGISTERS, VERSION_HINT_DELTAS].contains(&version) {
         return Err(BadFile::Version(version));
     }
     let mut read = || {

@@ -18,6 +18,7 @@ use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::{Members, with_logged_member};
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// The store-wide state to checkpoint.
 pub(in crate::storage) struct GlobalState<'a> {
@@ -43,8 +44,46 @@ impl GlobalState<'_> {
     }
 }
 
-/// Encodes a snapshot of the store-wide state.
-pub(in crate::storage) fn encode_global(header: &Header, global: &GlobalState<'_>) -> Bytes {
+/// Encodes a snapshot of the store-wide state. Only the dedup entries can take several steps.
+#[derive(Debug)]
+pub(in crate::storage) struct GlobalEncoder {
+    writer: Writer,
+    /// The numbers of the dedup entries that remain. Replay would also discard those that are evicted or dropped meanwhile.
+    dedup: Range<u64>,
+}
+
+impl GlobalEncoder {
+    /// Takes the snapshot, and the first step.
+    pub fn new(header: &Header, global: &GlobalState<'_>, budget: &mut usize) -> GlobalEncoder {
+        let mut encoder = GlobalEncoder { writer: encode_tables(header, global), dedup: global.dedup.numbers() };
+        encoder.writer.reserve(global.dedup.bytes());
+        encoder.put_dedup(global.dedup, budget);
+        put_repaired(&mut encoder.writer, global.repaired);
+        encoder
+    }
+
+    /// Takes another step, if one is needed. Returns the file once it is complete.
+    pub fn advance(&mut self, dedup: &DedupLog, budget: &mut usize) -> Option<Bytes> {
+        self.put_dedup(dedup, budget);
+        self.dedup.is_empty().then(|| std::mem::take(&mut self.writer).finish())
+    }
+
+    fn put_dedup(&mut self, dedup: &DedupLog, budget: &mut usize) {
+        let count = (self.dedup.end - self.dedup.start).min(*budget as u64);
+        self.writer.rows(block::RECORDS, dedup.encoded(self.dedup.start..self.dedup.start + count), put_slice);
+        self.dedup.start += count;
+        *budget -= count as usize;
+    }
+}
+
+/// Encodes the spare copy of the snapshot, which has no dedup entries.
+pub(super) fn encode_spare(header: &Header, global: &GlobalState<'_>) -> Bytes {
+    let mut writer = encode_tables(header, global);
+    put_repaired(&mut writer, global.repaired);
+    writer.finish()
+}
+
+fn encode_tables(header: &Header, global: &GlobalState<'_>) -> Writer {
     let mut writer = Writer::with_version(header, global.version());
     writer.rows(block::RECORDS, global.membership.iter().enumerate(), |out, (index, change)| {
         let change = rmp_serde::to_vec(change).expect("a membership change always serializes");
@@ -60,14 +99,16 @@ pub(in crate::storage) fn encode_global(header: &Header, global: &GlobalState<'_
     writer.rows(block::RECORDS, global.members.iter(), |out, record| {
         with_logged_member(record, |logged| Batch::push(out, &Record::Member(logged)));
     });
-    writer.rows(block::RECORDS, global.dedup.encoded(), put_slice);
-    writer.rows(block::REPAIRED_RANGES, global.repaired.iter(), |out, range| {
+    writer
+}
+
+fn put_repaired(writer: &mut Writer, repaired: &BTreeSet<CorruptRange>) {
+    writer.rows(block::REPAIRED_RANGES, repaired.iter(), |out, range| {
         out.put_u32_le(range.segment);
         for number in [range.from, range.to, range.first.0, range.next.0] {
             out.put_u64_le(number);
         }
     });
-    writer.finish()
 }
 
 /// Decodes a block, passing records to `visit` and adding repaired ranges to `repaired`.

@@ -55,9 +55,9 @@ pub(super) use reader::verify_files;
 pub(super) use {
     dedup::DedupLog,
     file::{FileKind, HEADER_BYTES, Header},
-    global::{GlobalState, encode_global},
+    global::{GlobalEncoder, GlobalState},
     manifest::{Part, checkpoint_path},
-    partition::encode_partition,
+    partition::PartitionEncoder,
 };
 
 /// The directory of the checkpoint files and the manifest.

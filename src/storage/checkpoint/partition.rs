@@ -1,5 +1,5 @@
-//! A partition's checkpoint file: the state that replaying its records would produce. It is encoded in one step between
-//! requests, which takes a few milliseconds per 100,000 keys.
+//! A partition's checkpoint file: the state that replaying its records would produce. A large one is encoded in several
+//! steps, between which the partition changes. The trie and the expiry table then keep what they overwrite.
 //!
 //! ```text
 //! facts     root of the trie u32 · completeness: flags u8 (1: incomplete), slice as in a Standing record · clock slice
@@ -13,13 +13,15 @@
 //! A trie slot identifies its dot's author (actor and generation) by an alias. In the file, the alias is an index into the author
 //! list; loading remaps it to the store's own aliases.
 
-use super::file::{BadFile, Header, Writer, block, corrupt};
+use super::file::{BLOCK_BYTES, BadFile, Header, VERSION, VERSION_HINT_DELTAS, Writer, block, corrupt};
+use crate::limits::STEP_BYTES_PER_KEY;
 use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::index::expiry::Expiry;
-use crate::storage::index::hints::{Hint, HintKey};
+use crate::storage::index::hints::{Hint, HintDeltas, HintKey};
 use crate::storage::index::partition::Partition;
 use crate::storage::index::usage::Usage;
+use crate::storage::index::walk::KeyWalk;
 use crate::storage::index::{Index, PLAIN, location_of};
 use crate::storage::io::varint::{Reader, put_slice, put_varint};
 use crate::storage::log::fields::{decode_targets, encode_dots, encode_targets};
@@ -33,28 +35,90 @@ use bytes::{BufMut, Bytes, BytesMut};
 type Author = (Actor, Generation);
 
 /// Encodes a snapshot of a partition.
-pub(in crate::storage) fn encode_partition(header: &Header, index: &Index, partition: PartitionId) -> Bytes {
-    let state = index.partition(partition);
-    let mut writer = Writer::new(header);
-    writer.block(block::METADATA, |out| {
-        out.put_u32_le(state.trie().root_bits());
-        out.put_u8(u8::from(!state.is_complete()));
-        put_slice(out, &state.completeness().encoded());
-        put_slice(out, &encode_dots(state.clock()));
-        put_authors(out, index.authors());
-    });
-    writer.rows(block::CHUNKS, 0..state.trie().chunks(), |out, chunk| state.trie().put_chunk(chunk, out));
-    writer.rows(block::CONTEXTS, state.contexts().iter(), |out, (key, context)| {
-        put_slice(out, key);
-        put_slice(out, &encode_dots(context));
-    });
-    writer.rows(block::EXPIRIES, index.expiries().in_partition(partition), |out, (key, expiry)| {
-        put_slice(out, key);
-        put_varint(out, expiry.first_ms);
-        put_varint(out, expiry.hidden_ms);
-    });
-    writer.rows(block::HINTS, index.hints().in_partition(partition), |out, (key, hint)| put_hint(out, key, hint));
-    writer.finish()
+#[derive(Debug)]
+pub(in crate::storage) struct PartitionEncoder {
+    partition: PartitionId,
+    writer: Writer,
+    /// The progress through the keys, if those with an expiry are too many for the first step.
+    expiries: Option<KeyWalk>,
+}
+
+impl PartitionEncoder {
+    /// Takes the snapshot, and the first step.
+    pub fn new(header: &Header, index: &mut Index, partition: PartitionId, budget: &mut usize) -> PartitionEncoder {
+        let has_few_expiries = index.expiries().count(partition) <= *budget;
+        let has_deltas = index.hints().in_partition(partition).any(|(_, hint)| !hint.deltas.is_empty());
+        let writer = Writer::with_version(header, if has_deltas { VERSION_HINT_DELTAS } else { VERSION });
+        let mut encoder = PartitionEncoder { partition, writer, expiries: None };
+        let state = index.partition(partition);
+        encoder.writer.reserve(state.trie_bytes() + index.expiries().bytes_of(partition) / 2);
+        encoder.writer.block(block::METADATA, |out| {
+            out.put_u32_le(state.trie().root_bits());
+            out.put_u8(u8::from(!state.is_complete()));
+            put_slice(out, &state.completeness().encoded());
+            put_slice(out, &encode_dots(state.clock()));
+            put_authors(out, index.authors());
+        });
+        index.partition_mut(partition).trie_mut().begin_snapshot();
+        encoder.put_chunks(index, budget);
+        encoder.writer.rows(block::CONTEXTS, index.partition(partition).contexts().iter(), |out, (key, context)| {
+            put_slice(out, key);
+            put_slice(out, &encode_dots(context));
+        });
+        if has_few_expiries {
+            encoder.writer.rows(block::EXPIRIES, index.expiries().in_partition(partition), put_expiry);
+        } else {
+            index.expiries_mut().begin_snapshot(partition);
+            encoder.expiries = Some(KeyWalk::default());
+        }
+        encoder.writer.rows(block::HINTS, index.hints().in_partition(partition), |out, (key, hint)| put_hint(out, key, hint));
+        let hints = index.hints().in_partition(partition).enumerate();
+        let deltas = hints.flat_map(|(row, (_, hint))| hint.deltas.iter().map(move |packed| (row, packed)));
+        encoder.writer.rows(block::HINT_DELTAS, deltas, |out, (row, packed)| {
+            put_varint(out, row as u64);
+            put_slice(out, packed);
+        });
+        encoder
+    }
+
+    /// Takes another step, if one is needed. Returns the file once it is complete.
+    pub fn advance(&mut self, index: &mut Index, budget: &mut usize) -> Option<Bytes> {
+        (self.put_chunks(index, budget) && self.put_expiries(index, budget)).then(|| std::mem::take(&mut self.writer).finish())
+    }
+
+    /// Returns true once all are written.
+    fn put_chunks(&mut self, index: &mut Index, budget: &mut usize) -> bool {
+        let trie = index.partition_mut(self.partition).trie_mut();
+        while trie.has_snapshot() && *budget > 0 {
+            self.writer.block(block::CHUNKS, |out| {
+                let begin = out.len();
+                while trie.has_snapshot() && *budget > 0 && out.len() - begin < BLOCK_BYTES {
+                    *budget = budget.saturating_sub(trie.put_snapshot_chunk(out).div_ceil(STEP_BYTES_PER_KEY));
+                }
+            });
+        }
+        !trie.has_snapshot()
+    }
+
+    /// Returns true once all are written. A key that changes after its turn is written twice, with the same times.
+    fn put_expiries(&mut self, index: &mut Index, budget: &mut usize) -> bool {
+        let Some(walk) = &mut self.expiries else { return true };
+        let mut rows = Vec::new();
+        let is_done = walk.advance(index.partition(self.partition).trie(), budget, |key, _| {
+            rows.extend(index.expiries().unchanged(self.partition, key).map(|expiry| (key.to_vec(), expiry)));
+        });
+        self.writer.rows(block::EXPIRIES, rows.into_iter(), put_expiry);
+        if is_done {
+            self.writer.rows(block::EXPIRIES, index.expiries_mut().end_snapshot(), put_expiry);
+        }
+        is_done
+    }
+}
+
+fn put_expiry(out: &mut BytesMut, (key, expiry): (impl AsRef<[u8]>, Expiry)) {
+    put_slice(out, key.as_ref());
+    put_varint(out, expiry.first_ms);
+    put_varint(out, expiry.hidden_ms);
 }
 
 fn put_authors(out: &mut BytesMut, authors: &[Author]) {
@@ -128,6 +192,7 @@ impl PartitionDecoder {
                 block::CONTEXTS => self.decode_context(&mut reader),
                 block::EXPIRIES => self.decode_expiry(&mut reader),
                 block::HINTS => self.decode_hint(&mut reader),
+                block::HINT_DELTAS => self.decode_hint_delta(&mut reader),
                 _ => None,
             };
             decoded.ok_or_else(|| corrupt(format!("a block of kind {kind} is invalid")))?;
@@ -172,8 +237,18 @@ impl PartitionDecoder {
         if !is_valid || !authors.is_sorted_by(|a, b| a < b) {
             return None;
         }
-        self.hints.push(((self.partition, key), Hint { location, position, since_ms, bytes, targets, authors, dots }));
+        let hint = Hint { location, position, since_ms, bytes, targets, authors, dots, deltas: HintDeltas::default() };
+        self.hints.push(((self.partition, key), hint));
         Some(())
+    }
+
+    fn decode_hint_delta(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let (_, hint) = self.hints.get_mut(usize::try_from(reader.varint()?).ok()?)?;
+        hint.deltas.push(reader.slice()?).map(drop)
+    }
+
+    pub(super) fn into_hints(self) -> Vec<(HintKey, Hint)> {
+        self.hints
     }
 
     /// Validates the partition. Call after the last block.

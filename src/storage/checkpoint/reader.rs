@@ -7,6 +7,7 @@ use super::manifest::{Manifest, ManifestCopies, ManifestEntry, Part, checkpoint_
 use super::{CHECKPOINT_DIR, MANIFEST_PATHS, PartitionDecoder};
 use crate::message::Lsn;
 use crate::ring::PartitionId;
+use crate::storage::index::hints::{Hint, HintKey};
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::log::record::Record;
 use crate::vclock::Actor;
@@ -62,6 +63,16 @@ pub(in crate::storage) fn salvage_global<D: Disk>(disk: &D, mut visit: impl FnMu
     {
         tracing::warn!("{path} cannot be used ({bad}): reading the membership from the log only");
     }
+}
+
+/// The hints in the readable checkpoint files of these partitions.
+pub(in crate::storage) fn salvage_hints<D: Disk>(disk: &D, partitions: BTreeSet<u16>) -> Vec<(HintKey, Hint)> {
+    let Some(manifest) = ManifestCopies::read(disk).manifest else { return Vec::new() };
+    let read = |partition: u16| {
+        let entry = manifest.entries.get(&Part::Partition(partition))?;
+        read_partition(disk, manifest.header.actor, (PartitionId(partition), *entry)).ok()
+    };
+    partitions.into_iter().filter_map(read).flat_map(PartitionDecoder::into_hints).collect()
 }
 
 /// Retries once after an I/O error: discarding a checkpoint file is too costly a response to a transient failure.

@@ -3,10 +3,10 @@
 use super::MANIFEST_PATHS;
 use super::dedup::DedupLog;
 use super::file::{FileKind, Header};
-use super::global::{GlobalState, encode_global};
+use super::global::{GlobalEncoder, GlobalState, encode_spare};
 use super::job::{StoreCheckpointFile, StoreManifest};
 use super::manifest::{Manifest, ManifestEntry, Part, checkpoint_path, spare_path};
-use super::partition::encode_partition;
+use super::partition::PartitionEncoder;
 use crate::broken::mutant;
 use crate::limits::{
     CHECKPOINT_BATCH_BYTES, CHECKPOINT_BATCH_FILES, CHECKPOINT_BYTES_MIN, CHECKPOINT_LOG_RATIO, CHECKPOINT_RECORDS_MAX,
@@ -22,6 +22,7 @@ use crate::storage::log::writer::Log;
 use crate::storage::meta::fences::Fences;
 use crate::storage::meta::members::Members;
 use crate::vclock::{Actor, Generation};
+use bytes::Bytes;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +87,21 @@ struct PendingFile {
     dirty_from: Option<Lsn>,
 }
 
+/// A checkpoint file that is being encoded.
+#[derive(Debug)]
+struct UnfinishedFile {
+    part: usize,
+    header: Header,
+    encoder: Encoder,
+    spare: Option<Bytes>,
+}
+
+#[derive(Debug)]
+enum Encoder {
+    Global(GlobalEncoder),
+    Partition(PartitionEncoder),
+}
+
 /// The state of the checkpoint writer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
@@ -105,7 +121,7 @@ enum Stage {
 pub(in crate::storage) struct Snapshot<'a> {
     pub writer: (Actor, Generation),
     pub position: Lsn,
-    pub index: &'a Index,
+    pub index: &'a mut Index,
     pub fences: &'a Fences,
     pub members: &'a Members,
     pub repaired: &'a BTreeSet<CorruptRange>,
@@ -122,6 +138,9 @@ pub(in crate::storage) struct Checkpoints {
     last: Vec<Lsn>,
     pending: BTreeMap<usize, PendingFile>,
     stage: Stage,
+    unfinished: Option<UnfinishedFile>,
+    /// The last LSN when the current batch began.
+    batch_start: Lsn,
     /// Round-robin cursor over the parts.
     cursor: usize,
     /// The number of the next file.
@@ -161,6 +180,8 @@ impl Checkpoints {
             last: Vec::new(),
             pending: BTreeMap::new(),
             stage: Stage::Idle,
+            unfinished: None,
+            batch_start: Lsn(0),
             cursor: 0,
             next,
             superseded: Vec::new(),
@@ -183,6 +204,7 @@ impl Checkpoints {
             Record::Batch(batch) => batch.iter().for_each(|record| {
                 if let Record::PartitionDropped { partition, .. } = record {
                     self.dedup.remove_partition(PartitionId(partition));
+                    self.unfinished.take_if(|file| file.part == usize::from(partition) + 1);
                 }
             }),
             // Only a full replay can skip a repaired range, so checkpoint past it as soon as possible.
@@ -314,8 +336,8 @@ impl Checkpoints {
         self.round_bytes = amplification_target.min(replay_limit).max(self.round_bytes_min);
     }
 
-    /// The part to write next, if one is due, and the batch's remaining bytes and files. Requests a sync when the batch ends.
-    pub fn next_file(&mut self, log: &Log, flush: &mut FlushPolicy, parts: usize) -> Option<(usize, (u64, usize))> {
+    /// The part to write next, if one is due. Requests a sync when the batch ends.
+    pub fn next_file(&mut self, log: &Log, flush: &mut FlushPolicy, parts: usize) -> Option<usize> {
         if self.stage == Stage::Idle {
             let appended = log.appended_bytes();
             self.backlog = (self.backlog + (appended - self.counted)).min(self.round_bytes);
@@ -325,11 +347,12 @@ impl Checkpoints {
                 return None;
             }
             self.backlog -= step;
+            self.batch_start = log.last();
             self.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, files: CHECKPOINT_BATCH_FILES };
         }
         if let Stage::Encoding { bytes, files } = self.stage {
             match self.next_part(parts, flush.is_bulk_load()).filter(|_| bytes > 0 && files > 0) {
-                Some(part) => return Some((part, (bytes, files))),
+                Some(part) => return Some(part),
                 None if self.pending.is_empty() => self.stage = Stage::Idle,
                 None => {
                     let until = log.last();
@@ -348,33 +371,52 @@ impl Checkpoints {
         (until <= log.progress().durable).then(|| self.make_manifest(log, writer, parts))
     }
 
-    /// Encodes the file that [`Checkpoints::next_file`] chose.
-    pub fn encode_part(&mut self, snapshot: Snapshot<'_>, part: usize, (bytes, files): (u64, usize)) -> StoreCheckpointFile {
+    pub fn batch_start(&self) -> Lsn {
+        self.batch_start
+    }
+
+    /// True while [`Checkpoints::continue_file`] has work to do.
+    pub fn is_encoding(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
+    /// Starts the file that [`Checkpoints::next_file`] chose. Returns its job if the `budget` of one step is enough.
+    pub fn begin_file(&mut self, snapshot: Snapshot<'_>, part: usize, budget: &mut usize) -> Option<StoreCheckpointFile> {
         let Snapshot { writer, position, index, fences, members, repaired } = snapshot;
-        let parts = index.partitions().len() + 1;
-        let (header, contents, spare) = match part.checked_sub(1) {
+        let partition = part.checked_sub(1).map(|partition| partition as u16);
+        let header = self.header(partition.map_or(FileKind::Global, FileKind::Partition), writer, position);
+        let (encoder, spare) = match partition {
             None => {
-                let header = self.header(FileKind::Global, writer, position);
                 let (membership, ring_state, registers) = (index.membership(), index.ring_state(), index.registers());
                 let view = GlobalState { membership, ring_state, registers, fences, members, repaired, dedup: &self.dedup };
-                let spare = encode_global(&header, &GlobalState { dedup: &DedupLog::default(), ..view });
-                (header, encode_global(&header, &view), Some(spare))
+                (Encoder::Global(GlobalEncoder::new(&header, &view, budget)), Some(encode_spare(&header, &view)))
             }
-            Some(partition) => {
-                let header = self.header(FileKind::Partition(partition as u16), writer, position);
-                (header, encode_partition(&header, index, PartitionId(partition as u16)), None)
-            }
+            Some(partition) => (Encoder::Partition(PartitionEncoder::new(&header, index, PartitionId(partition), budget)), None),
         };
+        self.unfinished = Some(UnfinishedFile { part, header, encoder, spare });
+        self.continue_file(index, budget)
+    }
+
+    /// Encodes more of the file, and returns its job once it is complete.
+    pub fn continue_file(&mut self, index: &mut Index, budget: &mut usize) -> Option<StoreCheckpointFile> {
+        let contents = match &mut self.unfinished.as_mut()?.encoder {
+            Encoder::Global(encoder) => encoder.advance(&self.dedup, budget),
+            Encoder::Partition(encoder) => encoder.advance(index, budget),
+        }?;
+        let UnfinishedFile { part, header: Header { number, position, .. }, spare, .. } = self.unfinished.take()?;
+        let Stage::Encoding { bytes, files } = self.stage else { unreachable!("a file is encoded as part of a batch") };
         let size = contents.len() as u64;
-        self.cursor = (part + 1) % parts;
+        self.cursor = (part + 1) % (index.partitions().len() + 1);
         self.written_bytes += size;
         self.overshoot = size.saturating_sub(bytes);
         self.stage = Stage::Storing { part, bytes: bytes.saturating_sub(size), files: files - 1 };
-        let entry = ManifestEntry { number: header.number, bytes: size, position, reflects: position };
-        if let Some(old) = self.pending.insert(part, PendingFile { entry, dirty_from: None }) {
+        let entry = ManifestEntry { number, bytes: size, position, reflects: position };
+        let mut dirty_from = (self.last(part) > position).then_some(Lsn(position.0 + 1));
+        mutant!(CheckpointStepsClean, dirty_from = None);
+        if let Some(old) = self.pending.insert(part, PendingFile { entry, dirty_from }) {
             self.superseded.push(old.entry.number);
         }
-        StoreCheckpointFile { number: header.number, over: self.reusable.pop(), bytes: contents, spare }
+        Some(StoreCheckpointFile { number, over: self.reusable.pop(), bytes: contents, spare })
     }
 
     fn make_manifest(&mut self, log: &Log, writer: (Actor, Generation), parts: usize) -> StoreManifest {

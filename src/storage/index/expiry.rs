@@ -5,7 +5,8 @@ use crate::message::is_internal_key;
 use crate::ring::PartitionId;
 use crate::vclock::{Entry, Kind, Version};
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use hashbrown::hash_table::IntoIter;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// The expiry times of a key, in Unix milliseconds.
@@ -56,7 +57,12 @@ pub struct Expiries {
     checks: BTreeSet<ExpiryCheck>,
     /// Total length of the keys.
     key_bytes: usize,
+    /// While a partition is being checkpointed: the times that its changed keys had at the start.
+    snapshot: Option<(PartitionId, BTreeMap<Bytes, Option<Expiry>>)>,
 }
+
+/// The keys of a dropped partition, whose checks have yet to be removed.
+pub(super) type DetachedExpiries = IntoIter<(Bytes, (Expiry, u64))>;
 
 #[derive(Debug)]
 struct PartitionExpiries {
@@ -91,6 +97,9 @@ impl Expiries {
     /// Replaces a key's expiry times; `None` if no version of it expires.
     #[inline]
     pub fn set(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
+        if self.snapshot.is_some() {
+            self.preserve(partition, key);
+        }
         match expiry {
             Some(expiry) => self.insert(partition, key, expiry),
             None if self.partitions[usize::from(partition.0)].keys.is_empty() => {}
@@ -125,10 +134,56 @@ impl Expiries {
         }
     }
 
-    /// Removes all keys of a partition.
-    pub fn clear(&mut self, partition: PartitionId) {
-        let keys: Vec<Bytes> = self.in_partition(partition).map(|(key, _)| key.clone()).collect();
-        keys.iter().for_each(|key| self.remove(partition, key));
+    /// The number of a partition's keys.
+    pub fn count(&self, partition: PartitionId) -> usize {
+        self.partitions[usize::from(partition.0)].keys.len()
+    }
+
+    /// Removes all keys of a partition, but not their checks.
+    pub(super) fn detach(&mut self, partition: PartitionId) -> DetachedExpiries {
+        self.snapshot.take_if(|(other, _)| *other == partition);
+        let state = &mut self.partitions[usize::from(partition.0)];
+        state.internal = 0;
+        state.keys.take_all()
+    }
+
+    /// Removes the checks of detached keys, within a budget. Returns true once none is left.
+    pub(super) fn release(&mut self, partition: PartitionId, detached: &mut DetachedExpiries, budget: &mut usize) -> bool {
+        // A removal from the ordered checks takes as long as visiting this many keys of a trie.
+        const COST: usize = 4;
+        while *budget > 0 {
+            let Some((key, (_, check_ms))) = detached.next() else { return true };
+            *budget = budget.saturating_sub(COST);
+            self.key_bytes -= key.len();
+            // The key may have returned, with the same check.
+            if self.partitions[usize::from(partition.0)].keys.get(&key).is_none_or(|(_, new_ms)| *new_ms != check_ms) {
+                self.checks.remove(&(check_ms, partition, key));
+            }
+        }
+        false
+    }
+
+    /// Starts to keep the current times of a partition's keys when they change.
+    pub fn begin_snapshot(&mut self, partition: PartitionId) {
+        self.snapshot = Some((partition, BTreeMap::new()));
+    }
+
+    /// A key's times, unless they have changed during the snapshot.
+    pub fn unchanged(&self, partition: PartitionId, key: &[u8]) -> Option<Expiry> {
+        self.get(partition, key).filter(|_| self.snapshot.as_ref().is_none_or(|(_, changed)| !changed.contains_key(key)))
+    }
+
+    /// Ends the snapshot, and returns the former times of the keys that have changed.
+    pub fn end_snapshot(&mut self) -> impl Iterator<Item = (Bytes, Expiry)> + use<> {
+        self.snapshot.take().into_iter().flat_map(|(_, changed)| changed).filter_map(|(key, expiry)| Some((key, expiry?)))
+    }
+
+    #[cold]
+    fn preserve(&mut self, partition: PartitionId, key: &[u8]) {
+        let expiry = self.get(partition, key);
+        if let Some((_, changed)) = self.snapshot.as_mut().filter(|(other, _)| *other == partition) {
+            changed.entry(Bytes::copy_from_slice(key)).or_insert(expiry);
+        }
     }
 
     /// Moves a key's check to its first expiry, if that is after `by_ms`. Returns whether it is.
@@ -143,9 +198,12 @@ impl Expiries {
         }
     }
 
-    /// All checks in order, each with its key's first expiry.
+    /// The checks of all keys in order, each with its key's first expiry.
     pub fn checks(&self) -> impl Iterator<Item = (&ExpiryCheck, u64)> {
-        self.checks.iter().map(|check| (check, self.get(check.1, &check.2).expect("each check has a key").first_ms))
+        self.checks.iter().filter_map(|check| {
+            let (expiry, check_ms) = self.partitions[usize::from(check.1.0)].keys.get(&check.2)?;
+            (check.0 == *check_ms).then_some((check, expiry.first_ms))
+        })
     }
 
     /// The time of the earliest check.
@@ -177,7 +235,6 @@ mod tests {
     use crate::vclock::{Actor, Dot, DotSet, Kind, Path, Timestamp};
     use rand::rngs::ChaCha8Rng;
     use rand::{RngExt, SeedableRng};
-    use std::collections::BTreeMap;
 
     #[test]
     fn every_key_has_one_check_that_is_not_after_its_expiry() {
@@ -186,7 +243,8 @@ mod tests {
             let (partition, key, ms) = (PartitionId(rng.random_range(0..2)), [rng.random_range(0..8)], rng.random_range(0..10));
             match rng.random_range(0..100) {
                 0 => {
-                    expiries.clear(partition);
+                    let mut detached = expiries.detach(partition);
+                    assert!(expiries.release(partition, &mut detached, &mut { usize::MAX }));
                     model.retain(|(other, _), _| *other != partition);
                 }
                 1..30 => {

@@ -6,10 +6,13 @@ use crate::limits::{HINT_BYTES_MAX, HINTS_MAX};
 use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::log::location::Location;
-use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, decode_dot_set, encode_dot_set};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, decode_dot_set, encode_dot_set, unpack};
 use bytes::Bytes;
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Memory of a delta apart from its packed entry, and about the framing of its record.
+const DELTA_OVERHEAD_BYTES: usize = 64;
 
 /// A key of a partition.
 pub(in crate::storage) type HintKey = (PartitionId, Bytes);
@@ -24,7 +27,7 @@ pub(in crate::storage) struct Hints {
     /// Live hint bytes per segment.
     usage: Usage,
     bytes: u64,
-    /// Bytes of keys, dots and contexts that are in memory.
+    /// Bytes of keys, dots, contexts and deltas that are in memory.
     memory_bytes: usize,
     bytes_max: u64,
     count_max: usize,
@@ -38,18 +41,70 @@ pub(in crate::storage) struct Hints {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::storage) struct Hint {
     pub location: Location,
-    /// The LSN of its record, which changes with every update.
+    /// The LSN of its last record, which changes with every update.
     pub position: Lsn,
     /// Creation time in Unix milliseconds.
     pub since_ms: u64,
-    /// Approximate record size.
+    /// Approximate size of its record and deltas.
     pub bytes: u64,
     /// The remaining targets, sorted.
     pub targets: Vec<MemberId>,
-    /// The (actor, generation) pairs of its live versions, sorted and deduplicated.
+    /// The (actor, generation) pairs of its live versions, and of any that its deltas supersede. Sorted and deduplicated.
     pub authors: Vec<(Actor, Generation)>,
-    /// Its encoded live dots and context, needed for repair if the record becomes unreadable.
+    /// The encoded live dots and context of its record, needed for repair if that becomes unreadable.
     pub dots: Box<[u8]>,
+    pub deltas: HintDeltas,
+}
+
+/// The packed entries that have been added to a hint since its record was written. They are kept in memory.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(in crate::storage) struct HintDeltas {
+    entries: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl HintDeltas {
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Approximate memory.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Bytes> {
+        self.entries.iter()
+    }
+
+    /// Copies a packed entry, and returns it decoded. `None` if it is invalid.
+    pub fn push(&mut self, packed: &[u8]) -> Option<Entry> {
+        let packed = Bytes::copy_from_slice(packed);
+        let entry = unpack(&packed).ok()?;
+        self.bytes += packed.len() + DELTA_OVERHEAD_BYTES;
+        self.entries.push(packed);
+        Some(entry)
+    }
+
+    /// The whole hint, given the entry of its record.
+    pub fn merge_into(&self, mut entry: Entry) -> Entry {
+        mutant!(HintDeltasIgnored, return entry);
+        if !self.is_empty() {
+            entry.merge(merge_all(&self.entries));
+        }
+        entry
+    }
+}
+
+/// Merges by halves, since each merge takes a pass over both sides.
+fn merge_all(entries: &[Bytes]) -> Entry {
+    if let [packed] = entries {
+        return unpack(packed).expect("a delta was decoded when it was added");
+    }
+    let (first, second) = entries.split_at(entries.len() / 2);
+    let mut merged = merge_all(first);
+    merged.merge(merge_all(second));
+    merged
 }
 
 /// The pending hints for one target.
@@ -86,10 +141,10 @@ impl Hint {
         encode_dot_set(&entry.dots().collect(), &mut dots);
         encode_dot_set(entry.context(), &mut dots);
         let location = Location { segment: 0, offset: 0, class: 0 };
-        Hint { location, position: Lsn(0), since_ms, bytes, targets, authors, dots: dots.into() }
+        Hint { location, position: Lsn(0), since_ms, bytes, targets, authors, dots: dots.into(), deltas: HintDeltas::default() }
     }
 
-    /// Its live dots, and its context.
+    /// The live dots and the context of its record.
     pub fn dots(&self) -> (DotSet, DotSet) {
         let mut encoded = &*self.dots;
         let mut next = || decode_dot_set(&mut encoded).expect("a locally encoded hint is valid");
@@ -134,7 +189,7 @@ impl Hints {
         let old = self.remove(hint_key);
         self.bytes += hint.bytes;
         self.usage.add(hint.location);
-        self.memory_bytes += hint_key.1.len() + hint.dots.len();
+        self.memory_bytes += hint_key.1.len() + hint.dots.len() + hint.deltas.bytes();
         for author in &hint.authors {
             *self.authors.entry(*author).or_default().entry(hint_key.0).or_default() += 1;
         }
@@ -145,6 +200,23 @@ impl Hints {
         }
         self.hints.insert(hint_key.clone(), hint);
         old.map(|old| old.location)
+    }
+
+    /// Adds a valid packed entry to the key's hint, which gets these targets and this LSN. Returns false if there is no hint.
+    pub fn add_delta(&mut self, hint_key: &HintKey, packed: &[u8], targets: &[MemberId], position: Lsn) -> bool {
+        let Some(mut hint) = self.remove(hint_key) else { return false };
+        let entry = hint.deltas.push(packed).expect("the caller has decoded the entry");
+        hint.authors.extend(entry.dots().map(|dot| (dot.actor, dot.generation())));
+        hint.authors.sort_unstable();
+        hint.authors.dedup();
+        hint.bytes += (packed.len() + DELTA_OVERHEAD_BYTES) as u64;
+        self.set(hint_key, Hint { position, targets: targets.to_vec(), ..hint }, entry.dots());
+        true
+    }
+
+    /// True if there is memory for another delta.
+    pub fn has_memory_for_delta(&self) -> bool {
+        self.memory_bytes() < self.memory_bytes_max
     }
 
     /// Removes all hints.
@@ -171,7 +243,7 @@ impl Hints {
         let hint = self.hints.remove(hint_key)?;
         self.bytes -= hint.bytes;
         self.usage.remove(hint.location);
-        self.memory_bytes -= hint_key.1.len() + hint.dots.len();
+        self.memory_bytes -= hint_key.1.len() + hint.dots.len() + hint.deltas.bytes();
         for author in &hint.authors {
             mutant!(AuthorsStay, break);
             if let MapEntry::Occupied(mut partitions) = self.authors.entry(*author) {

@@ -1,11 +1,13 @@
 //! The in-memory index: the membership list, and each partition's trie, clock, contexts and register.
 
 mod aliases;
+mod detached;
 pub(super) mod expiry;
 pub(super) mod hints;
 pub(super) mod partition;
 pub(super) mod registers;
 pub(super) mod usage;
+pub(super) mod walk;
 pub(super) mod watches;
 
 use crate::broken::mutant;
@@ -18,11 +20,13 @@ use crate::storage::trie::{Descent, LOOKUP_BATCH, LeafRef, Slot, descend_interle
 use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, PlainHeader, leaf_hash, plain_leaf_hash, unpack};
 use aliases::AuthorAliases;
 use bytes::Bytes;
+use detached::Detached;
 use expiry::{Expiries, Expiry};
 use hints::{Hint, Hints};
 use partition::Partition;
 use registers::Registers;
 use smallvec::SmallVec;
+use std::collections::VecDeque;
 use usage::Usage;
 
 /// A store's in-memory index. Derived entirely from the log and rebuilt at startup.
@@ -38,11 +42,14 @@ pub(super) struct Index {
     authors: AuthorAliases,
     /// Bytes per segment that the tries reference.
     usage: Usage,
+    /// The keys of dropped and unloaded partitions that have not been accounted for yet.
+    detached: VecDeque<Detached>,
     hash_key: [u8; 16],
 }
 
 /// Slot flag for a single version at the root path, whose dot is stored in the slot.
 pub(super) const PLAIN: u8 = 1;
+const NO_DOT: Dot = Dot { actor: Actor(0), counter: 0 };
 
 impl Index {
     /// The membership list; empty until the cluster is formed.
@@ -143,18 +150,6 @@ impl Index {
         &mut self.partitions[usize::from(partition.0)]
     }
 
-    /// Drops a partition's state, including its hints but not its register.
-    pub fn clear(&mut self, partition: PartitionId) {
-        let state = &mut self.partitions[usize::from(partition.0)];
-        self.expiries.clear(partition);
-        state.loaded_locations().for_each(|location| self.usage.remove(location));
-        self.usage.subtract(state.unloaded_usage());
-        state.clear();
-        if self.hints.in_partition(partition).next().is_some() {
-            self.hints.clear_partitions(|other| other == partition);
-        }
-    }
-
     /// Live bytes in a segment.
     pub fn bytes_of(&self, segment: u32) -> u64 {
         self.usage.segment_bytes(segment) + self.hints.usage().segment_bytes(segment)
@@ -242,6 +237,21 @@ impl Index {
         self.release(partition, old)
     }
 
+    /// Like `update`, for an entry of several versions with this hash, explicit context and expiry.
+    pub fn update_collection(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        (hash, context, expiry): (u64, DotSet, Option<Expiry>),
+        location: Location,
+    ) -> Option<Location> {
+        self.retain(partition, location);
+        let old = self.partition_mut(partition).trie_mut().insert(key, slot(location, hash, 0, NO_DOT, 0));
+        self.partition_mut(partition).set_context(key, context);
+        self.expiries.set(partition, key, expiry);
+        self.release(partition, old)
+    }
+
     /// Updates the hash and expiry of a live key that has changed without a new `Entry` record.
     pub fn update_in_place(&mut self, partition: PartitionId, key: &[u8], hash: u64, expiry: Option<Expiry>) {
         let trie = self.partition_mut(partition).trie_mut();
@@ -316,7 +326,7 @@ impl Index {
         {
             return slot(location, hash, author, only.dot, PLAIN);
         }
-        slot(location, hash, 0, Dot { actor: Actor(0), counter: 0 }, 0)
+        slot(location, hash, 0, NO_DOT, 0)
     }
 
     /// Replays a hint record.
@@ -325,34 +335,22 @@ impl Index {
         hint_key: hints::HintKey,
         (since_ms, targets, packed): (u64, &[u8], &[u8]),
         (location, position): (Location, Lsn),
+        is_delta: bool,
     ) -> Result<(), String> {
         mutant!(HintUnreplayed, return Ok(()));
         let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
         let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
-        let hint = Hint::new(&hint_key.1, &entry, packed, targets, since_ms);
-        self.hints.set(&hint_key, Hint { location, position, ..hint }, entry.dots());
+        // A delta lacks its hint if that was in a repaired range. A later record then replaces both.
+        if !(is_delta && self.hints.add_delta(&hint_key, packed, &targets, position)) {
+            let hint = Hint::new(&hint_key.1, &entry, packed, targets, since_ms);
+            self.hints.set(&hint_key, Hint { location, position, ..hint }, entry.dots());
+        }
         Ok(())
     }
 
     /// Replays a hint delivery record.
     pub fn replay_hint_delivered(&mut self, hint_key: &hints::HintKey, member: u128, position: Lsn) {
         self.hints.mark_delivered(hint_key, MemberId(member), position);
-    }
-
-    /// The keys whose entry or hint location matches. Scans the whole index, which is acceptable because it is rare.
-    pub fn keys_at(&self, is_match: impl Fn(Location) -> bool) -> Vec<(PartitionId, Bytes)> {
-        let hints = self.hints.iter().filter(|(_, hint)| is_match(hint.location));
-        let mut found: Vec<(PartitionId, Bytes)> = hints.map(|(hint_key, _)| hint_key.clone()).collect();
-        for (index, partition) in (0u16..).zip(&self.partitions) {
-            let mut scan = partition.trie().scan(&[], None);
-            while let Some((key, slot)) = scan.next_key() {
-                let location = Location { segment: slot.segment, offset: slot.offset, class: slot.class };
-                if is_match(location) {
-                    found.push((PartitionId(index), Bytes::copy_from_slice(key)));
-                }
-            }
-        }
-        found
     }
 }
 

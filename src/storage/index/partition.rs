@@ -1,10 +1,8 @@
 //! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
 
-use super::location_of;
 use super::usage::Usage;
 use crate::broken::mutant;
 use crate::message::{INTERNAL_PREFIX, Lsn};
-use crate::storage::log::location::Location;
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::trie::{Summary, Trie};
 use crate::vclock::{Actor, Dot, DotSet, Generation, Interval};
@@ -160,29 +158,24 @@ impl Partition {
         self.summary().count - self.internal_keys()
     }
 
-    /// The locations of the live keys' records; none while unloaded.
-    pub fn loaded_locations(&self) -> impl Iterator<Item = Location> {
-        let mut scan = self.trie.scan(&[], None);
-        std::iter::from_fn(move || scan.next_key().map(|(_, slot)| location_of(slot)))
-    }
-
     /// The live bytes per segment; empty while loaded.
     pub fn unloaded_usage(&self) -> &Usage {
         &self.unloaded_usage
     }
 
-    /// Frees the trie. The checkpoint file must be up to date.
-    pub fn unload(&mut self) {
-        let mut usage = Usage::default();
-        self.loaded_locations().for_each(|location| usage.add(location));
-        self.unloaded_usage = usage;
+    pub(super) fn unloaded_usage_mut(&mut self) -> &mut Usage {
+        &mut self.unloaded_usage
+    }
+
+    /// Takes the trie. The caller adds its records to the unloaded usage.
+    pub(super) fn unload(&mut self) -> Trie {
         self.unloaded =
             Some(UnloadedTrie { summary: self.summary(), internal_keys: self.internal_keys(), bytes: self.trie.bytes() });
-        self.replace_trie(Trie::new());
+        self.replace_trie(Trie::new())
     }
 
     /// Installs a reloaded trie. Returns false if it does not match the one that was unloaded.
-    pub fn load(&mut self, trie: Trie) -> bool {
+    pub(super) fn load(&mut self, trie: Trie) -> bool {
         let is_same = self.unloaded.is_some() && self.summary() == trie.summary(&[]);
         if is_same {
             (self.unloaded, self.unloaded_usage) = (None, Usage::default());
@@ -191,10 +184,10 @@ impl Partition {
         is_same
     }
 
-    /// Replaces the trie, invalidating lookup hints into the old one.
-    pub fn replace_trie(&mut self, mut trie: Trie) {
+    /// Replaces the trie, invalidating lookup hints into the old one, which it returns.
+    pub fn replace_trie(&mut self, mut trie: Trie) -> Trie {
         trie.supersede(&self.trie);
-        self.trie = trie;
+        std::mem::replace(&mut self.trie, trie)
     }
 
     /// Prepares to replace the empty partition `before`, invalidating lookup hints into it.
@@ -237,13 +230,14 @@ impl Partition {
         self.issued = own.map(|interval| (interval.last - generation.base()) as u32).max().unwrap_or(0);
     }
 
-    /// Resets everything except the dot counter: issued dots may survive elsewhere, and a dot must identify one value.
-    pub fn clear(&mut self) {
+    /// Resets everything except the dot counter: issued dots may survive elsewhere, and a dot must identify one value. Returns the
+    /// former trie.
+    pub(super) fn clear(&mut self) -> Trie {
         let mut issued = self.issued;
         mutant!(DropCounter, issued = 0);
         let mut trie = Trie::new();
         trie.supersede(&self.trie);
-        *self = Partition { trie, issued, issued_before: issued, ..Partition::default() };
+        std::mem::replace(self, Partition { trie, issued, issued_before: issued, ..Partition::default() }).trie
     }
 
     #[inline]

@@ -35,6 +35,8 @@ pub(in crate::storage) mod kind {
     pub const REGISTER: u8 = 17;
     /// Since format 4.
     pub const DELTA: u8 = 18;
+    /// Since format 5.
+    pub const HINT_DELTA: u8 = 19;
 }
 
 /// The index of the [`Record::Membership`] that holds the ring state.
@@ -42,6 +44,9 @@ pub(in crate::storage) const RING_STATE_INDEX: u32 = 1;
 /// The index of the [`Record::Membership`] that holds the register of partition 0. The other partitions follow.
 pub(in crate::storage) const FIRST_REGISTER_INDEX: u32 = 1 << 16;
 pub(in crate::storage) const LAST_REGISTER_INDEX: u32 = FIRST_REGISTER_INDEX + u16::MAX as u32;
+
+/// The epoch of a [`Record::Hint`] that is merged with the key's earlier hint instead of replacing it.
+pub(in crate::storage) const HINT_DELTA_EPOCH: u32 = u32::MAX;
 
 /// The partition whose register has this index.
 pub(in crate::storage) fn register_partition(index: u32) -> PartitionId {
@@ -94,7 +99,7 @@ pub enum Record<'a> {
     Hint {
         /// The partition.
         partition: u16,
-        /// The ownership epoch.
+        /// The ownership epoch, or `u32::MAX` for a delta, whose entry is merged with that of the earlier hint.
         epoch: u32,
         /// Creation time in Unix milliseconds.
         since_ms: u64,
@@ -318,6 +323,7 @@ impl<'a> Record<'a> {
             Record::Delta { .. } => kind::DELTA,
             Record::Batch(_) => kind::BATCH,
             Record::Clock { .. } => kind::CLOCK,
+            Record::Hint { epoch: HINT_DELTA_EPOCH, .. } => kind::HINT_DELTA,
             Record::Hint { .. } => kind::HINT,
             Record::HintPaid { .. } => kind::HINT_DELIVERED,
             Record::Membership { index: RING_STATE_INDEX, .. } => kind::RING_STATE,
@@ -419,7 +425,7 @@ impl<'a> Record<'a> {
             kind::CLOCK => {
                 reader.partition_and_epoch().map(|(partition, epoch)| Record::Clock { partition, epoch, clock: reader.rest() })
             }
-            kind::HINT => decode_hint(&mut reader),
+            kind::HINT | kind::HINT_DELTA => decode_hint(&mut reader).filter(|hint| hint.kind() == kind),
             kind::HINT_DELIVERED => decode_hint_delivered(&mut reader),
             kind::MEMBERSHIP => reader.varint_u32().map(|index| Record::Membership { index, change: reader.rest() }),
             kind::RING_STATE => Some(Record::Membership { index: RING_STATE_INDEX, change: body }),

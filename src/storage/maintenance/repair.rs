@@ -86,30 +86,34 @@ impl Repair {
         &self.repaired
     }
 
-    /// Handles a scanned slice. After the last slice, returns the keys with corrupt records.
-    pub fn on_scanned(&mut self, log: &Log, index: &Index, done: SegmentScanned) -> Vec<(PartitionId, Bytes)> {
+    /// Handles a scanned slice. Returns true after the last, if the index must be searched for keys in corrupt ranges.
+    pub fn on_scanned(&mut self, log: &Log, done: SegmentScanned) -> bool {
         self.is_scanning = false;
         let (.., mut ranges) = self.current_scan.take().unwrap_or((0, SegmentScanCursor::default(), Vec::new()));
         match done.result {
             // The segment has since been dropped, along with its records.
-            _ if log.scan_job(done.segment).is_none() => return Vec::new(),
+            _ if log.scan_job(done.segment).is_none() => return false,
             Ok(findings) => {
                 ranges.extend(findings.gaps);
                 if let Some(next) = findings.next {
                     self.current_scan = Some((done.segment, next, ranges));
-                    return Vec::new();
+                    return false;
                 }
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot scan a corrupt log file; the next startup may reject it");
-                return Vec::new();
+                return false;
             }
         };
         self.open.retain(|range| range.segment != done.segment);
         self.open.extend(ranges.into_iter().filter(|range| !self.repaired.contains(range)));
-        let in_corrupt_range = |location: Location| self.is_corrupt(location);
-        self.keys = if self.open.is_empty() { Vec::new() } else { index.keys_at(in_corrupt_range) };
-        self.keys.clone()
+        self.keys.clear();
+        self.has_open_ranges()
+    }
+
+    /// Records the result of that search.
+    pub fn set_keys(&mut self, keys: Vec<(PartitionId, Bytes)>) {
+        self.keys = keys;
     }
 
     pub fn is_scanning(&self) -> bool {

@@ -91,7 +91,7 @@ impl Unloader {
             return Ok(done.partition);
         }
         let trie = done.result?.take_trie(index);
-        match index.partition_mut(done.partition).load(trie) {
+        match index.load(done.partition, trie) {
             true => Ok(done.partition),
             false => Err("its checkpoint file does not match the unloaded index".to_string()),
         }

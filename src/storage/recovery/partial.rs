@@ -19,8 +19,9 @@
 use super::deltas::Deltas;
 use crate::message::Lsn;
 use crate::ring::MemberId;
+use crate::storage::index::hints::HintDeltas;
 use crate::storage::log::fields::{decode_dots, decode_targets};
-use crate::storage::log::record::Record;
+use crate::storage::log::record::{HINT_DELTA_EPOCH, Record};
 use crate::vclock::{DotSet, Entry, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -39,7 +40,8 @@ pub(in crate::storage) struct RecoveredHint {
     position: Lsn,
     pub since_ms: u64,
     pub targets: Vec<MemberId>,
-    pub entry: Bytes,
+    /// Those of its last whole record, if that remains, and of the deltas after it.
+    pub entries: HintDeltas,
 }
 
 impl PartialPartition {
@@ -50,9 +52,13 @@ impl PartialPartition {
             Record::Delta { key, entry, gone, .. } => {
                 self.deltas.entry(Bytes::copy_from_slice(key)).or_default().push(entry, gone).map(drop)
             }
-            Record::Hint { since_ms, owed: targets, key, entry, .. } => {
+            Record::Hint { epoch, since_ms, owed: targets, key, entry, .. } => {
                 let targets = decode_targets(targets).ok_or("its hint targets are not sorted")?;
-                let hint = RecoveredHint { position, since_ms: *since_ms, targets, entry: Bytes::copy_from_slice(entry) };
+                let mut hint = match self.hints.remove(*key).filter(|_| *epoch == HINT_DELTA_EPOCH) {
+                    Some(earlier) => RecoveredHint { position, targets, ..earlier },
+                    None => RecoveredHint { position, since_ms: *since_ms, targets, entries: HintDeltas::default() },
+                };
+                hint.entries.push(entry).ok_or("its hint cannot be decoded")?;
                 self.hints.insert(Bytes::copy_from_slice(key), hint);
                 Ok(())
             }

@@ -24,7 +24,7 @@ use crate::storage::log::writer::{Log, Resume};
 use crate::storage::meta::completeness::ReplicaCompleteness;
 use crate::storage::meta::identity::{Identity, load_identity, store_identity};
 use crate::storage::meta::members::{Members, with_logged_member};
-use crate::vclock::{Actor, Entry, Generation, pack};
+use crate::vclock::{Actor, Entry, Generation, pack, unpack};
 use bytes::BytesMut;
 use rand::Rng;
 use rand::rngs::ChaCha8Rng;
@@ -75,9 +75,10 @@ pub(in crate::storage) fn rebuild<D: Disk>(
     for (key_id, deltas) in deltas {
         log.append_entry(&key_id, &deltas.apply_to(Entry::default()))?;
     }
-    for ((partition, key), (segment, at, _, targets)) in salvaged.hints.iter().filter(|(_, (.., targets))| !targets.is_empty()) {
-        let Some((since_ms, entry)) = read_hint(disk, (*partition, key), (*segment, *at))? else { continue };
-        let targets = encode_targets(targets);
+    for ((partition, key), hint) in salvaged.hints.iter().filter(|(_, hint)| !hint.targets.is_empty()) {
+        let Some((since_ms, packed)) = read_hint(disk, (*partition, key), hint.location)? else { continue };
+        let Ok(entry) = unpack(&packed) else { continue };
+        let (entry, targets) = (pack(&hint.deltas.merge_into(entry)), encode_targets(&hint.targets));
         log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, owed: &targets, key, entry: &entry })?;
     }
     mutant!(

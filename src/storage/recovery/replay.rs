@@ -23,7 +23,7 @@ use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{
-    Batch, DedupRecord, FIRST_REGISTER_INDEX, LAST_REGISTER_INDEX, RING_STATE_INDEX, Record, register_partition,
+    Batch, DedupRecord, FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, RING_STATE_INDEX, Record, register_partition,
 };
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::ReplicaCompleteness;
@@ -349,9 +349,14 @@ impl Replay {
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock_mut().union_with(&clock);
                 Ok(())
             }
-            Record::Hint { partition, since_ms, owed: targets, key, entry, .. } => {
+            Record::Hint { partition, epoch, since_ms, owed: targets, key, entry } => {
                 let hint_key = (PartitionId(*partition), Bytes::copy_from_slice(key));
-                self.index(hint_key.0)?.replay_hint(hint_key, (*since_ms, targets, entry), (location, position))
+                self.index(hint_key.0)?.replay_hint(
+                    hint_key,
+                    (*since_ms, targets, entry),
+                    (location, position),
+                    *epoch == HINT_DELTA_EPOCH,
+                )
             }
             Record::HintPaid { partition, member, position, key, .. } => {
                 let hint_key = (PartitionId(*partition), Bytes::copy_from_slice(key));
@@ -361,7 +366,9 @@ impl Replay {
             Record::PartitionDropped { partition, .. } => {
                 let partition = PartitionId(*partition);
                 if lacks(&self.reflects, usize::from(partition.0) + 1, position) {
-                    self.index(partition)?.clear(partition);
+                    let index = self.index(partition)?;
+                    index.clear(partition);
+                    index.release_detached(&mut { usize::MAX }, drop);
                     self.deltas.remove(&partition);
                 }
                 if self.global_lacks(position) {

@@ -11,13 +11,16 @@ use crate::broken::mutant;
 use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::MemberId;
-use crate::storage::checkpoint::reader::salvage_global;
+use crate::storage::checkpoint::reader::{salvage_global, salvage_hints};
+use crate::storage::index::hints::HintDeltas;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
-use crate::storage::log::record::{FIRST_REGISTER_INDEX, LAST_REGISTER_INDEX, Malformed, RING_STATE_INDEX, Record};
+use crate::storage::log::record::{
+    FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, Malformed, RING_STATE_INDEX, Record,
+};
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
 use crate::storage::meta::members::Members;
@@ -25,8 +28,16 @@ use crate::vclock::{Actor, DotSet, Entry, Generation, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The segment, offset, LSN and remaining targets of a hint's latest record.
-type SalvagedHint = (SegmentInfo, u64, Lsn, Vec<MemberId>);
+/// A hint's latest readable record, and the readable deltas after it.
+pub(in crate::storage) struct SalvagedHint {
+    /// The record's segment and offset.
+    pub location: (SegmentInfo, u64),
+    pub deltas: HintDeltas,
+    /// The LSN of the last of them.
+    position: Lsn,
+    /// The remaining targets.
+    pub targets: Vec<MemberId>,
+}
 
 /// The state salvaged from a corrupt log.
 #[derive(Default)]
@@ -76,6 +87,12 @@ impl Salvaged {
             last = salvaged.scan(disk, *info, (last, limit))?;
         }
         salvage_global(disk, |position, record| salvaged.apply_from_checkpoint(position, record));
+        // Compaction drops the records of deltas that a checkpoint holds.
+        for ((partition, key), hint) in salvage_hints(disk, salvaged.hints.keys().map(|(partition, _)| *partition).collect()) {
+            if let Some(pending) = salvaged.hints.get_mut(&(partition.0, key.to_vec())) {
+                hint.deltas.iter().for_each(|packed| drop(pending.deltas.push(packed)));
+            }
+        }
         Ok(salvaged)
     }
 
@@ -160,16 +177,18 @@ impl Salvaged {
                     let _ = self.deltas.entry(key).or_default().push(entry, gone);
                 }
             }
-            Record::Hint { partition, owed: targets, key, .. } => {
-                let targets = decode_targets(targets).unwrap_or_default();
-                self.hints.insert((*partition, key.to_vec()), (location.0, location.1, position, targets));
+            Record::Hint { partition, epoch, owed: targets, key, entry, .. } => {
+                let (hint_key, targets) = ((*partition, key.to_vec()), decode_targets(targets).unwrap_or_default());
+                if let Some(hint) = self.hints.get_mut(&hint_key).filter(|_| *epoch == HINT_DELTA_EPOCH) {
+                    hint.deltas.push(entry);
+                    (hint.position, hint.targets) = (position, targets);
+                } else {
+                    self.hints.insert(hint_key, SalvagedHint { location, deltas: HintDeltas::default(), position, targets });
+                }
             }
             Record::HintPaid { partition, member, position: delivered, key, .. } => {
-                let hint_key = (*partition, key.to_vec());
-                if let Some((_, _, known, targets)) = self.hints.get_mut(&hint_key)
-                    && *known == *delivered
-                {
-                    targets.retain(|targets| targets.0 != *member);
+                if let Some(hint) = self.hints.get_mut(&(*partition, key.to_vec())).filter(|hint| hint.position == *delivered) {
+                    hint.targets.retain(|target| target.0 != *member);
                 }
             }
             Record::PartitionDropped { partition, .. } => {

@@ -24,7 +24,10 @@ use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
 use crate::storage::meta::dedup::DedupEntry;
-use crate::vclock::{Dot, DotSet, Entry, IndexedEntry, Selection, Size, Version, pack, unpack, version_hash};
+use crate::vclock::{
+    Cardinality, Dot, DotSet, Entry, IndexedEntry, LeafHasher, PageRequest, Path, Selection, Size, Version, pack, unpack,
+    version_hash,
+};
 use bytes::Bytes;
 
 /// Deltas of this size are tolerated however small the entry has become.
@@ -33,7 +36,7 @@ const DELTA_BYTES_MIN: usize = 1 << 10;
 /// decodes its whole block.
 const PATCH_REMOVALS_MIN: usize = 64;
 /// What a version is assumed to take in a record besides its path and value.
-const VERSION_BYTES: usize = 64;
+pub(super) const VERSION_BYTES: usize = 64;
 
 /// Selected versions of a key.
 #[derive(Debug)]
@@ -47,6 +50,16 @@ pub struct Part {
     pub hash: u64,
     /// The LSN that must be durable before responding.
     pub position: Lsn,
+}
+
+/// All versions of some consecutive paths of a collection.
+#[derive(Debug)]
+pub(crate) struct Slice {
+    pub entry: Entry,
+    /// The first path after them.
+    pub next: Option<Path>,
+    /// See [`Store::collection_digest`].
+    pub digest: u64,
 }
 
 /// The work of a store since it was opened.
@@ -69,6 +82,25 @@ impl Store {
     /// The work done since the store was opened.
     pub fn work(&self) -> Work {
         Work { log_bytes: self.log.appended_bytes(), ..self.work }
+    }
+
+    /// The key of the last collection that was decoded or encoded at length since the previous call. It explains a long step.
+    #[inline]
+    pub(crate) fn take_costly_key(&mut self) -> Option<Bytes> {
+        self.costly_key.take()
+    }
+
+    #[inline]
+    pub(super) fn count_decoded(&mut self, key: &[u8], versions: u64) {
+        self.work.decoded_versions += versions;
+        self.note_cost(key, versions as usize);
+    }
+
+    #[inline]
+    pub(super) fn note_cost(&mut self, key: &[u8], versions: usize) {
+        if versions > self.steps.keys {
+            self.costly_key = Some(Bytes::copy_from_slice(key));
+        }
     }
 
     /// True if the key's partition is loaded, and a part of its entry costs less than the whole.
@@ -96,6 +128,44 @@ impl Store {
         Ok(Part { entry, omitted: Size::default(), hash, position })
     }
 
+    /// The cardinality of a collection, and a sample with a page of its members. The hash is [`Store::collection_digest`]. `None`
+    /// if the key has to be read whole instead.
+    pub(crate) fn read_cardinality(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        page: PageRequest,
+    ) -> Option<(Cardinality, Part)> {
+        let (key, mut collection) = self.take_collection(partition, key).ok()??;
+        let (counted, hash) = (collection.versions.cardinality(page), collection.hash_sum);
+        self.keep_collection(partition, key.clone(), collection);
+        let (cardinality, versions) = counted?;
+        let entry = Entry::new(versions, self.index.context(partition, &key));
+        Some((cardinality, Part { entry, omitted: Size::default(), hash, position: self.key_barrier(partition, &key) }))
+    }
+
+    /// True for a collection with more versions than one step may process.
+    pub(crate) fn exceeds_one_step(&mut self, partition: PartitionId, key: &[u8]) -> Result<bool, StoreError> {
+        let Some((key, collection)) = self.take_collection(partition, key)? else { return Ok(false) };
+        let versions = collection.versions.totals().size().leaves;
+        self.keep_collection(partition, key, collection);
+        Ok(versions > self.steps.keys)
+    }
+
+    /// One step's worth of a collection that is in use, from a path on.
+    pub(crate) fn read_slice(&mut self, partition: PartitionId, key: &[u8], from: &Path) -> Option<Slice> {
+        let (key, collection) = self.collections.remove(partition, key)?;
+        let ((versions, next), digest) = (collection.versions.slice(from, self.steps.keys), collection.hash_sum);
+        let entry = Entry::from_sorted(versions, self.index.context(partition, &key));
+        self.keep_collection(partition, key, collection);
+        Some(Slice { entry, next, digest })
+    }
+
+    /// A digest of all versions of a collection that is in use. Unlike the hash in its slot, it is always equal for equal states.
+    pub(crate) fn collection_digest(&self, partition: PartitionId, key: &[u8]) -> Option<u64> {
+        self.collections.get(partition, key).map(|collection| collection.hash_sum)
+    }
+
     /// Like [`Store::apply`], for an entry that probably changes few versions. Of the resulting state, the outcome may hold only
     /// the `reported` part.
     pub fn apply_patch(
@@ -107,7 +177,11 @@ impl Store {
         monotonic_ms: u64,
     ) -> Result<ApplyOutcome, StoreError> {
         let is_large = self.index.location(partition, key).is_none_or(|record| incoming.len() > record.bytes_max() / 4 * 3);
-        let taken = if is_large || reported.is_whole() { None } else { self.take_collection(partition, key)? };
+        let patch = if is_large || reported.is_whole() { None } else { unpack(incoming).ok() };
+        let taken = match &patch {
+            Some(patch) if !self.replaces_collection(partition, key, patch)? => self.take_collection(partition, key)?,
+            _ => None,
+        };
         let Some((key, mut collection)) = taken else { return self.apply(partition, key, incoming, dedup_entry) };
         let size = collection.versions.totals().size();
         let fits = |patch: &Entry| {
@@ -115,7 +189,7 @@ impl Store {
             size.bytes + more.bytes + (size.leaves + more.leaves) * VERSION_BYTES <= RECORD_BYTES_MAX / 2
         };
         let is_small = |patch: &Entry| collection.versions.count_dots(patch.context()) <= (size.leaves / 2).max(PATCH_REMOVALS_MIN);
-        let Some(patch) = unpack(incoming).ok().filter(fits).filter(is_small) else {
+        let Some(patch) = patch.filter(fits).filter(is_small) else {
             // The general path words the errors.
             self.keep_collection(partition, key.clone(), collection);
             return self.apply(partition, &key, incoming, dedup_entry);
@@ -170,9 +244,9 @@ impl Store {
             || collection.versions.totals().size().leaves < 2
             || !self.has_space_to_write_back(collection.dirty_bytes())
         {
-            let whole = collection.versions.to_entry(entry.context().clone());
-            self.work.decoded_versions += collection.versions.take_decoded();
-            return self.put(partition, &key, &whole, gone, dedup_entry);
+            let position = self.log_whole(partition, (key, collection), entry.context().clone(), gone, dedup_entry);
+            self.resize_caches();
+            return position;
         }
         mutant!(DeltaKeepsRemoved, encoded_gone.clear());
         let superseded = dedup_entry.map(|dedup_entry| encode_dots(&dedup_entry.covered)).unwrap_or_default();
@@ -185,6 +259,7 @@ impl Store {
         mutant!(DeltaUnhashed, collection.hash_sum = self.state_hash(partition, &key));
         self.index.update_in_place(partition, &key, collection.hash_sum, expiry_of(&collection));
         (collection.last_delta, collection.rehash_ms) = (position, Some(monotonic_ms + COLLECTION_REHASH_MS));
+        collection.rehashed = None;
         self.keep_collection(partition, key, collection);
         position
     }
@@ -194,16 +269,23 @@ impl Store {
         self.collections.next_rehash().map(|(due_ms, _)| *due_ms)
     }
 
-    /// Restores the canonical hash of one collection that has stopped changing. Returns its partition, whose Merkle hash thus
-    /// changes without a log record.
+    /// Takes a step towards the canonical hash of one collection that has stopped changing. After the last, returns its partition,
+    /// whose Merkle hash thus changes without a log record.
     pub fn rehash_idle_collection(&mut self, monotonic_ms: u64) -> Option<PartitionId> {
         let (_, (partition, key)) = self.collections.next_rehash().filter(|(due_ms, _)| *due_ms <= monotonic_ms)?.clone();
         let (key, mut collection) = self.collections.remove(partition, &key)?;
-        let hash = self.index.leaf_hash(&key, &collection.versions.to_entry(DotSet::new()));
-        self.index.update_in_place(partition, &key, hash, expiry_of(&collection));
-        collection.rehash_ms = None;
+        let (mut hasher, from) =
+            collection.rehashed.take().unwrap_or_else(|| (LeafHasher::new(&key, self.index.hash_key()), Path::ROOT));
+        let (versions, next) = collection.versions.slice(&from, self.steps.keys);
+        versions.iter().for_each(|version| hasher.add(version));
+        collection.rehash_ms = next.is_some().then(|| monotonic_ms + 1);
+        match next {
+            Some(path) => collection.rehashed = Some((hasher, path)),
+            None => self.index.update_in_place(partition, &key, hasher.finish(), expiry_of(&collection)),
+        }
+        let is_done = collection.rehash_ms.is_none();
         self.keep_collection(partition, key, collection);
-        Some(partition)
+        is_done.then_some(partition)
     }
 
     /// Caches a key's state after replay, which has found deltas for it.
@@ -225,13 +307,47 @@ impl Store {
         }
     }
 
+    /// The same within a budget of versions, for those that have not changed after `since`.
+    pub(super) fn write_back_idle(&mut self, is_match: impl Fn(PartitionId) -> bool, since: Lsn, budget: &mut usize) {
+        for (partition, key) in self.collections.dirty_keys(is_match) {
+            if let Some(collection) = self.collections.get(partition, &key).filter(|it| it.last_delta <= since && *budget > 0) {
+                *budget = budget.saturating_sub(collection.versions.totals().size().leaves);
+                self.write_back_key(partition, &key);
+            }
+        }
+    }
+
     /// Writes back a key if it is dirty, and returns the LSN of that record.
     pub(super) fn write_back_key(&mut self, partition: PartitionId, key: &Bytes) -> Option<Lsn> {
-        let collection =
-            self.collections.get(partition, key).filter(|collection| collection.is_dirty() && self.log.is_running())?;
-        let entry = collection.versions.to_entry(self.index.context(partition, key));
-        self.work.decoded_versions += collection.versions.take_decoded();
-        Some(self.put(partition, key, &entry, &DotSet::new(), None))
+        self.collections.get(partition, key).filter(|collection| collection.is_dirty() && self.log.is_running())?;
+        let taken = self.collections.remove(partition, key)?;
+        Some(self.log_whole(partition, taken, self.index.context(partition, key), &DotSet::new(), None))
+    }
+
+    /// Logs a collection as one `Entry` record, and caches it again if it still is one. The cache may then be over its limit.
+    fn log_whole(
+        &mut self,
+        partition: PartitionId,
+        (key, mut collection): (Bytes, Box<Collection>),
+        context: DotSet,
+        gone: &DotSet,
+        dedup_entry: Option<&DedupEntry>,
+    ) -> Lsn {
+        let versions = collection.versions.totals().size().leaves;
+        self.count_decoded(&key, collection.versions.take_decoded());
+        if versions < 2 {
+            return self.put(partition, &key, &collection.versions.to_entry(context), gone, dedup_entry);
+        }
+        self.note_cost(&key, versions);
+        let mut hasher = LeafHasher::new(&key, self.index.hash_key());
+        let packed = collection.versions.rebase(&context, &mut hasher);
+        let (position, location) = self.append_entry(partition, &key, &packed, gone, dedup_entry);
+        let old = self.index.update_collection(partition, &key, (hasher.finish(), context, expiry_of(&collection)), location);
+        self.evict(old);
+        if location.bytes_max() >= self.collections.record_bytes_min {
+            self.collections.insert(partition, key, Collection::clean(collection.versions, collection.hash_sum));
+        }
+        position
     }
 
     /// Evicts collections until the cache is within its limit.
@@ -252,22 +368,21 @@ impl Store {
         };
         let packed = self.packed_at(location)?;
         let Ok(entry) = unpack(&packed) else { return Ok(None) };
-        self.work.decoded_versions += entry.versions().len() as u64;
+        self.count_decoded(key, entry.versions().len() as u64);
         Ok(self.index_collection(key, packed, &entry).map(|collection| (Bytes::copy_from_slice(key), collection)))
     }
 
-    fn keep_collection(&mut self, partition: PartitionId, key: Bytes, collection: Box<Collection>) {
-        self.work.decoded_versions += collection.versions.take_decoded();
+    pub(super) fn keep_collection(&mut self, partition: PartitionId, key: Bytes, collection: Box<Collection>) {
+        self.count_decoded(&key, collection.versions.take_decoded());
         self.collections.insert(partition, key, collection);
         self.resize_caches();
     }
 
     fn index_collection(&self, key: &[u8], packed: Bytes, entry: &Entry) -> Option<Box<Collection>> {
-        let (versions, hash_sum) = (IndexedEntry::new(packed, entry)?, self.hash_sum(key, entry.versions()));
-        Some(Box::new(Collection { versions, hash_sum, delta_bytes: 0, last_delta: Lsn(0), rehash_ms: None }))
+        Some(Collection::clean(IndexedEntry::new(packed, entry)?, self.hash_sum(key, entry.versions())))
     }
 
-    fn hash_sum(&self, key: &[u8], versions: &[Version]) -> u64 {
+    pub(super) fn hash_sum(&self, key: &[u8], versions: &[Version]) -> u64 {
         versions.iter().map(|version| version_hash(key, version, self.index.hash_key())).fold(0, u64::wrapping_add)
     }
 }
@@ -281,7 +396,7 @@ struct Delta {
     gone: DotSet,
 }
 
-fn expiry_of(collection: &Collection) -> Option<Expiry> {
+pub(super) fn expiry_of(collection: &Collection) -> Option<Expiry> {
     collection.versions.totals().expiry_ms().map(|(first_ms, hidden_ms)| Expiry { first_ms, hidden_ms })
 }
 

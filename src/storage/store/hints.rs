@@ -2,6 +2,9 @@
 //!
 //! A hint carries only its explicit context. Delivered hints are discarded, so a clock over past hints would mark versions as
 //! deleted that are still live elsewhere (mutant `standin_clock`).
+//!
+//! A hint is one record, which a change rewrites. A small change to a large hint is logged as a *delta* instead. Deltas stay in
+//! memory and in checkpoints, so only replay reads their records. They are folded into a new record once they outweigh the old one.
 
 use super::{ApplyOutcome, KeyState, Store, StoreError};
 use crate::broken::mutant;
@@ -11,9 +14,12 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::index::hints::{Hint, HintKey, bytes_of};
 use crate::storage::log::fields::encode_targets;
 use crate::storage::log::location::Location;
-use crate::storage::log::record::Record;
+use crate::storage::log::record::{HINT_DELTA_EPOCH, Record};
 use crate::vclock::{Actor, DotSet, Entry, Generation, PackError, pack, unpack};
 use bytes::Bytes;
+
+/// A hint of up to this many times the size of a change is cheap to rewrite.
+const REWRITE_FACTOR_MAX: usize = 4;
 
 /// A hint awaiting delivery to a target.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,21 +82,19 @@ impl Store {
             // Copy the entry to avoid pinning a large buffer.
             None => (received, Bytes::copy_from_slice(incoming)),
             Some(hint) => {
-                let stored = self.entry_at(hint.location)?;
+                let stored = self.entry_of(hint)?;
                 let mut merged = stored.clone();
                 mutant!(HintOverwritten, merged = Entry::default());
                 merged.merge(received);
                 let is_new = merged.versions() != stored.versions() || merged.context() != stored.context();
                 if !is_new && targets.iter().all(|member| hint.targets.contains(member)) {
-                    return Ok(ApplyOutcome { position: self.unsynced.position_of(hint.location), held: KeyState::Absent, newest });
+                    return Ok(ApplyOutcome { position: self.hint_barrier(hint), held: KeyState::Absent, newest });
                 }
                 let packed = pack(&merged);
                 (merged, packed)
             }
         };
-        let mut members: Vec<MemberId> = before.iter().flat_map(|hint| hint.targets.iter()).chain(targets).copied().collect();
-        members.sort_unstable();
-        members.dedup();
+        let members = union(before.as_ref().map_or(&[], |hint| &hint.targets), targets);
         if packed.len() > RECORD_BYTES_MAX / 2 {
             let message = "the merged hint exceeds the log record size limit: resolve the key's siblings";
             return Err(StoreError::Unreadable(message.to_string()));
@@ -104,6 +108,41 @@ impl Store {
         Ok(ApplyOutcome { position, held: KeyState::Absent, newest })
     }
 
+    /// Like [`Store::store_hint`], but logs a small change to a large hint as a delta, which needs storage format 5.
+    #[doc(hidden)]
+    pub fn patch_hint(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        incoming: &Bytes,
+        targets: &[MemberId],
+        wall_ms: u64,
+    ) -> Result<ApplyOutcome, StoreError> {
+        let (hints, hint_key) = (self.index.hints(), (partition, Bytes::copy_from_slice(key)));
+        let has_room = |hint: &&Hint| {
+            let bytes = hint.bytes + incoming.len() as u64;
+            let is_within_limits = bytes <= RECORD_BYTES_MAX as u64 / 4 && !hints.would_overflow(Some(hint.bytes), bytes);
+            is_within_limits && hints.has_memory_for_delta() && 2 * hint.deltas.bytes() as u64 <= hint.bytes
+        };
+        let hint = hints.get(&hint_key).filter(has_room).filter(|_| self.is_hint_costly(partition, key, incoming));
+        let Some((hint, Ok(entry))) = hint.map(|hint| (hint, unpack(incoming))) else {
+            return self.store_hint(partition, key, incoming, targets, wall_ms);
+        };
+        let position = self.write_hint_delta(&hint_key, incoming, &union(&hint.targets, targets), hint.since_ms);
+        let newest = entry.versions().iter().map(|version| version.time).max().unwrap_or_default();
+        Ok(ApplyOutcome { position, held: KeyState::Absent, newest })
+    }
+
+    /// True if rewriting the key's hint with `incoming` would cost far more than the size of that. A hint grows with each member
+    /// that is added to a collection, and with each version that a patch supersedes.
+    pub(crate) fn is_hint_costly(&self, partition: PartitionId, key: &Bytes, incoming: &Bytes) -> bool {
+        let bytes_max = self.collections.record_bytes_min.max(REWRITE_FACTOR_MAX * incoming.len());
+        let Some(hint) = self.index.hints().get(&(partition, key.clone())).filter(|hint| hint.bytes > bytes_max as u64) else {
+            return false;
+        };
+        hint.dots.len() > bytes_max || unpack(incoming).is_ok_and(|entry| !hint.dots().0.is_subset_of(entry.context()))
+    }
+
     /// Reads a key's hint and the LSN that must be durable before responding. The context is explicit and must never be filled from
     /// a clock.
     ///
@@ -111,8 +150,8 @@ impl Store {
     /// `Cold` and `Unreadable`.
     pub fn read_hint(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<(Entry, Lsn)>, StoreError> {
         let hint_key = (partition, Bytes::copy_from_slice(key));
-        let stored = match self.index.hints().get(&hint_key).map(|hint| hint.location) {
-            Some(location) => Some((self.entry_at(location)?, self.unsynced.position_of(location))),
+        let stored = match self.index.hints().get(&hint_key).cloned() {
+            Some(hint) => Some((self.entry_of(&hint)?, self.hint_barrier(&hint))),
             None => None,
         };
         mutant!(
@@ -137,9 +176,9 @@ impl Store {
     /// # Errors
     /// `Cold` and `Unreadable`.
     pub fn hint_to_deliver(&mut self, partition: PartitionId, key: &Bytes) -> Result<Option<(Bytes, Lsn)>, StoreError> {
-        let Some(hint) = self.index.hints().get(&(partition, key.clone())) else { return Ok(None) };
-        let (location, position) = (hint.location, hint.position);
-        Ok(Some((self.packed_at(location)?, position)))
+        let Some(hint) = self.index.hints().get(&(partition, key.clone())).cloned() else { return Ok(None) };
+        let packed = if hint.deltas.is_empty() { self.packed_at(hint.location)? } else { pack(&self.entry_of(&hint)?) };
+        Ok(Some((packed, hint.position)))
     }
 
     /// Records that `member` has durably stored the hint with this LSN, and drops the hint if no target remains. Synced in every
@@ -179,10 +218,8 @@ impl Store {
             }
             return Ok(());
         }
-        let mut targets: Vec<MemberId> = hint.targets.iter().filter(|member| **member != old).chain(new).copied().collect();
-        targets.sort_unstable();
-        targets.dedup();
-        let entry = self.entry_at(hint.location)?;
+        let targets = union(&Vec::from_iter(hint.targets.iter().copied().filter(|member| *member != old)), new);
+        let entry = self.entry_of(&hint)?;
         let position = self.write_hint(&hint_key, &entry, pack(&entry), targets, hint.since_ms);
         self.want_sync(position);
         Ok(())
@@ -205,6 +242,7 @@ impl Store {
     pub fn repair_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Lsn> {
         let hint_key = (partition, Bytes::copy_from_slice(key));
         let hint = self.index.hints().get(&hint_key).filter(|hint| hint.location == lost.location)?;
+        let entry = &hint.deltas.merge_into(entry.clone());
         let (targets, since_ms, packed) = (hint.targets.clone(), hint.since_ms, pack(entry));
         if packed.len() > RECORD_BYTES_MAX / 2 {
             return None;
@@ -214,11 +252,29 @@ impl Store {
         Some(position)
     }
 
-    /// Appends an unchanged hint to the log again.
+    /// Appends a hint to the log again, given the entry of its record.
     pub(super) fn rewrite_hint(&mut self, hint_key: &HintKey, packed: Bytes, hint: Hint) {
         if let Ok(entry) = unpack(&packed) {
+            let entry = hint.deltas.merge_into(entry);
+            let packed = if hint.deltas.is_empty() { packed } else { pack(&entry) };
             self.write_hint(hint_key, &entry, packed, hint.targets, hint.since_ms);
         }
+    }
+
+    /// Logs the deltas of all hints again, since a corrupt range may hold their records.
+    pub(super) fn append_hint_deltas(&mut self) {
+        let with_deltas = self.index.hints().iter().filter(|(_, hint)| !hint.deltas.is_empty());
+        for (hint_key, hint) in Vec::from_iter(with_deltas.map(|(hint_key, hint)| (hint_key.clone(), hint.clone()))) {
+            self.write_hint_delta(&hint_key, &pack(&hint.deltas.merge_into(Entry::default())), &hint.targets, hint.since_ms);
+        }
+    }
+
+    fn write_hint_delta(&mut self, hint_key: &HintKey, entry: &[u8], targets: &[MemberId], since_ms: u64) -> Lsn {
+        let ((partition, key), encoded) = (hint_key, encode_targets(targets));
+        let record = Record::Hint { partition: partition.0, epoch: HINT_DELTA_EPOCH, since_ms, owed: &encoded, key, entry };
+        let (position, _) = self.append(&record);
+        self.index.hints_mut().add_delta(hint_key, entry, targets, position);
+        position
     }
 
     /// Logs and indexes a hint, replacing the key's previous one.
@@ -273,10 +329,26 @@ impl Store {
         self.index.hints().partitions_with_dots(actor, below)
     }
 
-    fn entry_at(&mut self, location: Location) -> Result<Entry, StoreError> {
-        let packed = self.packed_at(location)?;
-        unpack(&packed).map_err(|error| {
+    /// The LSN that must be durable before a response that depends on a hint.
+    fn hint_barrier(&self, hint: &Hint) -> Lsn {
+        if hint.deltas.is_empty() { self.unsynced.position_of(hint.location) } else { hint.position }
+    }
+
+    fn entry_of(&mut self, Hint { location, deltas, .. }: &Hint) -> Result<Entry, StoreError> {
+        let entry = unpack(&self.packed_at(*location)?).map_err(|error| {
             StoreError::Unreadable(format!("the hint at {location:?} has a valid checksum but cannot be decoded: {error}"))
-        })
+        })?;
+        Ok(deltas.merge_into(entry))
     }
 }
+
+/// Sorted.
+fn union(some: &[MemberId], others: &[MemberId]) -> Vec<MemberId> {
+    let mut members = [some, others].concat();
+    members.sort_unstable();
+    members.dedup();
+    members
+}
+
+#[cfg(test)]
+mod tests;

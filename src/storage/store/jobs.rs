@@ -1,9 +1,8 @@
 //! Scheduling disk jobs, handling their completions, and tracking durability.
 
 use super::Store;
-use super::objects::is_chunk_key;
 use crate::broken::mutant;
-use crate::message::{Lsn, SyncMode};
+use crate::message::{Lsn, SyncMode, is_chunk_key};
 use crate::ring::PartitionId;
 use crate::storage::job::{DiskDone, DiskJob};
 use crate::storage::log::job::{ReadError, ReadRecord};
@@ -78,6 +77,7 @@ impl Store {
             .next_measurement(&self.log)
             .into_iter()
             .chain(compaction)
+            .chain(self.steps.resume_ms.filter(|_| self.log.is_running()))
             .chain(self.compaction.next_cleanup(quiet_from).filter(|_| self.log.is_running()))
             .chain(self.scrub.next_wake(&self.log, &self.repair));
         self.log.next_try().into_iter().chain(self.flush.next_write(&self.log)).chain(rest).min()
@@ -109,7 +109,7 @@ impl Store {
             return Some(DiskJob::Load(load));
         }
         let scan_segment = self.take_repair_scan().map(DiskJob::Survey);
-        let job = scan_segment.or_else(|| self.take_prepare(monotonic_ms, wall_ms)).or_else(|| self.take_checkpoint_job());
+        let job = scan_segment.or_else(|| self.take_prepare(monotonic_ms, wall_ms)).or_else(|| self.take_step(monotonic_ms));
         let job = job
             .or_else(|| self.take_compaction_job(monotonic_ms))
             .or_else(|| self.space.take_measurement(&self.log, monotonic_ms).then_some(DiskJob::MeasureRoom));
@@ -175,15 +175,15 @@ impl Store {
                 DiskEvent::Progress
             }
             DiskDone::Surveyed(done) => {
-                let keys = self.repair.on_scanned(&self.log, &self.index, done);
-                self.on_damage(keys)
+                let is_corrupt = self.repair.on_scanned(&self.log, done);
+                self.report_corruption(is_corrupt)
             }
             DiskDone::Gathered(done) => {
-                let keys = self.on_gathered(done);
-                self.on_damage(keys)
+                let is_corrupt = self.on_gathered(done);
+                self.report_corruption(is_corrupt)
             }
             DiskDone::Copied(result) => match self.on_copied(result) {
-                Ok(keys) => self.on_damage(keys),
+                Ok(is_corrupt) => self.report_corruption(is_corrupt),
                 Err(error) => failed("records could not be copied", &error),
             },
             DiskDone::Dropped(result) => match self.compaction.on_dropped(result) {
@@ -210,10 +210,8 @@ impl Store {
         }
     }
 
-    /// Reports keys with corrupt records. A dirty collection is repaired from memory.
-    fn on_damage(&mut self, keys: Vec<(PartitionId, Bytes)>) -> DiskEvent {
-        keys.iter().for_each(|(partition, key)| _ = self.write_back_key(*partition, key));
-        DiskEvent::Damage { keys }
+    fn report_corruption(&mut self, is_corrupt: bool) -> DiskEvent {
+        DiskEvent::Damage { keys: if is_corrupt { self.search_corrupt_keys() } else { Vec::new() } }
     }
 
     fn warm(&mut self, location: Location, bytes: &Bytes) -> Result<(), String> {

@@ -9,7 +9,7 @@ use crate::storage::job::DiskJob;
 use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
 use crate::storage::log::record::Record;
-use crate::storage::maintenance::compaction::{Compaction, Copied, CorruptKeys, Gathered, Job, Piece, Relocated, Scanned};
+use crate::storage::maintenance::compaction::{Compaction, Copied, Gathered, Job, Piece, Relocated, Scanned};
 use crate::storage::maintenance::context::Cx;
 use crate::storage::maintenance::scrub::{Scrub, ScrubMetrics, Slice};
 use bytes::Bytes;
@@ -22,14 +22,17 @@ impl Store {
         (Cx { log, flush, index, cache, checkpoints, repair, space, identity }, compaction, scrub)
     }
 
-    /// The next checkpoint job, if one is due and none is in flight.
-    pub(super) fn take_checkpoint_job(&mut self) -> Option<DiskJob> {
+    /// The next checkpoint job, if one is due and none is in flight. A file may take the `budget` of several steps.
+    pub(super) fn take_checkpoint_job(&mut self, budget: &mut usize) -> Option<DiskJob> {
         let parts = self.index.partitions().len() + 1;
         if parts == 1 || !self.log.is_running() {
             return None;
         }
+        if self.checkpoints.is_encoding() {
+            return self.checkpoints.continue_file(&mut self.index, budget).map(DiskJob::StoreImage);
+        }
         let writer = (self.actor(), self.generation());
-        let Some((part, budget)) = self.checkpoints.next_file(&self.log, &mut self.flush, parts) else {
+        let Some(part) = self.checkpoints.next_file(&self.log, &mut self.flush, parts) else {
             return self.checkpoints.take_manifest(&self.log, writer, parts).map(DiskJob::StoreManifest);
         };
         // Only metadata changes while a partition is unloaded, but its checkpoint needs the keys too.
@@ -38,16 +41,22 @@ impl Store {
         }
         let mut written_back = part;
         mutant!(CheckpointDropsDeltas, written_back = 0);
-        self.write_back(|partition| usize::from(partition.0) + 1 == written_back);
+        let is_in_part = |partition: PartitionId| usize::from(partition.0) + 1 == written_back;
+        // Those that keep changing have to be written back in the step that takes the snapshot.
+        self.write_back_idle(is_in_part, self.checkpoints.batch_start(), budget);
+        if *budget == 0 {
+            return None;
+        }
+        self.write_back(is_in_part);
         let snapshot = Snapshot {
             writer,
             position: self.log.last(),
-            index: &self.index,
+            index: &mut self.index,
             fences: &self.fences,
             members: &self.members,
             repaired: self.repair.repaired(),
         };
-        Some(DiskJob::StoreImage(self.checkpoints.encode_part(snapshot, part, budget)))
+        self.checkpoints.begin_file(snapshot, part, budget).map(DiskJob::StoreImage)
     }
 
     pub(super) fn take_scrub(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
@@ -84,27 +93,27 @@ impl Store {
         }
     }
 
-    /// Completes a compaction scan. Returns the keys whose records are corrupt.
-    pub(super) fn on_gathered(&mut self, done: Gathered) -> CorruptKeys {
+    /// Completes a compaction scan. Returns true if it has found corrupt records.
+    pub(super) fn on_gathered(&mut self, done: Gathered) -> bool {
         let (cx, compaction, _) = self.maintenance();
-        let Some(Scanned { piece, hints }) = compaction.on_gathered(&cx, done) else { return Vec::new() };
+        let Some(Scanned { piece, hints }) = compaction.on_gathered(&cx, done) else { return false };
         if self.log.is_running() {
             hints.into_iter().for_each(|(partition, key, location)| self.move_hint(partition, &key, location, &piece));
         }
         self.advance_compaction()
     }
 
-    /// Completes a compaction copy and logs the moves. Returns the keys whose records are corrupt.
-    pub(super) fn on_copied(&mut self, result: Result<Copied, DiskError>) -> Result<CorruptKeys, DiskError> {
+    /// Completes a compaction copy and logs the moves. Returns true if it has found corrupt records.
+    pub(super) fn on_copied(&mut self, result: Result<Copied, DiskError>) -> Result<bool, DiskError> {
         let (mut cx, compaction, _) = self.maintenance();
-        let Some(Relocated { from, to, moves }) = compaction.on_copied(&mut cx, result)? else { return Ok(Vec::new()) };
+        let Some(Relocated { from, to, moves }) = compaction.on_copied(&mut cx, result)? else { return Ok(false) };
         if !moves.is_empty() {
             self.append(&Record::Moved { from, to, moves: Moves::new(&moves).expect("the records were encoded by push") });
         }
         Ok(self.advance_compaction())
     }
 
-    fn advance_compaction(&mut self) -> CorruptKeys {
+    fn advance_compaction(&mut self) -> bool {
         let (mut cx, compaction, _) = self.maintenance();
         compaction.advance(&mut cx)
     }

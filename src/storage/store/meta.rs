@@ -92,10 +92,9 @@ impl Store {
         Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
         Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &partners });
         let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
-        let state = self.index.partition(partition);
-        let dropped_bytes = state.record_bytes();
-        state.loaded_locations().for_each(|location| drop(self.cache.remove(location)));
+        let dropped_bytes = self.index.partition(partition).record_bytes();
         self.index.clear(partition);
+        self.release_detached(&mut { self.steps.keys });
         self.collections.remove_partition(partition);
         self.compaction.note_dropped(&self.index, dropped_bytes);
         self.index.partition_mut(partition).set_completeness(ReplicaCompleteness::lost());

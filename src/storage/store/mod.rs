@@ -13,15 +13,17 @@ pub(super) mod open;
 pub(super) mod read;
 mod registers;
 mod repair;
+pub(super) mod replace;
 mod ring;
 mod space;
+mod steps;
 #[cfg(test)]
 mod testing;
 mod unload;
 
 use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
-use crate::message::{Lsn, SyncMode};
+use crate::message::{Lsn, SyncMode, is_chunk_key};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::cache::Cache;
 use crate::storage::cache::budget::Budget;
@@ -52,8 +54,8 @@ use crate::vclock::{
 };
 use bytes::Bytes;
 use collections::Work;
-use objects::is_chunk_key;
 use read::LookupHint;
+use steps::Steps;
 
 /// A peer's open store. It performs no I/O itself and issues disk jobs instead.
 #[derive(Debug)]
@@ -65,6 +67,7 @@ pub struct Store {
     cache: Cache,
     collections: Collections,
     work: Work,
+    costly_key: Option<Bytes>,
     budget: Budget,
     dedup: Vec<DedupEntry>,
     /// Empty unless the sync mode is `always`, since acks do not wait in other modes (see [`Store::ack_barrier`]).
@@ -87,6 +90,7 @@ pub struct Store {
     unloader: Unloader,
     /// Disk space state.
     space: DiskSpace,
+    steps: Steps,
     /// True if the last search found no background job and nothing has since happened that could create one.
     is_idle: bool,
 }
@@ -159,6 +163,7 @@ impl Store {
             cache: Cache::new(cache_bytes),
             collections: Collections::default(),
             work: Work::default(),
+            costly_key: None,
             budget: Budget::unbounded(cache_bytes),
             dedup: Vec::new(),
             unsynced: Unsynced::default(),
@@ -171,6 +176,7 @@ impl Store {
             compaction,
             unloader: Unloader::default(),
             space: Default::default(),
+            steps: Steps::default(),
             is_idle: false,
         };
         store.resize_caches();
@@ -357,7 +363,9 @@ impl Store {
         let newest = incoming.versions().iter().map(|version| version.time).max().unwrap_or_default();
         let deletes_plain = incoming.versions().is_empty()
             && matches!(self.index.locate_with_dot(partition, key), Some((_, Some(dot))) if incoming.context().contains(dot));
-        let (before, position) = if deletes_plain { self.read_dots(partition, key)? } else { self.read(partition, key)? };
+        let replaces_all = deletes_plain || self.replaces_collection(partition, key, &incoming)?;
+        let (before, position) =
+            if replaces_all { (self.read_context(partition, key), Lsn(0)) } else { self.read(partition, key)? };
         let bytes = |entry: &Entry| {
             entry.versions().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
         };
@@ -372,7 +380,8 @@ impl Store {
         let clock = self.index.partition_mut(partition).clock_mut();
         let gone: DotSet = entry.apply(incoming, clock).into_iter().collect();
         claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
-        let unchanged = gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
+        let unchanged =
+            !replaces_all && gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
         let position =
             if unchanged && dedup_entry.is_none() { position } else { self.put(partition, key, &entry, &gone, dedup_entry) };
         Ok(ApplyOutcome { position, held: key_state(entry), newest })
@@ -394,7 +403,7 @@ impl Store {
     #[cold]
     pub(crate) fn probe(&mut self, partition: PartitionId, key: &[u8], incoming: &Bytes) -> Option<ApplyOutcome> {
         unpack(incoming).ok().filter(Entry::is_empty)?;
-        let (entry, position) = self.read_dots(partition, key).ok()?;
+        let (entry, position) = self.read_only_dots(partition, key).ok()?;
         Some(ApplyOutcome { position, held: key_state(entry), newest: Timestamp::default() })
     }
 
@@ -437,6 +446,10 @@ impl Store {
         if self.index.expiries().get(partition, key).is_none_or(|expiry| expiry.first_ms > by_ms) {
             return Ok(());
         }
+        if let Some(gone) = self.expired_collection(partition, key, by_ms)? {
+            self.put(partition, key, &self.read_context(partition, key), &gone, None);
+            return Ok(());
+        }
         // A plain version's dot is in its slot, so it needs no disk read.
         let (entry, _) = self.read_dots(partition, key)?;
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
@@ -452,6 +465,7 @@ impl Store {
 
     /// Logs a key's state and updates the index.
     fn put(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, gone: &DotSet, dedup_entry: Option<&DedupEntry>) -> Lsn {
+        self.note_cost(key, entry.versions().len());
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
         let (position, location) = self.append_entry(partition, key, &packed, gone, dedup_entry);
         let old = self.index.update(partition, key, entry, location);

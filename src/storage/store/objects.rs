@@ -1,14 +1,10 @@
 //! Internal keys: the chunks and control records of large objects. They are ordinary entries, hidden from scans and counts.
 
 use super::Store;
-use crate::message::{INTERNAL_PREFIX, InternalKey};
+use crate::message::INTERNAL_PREFIX;
 use crate::ring::PartitionId;
 use crate::storage::index::location_of;
 use bytes::Bytes;
-
-pub(super) fn is_chunk_key(key: &[u8]) -> bool {
-    matches!(InternalKey::parse(key), Some(InternalKey::Chunk(..)))
-}
 
 impl Store {
     /// The number of a partition's internal keys, available even while it is unloaded.

@@ -2,6 +2,7 @@
 
 use super::Store;
 use crate::broken::mutant;
+use crate::limits::STEP_BYTES_PER_KEY;
 use crate::limits::{
     CHECKPOINT_BYTES_MIN, COMPACTION_BYTES_MIN, COMPACTION_STEP_BYTES, DEDUP_TTL_MS, HINT_BYTES_MAX, HINTS_MAX,
     LOG_PENDING_BYTES_FULL, SCRUB_PAUSE_MS_MAX, UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN,
@@ -24,7 +25,7 @@ use crate::storage::recovery::deltas::DirtyKey;
 use crate::storage::recovery::open_log::{OpenError, OpenOptions, begin, complete};
 use crate::storage::recovery::partial::PartialPartition;
 use crate::storage::recovery::replay::{Replayed, replay_log};
-use crate::vclock::pack;
+use crate::vclock::{Entry, pack};
 use std::collections::BTreeSet;
 
 /// Options for opening a store.
@@ -216,6 +217,7 @@ impl Store {
         self.space.set_waiting_bytes_max(bounds.waiting_bytes_full);
         self.checkpoints.set_bytes_min(&self.index, bounds.checkpoint_bytes_min);
         self.compaction.set_bounds(bounds.compaction_bytes_min, bounds.compaction_piece_bytes);
+        self.steps.keys = bounds.compaction_piece_bytes.div_ceil(STEP_BYTES_PER_KEY).max(1);
         self.scrub.set_pause_ms_max(bounds.scrub_pause_ms_max);
         self.unloader.set_bounds(bounds.unload_after_ms, bounds.unload_bytes_min);
         self.set_memory(bounds.memory_bytes);
@@ -240,7 +242,8 @@ impl Store {
             }
         }
         for (key, hint) in hints.into_iter().filter(|(_, hint)| !hint.targets.is_empty()) {
-            if let Err(error) = self.store_hint(partition, &key, &hint.entry, &hint.targets, hint.since_ms) {
+            let entry = pack(&hint.entries.merge_into(Entry::default()));
+            if let Err(error) = self.store_hint(partition, &key, &entry, &hint.targets, hint.since_ms) {
                 tracing::warn!(?error, "cannot restore a hint");
             }
         }

@@ -1,17 +1,16 @@
 //! The store's read path: entries, dots and key listings, and the LSNs that reads depend on.
 
-use super::objects::is_chunk_key;
 use super::{ListedKey, Store, StoreError};
 use crate::broken::mutant;
 use crate::limits::{INPUTS_PER_BATCH_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::{INTERNAL_PREFIX, Lsn, ScanAsk, is_internal_key};
+use crate::message::{INTERNAL_PREFIX, Lsn, ScanAsk, is_chunk_key, is_internal_key};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::PartitionId;
 use crate::storage::index::{PLAIN, location_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Descent, LeafRef, Slot, Trie, descend_interleaved};
-use crate::vclock::{Dot, Entry, Kind, PackError, Path, PlainHeader, Timestamp, Version, plain, unpack};
+use crate::vclock::{Dot, Entry, Kind, LiveDots, PackError, Path, PlainHeader, Timestamp, Version, plain, unpack};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
@@ -101,6 +100,14 @@ impl Store {
         Some((plain, value, self.read_barrier(partition, location)))
     }
 
+    /// Fails if a read of the key needs a record that is only on disk.
+    pub(crate) fn check_in_memory(&mut self, partition: PartitionId, key: &[u8]) -> Result<(), StoreError> {
+        match self.index.location(partition, key).filter(|_| self.collections.get(partition, key).is_none()) {
+            Some(location) => self.packed_at(location).map(drop),
+            None => Ok(()),
+        }
+    }
+
     /// A record's bytes from the record cache or the log tail cache.
     fn in_memory(&self, location: Location) -> Option<&[u8]> {
         let tail = || self.log.tail_at(location).map(|rest| &rest[..rest.len().min(location.bytes_max())]);
@@ -120,7 +127,7 @@ impl Store {
         };
         if let Some(collection) = self.collections.get(partition, key) {
             let entry = collection.versions.to_entry(self.index.context(partition, key));
-            self.work.decoded_versions += collection.versions.take_decoded();
+            self.count_decoded(key, collection.versions.take_decoded());
             return Ok((entry, self.key_barrier(partition, key), slot.hash));
         }
         let location = location_of(slot);
@@ -129,8 +136,8 @@ impl Store {
             StoreError::Unreadable(format!("the record at {location:?} has a valid checksum but cannot be decoded: {error}"))
         };
         let (versions, _) = unpack(&packed).map_err(undecodable)?.into_parts();
-        self.work.decoded_versions += versions.len() as u64;
-        Ok((Entry::new(versions, self.index.context(partition, key)), self.read_barrier(partition, location), slot.hash))
+        self.count_decoded(key, versions.len() as u64);
+        Ok((Entry::from_sorted(versions, self.index.context(partition, key)), self.read_barrier(partition, location), slot.hash))
     }
 
     /// Like `read`, but omits the value where that avoids reading the record.
@@ -143,6 +150,14 @@ impl Store {
                 self.read_barrier(partition, location),
             )),
         }
+    }
+
+    /// Like `read_dots`, but only the dots of the versions are meaningful, even those of a collection.
+    pub(crate) fn read_only_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Lsn), StoreError> {
+        let Some(LiveDots { mut dots, .. }) = self.collection_dots(partition, key)? else { return self.read_dots(partition, key) };
+        dots.sort();
+        let versions: Vec<Version> = dots.into_iter().map(dot_only_version).collect();
+        Ok((Entry::from_sorted(versions, self.index.context(partition, key)), self.key_barrier(partition, key)))
     }
 
     /// A key's explicit context without its versions, which needs no disk read.

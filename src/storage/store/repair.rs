@@ -89,7 +89,7 @@ impl Store {
         locations.any(|location| self.is_corrupt(location))
     }
 
-    fn is_corrupt(&self, location: Location) -> bool {
+    pub(super) fn is_corrupt(&self, location: Location) -> bool {
         self.compaction.is_corrupt(location.segment) || self.repair.is_corrupt(location)
     }
 
@@ -98,7 +98,7 @@ impl Store {
     /// Everything other than entries and hints is fully in memory and is rewritten first. Recovery that skips the range either
     /// reaches the current state or fails.
     pub fn log_repaired_ranges(&mut self) -> bool {
-        if !self.repair.has_open_ranges() || !self.log.is_running() {
+        if !self.repair.has_open_ranges() || self.steps.is_searching() || !self.log.is_running() {
             return false;
         }
         let keys: Vec<(PartitionId, Bytes)> =
@@ -108,6 +108,7 @@ impl Store {
             return false;
         }
         self.write_back(|_| true);
+        self.append_hint_deltas();
         self.append_metadata();
         for range in closed {
             let (hints, digest) = (self.index.hints().len() as u64, self.digest());

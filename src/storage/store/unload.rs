@@ -48,10 +48,12 @@ impl Store {
     /// If due, checks the next partition and unloads it if it has been idle since its last check. `may_unload` must be false while
     /// an operation depends on keys it has already looked up.
     pub fn unload_unused(&mut self, monotonic_ms: u64, may_unload: bool) {
-        let may_unload = || may_unload && self.compaction.is_idle() && self.repair.is_idle();
+        let may_unload = || may_unload && self.compaction.is_idle() && self.repair.is_idle() && !self.steps.is_searching();
         let Some(index) = self.unloader.next_idle(self.index.partitions_mut(), monotonic_ms, may_unload) else { return };
         if self.checkpoints.is_clean(index + 1) {
-            return self.index.partitions_mut()[index].unload();
+            self.index.unload(PartitionId(index as u16));
+            self.is_idle = false;
+            return self.index.release_detached(&mut { self.steps.keys }, |location| drop(self.cache.remove(location)));
         }
         // The checkpoint this needs costs I/O, so force it only once writes have stopped, or within a quiet store's maintenance
         // budget.

@@ -176,6 +176,7 @@ impl Harness {
             self.in_flight.extend(std::iter::from_fn(|| self.store.take_background_job(self.ms, 0)).take(more));
             let job = match self.store.take_log_write(self.ms) {
                 Some(write) => write,
+                None if self.in_flight.is_empty() && self.store.has_unfinished_step() => continue,
                 None if self.in_flight.is_empty() => return,
                 // Complete jobs out of order, in an aperiodic pattern that cannot starve the oldest.
                 None => self.in_flight.remove((self.ms / 1_000).count_ones() as usize % 2 % self.in_flight.len()),
@@ -393,7 +394,7 @@ pub fn state(store: &Store) -> String {
     let fences: Vec<_> = store.fences().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
     let backlogs: Vec<_> = store.hint_backlogs().collect();
     writeln!(text, "{hints:?} {backlogs:?} {due:?} {members:?} {fences:?}").expect("writing to a String cannot fail");
-    let dedup: Vec<_> = store.checkpoints().dedup_log().encoded().collect();
+    let dedup: Vec<_> = store.checkpoints().dedup_log().encoded(0..u64::MAX).collect();
     writeln!(text, "{dedup:?} {:?} {}", store.repair().repaired(), store.digest()).expect("writing to a String cannot fail");
     text
 }

@@ -27,14 +27,28 @@ impl Trie {
         self.root.bits()
     }
 
-    /// The number of chunks to serialize.
-    pub(in crate::storage) fn chunks(&self) -> usize {
-        self.slabs.chunks()
+    /// Starts to serialize the chunks as they are now. The trie may change meanwhile.
+    pub(in crate::storage) fn begin_snapshot(&mut self) {
+        self.slabs.begin_snapshot();
     }
 
+    /// True while chunks of the snapshot remain.
+    pub(in crate::storage) fn has_snapshot(&self) -> bool {
+        self.slabs.has_snapshot()
+    }
+
+    /// Serializes the next of them, and returns its size.
+    pub(in crate::storage) fn put_snapshot_chunk(&mut self, out: &mut BytesMut) -> usize {
+        let begin = out.len();
+        self.slabs.put_snapshot_chunk(out);
+        out.len() - begin
+    }
+}
+
+impl Slabs {
     /// Serializes one chunk.
-    pub(in crate::storage) fn put_chunk(&self, chunk: usize, out: &mut BytesMut) {
-        let Some((kind, slots, [live, high_water, free_head], bytes)) = self.slabs.chunk(chunk) else { return out.put_u8(0) };
+    pub(super) fn encode_chunk(&self, chunk: usize, out: &mut BytesMut) {
+        let Some((kind, slots, [live, high_water, free_head], bytes)) = self.chunk(chunk) else { return out.put_u8(0) };
         out.put_u8(kind.code());
         for number in [slots, live, high_water, free_head] {
             out.put_u16_le(number);

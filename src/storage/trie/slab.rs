@@ -5,6 +5,9 @@
 
 use super::handle::{CHUNKS_MAX, Handle, KINDS, Kind};
 use crate::prefetch::prefetch;
+use bytes::BytesMut;
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Null chunk index; terminates a list.
 const NONE: u32 = u32::MAX;
@@ -24,6 +27,16 @@ pub(super) struct Slabs {
     occupied: u32,
     /// Bytes of all chunks.
     chunk_bytes: usize,
+    snapshot: Option<Box<Snapshot>>,
+}
+
+/// A copy-on-write snapshot of the chunks.
+#[derive(Clone)]
+struct Snapshot {
+    /// The chunks that have not been serialized yet; never empty.
+    remaining: Range<usize>,
+    /// The serialized former contents of those that have changed.
+    preserved: BTreeMap<usize, BytesMut>,
 }
 
 /// Per-chunk metadata.
@@ -54,7 +67,15 @@ struct Pool {
 impl Slabs {
     pub(super) const fn new() -> Slabs {
         let pool = Pool { non_full: NONE, growable: NONE, chunks: 0 };
-        Slabs { chunks: Vec::new(), metadata: Vec::new(), pools: [pool; KINDS], vacant: NONE, occupied: 0, chunk_bytes: 0 }
+        Slabs {
+            chunks: Vec::new(),
+            metadata: Vec::new(),
+            pools: [pool; KINDS],
+            vacant: NONE,
+            occupied: 0,
+            chunk_bytes: 0,
+            snapshot: None,
+        }
     }
 
     /// The bytes of a slot. The handle must be a live handle of this trie.
@@ -80,6 +101,7 @@ impl Slabs {
     /// Mutable version of `get`.
     #[inline]
     pub(super) fn get_mut(&mut self, handle: Handle) -> &mut [u8] {
+        self.before_change(handle.chunk());
         let bytes = handle.kind().bytes();
         let at = handle.slot() * bytes;
         &mut self.chunks[handle.chunk()][at..at + bytes]
@@ -91,6 +113,7 @@ impl Slabs {
             self.grow(kind);
         }
         let chunk = self.pools[kind.index()].non_full as usize;
+        self.before_change(chunk);
         let slots = self.chunks[chunk].len() / kind.bytes();
         let meta = &mut self.metadata[chunk];
         let slot = if meta.free_head != 0 { meta.free_head - 1 } else { meta.high_water };
@@ -144,9 +167,45 @@ impl Slabs {
         live
     }
 
-    /// Length of the chunk table, including vacant entries.
-    pub(super) fn chunks(&self) -> usize {
-        self.chunks.len()
+    pub(super) fn begin_snapshot(&mut self) {
+        let snapshot = Snapshot { remaining: 0..self.chunks.len(), preserved: BTreeMap::new() };
+        self.snapshot = (!snapshot.remaining.is_empty()).then(|| Box::new(snapshot));
+    }
+
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    /// Serializes the snapshot's next chunk, and ends it after the last.
+    pub(super) fn put_snapshot_chunk(&mut self, out: &mut BytesMut) {
+        let Some(mut snapshot) = self.snapshot.take() else { return };
+        let chunk = snapshot.remaining.start;
+        match snapshot.preserved.remove(&chunk) {
+            Some(former) => out.extend_from_slice(&former),
+            None => self.encode_chunk(chunk, out),
+        }
+        snapshot.remaining.start += 1;
+        self.snapshot = Some(snapshot).filter(|snapshot| !snapshot.remaining.is_empty());
+    }
+
+    #[inline(always)]
+    fn before_change(&mut self, chunk: usize) {
+        if self.snapshot.is_some() {
+            self.preserve(chunk);
+        }
+    }
+
+    #[cold]
+    fn preserve(&mut self, chunk: usize) {
+        let Some(mut snapshot) = self.snapshot.take() else { return };
+        if snapshot.remaining.contains(&chunk) {
+            snapshot.preserved.entry(chunk).or_insert_with(|| {
+                let mut former = BytesMut::new();
+                self.encode_chunk(chunk, &mut former);
+                former
+            });
+        }
+        self.snapshot = Some(snapshot);
     }
 
     /// A chunk's kind; `None` if the entry is vacant or out of range.
@@ -206,6 +265,7 @@ impl Slabs {
         let full = kind.slots() * kind.bytes();
         if pool.growable != NONE {
             let chunk = pool.growable as usize;
+            self.before_change(chunk);
             let bytes = (self.chunks[chunk].len() * 2).min(full);
             let mut grown = std::mem::take(&mut self.chunks[chunk]).into_vec();
             self.chunk_bytes += bytes - grown.len();
@@ -236,6 +296,7 @@ impl Slabs {
         self.chunk_bytes += bytes.len();
         if self.vacant != NONE {
             let chunk = self.vacant as usize;
+            self.before_change(chunk);
             self.vacant = self.metadata[chunk].next;
             self.metadata[chunk] = meta;
             self.chunks[chunk] = bytes;
@@ -260,7 +321,7 @@ impl Slabs {
         self.vacant = chunk as u32;
         self.occupied -= 1;
         if self.occupied == 0 {
-            *self = Slabs::new();
+            *self = Slabs { snapshot: self.snapshot.take(), ..Slabs::new() };
         }
     }
 

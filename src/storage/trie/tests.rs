@@ -416,7 +416,11 @@ fn check_detects_wrong_summaries_and_leaked_slots() {
 /// Round-trips a trie through its checkpoint encoding.
 fn round_trip(trie: &Trie) -> Trie {
     let mut out = bytes::BytesMut::new();
-    (0..trie.chunks()).for_each(|chunk| trie.put_chunk(chunk, &mut out));
+    let mut copy = trie.clone();
+    copy.begin_snapshot();
+    while copy.has_snapshot() {
+        copy.put_snapshot_chunk(&mut out);
+    }
     let mut decoder = super::TrieDecoder::new();
     let mut reader = crate::storage::io::varint::Reader::new(&out);
     while !reader.is_empty() {

@@ -2,12 +2,20 @@
 //!
 //! The *base* stays packed, since a decoded version takes ten times the memory. Changes are kept beside it.
 
+mod cardinality;
+mod indexer;
+mod rebase;
 #[cfg(test)]
 mod tests;
 
-use super::packed::{BLOCK_LEAVES, Blocks};
-use super::{Dot, DotSet, Entry, Kind, Path, Selection, Size, Totals, Version};
+pub use cardinality::PageRequest;
+pub(crate) use cardinality::{Cardinality, member_position};
+pub(crate) use indexer::Indexer;
+
+use super::packed::{BLOCK_LEAVES, Blocks, Run};
+use super::{Dot, DotSet, Entry, Kind, LiveDots, Path, Selection, Size, Totals, Version};
 use bytes::Bytes;
+use cardinality::Positions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +38,10 @@ pub(crate) struct IndexedEntry {
     /// The paths of the base, if the totals keep them alive.
     path_bytes: usize,
     totals: Totals,
+    /// Members with values only below their own path.
+    nested_members: usize,
+    /// Built for the first page of members.
+    positions: Option<Positions>,
     decoded: AtomicU64,
 }
 
@@ -38,21 +50,9 @@ const _: () = assert!(BLOCK_LEAVES == u16::BITS as usize);
 impl IndexedEntry {
     /// Indexes `entry`, whose encoding is `packed`. `None` if that is not in the general form.
     pub fn new(packed: Bytes, entry: &Entry) -> Option<IndexedEntry> {
-        Blocks::new(&packed).ok()?;
-        let mut base_dots: Vec<(Dot, u32)> = entry.dots().zip(0..).collect();
-        base_dots.sort_unstable();
-        let is_in_nested_set = |version: &Version| version.kind == Kind::Element && version.path.depth() > 1;
-        let paths = entry.versions().iter().map(|version| version.path.as_bytes().len());
-        Some(IndexedEntry {
-            base: packed,
-            live: vec![u16::MAX; base_dots.len().div_ceil(BLOCK_LEAVES)],
-            base_dots,
-            added: BTreeMap::new(),
-            added_paths: BTreeMap::new(),
-            path_bytes: if entry.versions().iter().any(is_in_nested_set) { paths.sum() } else { 0 },
-            totals: Totals::of(entry),
-            decoded: AtomicU64::new(0),
-        })
+        let mut indexer = Indexer::default();
+        indexer.add(entry.versions());
+        indexer.finish(packed)
     }
 
     pub fn totals(&self) -> &Totals {
@@ -67,6 +67,7 @@ impl IndexedEntry {
     /// Approximate memory, without the paths and values of added versions.
     pub fn memory_bytes(&self) -> usize {
         let index = size_of_val(&self.base_dots[..]) + size_of_val(&self.live[..]);
+        let index = index + self.positions.as_ref().map_or(0, Positions::memory_bytes);
         self.base.len() + index + self.path_bytes + (self.added.len() + self.totals.rows()) * NODE_BYTES
     }
 
@@ -77,7 +78,15 @@ impl IndexedEntry {
 
     /// All versions, with this explicit context.
     pub fn to_entry(&self, context: DotSet) -> Entry {
-        Entry::new(self.starting_at(&Path::ROOT).collect::<Vec<_>>(), context)
+        let mut versions = Vec::with_capacity(self.totals.size().leaves);
+        versions.extend(self.below(&Path::ROOT));
+        Entry::from_sorted(versions, context)
+    }
+
+    /// Decodes no version.
+    pub fn live_dots(&self) -> LiveDots {
+        let in_base = self.base_dots.iter().filter(|(_, leaf)| self.is_live(*leaf as usize)).map(|(dot, _)| dot);
+        LiveDots { dots: in_base.chain(self.added_paths.keys()).copied().collect(), last_expiry_ms: self.totals.last_expiry_ms() }
     }
 
     /// The selected versions, sorted, and the size of the others. `None` if the selection needs all, or costs more than all.
@@ -123,10 +132,16 @@ impl IndexedEntry {
     /// The versions with these dots, in any order.
     pub fn with_dots(&self, dots: &DotSet) -> Vec<Version> {
         let mut versions = Vec::from_iter(self.added_with_dots(dots).map(|(dot, path)| self.added[&(path.clone(), *dot)].clone()));
-        let mut leaves = Vec::from_iter(self.leaves_with_dots(dots));
+        versions.extend(self.decode_leaves(self.leaves_with_dots(dots).collect()));
+        versions
+    }
+
+    /// Decodes each of their blocks once.
+    fn decode_leaves(&self, mut leaves: Vec<usize>) -> Vec<Version> {
+        let mut versions = Vec::with_capacity(leaves.len());
         leaves.sort_unstable();
         for in_block in leaves.chunk_by(|a, b| a / BLOCK_LEAVES == b / BLOCK_LEAVES) {
-            let block = self.decode(&self.blocks(), in_block[0] / BLOCK_LEAVES);
+            let block = self.decode(&self.blocks(), in_block[0] / BLOCK_LEAVES, &[], |_| true).versions;
             versions.extend(in_block.iter().map(|leaf| block[leaf % BLOCK_LEAVES].clone()));
         }
         versions
@@ -153,7 +168,10 @@ impl IndexedEntry {
     /// Removes live versions, then adds some whose dots are not live.
     pub fn change(&mut self, removed: &[Version], added: &[Version]) {
         let paths: BTreeSet<&Path> = removed.iter().chain(added).map(|version| &version.path).collect();
-        paths.iter().for_each(|path| self.totals.subtract(&self.at(path)));
+        self.nested_members -= self.count_nested(&paths);
+        self.positions.iter_mut().for_each(|positions| positions.change(removed, added));
+        let mut at_paths: Vec<Version> = paths.iter().flat_map(|path| self.at(path)).collect();
+        at_paths.chunk_by(|a, b| a.path == b.path).for_each(|versions| self.totals.subtract(versions));
         for Version { dot, .. } in removed {
             if let Some(path) = self.added_paths.remove(dot) {
                 self.added.remove(&(path, *dot));
@@ -166,29 +184,48 @@ impl IndexedEntry {
             self.added_paths.insert(version.dot, version.path.clone());
             self.added.insert((version.path.clone(), version.dot), version.clone());
         }
-        paths.iter().for_each(|path| self.totals.add(&self.at(path)));
+        let removed: BTreeSet<Dot> = removed.iter().map(|version| version.dot).collect();
+        at_paths.retain(|version| !removed.contains(&version.dot));
+        at_paths.extend_from_slice(added);
+        at_paths.sort_by(|a, b| (&a.path, a.dot).cmp(&(&b.path, b.dot)));
+        at_paths.chunk_by(|a, b| a.path == b.path).for_each(|versions| self.totals.add(versions));
+        self.nested_members += self.count_nested(&paths);
     }
 
     fn at(&self, path: &Path) -> Vec<Version> {
-        self.starting_at(path).take_while(|version| version.path == *path).collect()
+        self.starting_at(path, |other| other == path.as_bytes()).collect()
     }
 
     fn below<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = Version> {
-        self.starting_at(path).take_while(|version| path.contains(&version.path))
+        self.starting_at(path, |other| other.starts_with(path.as_bytes()))
     }
 
-    /// The versions that sort at or after `path`, in (path, dot) order.
-    fn starting_at<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = Version> {
-        let blocks = self.blocks();
+    /// About `count` versions from this path on, with all of each path, and the next path if there is one.
+    pub fn slice(&self, from: &Path, count: usize) -> (Vec<Version>, Option<Path>) {
+        let mut versions: Vec<Version> = Vec::with_capacity(count.min(self.totals.size().leaves));
+        for version in self.starting_at(from, |_| true) {
+            if versions.len() >= count && versions.last().is_some_and(|last| last.path != version.path) {
+                return (versions, Some(version.path));
+            }
+            versions.push(version);
+        }
+        (versions, None)
+    }
+
+    /// The versions that sort at or after `path`, in (path, dot) order. The wanted paths must be consecutive from there.
+    fn starting_at<'a>(&'a self, path: &'a Path, is_wanted: impl Fn(&[u8]) -> bool + Copy) -> impl Iterator<Item = Version> {
+        let (blocks, mut has_ended) = (self.blocks(), false);
         let first = blocks.find(path).expect(VALID);
         let live_versions = move |block: usize| {
-            let numbered = (block * BLOCK_LEAVES..).zip(self.decode(&blocks, block));
-            numbered.filter_map(|(leaf, version)| self.is_live(leaf).then_some(version))
+            let run = (!has_ended).then(|| self.decode(&blocks, block, path.as_bytes(), is_wanted))?;
+            has_ended = run.is_last;
+            let numbered = (block * BLOCK_LEAVES + run.skipped..).zip(run.versions);
+            Some(numbered.filter_map(|(leaf, version)| self.is_live(leaf).then_some(version)))
         };
-        let base = (first..self.live.len()).filter(|block| self.live[*block] != 0).flat_map(live_versions);
-        let mut base = base.skip_while(move |version| version.path < *path).peekable();
-        let lowest = Dot { actor: super::Actor(0), counter: 0 };
-        let mut added = self.added.range((path.clone(), lowest)..).map(|(_, version)| version).peekable();
+        let mut base =
+            (first..self.live.len()).filter(|block| self.live[*block] != 0).map_while(live_versions).flatten().peekable();
+        let added = self.added.range((path.clone(), Dot::LOWEST)..).map(|(_, version)| version);
+        let mut added = added.take_while(move |version| is_wanted(version.path.as_bytes())).peekable();
         std::iter::from_fn(move || {
             let is_first = |new: &&Version| base.peek().is_none_or(|old| (&new.path, new.dot) < (&old.path, old.dot));
             added.next_if(is_first).cloned().or_else(|| base.next())
@@ -203,10 +240,9 @@ impl IndexedEntry {
         Blocks::new(&self.base).expect(VALID)
     }
 
-    fn decode(&self, blocks: &Blocks<'_>, block: usize) -> Vec<Version> {
-        let versions = blocks.decode(block).expect(VALID);
-        self.decoded.fetch_add(versions.len() as u64, Ordering::Relaxed);
-        versions
+    fn decode(&self, blocks: &Blocks<'_>, block: usize, from: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Run {
+        self.decoded.fetch_add(BLOCK_LEAVES.min(self.base_dots.len() - block * BLOCK_LEAVES) as u64, Ordering::Relaxed);
+        blocks.decode_run(block, from, is_wanted).expect(VALID)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::vclock::testing::{check, entry, path};
-use crate::vclock::{pack, render};
+use crate::vclock::{Actor, LeafHasher, Timestamp, Value, element_member, element_name, leaf_hash, pack, render};
 use proptest::prelude::*;
 
 /// Indexes the first entry and changes it: every version whose counter is a multiple of 3 goes, and those of the others come.
@@ -43,6 +43,21 @@ fn versions_totals_and_lookups_by_dot_match_the_decoded_entry() {
 }
 
 #[test]
+fn a_new_base_is_the_encoding_of_the_decoded_entry() {
+    check("rebased entries", 300, (history(), entry()), |(history, other)| {
+        let Some((mut indexed, expected)) = changed(history).filter(|(_, entry)| entry.versions().len() > 1) else { return Ok(()) };
+        let expected = Entry::new(expected.into_parts().0, other.context().clone());
+        let mut hasher = LeafHasher::new(b"key", &[7; 16]);
+        prop_assert_eq!(indexed.rebase(expected.context(), &mut hasher), pack(&expected));
+        prop_assert_eq!(hasher.finish(), leaf_hash(b"key", &expected, &[7; 16]));
+        let fresh = IndexedEntry::new(pack(&expected), &expected).unwrap();
+        prop_assert_eq!((&indexed.base_dots, &indexed.live), (&fresh.base_dots, &fresh.live));
+        prop_assert_eq!(indexed.to_entry(expected.context().clone()), expected);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_selection_has_every_covered_version_and_a_witness_for_each_object() {
     check("selections", 300, (history(), path(), path()), |(history, read, object)| {
         let Some((indexed, whole)) = changed(history) else { return Ok(()) };
@@ -72,4 +87,70 @@ fn a_selection_that_would_decode_the_entry_many_times_gives_up() {
     parent.ancestors().for_each(|ancestor| selection.add_object(&ancestor));
     assert!(indexed.select(&selection).is_none());
     assert!(indexed.take_decoded() < DECODED_SLACK + 5 * 2_000);
+}
+
+/// The members of a value, as a client sees them.
+fn members_of(versions: Vec<Version>) -> BTreeMap<Bytes, serde_json::Value> {
+    match render(&Entry::new(versions, DotSet::new()), &Path::ROOT, 0, true).and_then(|rendered| rendered.value) {
+        Some(Value::Set(members)) => members.iter().map(|member| (member, serde_json::Value::Null)).collect(),
+        Some(Value::Json(json)) => {
+            let object: BTreeMap<String, serde_json::Value> = serde_json::from_slice(&json).unwrap();
+            object.into_iter().map(|(name, value)| (element_member(&name), value)).collect()
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_cardinality_and_its_pages_match_the_rendered_value_after_every_change() {
+    let leaf = (0..40_u8, 0..12_u8, 0..50_u64);
+    check(
+        "cardinalities",
+        200,
+        (0..3_u8, 1..6_u32, prop::collection::vec(prop::collection::vec(leaf, 2..40), 1..5)),
+        |(shape, size, steps)| {
+            let mut counter = 0;
+            let mut version = |(name, form, time): (u8, u8, u64)| {
+                counter += 1;
+                let member = Path::ROOT.push(&element_name(&[name.wrapping_mul(32) + name / 8])).unwrap();
+                let (path, kind, value) = match (shape, form) {
+                    (0, _) => (member, Kind::Element, ""),
+                    (2, 0..3) => (member.push(&form.to_string()).unwrap(), Kind::Scalar, "\"deep\""),
+                    (2, 3) => (member, Kind::EmptyMap, ""),
+                    (2, 4) => (member, Kind::Scalar, "1"),
+                    _ => (member, Kind::Scalar, "\"text\""),
+                };
+                Version {
+                    dot: Dot { actor: Actor(1), counter },
+                    path,
+                    kind,
+                    value: value.into(),
+                    time: Timestamp(time),
+                    expiry_ms: 0,
+                }
+            };
+            let mut steps = steps.into_iter().map(|leaves| Vec::from_iter(leaves.into_iter().map(&mut version)));
+            let base = Entry::new(steps.next().unwrap(), DotSet::new());
+            let (mut indexed, mut live) = (IndexedEntry::new(pack(&base), &base).unwrap(), base.versions().to_vec());
+            for added in steps {
+                let removed = Vec::from_iter(live.extract_if(.., |version| version.time.0 % 3 == added.len() as u64 % 3));
+                indexed.change(&removed, &added);
+                live.extend(added);
+                let (expected, mut listed, mut from) = (members_of(live.clone()), BTreeMap::new(), Some(0));
+                while let Some(start) = from
+                    && let Some((cardinality, sample)) = indexed.cardinality(PageRequest { from: start, members: size })
+                {
+                    prop_assert_eq!(cardinality.members as usize, expected.len());
+                    prop_assert_eq!(cardinality.has_only_strings, expected.values().all(serde_json::Value::is_string));
+                    let mut page = members_of(sample);
+                    page.retain(|name, _| (start..=cardinality.page_end).contains(&member_position(name)));
+                    from = cardinality.page_end.checked_add(1);
+                    prop_assert!(page.len() == size as usize || (from.is_none() && (1..size as usize).contains(&page.len())));
+                    listed.extend(page);
+                }
+                prop_assert!(listed == expected || (listed.is_empty() && shape == 2));
+            }
+            Ok(())
+        },
+    );
 }

@@ -1,6 +1,11 @@
 //! Decodes entries in the general (multi-leaf) form, fully or for one path.
 
-use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, kind_of};
+mod validate;
+
+pub(crate) use validate::Unpacker;
+pub(super) use validate::unpack_general;
+
+use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, VersionRef, kind_of};
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
 use crate::vclock::path::check_encoded;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
@@ -30,6 +35,8 @@ struct AuthorRow {
 struct Header<'a> {
     count: usize,
     context: DotSet,
+    /// All that follows the context.
+    after_context: &'a [u8],
     rows: Vec<AuthorRow>,
     min_time_ms: u64,
     /// Offsets of all blocks except the first.
@@ -58,13 +65,14 @@ fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     }
     let count = take_count(&mut rest, LEAF_BYTES_MIN)?;
     let context = decode_dot_set(&mut rest)?;
+    let after_context = rest;
     let rows = take_rows(&mut rest)?;
     if count == 0 {
-        return Ok(Header { count, context, rows, min_time_ms: 0, table: &[], body: rest });
+        return Ok(Header { count, context, after_context, rows, min_time_ms: 0, table: &[], body: rest });
     }
     let min_time_ms = take(&mut rest)?;
     let table = take_bytes(&mut rest, 4 * (count.div_ceil(BLOCK_LEAVES) - 1))?;
-    Ok(Header { count, context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
+    Ok(Header { count, context, after_context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
 }
 
 fn take_rows(rest: &mut &[u8]) -> Result<Vec<AuthorRow>, PackError> {
@@ -225,14 +233,20 @@ struct Collector<'a> {
 }
 
 impl<'a> Collector<'a> {
-    fn new(packed: &'a Bytes, header: &Header<'_>) -> Collector<'a> {
+    fn new(packed: &'a Bytes, header: &Header<'_>, capacity: usize) -> Collector<'a> {
         Collector {
             packed,
             body: packed.len() - header.body.len(),
             paths: Vec::new(),
-            path_ranges: Vec::new(),
-            versions: Vec::new(),
+            path_ranges: Vec::with_capacity(capacity),
+            versions: Vec::with_capacity(capacity),
         }
+    }
+
+    /// Makes room for this many versions in all.
+    fn reserve(&mut self, count: usize) {
+        self.versions.reserve(count - self.versions.len());
+        self.path_ranges.reserve(count - self.path_ranges.len());
     }
 
     fn push(&mut self, path: &[u8], is_same_path: bool, leaf: Leaf) -> Result<(), PackError> {
@@ -268,6 +282,15 @@ pub(in crate::vclock) struct Blocks<'a> {
     header: Header<'a>,
 }
 
+/// Consecutive versions of one block.
+pub(in crate::vclock) struct Run {
+    /// The number of leaves before them.
+    pub skipped: usize,
+    pub versions: Vec<Version>,
+    /// True if the next leaf was not wanted.
+    pub is_last: bool,
+}
+
 impl<'a> Blocks<'a> {
     pub fn new(packed: &'a Bytes) -> Result<Blocks<'a>, PackError> {
         Ok(Blocks { packed, header: header(packed)? })
@@ -278,64 +301,46 @@ impl<'a> Blocks<'a> {
         self.header.block_before(path.as_bytes())
     }
 
-    /// The versions of a block, which must exist.
-    pub fn decode(&self, block: usize) -> Result<Vec<Version>, PackError> {
-        let (mut cursor, mut collector) = (self.header.cursor(block)?, Collector::new(self.packed, &self.header));
-        while collector.versions.len() < BLOCK_LEAVES
+    /// The lowest timestamp of all leaves, in Unix milliseconds.
+    pub fn min_time_ms(&self) -> u64 {
+        self.header.min_time_ms
+    }
+
+    /// Passes each leaf to `visit`, in order.
+    #[inline]
+    pub fn for_each_leaf(&self, mut visit: impl FnMut(VersionRef<'_>)) -> Result<(), PackError> {
+        let mut cursor = self.header.cursor(0)?;
+        while let Some((Leaf { dot, kind, time, expiry_ms, value, .. }, _)) = cursor.next()? {
+            visit(VersionRef { dot, path: &cursor.path, kind, value: &self.header.body[value], time, expiry_ms });
+        }
+        Ok(())
+    }
+
+    /// The versions of a block, which must exist, from the path `from` on, up to the first that is not wanted.
+    pub fn decode_run(&self, block: usize, from: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Result<Run, PackError> {
+        let (mut cursor, mut collector) = (self.header.cursor(block)?, Collector::new(self.packed, &self.header, 0));
+        let (mut skipped, mut is_last) = (0, false);
+        while skipped + collector.versions.len() < BLOCK_LEAVES
             && let Some((leaf, order)) = cursor.next()?
         {
-            collector.push(&cursor.path, order == Ordering::Equal, leaf)?;
+            if collector.versions.is_empty() && cursor.path[..] < *from {
+                skipped += 1;
+            } else if is_wanted(&cursor.path) {
+                collector.reserve(BLOCK_LEAVES - skipped);
+                collector.push(&cursor.path, order == Ordering::Equal, leaf)?;
+            } else {
+                is_last = true;
+                break;
+            }
         }
-        Ok(collector.into_versions())
+        Ok(Run { skipped, versions: collector.into_versions(), is_last })
     }
-}
-
-/// Decodes the whole entry, accepting only the canonical encoding.
-pub(super) fn unpack_general(packed: &Bytes) -> Result<Entry, PackError> {
-    let header = header(packed)?;
-    let mut collector = Collector::new(packed, &header);
-    let mut cursor = header.cursor(0)?;
-    let mut min_time_ms = u64::MAX;
-    let mut min_sequence: Vec<Option<u32>> = vec![None; header.rows.len()];
-    let mut dots = Vec::with_capacity(header.count);
-    while cursor.index < header.count {
-        if cursor.index.is_multiple_of(BLOCK_LEAVES) && cursor.offset() != header.block_offset(cursor.index / BLOCK_LEAVES)? {
-            return Err(PackError::Spelling);
-        }
-        let Some((leaf, order)) = cursor.next()? else { break };
-        // The first leaf is compared with the root path and may equal it.
-        let in_order = match (order, collector.versions.last()) {
-            (Ordering::Greater, _) | (Ordering::Equal, None) => true,
-            (Ordering::Equal, Some(previous)) => previous.dot < leaf.dot,
-            (Ordering::Less, _) => false,
-        };
-        if !in_order {
-            return Err(PackError::Order);
-        }
-        min_time_ms = min_time_ms.min(leaf.time.wall_ms());
-        min_sequence[leaf.row] = Some(min_sequence[leaf.row].map_or(leaf.n, |n| n.min(leaf.n)));
-        dots.push(leaf.dot);
-        collector.push(&cursor.path, order == Ordering::Equal, leaf)?;
-    }
-    if !cursor.rest.is_empty() {
-        return Err(PackError::Trailing);
-    }
-    dots.sort_unstable();
-    if dots.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err(PackError::Duplicate);
-    }
-    let is_plain = collector.versions.len() == 1 && collector.paths.is_empty();
-    let rows_are_minimal = header.rows.iter().zip(&min_sequence).all(|(row, min_sequence)| *min_sequence == Some(row.min_sequence));
-    if is_plain || !rows_are_minimal || (header.count > 0 && min_time_ms != header.min_time_ms) {
-        return Err(PackError::Spelling);
-    }
-    Ok(Entry::new(collector.into_versions(), header.context))
 }
 
 /// Decodes only the blocks that hold the ancestors and subtree of `path`.
 pub(super) fn select_general(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     let header = header(packed)?;
-    let mut collector = Collector::new(packed, &header);
+    let mut collector = Collector::new(packed, &header, 0);
     for ancestor in path.ancestors() {
         let target = ancestor.as_bytes();
         collect_run(&header, target, |path| path == target, &mut collector)?;

@@ -1,8 +1,8 @@
 //! Encodes entries in the general (multi-leaf) form.
 
-use super::{BLOCK_LEAVES, EXPIRY, LEAVES, LOGICAL, ROW_FOLLOWS, ROW_SHIFT};
+use super::{BLOCK_LEAVES, EXPIRY, LEAVES, LOGICAL, ROW_FOLLOWS, ROW_SHIFT, VersionRef};
 use crate::vclock::varint::put;
-use crate::vclock::{Actor, Dot, Entry, Version, encode_dot_set};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Leaf, Path, Timestamp, encode_dot_set};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -11,57 +11,135 @@ fn split(dot: Dot) -> ((Actor, u32), u32) {
     ((dot.actor, dot.generation().0), dot.counter as u32)
 }
 
+/// An author, and the lowest sequence number of its dots.
+type Row = ((Actor, u32), u32);
+
 pub(super) fn pack_general(entry: &Entry, omit_values: bool) -> Bytes {
     let versions = entry.versions();
     let values: usize = if omit_values { 0 } else { versions.iter().map(|version| version.value.len()).sum() };
-    let mut out = Vec::with_capacity(64 + values + 32 * versions.len());
-    out.push(LEAVES);
-    put(&mut out, versions.len() as u64);
-    encode_dot_set(entry.context(), &mut out);
-
-    let rows = rows(versions);
-    put_rows(&rows, &mut out);
-    let Some(min_time_ms) = versions.iter().map(|version| version.time.wall_ms()).min() else {
-        return out.into();
-    };
-    put(&mut out, min_time_ms);
-
-    // Reserve the block offset table and fill it in as blocks are written.
-    let table = out.len();
-    out.resize(table + 4 * (versions.len().div_ceil(BLOCK_LEAVES) - 1), 0);
-    let body = out.len();
+    let min_time_ms = versions.iter().map(|version| version.time.wall_ms()).min().unwrap_or(0);
+    let mut encoder = Encoder::new(versions.len(), entry.context(), entry.dots(), min_time_ms, values + 32 * versions.len());
     let mut previous: &[u8] = &[];
-    for (index, version) in versions.iter().enumerate() {
-        let path = version.path.as_bytes();
-        if index % BLOCK_LEAVES == 0 {
-            if index > 0 {
-                let start = u32::try_from(out.len() - body).expect("an entry is far below 4 GiB");
-                out[table + 4 * (index / BLOCK_LEAVES - 1)..][..4].copy_from_slice(&start.to_le_bytes());
-            }
-            put(&mut out, path.len() as u64);
-            out.extend(path);
-        } else {
-            let shared = previous.iter().zip(path).take_while(|(a, b)| a == b).count();
-            put(&mut out, shared as u64);
-            put(&mut out, (path.len() - shared) as u64);
-            out.extend(&path[shared..]);
-        }
-        previous = path;
-        put_version(version, &rows, min_time_ms, omit_values, &mut out);
+    for version in versions.iter().map(VersionRef::from) {
+        encoder.add(previous, if omit_values { VersionRef { value: &[], ..version } } else { version });
+        previous = version.path;
     }
-    out.into()
+    encoder.finish()
+}
+
+/// Encodes versions whose number, authors and lowest timestamp are known in advance.
+pub(in crate::vclock) struct Encoder {
+    out: Vec<u8>,
+    rows: Vec<Row>,
+    min_time_ms: u64,
+    /// Where the table of block offsets and the blocks begin.
+    table: usize,
+    body: usize,
+    added: usize,
+}
+
+impl Encoder {
+    /// `dots` must include the lowest of each author. `capacity` estimates the size of the leaves.
+    #[inline]
+    pub fn new(count: usize, context: &DotSet, dots: impl Iterator<Item = Dot>, min_time_ms: u64, capacity: usize) -> Encoder {
+        let (mut out, rows) = (Vec::with_capacity(64 + capacity), rows(dots));
+        put_prefix(count, context, &mut out);
+        put_rows(&rows, &mut out);
+        if count > 0 {
+            put(&mut out, min_time_ms);
+        }
+        let table = out.len();
+        out.resize(table + 4 * count.div_ceil(BLOCK_LEAVES).saturating_sub(1), 0);
+        Encoder { body: out.len(), out, rows, min_time_ms, table, added: 0 }
+    }
+
+    /// Adds the next version in (path, dot) order. `previous` is the path of the last one.
+    #[inline]
+    pub fn add(&mut self, previous: &[u8], version: VersionRef<'_>) {
+        if self.added > 0 && self.added.is_multiple_of(BLOCK_LEAVES) {
+            let offset = block_offset(self.out.len() - self.body);
+            self.out[self.table + 4 * (self.added / BLOCK_LEAVES - 1)..][..4].copy_from_slice(&offset);
+        }
+        put_path(self.added, previous, version.path, &mut self.out);
+        put_version(version, &self.rows, self.min_time_ms, &mut self.out);
+        self.added += 1;
+    }
+
+    pub fn finish(self) -> Bytes {
+        self.out.into()
+    }
+}
+
+/// Encodes two or more leaves, a few at a time. Their dots are consecutive, and are chosen at the end.
+#[derive(Debug)]
+pub(crate) struct Packer {
+    min_time_ms: u64,
+    count: usize,
+    table: Vec<u8>,
+    body: Vec<u8>,
+    previous: Path,
+}
+
+impl Packer {
+    /// `oldest` is the lowest timestamp of all leaves.
+    pub fn new(oldest: Timestamp) -> Packer {
+        Packer { min_time_ms: oldest.wall_ms(), count: 0, table: Vec::new(), body: Vec::new(), previous: Path::ROOT }
+    }
+
+    /// Leaves must be added in the order of their paths.
+    pub fn add(&mut self, leaf: Leaf, time: Timestamp, expiry_ms: u64) {
+        if self.count > 0 && self.count.is_multiple_of(BLOCK_LEAVES) {
+            self.table.extend(block_offset(self.body.len()));
+        }
+        put_path(self.count, self.previous.as_bytes(), leaf.path.as_bytes(), &mut self.body);
+        // A sequence number is encoded as its distance from the first.
+        let version = leaf.into_version(Dot { actor: Actor(0), counter: self.count as u64 }, time, expiry_ms);
+        put_version((&version).into(), &[((Actor(0), 0), 0)], self.min_time_ms, &mut self.body);
+        (self.count, self.previous) = (self.count + 1, version.path);
+    }
+
+    pub fn finish(self, first: Dot, context: &DotSet) -> Bytes {
+        let mut out = Vec::new();
+        put_prefix(self.count, context, &mut out);
+        put_rows(&[split(first)], &mut out);
+        put(&mut out, self.min_time_ms);
+        [out, self.table, self.body].concat().into()
+    }
+}
+
+#[inline]
+pub(super) fn put_prefix(count: usize, context: &DotSet, out: &mut Vec<u8>) {
+    out.push(LEAVES);
+    put(out, count as u64);
+    encode_dot_set(context, out);
+}
+
+fn block_offset(bytes: usize) -> [u8; 4] {
+    u32::try_from(bytes).expect("an entry is far below 4 GiB").to_le_bytes()
+}
+
+#[inline]
+fn put_path(index: usize, previous: &[u8], path: &[u8], out: &mut Vec<u8>) {
+    let mut suffix = path;
+    if !index.is_multiple_of(BLOCK_LEAVES) {
+        let shared = previous.iter().zip(path).take_while(|(a, b)| a == b).count();
+        put(out, shared as u64);
+        suffix = &path[shared..];
+    }
+    put(out, suffix.len() as u64);
+    out.extend(suffix);
 }
 
 /// The sorted author table, with each author's lowest sequence number.
-fn rows(versions: &[Version]) -> Vec<((Actor, u32), u32)> {
+fn rows(dots: impl Iterator<Item = Dot>) -> Vec<Row> {
     let mut rows: BTreeMap<(Actor, u32), u32> = BTreeMap::new();
-    for (author, n) in versions.iter().map(|version| split(version.dot)) {
+    for (author, n) in dots.map(split) {
         rows.entry(author).and_modify(|min_sequence| *min_sequence = n.min(*min_sequence)).or_insert(n);
     }
     rows.into_iter().collect()
 }
 
-fn put_rows(rows: &[((Actor, u32), u32)], out: &mut Vec<u8>) {
+fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
     let by_actor = || rows.chunk_by(|a, b| a.0.0 == b.0.0);
     put(out, by_actor().count() as u64);
     for generations in by_actor() {
@@ -76,7 +154,8 @@ fn put_rows(rows: &[((Actor, u32), u32)], out: &mut Vec<u8>) {
     }
 }
 
-fn put_version(version: &Version, rows: &[((Actor, u32), u32)], min_time_ms: u64, omit_values: bool, out: &mut Vec<u8>) {
+#[inline]
+fn put_version(version: VersionRef<'_>, rows: &[Row], min_time_ms: u64, out: &mut Vec<u8>) {
     let (author, n) = split(version.dot);
     let row = rows.binary_search_by_key(&author, |row| row.0).expect("the table has every author");
     let logical = version.time.0 & 0xffff;
@@ -94,7 +173,6 @@ fn put_version(version: &Version, rows: &[((Actor, u32), u32)], min_time_ms: u64
     if version.expiry_ms != 0 {
         put(out, version.expiry_ms);
     }
-    let value: &[u8] = if omit_values { &[] } else { &version.value };
-    put(out, value.len() as u64);
-    out.extend(value);
+    put(out, version.value.len() as u64);
+    out.extend(version.value);
 }

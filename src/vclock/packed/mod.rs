@@ -37,10 +37,13 @@ mod plain;
 #[cfg(test)]
 mod tests;
 
-pub(super) use decode::Blocks;
+pub(crate) use decode::Unpacker;
+pub(super) use decode::{Blocks, Run};
+pub(super) use encode::Encoder;
+pub(crate) use encode::Packer;
 pub use plain::{PlainHeader, WithoutContext, pack_plain, plain, plain_with_context, without_context};
 
-use super::{Entry, Kind, Path, PathError};
+use super::{Dot, Entry, Kind, Path, PathError, Timestamp, Version};
 use bytes::Bytes;
 
 /// Why an entry or dot set cannot be decoded. The source peer or disk is faulty, and no part of the input may be used.
@@ -91,6 +94,24 @@ const ROW_FOLLOWS: usize = 7;
 /// Restart interval for path prefix compression.
 pub(super) const BLOCK_LEAVES: usize = 16;
 
+/// A version that borrows its encoded path and its value. A pass over these allocates nothing.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct VersionRef<'a> {
+    pub dot: Dot,
+    pub path: &'a [u8],
+    pub kind: Kind,
+    pub value: &'a [u8],
+    pub time: Timestamp,
+    pub expiry_ms: u64,
+}
+
+impl<'a> From<&'a Version> for VersionRef<'a> {
+    #[inline]
+    fn from(Version { dot, path, kind, value, time, expiry_ms }: &'a Version) -> VersionRef<'a> {
+        VersionRef { dot: *dot, path: path.as_bytes(), kind: *kind, value, time: *time, expiry_ms: *expiry_ms }
+    }
+}
+
 /// Encodes an entry.
 pub fn pack(entry: &Entry) -> Bytes {
     pack_as(entry, false)
@@ -102,7 +123,7 @@ pub fn pack_without_values(entry: &Entry) -> Bytes {
 }
 
 /// Encodes an entry of one version, which must be at the root path, without copying its context.
-pub(crate) fn pack_single(version: &super::Version, context: &super::DotSet) -> Bytes {
+pub(crate) fn pack_single(version: &Version, context: &super::DotSet) -> Bytes {
     plain::pack_root_version(version, context, false)
 }
 
@@ -128,6 +149,25 @@ pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
         PLAIN | PLAIN_CONTEXT => plain::unpack_root_version(packed),
         _ => decode::select_general(packed, path),
     }
+}
+
+/// The versions of an entry, reduced to what it takes to remove them all.
+#[derive(Debug)]
+pub(crate) struct LiveDots {
+    /// In no useful order.
+    pub dots: Vec<Dot>,
+    /// The latest of their own expiry times, in Unix milliseconds; 0 if none has one.
+    pub last_expiry_ms: u64,
+}
+
+/// Reads them from an entry in the general form, without decoding its versions.
+pub(crate) fn live_dots(packed: &Bytes) -> Result<LiveDots, PackError> {
+    let mut live = LiveDots { dots: Vec::new(), last_expiry_ms: 0 };
+    Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, expiry_ms, .. }| {
+        live.dots.push(dot);
+        live.last_expiry_ms = live.last_expiry_ms.max(expiry_ms);
+    })?;
+    Ok(live)
 }
 
 fn kind_of(number: u8) -> Result<Kind, PackError> {

@@ -42,6 +42,11 @@ fn only_canonical_encodings_are_accepted() {
     let property = |bytes: Bytes, path: Path| {
         // These must not panic on any input.
         let (peeked, selected) = (plain(&bytes), select(&bytes, &path));
+        if let Some((mut unpacker, context)) = Unpacker::if_larger(&bytes, 1) {
+            let steps = std::iter::from_fn(|| (!unpacker.is_done()).then(|| unpacker.next(1 + bytes.len() % 3)));
+            let in_steps = steps.collect::<Result<Vec<_>, _>>().map(|steps| Entry::from_sorted(steps.concat(), context));
+            prop_assert_eq!(in_steps, unpack(&bytes));
+        }
         if let Ok(entry) = unpack(&bytes) {
             accepted.set(accepted.get() + 1);
             prop_assert!(pack(&entry) == bytes, "{:?} unpacks to {:?}", bytes, entry);
@@ -317,4 +322,22 @@ fn the_largest_document_packs_and_unpacks() {
     let at = Path::parse("777").unwrap();
     assert_eq!(select(&packed, &at).unwrap().versions().len(), 1);
     println!("{DOCUMENT_LEAVES_MAX} leaves: {} bytes", packed.len());
+}
+
+#[test]
+fn encoding_in_steps_gives_the_same_bytes() {
+    check("entries packed in steps", 1_000, (entry(), entry(), 1..1_000u64), |(entry, other, first)| {
+        let Some(oldest) = entry.versions().iter().skip(1).map(|version| version.time).min() else { return Ok(()) };
+        let (mut packer, mut versions) = (Packer::new(oldest.min(entry.versions()[0].time)), entry.versions().to_vec());
+        for (version, counter) in versions.iter_mut().zip((7 << 32 | first)..) {
+            version.dot = Dot { actor: Actor(5), counter };
+            let Version { path, kind, value, time, expiry_ms, .. } = version.clone();
+            packer.add(crate::vclock::Leaf { path, kind, value }, time, expiry_ms);
+        }
+        let packed = packer.finish(versions[0].dot, entry.context());
+        prop_assert_eq!(&packed, &pack(&Entry::new(versions.clone(), entry.context().clone())));
+        let (unpacker, _) = Unpacker::if_larger(&packed, 1).unwrap();
+        prop_assert_eq!(unpacker.with_context(other.context()), pack(&Entry::new(versions, other.context().clone())));
+        Ok(())
+    });
 }

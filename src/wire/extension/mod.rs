@@ -1,6 +1,7 @@
 //! Frames added after protocol version 1. Each may be sent only on a connection that negotiated its version or a newer one.
 
 pub(super) mod access;
+pub(super) mod fragment;
 pub(super) mod lock;
 pub(super) mod partial_fetch;
 pub(super) mod stream;
@@ -63,6 +64,8 @@ pub enum ExtensionKind {
     Lock = 101,
     /// A sign of life, with the sender's faults, on a link.
     Heartbeat = 102,
+    /// A piece of a frame that yields to others, on a link.
+    Fragment = 103,
 }
 
 impl ExtensionKind {
@@ -86,6 +89,7 @@ impl ExtensionKind {
         Self::PartialFetch,
         Self::Lock,
         Self::Heartbeat,
+        Self::Fragment,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -105,7 +109,7 @@ impl ExtensionKind {
             }
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
-            Self::Heartbeat => protocol >= PROTOCOL_HEARTBEATS,
+            Self::Heartbeat | Self::Fragment => protocol >= PROTOCOL_HEARTBEATS,
         }
     }
 
@@ -120,7 +124,7 @@ impl ExtensionKind {
             Self::AdminRequest | Self::AdminReply | Self::Control | Self::HttpAddress => MEMBERSHIP_BODY_BYTES_MAX,
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest => CREDENTIAL_BODY_BYTES_MAX,
-            Self::StreamData => 0,
+            Self::StreamData | Self::Fragment => 0,
             Self::Transaction | Self::StreamRequest => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
         }

@@ -1,13 +1,17 @@
-//! The path of a read that samples a collection.
+//! The path of a read that samples or counts a collection.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_fix_up, no_structure};
-use henge::vclock::{Path, Selection};
+use henge::vclock::{PageRequest, Path, Selection};
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {
         name: "samples",
-        seeds: || lines("\\*[]\n\\*[\"a\"]\n\\*[\"a.b\",\"\\\\e\",\"\\u0000\\u0001\",\"größe\"]"),
+        seeds: || {
+            lines(
+                "\\*[]\n\\*[\"a\"]\n\\*[\"a.b\",\"\\\\e\",\"\\u0000\\u0001\",\"größe\"]\n\\count:0:10\n\\count:18446744073709551615:0",
+            )
+        },
         dictionary: &[b"\\*", b"\"", b",\"\"", b"[", b"]", b"\\u0000", b"\\ud800"],
         fix_up: no_fix_up,
         mutate_structure: no_structure,
@@ -16,10 +20,13 @@ pub(super) fn targets() -> Vec<Target> {
     }]
 }
 
-/// No text is both a sample and a path, which is how older peers come to reject samples.
+/// No text is also a path, which is how older peers come to reject these reads.
 fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let text = String::from_utf8_lossy(input);
     let class = outcome_class("sample", &[text.len(), text.matches('"').count(), text.matches('\\').count()]);
+    if PageRequest::parse(&text).is_some() {
+        return Path::parse(&text).map_or(Ok(Outcome::Accepted(class)), |_| Err(format!("{text:?} is also a path")));
+    }
     match probe.decode(|| Selection::parse_sample(&text)) {
         Some(_) if Path::parse(&text).is_ok() => Err(format!("{text:?} is also a path")),
         Some(Ok(sample)) if !sample.is_sample() => Err(format!("{text:?} was accepted as {sample:?}")),

@@ -7,15 +7,15 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
 use henge::wire::{
-    Frame, WireError, decode_access_reply, decode_access_request, decode_admin_reply, decode_admin_request, decode_authenticate,
-    decode_authenticated, decode_consensus, decode_control, decode_heartbeat, decode_hello, decode_http_address, decode_lock,
-    decode_message, decode_partial_fetch, decode_proof, decode_refused, decode_reply, decode_request, decode_stream_data,
-    decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction, decode_transaction_reply,
-    encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request, encode_authenticate,
-    encode_authenticated, encode_consensus, encode_control, encode_heartbeat, encode_hello, encode_http_address, encode_lock,
-    encode_message, encode_partial_fetch, encode_proof, encode_refused, encode_reply, encode_request, encode_stream_data,
-    encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction, encode_transaction_reply, take_frame,
-    take_stream_data_header,
+    Frame, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply, decode_admin_request,
+    decode_authenticate, decode_authenticated, decode_consensus, decode_control, decode_heartbeat, decode_hello,
+    decode_http_address, decode_lock, decode_message, decode_partial_fetch, decode_proof, decode_refused, decode_reply,
+    decode_request, decode_stream_data, decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction,
+    decode_transaction_reply, encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request,
+    encode_authenticate, encode_authenticated, encode_consensus, encode_control, encode_fragment, encode_heartbeat, encode_hello,
+    encode_http_address, encode_lock, encode_message, encode_partial_fetch, encode_proof, encode_refused, encode_reply,
+    encode_request, encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction,
+    encode_transaction_reply, take_frame, take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -80,6 +80,16 @@ pub(super) fn targets() -> Vec<Target> {
         body("partial-fetches", || frames_of_kinds(100..=100), check_partial_fetch, result_memory_max),
         body("locks", || frames_of_kinds(101..=101), check_lock, list_memory_max),
         body("heartbeats", || frames_of_kinds(102..=102), check_heartbeat, list_memory_max),
+        Target {
+            name: "fragments",
+            seeds: || frames_of_kinds(MESSAGES).into_iter().zip(0..).map(|(frame, size)| [vec![size], frame].concat()).collect(),
+            dictionary: DICTIONARY,
+            fix_up: no_fix_up,
+            mutate_structure: no_structure,
+            check: check_fragments,
+            // Only links carry fragments, and a member is trusted with the length that it declares.
+            memory_max: |bytes| FRAME_BYTES_MAX + 512 + 16 * bytes,
+        },
         body("transfers", || [29..=30, 44..=44, 98..=98].map(frames_of_kinds).concat(), check_transfer, result_memory_max),
         body("messages", || frames_of_kinds(MESSAGES), |input, probe| check_message(MESSAGES, input, probe), list_memory_max),
         body("gossip", || frames_of_kinds(GOSSIP), |input, probe| check_message(GOSSIP, input, probe), |bytes| 2_048 + 16 * bytes),
@@ -206,6 +216,31 @@ fn check_stream(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     }
     let class = outcome_class(error.as_deref().unwrap_or("whole"), &[frames.len()]);
     Ok(if error.is_some() { Outcome::Rejected(class) } else { Outcome::Accepted(class) })
+}
+
+/// The first byte is the size of the fragments. What they are joined to must be the bytes that were sent.
+fn check_fragments(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let Some((&size, stream)) = input.split_first() else { return Ok(Outcome::Rejected(0)) };
+    let mut reassembly = Reassembly::default();
+    for (index, piece) in stream.chunks(usize::from(size) + 1).enumerate() {
+        let mut out = BytesMut::new();
+        encode_fragment(piece, &mut out).map_err(|error| error.to_string())?;
+        let fragment = take_frame(&mut out, FRAME_BYTES_MAX).ok().flatten().ok_or("a fragment is no frame")?;
+        match probe.decode(|| reassembly.push(&fragment)) {
+            Ok(None) => {}
+            Ok(Some(frame)) => {
+                let sent = &stream[..stream.len().min((index + 1) * (usize::from(size) + 1))];
+                let class = outcome_class("joined", &[index]);
+                return if frame.bytes() == sent {
+                    Ok(Outcome::Accepted(class))
+                } else {
+                    Err("the fragments changed a frame".into())
+                };
+            }
+            Err(_) => return Ok(Outcome::Rejected(outcome_class("refused", &[index]))),
+        }
+    }
+    Ok(Outcome::Rejected(outcome_class("incomplete", &[stream.len()])))
 }
 
 /// Decodes the first frame and checks that it round-trips.

@@ -97,6 +97,12 @@ struct Pending {
 }
 
 impl Pending {
+    /// Whether a write has passed a deadline that is too short for three round trips: to its coordinator, and two to the owners.
+    fn is_outrun_by_deadline(&self, time: u64, delay_max: u64) -> bool {
+        let deadline = u64::from(self.deadline_ms) * 1_000;
+        self.write.is_some() && deadline < 6 * delay_max && time + 1_000 >= self.invoked + deadline
+    }
+
     /// Whether this is the final attempt of a request with a context, and no attempt was uncertain.
     fn is_last_attempt(&self) -> bool {
         self.tries >= TRIES_MAX && self.has_session && !self.uncertain
@@ -472,7 +478,8 @@ impl World {
     fn finish(&mut self, c: usize, is_answered: bool) {
         if !is_answered
             && self.plan.is_fault_free()
-            && let Some(Pending { operation, origin, .. }) = &self.clients[c].pending
+            && let Some(pending @ Pending { operation, origin, .. }) = &self.clients[c].pending
+            && !pending.is_outrun_by_deadline(self.time, self.plan.network.delay_max)
         {
             let what = format!("a request of client {} for key {} failed in a run without faults", origin.client, operation.key.0);
             self.violations.push(Violation::new("r", what));

@@ -89,7 +89,7 @@ impl Stage {
     pub(in crate::ops::redis) fn read(&self, key: &Bytes, part: &Part) -> Result<Option<Found>, Failure> {
         let path = match part {
             Part::Path(path) => Path::parse(path).map_err(|error| Failure::new(FailureKind::BadRequest, error.to_string()))?,
-            Part::Whole | Part::Sample(_) => Path::ROOT,
+            Part::Whole | Part::Sample(_) | Part::Cardinality(_) => Path::ROOT,
         };
         if self.read_bytes.get() > RESP_STAGED_READ_BYTES_MAX {
             return Err(self.refuse(format!("one command reads more than {RESP_STAGED_READ_BYTES_MAX} bytes of values")));

@@ -6,6 +6,7 @@ mod corruption;
 mod exchange;
 mod handoff;
 mod lost_writes;
+mod outages;
 
 use crate::peer::testing::*;
 

@@ -21,7 +21,7 @@ fn cluster(protocol: u16, bytes_min: usize) -> TestCluster {
     cluster
 }
 
-fn add(members: impl IntoIterator<Item = u64>) -> Request {
+pub(super) fn add(members: impl IntoIterator<Item = u64>) -> Request {
     Request::Update(Update::elements(bytes("set"), "", members.into_iter().map(|n| format!("m{n}").into()).collect(), Vec::new()))
 }
 
@@ -38,7 +38,7 @@ fn swap(path: &str, mutation: Mutation) -> Transaction {
 }
 
 /// A set and a document of this many members.
-fn filled(members: u64) -> TestCluster {
+pub(super) fn filled(members: u64) -> TestCluster {
     let mut cluster = cluster(crate::membership::PROTOCOL, 0);
     written(cluster.request(0, add(0..members)));
     written(cluster.request(0, merge(format!("{{{}}}", Vec::from_iter((0..members).map(|n| format!("\"{n}\":{n}"))).join(",")))));
@@ -47,21 +47,9 @@ fn filled(members: u64) -> TestCluster {
 }
 
 /// Log bytes, network bytes and decoded versions of all peers so far.
-fn cost(cluster: &TestCluster) -> [u64; 3] {
+pub(super) fn cost(cluster: &TestCluster) -> [u64; 3] {
     let work = || (0..3).map(|node| cluster.peer(node).store().work());
     [work().map(|work| work.log_bytes).sum(), cluster.sent_bytes.unwrap(), work().map(|work| work.decoded_versions).sum()]
-}
-
-#[test]
-fn deleting_a_collection_decodes_each_member_only_a_few_times() {
-    const MEMBERS: u64 = 2_000;
-    let mut cluster = filled(MEMBERS);
-    written(cluster.request(0, add([MEMBERS])));
-    let [.., before] = cost(&cluster);
-    written(cluster.request(1, remove("set", "", &NONE)));
-    let per_replica = (cost(&cluster)[2] - before) / 3;
-    assert!(per_replica <= 5 * MEMBERS, "{per_replica} versions decoded");
-    assert!(matches!(cluster.get(2, "set"), Reply::Missing(_)));
 }
 
 type Operation = fn(&mut TestCluster, usize, u64);
@@ -128,7 +116,7 @@ fn writing_back_at_most_triples_the_log_bytes_of_deltas() {
     assert!(delta < amortized && amortized <= 3 * delta, "{delta} {amortized}");
 }
 
-fn found(reply: Reply) -> Found {
+pub(super) fn found(reply: Reply) -> Found {
     if let Reply::Found(found) = reply { found } else { panic!("{reply:?}") }
 }
 

@@ -123,3 +123,23 @@ fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
         cluster.step(0, received(from, start, message));
     }
 }
+
+#[test]
+fn a_confirmed_read_of_a_cold_value_needs_only_the_local_disk() {
+    let mut cluster = TestCluster::new(3);
+    cluster.put(0, "k", "1", &NONE);
+    cluster.kill(0);
+    cluster.start(0);
+    cluster.connect(0);
+    cluster.wait(3_000);
+    let partition_of = |key: &str| cluster.peer(0).env.cluster.partition_of(key.as_bytes());
+    let (partition, neighbor) =
+        (partition_of("k"), (0..).map(|n| format!("{n}")).find(|key| partition_of(key) == partition_of("k")));
+    cluster.get(0, &neighbor.unwrap());
+    cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
+    assert!(cluster.peer_mut(0).replica.store_mut().check_in_memory(partition, b"k").is_err());
+    cluster.sent_log = Some(Vec::new());
+    let found = cluster.found(0, "k");
+    assert_eq!((found.value, found.answered, digest_requests(&mut cluster).len()), (json("1"), 2, 1));
+    assert_eq!(cluster.peer(0).load().operations, 0);
+}

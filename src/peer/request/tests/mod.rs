@@ -1,6 +1,7 @@
 //! Tests of request coordination.
 
 mod arrays;
+mod cardinality;
 mod collections;
 mod counters;
 mod digest_reads;

@@ -68,7 +68,16 @@ fn the_index_matches_the_model() {
                     let location = Location { segment: 1, offset: last as u32, class: 0 };
                     let hint_authors = authors.iter().map(|(actor, generation)| (Actor(*actor), Generation(*generation))).collect();
                     let (position, dots) = (Lsn(last), Box::default());
-                    let hint = Hint { location, position, since_ms: 0, bytes, targets: pending_for, authors: hint_authors, dots };
+                    let hint = Hint {
+                        location,
+                        position,
+                        since_ms: 0,
+                        bytes,
+                        targets: pending_for,
+                        authors: hint_authors,
+                        dots,
+                        deltas: HintDeltas::default(),
+                    };
                     let before = model.insert(hint_key(partition, key), (last, bytes, targets, authors));
                     let old = hints.set(&hint_key(partition, key), hint, std::iter::empty());
                     assert_eq!(old.map(|old| u64::from(old.offset)), before.map(|row| row.0));

@@ -161,9 +161,6 @@ impl LiveRecords {
     }
 }
 
-/// Keys whose live records are unreadable.
-pub(in crate::storage) type CorruptKeys = Vec<(PartitionId, Bytes)>;
-
 impl Compaction {
     pub fn new(cold: Vec<ColdSegment>, seed: u64) -> Compaction {
         let unreadable = cold.iter().filter(|segment| segment.info.salt == 0).map(|segment| segment.info.id);
@@ -440,9 +437,9 @@ impl Compaction {
         Ok(Some(Relocated { from: origins.first().map_or(0, |origin| origin.segment), to: target, moves }))
     }
 
-    /// Advances the victim: keeps scanning, starts a copy, or finishes. Returns the keys left behind as corrupt.
-    pub fn advance(&mut self, cx: &mut Cx<'_>) -> CorruptKeys {
-        let Some(victim) = self.victim.filter(|_| self.copying.is_none()) else { return Vec::new() };
+    /// Advances the victim: keeps scanning, starts a copy, or finishes. Returns true if live records are left behind as corrupt.
+    pub fn advance(&mut self, cx: &mut Cx<'_>) -> bool {
+        let Some(victim) = self.victim.filter(|_| self.copying.is_none()) else { return false };
         let bytes = self.live_records.source.len() as u64;
         let is_full = cx.is_full();
         if (self.has_enough() && !is_full) || (victim.at.is_none() && bytes > 0) {
@@ -455,22 +452,25 @@ impl Compaction {
             let source = source.freeze();
             let job = CopyRecords { target, at, is_new, source: source.clone(), records: records.clone() };
             self.copying = Some(Copying { origins, source, records, job: Some(job) });
-            return Vec::new();
+            return false;
         }
         if victim.at.is_some() {
-            return Vec::new();
+            return false;
         }
         let id = victim.info.id;
         (self.victim, self.evaluation) = (None, None);
+        // The bytes that remain may be those of a dropped partition.
+        if cx.index.has_detached() && cx.index.bytes_of(id) > 0 {
+            return false;
+        }
         self.suspect.remove(&id);
         if cx.index.bytes_of(id) == 0 {
             self.note_empty(cx, id);
-            return Vec::new();
+            return false;
         }
         self.corrupt_segments.insert(id);
-        let corrupt_keys = cx.index.keys_at(|location| location.segment == id);
-        tracing::warn!(segment = id, keys = corrupt_keys.len(), "corrupt records; repairing them from the other owners");
-        corrupt_keys
+        tracing::warn!(segment = id, "corrupt records; repairing them from the other owners");
+        true
     }
 
     /// Completes a drop job.

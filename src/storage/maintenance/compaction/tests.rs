@@ -48,6 +48,7 @@ fn moved_records_survive_a_crash_at_any_point() {
                 harness.run_until_idle();
                 prop_assert_eq!(&state(&open(&copy(&harness.disk), 900).0), &state(&harness.store));
             }
+            harness.store.release_detached(&mut { usize::MAX });
             assert_counted(&harness.store);
             moved.set(moved.get() + harness.store.compacted_bytes());
             dropped.set(

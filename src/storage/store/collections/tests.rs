@@ -85,7 +85,9 @@ fn a_store_with_deltas_equals_one_without() {
                     }
                     _ => harness.work(a as usize % 6),
                 }
-                while harness.store.rehash_idle_collection(u64::MAX).is_some() {}
+                while let Some(due_ms) = harness.store.next_rehash() {
+                    harness.store.rehash_idle_collection(due_ms);
+                }
                 let expiries = keys.each_ref().map(|key| harness.store.index().expiries().get(PARTITION, key.as_ref()));
                 (keys.each_ref().map(|key| read(harness, key)), harness.store.digest(), expiries)
             });
@@ -94,6 +96,39 @@ fn a_store_with_deltas_equals_one_without() {
         Ok(())
     });
     assert!(deltas.get() > 200, "only {} deltas", deltas.get());
+}
+
+#[test]
+fn a_replacement_in_steps_equals_a_merge() {
+    let replaced = std::cell::Cell::new(0);
+    check_property(150, &(2..60u64, 0..70u64, 25..50u64, 0..70u64, 0..4u8), |(count, first, seen, racing, when)| {
+        let added = members(first..first + count);
+        let entry = pack(&Entry::new(added, (0..seen).chain(200..210).map(dot).collect()));
+        let states = [true, false].map(|is_in_steps| {
+            let mut harness = Harness::new(1);
+            harness.store.set_collection_bytes_min(0);
+            harness.store.set_step_budget(5);
+            patch(&mut harness, &KEY, 0..28, []);
+            patch(&mut harness, &KEY, (when % 2 == 0).then_some(28), [3]);
+            let mut begun = harness.store.begin_replacement(PARTITION, &KEY, &entry).unwrap().filter(|_| is_in_steps);
+            begun.iter_mut().for_each(|begun| while !harness.store.advance_replacement(PARTITION, &KEY, begun) {});
+            patch(&mut harness, &KEY, (when > 1).then_some(racing), []);
+            match begun.and_then(|begun| harness.store.finish_replacement(PARTITION, &KEY, *begun, None)) {
+                Some(_) => replaced.set(replaced.get() + 1),
+                None => drop(harness.with_reads(|store| store.apply(PARTITION, &KEY, &entry, None)).unwrap()),
+            }
+            harness.store.set_step_budget(1_000);
+            harness.store.rehash_idle_collection(u64::MAX);
+            let (live, expiry) = (harness.store.digest(), harness.store.index().expiries().get(PARTITION, &KEY));
+            let context = harness.store.index().context(PARTITION, &KEY);
+            harness.run_until_idle();
+            harness.restart();
+            (live, expiry, context, read(&mut harness, &KEY), harness.store.clock(PARTITION).clone())
+        });
+        proptest::prop_assert_eq!(&states[0], &states[1]);
+        Ok(())
+    });
+    assert!(replaced.get() > 20, "only {} replacements", replaced.get());
 }
 
 #[test]

@@ -1,0 +1,53 @@
+//! Which messages yield to others on a link: chunks, anti-entropy and hint deliveries.
+//!
+//! Later messages overtake them, so they are chosen by content and never by size: consensus and locks rely on the order of writes.
+
+use super::Peer;
+use super::request::DRAIN_NOTICE;
+use super::request::locked::key_of;
+use crate::message::{Message, OperationId, is_chunk_key};
+use crate::ring::MemberId;
+use std::collections::VecDeque;
+
+/// Several times the chunks that the other members keep in flight. The response to an older request is not bulk, which is harmless.
+const CHUNK_READS_MAX: usize = 256;
+
+/// The requests for chunks that have not been answered yet. A response has no key to tell by.
+#[derive(Default, Debug)]
+pub(super) struct ChunkReads(VecDeque<(MemberId, OperationId)>);
+
+impl ChunkReads {
+    #[inline]
+    pub fn on_request(&mut self, from: MemberId, operation: OperationId, key: &[u8]) {
+        if is_chunk_key(key) {
+            self.0.truncate(CHUNK_READS_MAX - 1);
+            self.0.push_front((from, operation));
+        }
+    }
+
+    fn take(&mut self, to: &[MemberId], operation: OperationId) -> bool {
+        let index = self.0.iter().position(|(member, other)| *other == operation && to == [*member]);
+        index.and_then(|index| self.0.remove(index)).is_some()
+    }
+}
+
+impl Peer {
+    /// Call this once for each message that is sent. If true, it belongs in the link's bulk queue, where it may be overtaken by any
+    /// later message that does not. It may change in any release.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_is_bulk(&mut self, to: &[MemberId], message: &Message) -> bool {
+        match message {
+            Message::Comparing(_) => true,
+            Message::Apply(apply) => {
+                is_chunk_key(&apply.key) || (apply.needs_sync() && self.repair.hints.is_delivery(apply.operation))
+            }
+            // Draining needs a message that follows all earlier ones, in both queues.
+            Message::Forward(forward) => forward.operation == DRAIN_NOTICE || key_of(&forward.request).is_some_and(is_chunk_key),
+            Message::Forwarded(forwarded) => forwarded.operation == DRAIN_NOTICE || self.chunk_reads.take(to, forwarded.operation),
+            Message::Fetched(fetched) => self.chunk_reads.take(to, fetched.operation),
+            Message::Agreed(agreed) => self.chunk_reads.take(to, agreed.operation),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Tasks that are too long for one step of the core. They hold their keys, and the oldest takes a step each millisecond. Only
+//! that one has partial results in memory.
+
+use super::{Replica, Task};
+use crate::peer::Now;
+use crate::ring::PartitionId;
+use crate::storage::Replacement;
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// The ticket of their queues.
+const STEPPING: u64 = u64::MAX - 1;
+/// Behind this many tasks, a replacement is applied in one step. A replica that is slower than the quorum then slows its senders.
+const QUEUE_MAX: usize = 32;
+
+type KeyId = (PartitionId, Bytes);
+
+#[derive(Default, Debug)]
+pub(super) struct Steps {
+    /// A task with a replacement resumes when that is ready. Any other resumes at each step.
+    queue: VecDeque<(KeyId, Option<Box<Replacement>>)>,
+    /// When the next step is due, in monotonic milliseconds.
+    due_ms: u64,
+    /// True while the oldest task is being resumed.
+    is_resuming: bool,
+    /// The replacement for the task that is being resumed.
+    pub ready: Option<Box<Replacement>>,
+}
+
+impl Steps {
+    pub fn is_full(&self) -> bool {
+        self.queue.len() >= QUEUE_MAX
+    }
+}
+
+impl Replica {
+    pub(super) fn wait_for_step(&mut self, now: Now, partition: PartitionId, task: Task, replacement: Option<Box<Replacement>>) {
+        let key_id = (partition, task.key().clone());
+        self.hold(key_id.clone(), STEPPING, VecDeque::from([task]));
+        if self.steps.queue.is_empty() {
+            self.steps.due_ms = now.monotonic_ms + 1;
+        }
+        match self.steps.is_resuming {
+            true => self.steps.queue.push_front((key_id, replacement)),
+            false => self.steps.queue.push_back((key_id, replacement)),
+        }
+    }
+
+    pub fn is_stepping(&self, partition: PartitionId, key: &Bytes) -> bool {
+        self.waiting.get(&(partition, key.clone())).is_some_and(|(ticket, _)| *ticket == STEPPING)
+    }
+
+    /// When [`Replica::take_step`] is next due, in monotonic milliseconds.
+    #[inline]
+    pub fn next_step(&self) -> Option<u64> {
+        (!self.steps.queue.is_empty()).then_some(self.steps.due_ms)
+    }
+
+    /// Takes a step if one is due, and returns the tasks to resume. [`Replica::end_step`] follows the first.
+    pub fn take_step(&mut self, now: Now) -> Option<(PartitionId, VecDeque<Task>)> {
+        self.next_step().filter(|due_ms| *due_ms <= now.monotonic_ms)?;
+        let (key_id, mut replacement) = self.steps.queue.pop_front()?;
+        self.steps.due_ms = now.monotonic_ms + 1;
+        if replacement.as_mut().is_some_and(|replacement| !self.store.advance_replacement(key_id.0, &key_id.1, replacement)) {
+            self.steps.queue.push_front((key_id, replacement));
+            return None;
+        }
+        (self.steps.ready, self.steps.is_resuming) = (replacement, true);
+        Some((key_id.0, self.release(&key_id, STEPPING)))
+    }
+
+    /// Also drops a replacement whose write was rejected or has to wait for something else.
+    pub fn end_step(&mut self) {
+        (self.steps.ready, self.steps.is_resuming) = (None, false);
+    }
+}

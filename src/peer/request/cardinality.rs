@@ -1,0 +1,54 @@
+//! Counts the members of a collection at the local replica, and has the others confirm that they hold the same state.
+//!
+//! The request to them is a partial read with the digest of the whole collection. A mismatch is usually a write in flight, so the
+//! read is repeated a few times before it fetches and merges the whole key.
+
+use super::Requests;
+use super::operation::{ReadParams, ReplyTo, send_reply};
+use super::read_mode::ReadMode;
+use crate::broken::mutant;
+use crate::coordinator::{LocalRead, Merged, Read, sample_reply};
+use crate::message::Reply;
+use crate::peer::env::Cx;
+use crate::peer::replica::{LocalCardinality, Replica};
+
+const ATTEMPTS_MAX: u8 = 3;
+
+impl Requests {
+    /// Ends the partial read that was to confirm `local`.
+    pub(super) fn finish_cardinality(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        mut params: ReadParams,
+        local: LocalCardinality,
+        read: &Read,
+        merged: &Merged,
+    ) {
+        let mut is_confirmed = read.is_unanimous() && merged.stood_in == 0;
+        mutant!(CountUnconfirmed, is_confirmed = true);
+        match &mut params.mode {
+            _ if is_confirmed && let ReplyTo::Write(write) = params.to => {
+                self.resume_write(cx, replica, params.partition, params.key, write);
+            }
+            _ if is_confirmed => reply_with_cardinality(cx, &params, local, merged.answered),
+            ReadMode::Cardinality { attempts, .. } if *attempts + 1 < ATTEMPTS_MAX => {
+                *attempts += 1;
+                let id = self.renumber(cx, params.id);
+                self.begin_read(cx, replica, ReadParams { id, ..params });
+            }
+            _ => self.read_whole(cx, replica, params),
+        }
+    }
+}
+
+/// Replies once the state that was counted is durable. `answered` owners are known to hold it.
+pub(super) fn reply_with_cardinality(cx: &mut Cx<'_>, params: &ReadParams, local: LocalCardinality, answered: u8) {
+    let LocalCardinality { cardinality, sample: LocalRead { entry, .. }, after } = local;
+    let merged = Merged { entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
+    let mut reply = sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins);
+    if let Reply::Found(found) = &mut reply {
+        found.add_cardinality(cardinality);
+    }
+    send_reply(cx, params.to, reply, after);
+}

@@ -1,0 +1,59 @@
+//! Builds the index of an entry, all at once or a few paths at a time.
+
+use super::IndexedEntry;
+use crate::vclock::packed::{BLOCK_LEAVES, Blocks};
+use crate::vclock::{Dot, Kind, Path, Totals, Version};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+
+#[derive(Default, Debug)]
+pub(crate) struct Indexer {
+    dots: Vec<(Dot, u32)>,
+    totals: Totals,
+    path_bytes: usize,
+    has_nested_set: bool,
+    nested_members: usize,
+    /// The member of the last value.
+    member: Path,
+}
+
+impl Indexer {
+    /// Adds all versions of the next paths.
+    pub fn add(&mut self, versions: &[Version]) {
+        let first_leaf = self.dots.len() as u32;
+        self.dots.extend(versions.iter().map(|version| version.dot).zip(first_leaf..));
+        versions.chunk_by(|a, b| a.path == b.path).for_each(|versions| self.totals.add(versions));
+        for Version { path, kind, .. } in versions {
+            self.path_bytes += path.as_bytes().len();
+            self.has_nested_set |= *kind == Kind::Element && path.depth() > 1;
+            if *kind != Kind::Term && (self.member.is_root() || !self.member.contains(path)) {
+                self.member = path.first_segment().unwrap_or_default();
+                self.nested_members += usize::from(self.member != *path);
+            }
+        }
+    }
+
+    pub fn totals(&self) -> &Totals {
+        &self.totals
+    }
+
+    /// `packed` is the encoding of the added versions. `None` if that is not in the general form.
+    pub fn finish(mut self, packed: Bytes) -> Option<IndexedEntry> {
+        Blocks::new(&packed).ok()?;
+        self.dots.sort_unstable();
+        self.dots.shrink_to_fit();
+        Some(IndexedEntry {
+            base: packed,
+            live: vec![u16::MAX; self.dots.len().div_ceil(BLOCK_LEAVES)],
+            base_dots: self.dots,
+            added: BTreeMap::new(),
+            added_paths: BTreeMap::new(),
+            path_bytes: if self.has_nested_set { self.path_bytes } else { 0 },
+            nested_members: self.nested_members,
+            totals: self.totals,
+            positions: None,
+            decoded: AtomicU64::new(0),
+        })
+    }
+}
