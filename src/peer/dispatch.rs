@@ -8,7 +8,7 @@ use super::replica::Task;
 use super::request::operation::ReplyTo;
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
-use crate::message::{FailureKind, Lsn, Message, Request, Transaction};
+use crate::message::{FailureKind, Forward, Lsn, Message, Request, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -86,13 +86,7 @@ impl Peer {
                 self.replica.on_fetch(cx, from, fetch, None)
             }
             Message::ScanAsk(request) => self.replica.on_scan_request(cx, from, &request),
-            Message::Forward(mut forward) => {
-                if let Request::Get(get) = &forward.request {
-                    self.chunk_reads.on_request(from, forward.operation, &get.key);
-                }
-                self.requests.on_forward(cx, from, forward.operation);
-                self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, LookupHint::default(), outbox);
-            }
+            Message::Forward(mut forward) => self.on_forward(now, from, &mut forward, LookupHint::default(), outbox),
             Message::Applied(applied) => {
                 cx.latency.on_applied(from);
                 for id in &applied.operations {
@@ -129,6 +123,22 @@ impl Peer {
             }
             Message::Gossip(gossip) => self.on_gossip(now, from, *gossip, outbox),
         }
+    }
+
+    /// Handles a forwarded request, and may move out of it. `lookup` is the prefetched lookup of its key.
+    pub(super) fn on_forward(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        forward: &mut Forward,
+        lookup: LookupHint,
+        outbox: &mut Vec<Effect>,
+    ) {
+        if let Request::Get(get) = &forward.request {
+            self.chunk_reads.on_request(from, forward.operation, &get.key);
+        }
+        self.requests.on_forward(&mut self.env.cx(now, outbox), from, forward.operation);
+        self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, lookup, outbox);
     }
 
     /// Handles a request from a client or a forwarding peer, and may move out of it. `lookup` is the prefetched lookup of its key.

@@ -161,6 +161,11 @@ impl Peer {
                     self.replica.apply_all(&mut self.env.cx(now, outbox), *from, (message.applies(), lookup));
                 }
             }
+            Event::Message { from, generation, message: PeerMessage::Data(Message::Forward(forward)) } if is_running => {
+                if self.accepts_from(*from, *generation) {
+                    self.on_forward(now, *from, forward, lookup.first().copied().unwrap_or_default(), outbox);
+                }
+            }
             _ => self.handle_owned(now, std::mem::replace(event, Event::Wake), outbox),
         }
     }

@@ -36,6 +36,7 @@ impl Peer {
             Some(Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. })) => {
                 slice::from_ref(operation)
             }
+            Some(Message::Forwarded(forwarded)) => slice::from_ref(&forwarded.operation),
             _ => &[],
         });
         self.requests.prefetch(operation_ids);
@@ -55,16 +56,9 @@ impl Peer {
             Event::Message { message: PeerMessage::Data(Message::Fetch(Fetch { key, mode, .. })), .. } => {
                 (key, *mode == FetchMode::Full)
             }
-            Event::Call { call: Call::Request(Request::Put(Put { key, .. })), .. } => (key, false),
-            Event::Call { call: Call::Request(Request::Update(Update { key, .. })), .. } => (key, true),
-            Event::Call { call: Call::Request(Request::Get(Get { key, r, .. })), .. } => {
-                let partition = placement.partition(key);
-                // Reads that wait for a partition digest are looked up later, when their responses are built.
-                return Some((
-                    partition,
-                    if self.requests.expects_digest_read(self.env.now, &self.replica, partition, *r) { &[] } else { key },
-                    true,
-                ));
+            Event::Call { call: Call::Request(request), .. } => return self.key_of_request(request, placement),
+            Event::Message { message: PeerMessage::Data(Message::Forward(forward)), .. } => {
+                return self.key_of_request(&forward.request, placement);
             }
             // A call that has yet to get its lock is prefetched then.
             Event::Call { call: Call::Locked(call), .. } => match &**call {
@@ -76,6 +70,17 @@ impl Peer {
             _ => return None,
         };
         Some((placement.partition(key), key, is_read))
+    }
+
+    #[inline]
+    fn key_of_request<'a>(&self, request: &'a Request, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
+        let (Request::Put(Put { key, .. }) | Request::Update(Update { key, .. }) | Request::Get(Get { key, .. })) = request else {
+            return None;
+        };
+        let partition = placement.partition(key);
+        // Reads that wait for a partition digest are looked up later, when their responses are built.
+        let is_later = matches!(request, Request::Get(get) if self.requests.expects_digest_read(self.env.now, &self.replica, partition, get.r));
+        Some((partition, if is_later { &[] } else { key }, !matches!(request, Request::Put(_))))
     }
 }
 

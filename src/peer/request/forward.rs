@@ -267,8 +267,9 @@ impl Requests {
         let is_read = !forwarding.is_write();
         self.begin(cx.now, id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
         cx.outgoing.messages().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
-        if is_read {
-            self.plan_hedge(cx, id);
+        // Whether there is another owner is checked only if the timer fires.
+        if is_read && cx.latency.credit_read() {
+            cx.latency.set_timer(cx.latency.forward_hedge_at(target, cx.now.monotonic_ms), id);
         }
     }
 
