@@ -95,6 +95,44 @@ async fn a_protocol_1_link_carries_only_its_own_kinds_and_is_refused_after_an_up
     assert_eq!(dial(&cluster.peers[0], &hello, 1).await.refused().await.code, RefusalCode::Version);
 }
 
+/// The test takes the place of a member, and forwards requests in one write.
+#[tokio::test]
+async fn replies_to_forwarded_requests_share_frames_only_from_protocol_5_on() {
+    const REQUESTS: usize = 200;
+    let mut cluster = Cluster::formed("negotiation-batches", 2).await;
+    let (_, hello) = client(&cluster.peers[1], 1).await;
+    cluster.peers[1].kill().await;
+    for (protocol, expected_frames) in [(4, REQUESTS..=REQUESTS), (5, 1..=REQUESTS / 10)] {
+        let mut link = dial(&cluster.peers[0], &hello, protocol).await;
+        wire::decode_hello(&link.frame().await.unwrap()).unwrap();
+        let (mut out, mut record, mut batch) = (BytesMut::new(), wire::BatchRecord::default(), wire::OpenBatch::default());
+        for id in 1..=REQUESTS as u64 {
+            let forward = Message::Forward(Box::new(Forward { operation: OperationId(id), request: Request::Ring }));
+            if protocol == 5 && record.encode(&forward) {
+                batch = batch.append(&record, &mut out);
+            } else {
+                wire::encode_message(&forward, &mut out).unwrap();
+            }
+        }
+        link.send(&out).await;
+        let (mut frames, mut answered) = (0, Vec::new());
+        while answered.len() < REQUESTS {
+            let (frame, before) = (link.frame().await.unwrap(), answered.len());
+            let messages = if frame.kind() == wire::ExtensionKind::Batch as u8 {
+                assert_eq!(protocol, 5);
+                wire::decode_batch(&frame).map(Result::unwrap).collect()
+            } else {
+                Vec::from_iter(wire::decode_message(&frame))
+            };
+            let id_of = |message| if let Message::Forwarded(forwarded) = message { Some(forwarded.operation.0) } else { None };
+            answered.extend(messages.into_iter().filter_map(id_of));
+            frames += usize::from(answered.len() > before);
+        }
+        assert_eq!(answered, Vec::from_iter(1..=REQUESTS as u64));
+        assert!(expected_frames.contains(&frames), "{frames} frames in protocol {protocol}");
+    }
+}
+
 #[tokio::test]
 async fn a_leaver_redirects_clients_of_both_versions_and_stays_stopped() {
     let mut cluster = Cluster::formed("negotiation-leaver", 1).await;

@@ -11,6 +11,8 @@ pub(crate) const BULK_SHARE_DIVISOR: usize = 8;
 pub const CLIENT_CONNECTIONS_MAX: usize = 4_096;
 /// Maximum connections for each of the HTTP and RESP frontends. Browsers and connection pools hold many, mostly idle.
 pub const GATEWAY_CONNECTIONS_MAX: usize = 2_048;
+/// Messages up to this size (bytes) share a frame on a link, and at most `INPUTS_PER_BATCH_MAX` of them.
+pub(crate) const BATCHED_MESSAGE_BYTES_MAX: usize = 2 << 10;
 /// Handshake timeout (milliseconds).
 pub const HELLO_DEADLINE_MS: u64 = 5_000;
 /// When closing a connection, input is read and discarded for this long (milliseconds). A few round trips let a client that is

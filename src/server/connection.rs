@@ -3,6 +3,7 @@
 use super::bulk_queue::BulkQueue;
 use crate::limits;
 use crate::transport::Writer;
+use crate::wire::{BatchRecord, OpenBatch};
 use bytes::{Buf, Bytes, BytesMut};
 use std::cell::{Cell, Ref, RefCell};
 use std::io::ErrorKind;
@@ -53,6 +54,8 @@ pub(super) struct Connection {
     socket: Writer,
     /// Encoded frames that wait for the flusher.
     queue: RefCell<BytesMut>,
+    /// The batch frame at the end of the queue, until any of the queue is written.
+    batch: Cell<OpenBatch>,
     /// Only links use it, so it does not count towards `budget`.
     bulk: RefCell<BulkQueue>,
     /// When the queue was last long. `None` if a large buffer is freed at once.
@@ -75,6 +78,7 @@ impl Connection {
         Rc::new(Connection {
             address,
             socket,
+            batch: Cell::default(),
             queue: RefCell::default(),
             bulk: RefCell::default(),
             last_burst: Cell::new(None),
@@ -107,6 +111,12 @@ impl Connection {
         encode(&mut queue);
         self.budget.add(queue.len() - before);
         !self.flush_scheduled.replace(true)
+    }
+
+    /// Like [`Connection::queue`], for a message that may share a frame with its neighbours.
+    #[inline]
+    pub(super) fn queue_record(&self, record: &BatchRecord) -> bool {
+        self.queue(|out| self.batch.set(self.batch.get().append(record, out)))
     }
 
     /// Like [`Connection::queue`], for a frame that later ones may overtake. See [`BulkQueue::push`].
@@ -144,6 +154,7 @@ impl Connection {
     /// Writes without blocking. Returns true if the queue is now empty or the connection closed.
     fn try_write(&self) -> bool {
         let mut queue = self.queue.borrow_mut();
+        self.batch.take();
         if queue.len() > RETAINED_BYTES_MAX {
             self.last_burst.set(self.last_burst.get().map(|_| Instant::now()));
         }

@@ -11,8 +11,8 @@ use crate::peer::{Event, NodeIdentity, PeerMessage};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
-    ExtensionKind, Reassembly, RefusalCode, decode_consensus, decode_control, decode_heartbeat, decode_http_address, decode_lock,
-    decode_message, decode_partial_fetch, decode_token_sync,
+    ExtensionKind, Reassembly, RefusalCode, decode_batch, decode_consensus, decode_control, decode_heartbeat, decode_http_address,
+    decode_lock, decode_message, decode_partial_fetch, decode_token_sync,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,9 @@ fn submit_frames(
     protocol: u16,
 ) -> Result<bool, String> {
     let mut driver = driver.borrow_mut();
-    for _ in 0..limits::FRAMES_PER_BATCH_MAX {
+    let mut messages = 0;
+    while messages < limits::FRAMES_PER_BATCH_MAX {
+        messages += 1;
         if !driver.is_current_link(member, link_id) {
             return Err("replaced by another link to the same member".to_string());
         }
@@ -75,7 +77,13 @@ fn submit_frames(
             return Err(refused.message);
         }
         let received = |message| Event::Message { from: member, generation, message };
-        if ExtensionKind::Consensus.matches(&frame, protocol) {
+        if ExtensionKind::Batch.matches(&frame, protocol) {
+            // An earlier message may make the peer notice a long pause, and close its links.
+            for message in decode_batch(&frame).take_while(|_| !connection.is_closed()) {
+                driver.enqueue(received(PeerMessage::Data(message.map_err(|error| error.to_string())?)));
+                messages += 1;
+            }
+        } else if ExtensionKind::Consensus.matches(&frame, protocol) {
             let message = decode_consensus(&frame).map_err(|error| error.to_string())?;
             driver.enqueue(received(PeerMessage::Consensus(Box::new(message))));
         } else if ExtensionKind::Lock.matches(&frame, protocol) {

@@ -18,10 +18,20 @@ impl<'a> Contents<'a> {
     /// The contents of a whole frame. `expected` describes the acceptable kinds, for error messages.
     #[inline]
     pub(super) fn from_frame(frame: &'a Frame, expected: &'static str) -> Result<Contents<'a>, WireError> {
-        let kind = kind(frame.kind(), expected)?;
-        let whole = frame.bytes();
         let (body, payload) = frame.parts();
-        Ok(Contents { kind, frame: whole, body, payload })
+        Contents::within(frame, frame.kind(), body, payload, expected)
+    }
+
+    /// Contents whose body and payload are slices of a frame.
+    #[inline]
+    pub(super) fn within(
+        frame: &'a Frame,
+        number: u8,
+        body: &'a [u8],
+        payload: &'a [u8],
+        expected: &'static str,
+    ) -> Result<Contents<'a>, WireError> {
+        Ok(Contents { kind: kind(number, expected)?, frame: frame.bytes(), body, payload })
     }
 
     /// The contents of a nested message. Its kind and body are inside this body, and it shares the frame's payload.

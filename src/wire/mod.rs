@@ -43,6 +43,8 @@ pub use extension::access::{
     decode_access_reply, decode_access_request, decode_token_sync, encode_access_reply, encode_access_request, encode_token_sync,
 };
 #[doc(hidden)]
+pub use extension::batch::{BatchRecord, OpenBatch, decode_batch};
+#[doc(hidden)]
 pub use extension::fragment::{Reassembly, encode_fragment};
 #[doc(hidden)]
 pub use extension::lock::{decode_lock, encode_lock};

@@ -48,10 +48,13 @@ pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireE
 /// `UnknownKind` or `Malformed`. Both peers agreed on a protocol version, so the caller must close the link.
 #[inline]
 pub fn decode_message(frame: &Frame) -> Result<Message, WireError> {
-    let contents = Contents::from_frame(frame, EXPECTED)?;
-    let operation = OperationId(frame.id());
+    read_message(frame.id(), &Contents::from_frame(frame, EXPECTED)?)
+}
+
+pub(super) fn read_message(id: u64, contents: &Contents<'_>) -> Result<Message, WireError> {
+    let operation = OperationId(id);
     Ok(match contents.kind {
-        Kind::Apply => Message::Apply(contents.read(4, |body| read_apply(operation, body, &contents))?),
+        Kind::Apply => Message::Apply(contents.read(4, |body| read_apply(operation, body, contents))?),
         Kind::ApplyAll => Message::ApplyAll(contents.read_without_payload(1, |body| read_apply_all(operation, body))?),
         Kind::Applied => Message::Applied(contents.read_without_payload(5, |body| read_applied(operation, body))?),
         Kind::Fetch => Message::Fetch(contents.read_without_payload(3, |body| read_fetch(operation, body))?),
@@ -83,22 +86,22 @@ pub fn decode_message(frame: &Frame) -> Result<Message, WireError> {
             let reply = reply::read_reply(&contents.nested(reply::EXPECTED)?)?;
             Message::Forwarded(Box::new(Forwarded { operation, reply }))
         }
-        kind if gossip::is_gossip(kind) => Message::Gossip(Box::new(gossip::read(frame.id(), &contents)?)),
+        kind if gossip::is_gossip(kind) => Message::Gossip(Box::new(gossip::read(id, contents)?)),
         Kind::FenceAsk => Message::FenceAsk(contents.read_positional::<FenceAskBody>()?.with_operation(operation)),
         Kind::FencePromise => Message::FencePromise(contents.read_positional::<FencePromiseBody>()?.with_operation(operation)),
         Kind::ActorAsk => Message::ActorAsk(contents.read_positional::<ActorBody>()?.into_request()),
         Kind::ActorDenial => Message::ActorDenial(contents.read_positional::<ActorBody>()?.into_denial()),
-        _ => match exchange::read(operation, &contents)? {
+        _ => match exchange::read(operation, contents)? {
             Some(exchange) => Message::Comparing(Box::new(exchange)),
             None => return Err(contents.unexpected(EXPECTED)),
         },
     })
 }
 
-const EXPECTED: &str = "message between peers";
+pub(super) const EXPECTED: &str = "message between peers";
 
 #[inline]
-fn kind_and_id(message: &Message) -> (Kind, OperationId) {
+pub(super) fn kind_and_id(message: &Message) -> (Kind, OperationId) {
     match message {
         Message::Apply(apply) => (Kind::Apply, apply.operation),
         Message::ApplyAll(batch) => (Kind::ApplyAll, batch[0].operation),
@@ -124,7 +127,7 @@ fn kind_and_id(message: &Message) -> (Kind, OperationId) {
 
 /// The raw bytes that follow the body.
 #[inline]
-fn payload(message: &Message) -> &[u8] {
+pub(super) fn payload(message: &Message) -> &[u8] {
     match message {
         Message::Apply(Apply { entry, .. }) | Message::Fetched(Fetched { entry, .. }) => entry,
         Message::Forward(forward) => request::request_payload(&forward.request),
@@ -153,7 +156,7 @@ fn body_bytes(message: &Message) -> usize {
     SMALL_FIELDS_BYTES + variable_bytes
 }
 
-fn write_body(message: &Message, out: &mut BytesMut) {
+pub(super) fn write_body(message: &Message, out: &mut BytesMut) {
     match message {
         Message::Apply(apply) => BodyWriter::write(out, |out| write_apply(apply, out)),
         Message::ApplyAll(batch) => BodyWriter::write(out, |out| write_apply_all(batch, out)),

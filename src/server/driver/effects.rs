@@ -1,10 +1,10 @@
 //! Executes the peer's effects.
 
-use super::Driver;
+use super::{Driver, LinkState};
 use crate::message::{Message, Recipients};
 use crate::peer::{Effect, Origin, PeerMessage, Response};
 use crate::ring::MemberId;
-use crate::server::connection::queue_for_all;
+use crate::server::connection::{Connection, queue_for_all};
 use crate::wire::{self, ExtensionKind, WireError};
 use bytes::BytesMut;
 
@@ -68,7 +68,7 @@ impl Driver {
     fn send(&mut self, to: &[MemberId], message: &PeerMessage) {
         match message {
             PeerMessage::Data(message) if self.peer.take_is_bulk(to, message) => self.send_bulk(to, message),
-            PeerMessage::Data(message) => self.send_frame(to, |out| wire::encode_message(message, out)),
+            PeerMessage::Data(message) => self.send_data(to, message),
             PeerMessage::PartialFetch(partial) => {
                 self.send_extension(ExtensionKind::PartialFetch, to, &|out| wire::encode_partial_fetch(partial, out))
             }
@@ -97,6 +97,24 @@ impl Driver {
         self.send_frame(&to, encode);
     }
 
+    /// Small messages to one member share a frame, if its protocol allows.
+    fn send_data(&mut self, to: &[MemberId], message: &Message) {
+        if !self.record.encode(message) {
+            return self.send_frame(to, |out| wire::encode_message(message, out));
+        }
+        for (member, LinkState { connection, protocol, .. }) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
+            let needs_flush = if ExtensionKind::Batch.is_in(*protocol) {
+                connection.queue_record(&self.record)
+            } else {
+                connection.queue(|out| report_oversized(to, wire::encode_message(message, out)))
+            };
+            if needs_flush {
+                self.unflushed.push(connection.clone());
+            }
+            self.close_if_overflowing(*member, connection);
+        }
+    }
+
     fn send_bulk(&mut self, to: &[MemberId], message: &Message) {
         let mut frame = BytesMut::new();
         report_oversized(to, wire::encode_message(message, &mut frame));
@@ -121,8 +139,14 @@ impl Driver {
 
     #[inline]
     fn close_overflowing_links(&self, to: &[MemberId]) {
-        let links = to.iter().filter_map(|member| Some((member, &self.links.get(member)?.connection)));
-        for (member, connection) in links.filter(|(_, connection)| connection.queued_bytes() > self.link_queue_bytes_max) {
+        for (member, link) in to.iter().filter_map(|member| self.links.get_key_value(member)) {
+            self.close_if_overflowing(*member, &link.connection);
+        }
+    }
+
+    #[inline]
+    fn close_if_overflowing(&self, member: MemberId, connection: &Connection) {
+        if connection.queued_bytes() > self.link_queue_bytes_max {
             tracing::warn!(%member, "closed a link: the peer is not reading its messages");
             connection.close();
         }

@@ -25,6 +25,7 @@ use crate::object::ObjectUsage;
 use crate::peer::{DurabilityQueue, Effect, Event, HandshakeVerdict, NodeIdentity, Origin, Peer, PeerMessage, Response};
 use crate::ring::MemberId;
 use crate::vclock::Generation;
+use crate::wire::BatchRecord;
 use slotmap::{DefaultKey, Key, SlotMap};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,6 +64,8 @@ pub(super) struct Driver {
     held_messages: DurabilityQueue<(Recipients, PeerMessage)>,
     /// Connections with queued data for the flusher.
     unflushed: Vec<Rc<Connection>>,
+    /// The last message that was sent in a batch frame.
+    record: BatchRecord,
     phase: Phase,
     /// None once the server has stopped.
     disk: Option<DiskThreads>,
@@ -143,6 +146,7 @@ impl Driver {
             held_replies: DurabilityQueue::default(),
             held_messages: DurabilityQueue::default(),
             unflushed: Vec::new(),
+            record: BatchRecord::default(),
             phase: Phase::Serving,
             disk: Some(disk),
             logged_refusals: BTreeSet::new(),

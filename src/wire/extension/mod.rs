@@ -1,6 +1,7 @@
 //! Frames added after protocol version 1. Each may be sent only on a connection that negotiated its version or a newer one.
 
 pub(super) mod access;
+pub(super) mod batch;
 pub(super) mod fragment;
 pub(super) mod lock;
 pub(super) mod partial_fetch;
@@ -66,6 +67,8 @@ pub enum ExtensionKind {
     Heartbeat = 102,
     /// A piece of a frame that yields to others, on a link.
     Fragment = 103,
+    /// Several small messages, on a link.
+    Batch = 104,
 }
 
 impl ExtensionKind {
@@ -90,6 +93,7 @@ impl ExtensionKind {
         Self::Lock,
         Self::Heartbeat,
         Self::Fragment,
+        Self::Batch,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -109,7 +113,7 @@ impl ExtensionKind {
             }
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
-            Self::Heartbeat | Self::Fragment => protocol >= PROTOCOL_HEARTBEATS,
+            Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
         }
     }
 
@@ -124,7 +128,7 @@ impl ExtensionKind {
             Self::AdminRequest | Self::AdminReply | Self::Control | Self::HttpAddress => MEMBERSHIP_BODY_BYTES_MAX,
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
             Self::Authenticate | Self::Authenticated | Self::AccessRequest => CREDENTIAL_BODY_BYTES_MAX,
-            Self::StreamData | Self::Fragment => 0,
+            Self::StreamData | Self::Fragment | Self::Batch => 0,
             Self::Transaction | Self::StreamRequest => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,
         }

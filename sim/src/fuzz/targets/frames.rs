@@ -7,15 +7,15 @@ use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use henge::message::{KeyResult, Message};
 use henge::wire::{
-    Frame, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply, decode_admin_request,
-    decode_authenticate, decode_authenticated, decode_consensus, decode_control, decode_heartbeat, decode_hello,
-    decode_http_address, decode_lock, decode_message, decode_partial_fetch, decode_proof, decode_refused, decode_reply,
-    decode_request, decode_stream_data, decode_stream_reply, decode_stream_request, decode_token_sync, decode_transaction,
-    decode_transaction_reply, encode_access_reply, encode_access_request, encode_admin_reply, encode_admin_request,
-    encode_authenticate, encode_authenticated, encode_consensus, encode_control, encode_fragment, encode_heartbeat, encode_hello,
-    encode_http_address, encode_lock, encode_message, encode_partial_fetch, encode_proof, encode_refused, encode_reply,
-    encode_request, encode_stream_data, encode_stream_reply, encode_stream_request, encode_token_sync, encode_transaction,
-    encode_transaction_reply, take_frame, take_stream_data_header,
+    BatchRecord, Frame, OpenBatch, Reassembly, WireError, decode_access_reply, decode_access_request, decode_admin_reply,
+    decode_admin_request, decode_authenticate, decode_authenticated, decode_batch, decode_consensus, decode_control,
+    decode_heartbeat, decode_hello, decode_http_address, decode_lock, decode_message, decode_partial_fetch, decode_proof,
+    decode_refused, decode_reply, decode_request, decode_stream_data, decode_stream_reply, decode_stream_request,
+    decode_token_sync, decode_transaction, decode_transaction_reply, encode_access_reply, encode_access_request,
+    encode_admin_reply, encode_admin_request, encode_authenticate, encode_authenticated, encode_consensus, encode_control,
+    encode_fragment, encode_heartbeat, encode_hello, encode_http_address, encode_lock, encode_message, encode_partial_fetch,
+    encode_proof, encode_refused, encode_reply, encode_request, encode_stream_data, encode_stream_reply, encode_stream_request,
+    encode_token_sync, encode_transaction, encode_transaction_reply, take_frame, take_stream_data_header,
 };
 use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
@@ -80,6 +80,15 @@ pub(super) fn targets() -> Vec<Target> {
         body("partial-fetches", || frames_of_kinds(100..=100), check_partial_fetch, result_memory_max),
         body("locks", || frames_of_kinds(101..=101), check_lock, list_memory_max),
         body("heartbeats", || frames_of_kinds(102..=102), check_heartbeat, list_memory_max),
+        Target {
+            name: "batches",
+            seeds: batches,
+            dictionary: DICTIONARY,
+            fix_up: |frame| fix_up_batch(frame),
+            mutate_structure: no_structure,
+            check: check_batch,
+            memory_max: list_memory_max,
+        },
         Target {
             name: "fragments",
             seeds: || frames_of_kinds(MESSAGES).into_iter().zip(0..).map(|(frame, size)| [vec![size], frame].concat()).collect(),
@@ -216,6 +225,48 @@ fn check_stream(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     }
     let class = outcome_class(error.as_deref().unwrap_or("whole"), &[frames.len()]);
     Ok(if error.is_some() { Outcome::Rejected(class) } else { Outcome::Accepted(class) })
+}
+
+/// Batch frames of up to three messages.
+fn batches() -> Vec<Vec<u8>> {
+    let decode = |frame: &Vec<u8>| decode_message(&read(&frame.clone().into()).ok()?).ok();
+    let messages = Vec::from_iter(frames_of_kinds(MESSAGES).iter().filter_map(decode));
+    let batch_of = |messages: &[Message]| Some(encode_batches(messages)?.to_vec());
+    messages.chunks(1).chain(messages.chunks(3)).filter_map(batch_of).collect()
+}
+
+/// `None` if a message needs a frame of its own.
+fn encode_batches(messages: &[Message]) -> Option<BytesMut> {
+    let (mut out, mut record, mut batch) = (BytesMut::new(), BatchRecord::default(), OpenBatch::default());
+    for message in messages {
+        batch = record.encode(message).then(|| batch.append(&record, &mut out))?;
+    }
+    Some(out)
+}
+
+/// Makes everything after the header the payload.
+fn fix_up_batch(frame: &mut [u8]) {
+    fix_up_frame(frame);
+    frame.iter_mut().take(HEADER_BYTES).skip(13).for_each(|byte| *byte = 0);
+}
+
+fn check_batch(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let Ok(Some(frame)) = take_frame(&mut input.into(), FRAME_BYTES_MAX) else {
+        return Ok(Outcome::Rejected(outcome_class("cut", &[])));
+    };
+    let messages: Vec<Message> = match probe.decode(|| decode_batch(&frame).collect()) {
+        Ok(messages) => messages,
+        Err(error) => return Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[]))),
+    };
+    let Some(mut written) = encode_batches(&messages) else { return Ok(Outcome::Accepted(outcome_class("not sent so", &[]))) };
+    let mut round_tripped = Vec::new();
+    while let Some(frame) = take_frame(&mut written, FRAME_BYTES_MAX).map_err(|error| error.to_string())? {
+        round_tripped.extend(decode_batch(&frame).collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?);
+    }
+    if round_tripped != messages {
+        return Err(format!("{messages:?} round-trip to {round_tripped:?}"));
+    }
+    Ok(Outcome::Accepted(outcome_class("batch", &[messages.len(), input.len()])))
 }
 
 /// The first byte is the size of the fragments. What they are joined to must be the bytes that were sent.
