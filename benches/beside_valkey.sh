@@ -1,32 +1,34 @@
 #!/usr/bin/env bash
-# Runs stock redis-benchmark against one of three peers (N=3, R=W=2, --sync always), and against a Valkey or Redis primary with two
-# replicas and `appendfsync always`. The stores take turns, and each cell is the median of its runs.
+# Runs stock redis-benchmark against one of three peers (N=3, R=W=2, --sync always), against the same of another build, and against a
+# Valkey primary with two replicas and `appendfsync always`. The stores take turns, and each cell is the median of its runs.
 #
-# Needs target/dist/henge (or HENGE=...), redis-benchmark, redis-cli, and valkey-server or redis-server (or SERVER=...).
-# Settings by environment: REQUESTS (500000), REPEATS (6), BASE_PORT (7700). Everything listens on loopback.
+# Needs target/dist/henge (or HENGE=...), another build in BASELINE=..., redis-benchmark, redis-cli, python3, and valkey-server or
+# redis-server 7.2+ (or SERVER=...). Settings by environment: REQUESTS (500000), REPEATS (6), BASE_PORT (7700). All listen on loopback.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=/dev/null
 source benches/cluster.sh
 
-henge=${HENGE:-target/dist/henge}
+declare -A program=([henge]=${HENGE:-target/dist/henge} [baseline]=${BASELINE:?set it to the build to compare with})
 server=${SERVER:-$(command -v valkey-server || command -v redis-server)}
 requests=${REQUESTS:-500000}
 base=${BASE_PORT:-7700}
-primary=$((base + 11))
-peer=$((base + 201))
+primary=$((base + 21))
+declare -A port=([henge]=$((base + 201)) [baseline]=$((base + 211)) [valkey]=$primary)
 
 work=$(mktemp -d)
 trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT
 
-"$henge" up --peers 3 --base-port "$base" --dir "$work/henge" >"$work/henge.log" 2>&1 &
-wait_for_cluster $! "$work/henge.log"
-for port in $primary $((primary + 1)) $((primary + 2)); do
-    mkdir "$work/$port"
+for build in henge baseline; do
+    "${program[$build]}" up --peers 3 --base-port $((port[$build] - 201)) --dir "$work/$build" >"$work/$build.log" 2>&1 &
+    wait_for_cluster $! "$work/$build.log"
+done
+for own in $primary $((primary + 1)) $((primary + 2)); do
+    mkdir "$work/$own"
     role=()
-    ((port == primary)) || role=(--replicaof 127.0.0.1 "$primary")
-    "$server" --port "$port" --bind 127.0.0.1 --dir "$work/$port" --appendonly yes --appendfsync always --save '' \
-        --repl-diskless-sync-delay 0 "${role[@]}" >"$work/$port.log" 2>&1 &
+    ((own == primary)) || role=(--replicaof 127.0.0.1 "$primary")
+    "$server" --port "$own" --bind 127.0.0.1 --dir "$work/$own" --appendonly yes --appendfsync always --save '' \
+        --repl-diskless-sync-delay 0 "${role[@]}" >"$work/$own.log" 2>&1 &
 done
 deadline=$((SECONDS + 30))
 until [[ $(redis-cli -p "$primary" info replication 2>&1 | grep -c state=online) == 2 ]]; do
@@ -43,26 +45,37 @@ cells=(
     "MGET of 10|5|MGET $key $key $key $key $key $key $key $key $key $key"
     "SET EX|1|SET session:__rand_int__ $value EX 3600"
     "INCR|2|INCR counter:__rand_int__"
+    "SET, WAITAOF||"
 )
-# The store that goes second shares the disk with the background work of the other, so the order alternates.
-ports=("$peer" "$primary")
+
+measure() { # STORE DIVISOR COMMAND
+    local words after=()
+    read -ra words <<<"$3"
+    if [[ -n $3 ]]; then
+        # redis-benchmark stops at the first error reply.
+        redis-benchmark -p "${port[$1]}" -c 50 -P 16 -r 50000 -n $((requests / $2)) --csv "${words[@]}" | tail -n 1 | cut -d '"' -f 4
+    else
+        # Equal guarantees: a write is synced on two nodes. redis-benchmark cannot end a pipeline with another command.
+        [[ $1 != valkey ]] || after=(--after 'WAITAOF 1 1 0')
+        python3 benches/resp/load.py 'SET durable:# VALUE' --ports "${port[$1]}" --seconds 3 "${after[@]}" | cut -d ' ' -f 1
+    fi
+}
+
+# A store shares the disk with the background work of the one before it, so the order rotates.
+stores=(henge baseline valkey)
 for _ in $(seq "${REPEATS:-6}"); do
     for cell in "${cells[@]}"; do
         IFS='|' read -r name divisor command <<<"$cell"
-        read -ra words <<<"$command"
-        for port in "${ports[@]}"; do
-            # redis-benchmark stops at the first error reply.
-            redis-benchmark -p "$port" -c 50 -P 16 -r 50000 -n $((requests / divisor)) --csv "${words[@]}" |
-                tail -n 1 | cut -d '"' -f 4 >>"$work/$name.$port"
-        done
+        for store in "${stores[@]}"; do measure "$store" "$divisor" "$command" >>"$work/$name.$store"; done
     done
-    ports=("${ports[1]}" "${ports[0]}")
+    stores=("${stores[@]:1}" "${stores[0]}")
 done
 
 "$server" --version
-printf '%-12s %10s %10s %6s\n' 'per second' henge "$(basename "$server" -server)" ratio
+printf '%-12s %10s %10s %10s %12s %12s\n' 'per second' henge baseline valkey '/ baseline' '/ valkey'
 for cell in "${cells[@]}"; do
     name=${cell%%|*}
-    awk -v name="$name" -v ours="$(median <"$work/$name.$peer")" -v theirs="$(median <"$work/$name.$primary")" \
-        'BEGIN { printf "%-12s %10.0f %10.0f %6.2f\n", name, ours, theirs, ours / theirs }'
+    awk -v name="$name" -v ours="$(median <"$work/$name.henge")" -v old="$(median <"$work/$name.baseline")" \
+        -v theirs="$(median <"$work/$name.valkey")" \
+        'BEGIN { printf "%-12s %10.0f %10.0f %10.0f %12.2f %12.2f\n", name, ours, old, theirs, ours / old, ours / theirs }'
 done

@@ -34,8 +34,8 @@ def encode(command: str) -> bytes:
     return text.replace("#" * KEY_DIGITS, f"%0{KEY_DIGITS}d").encode()
 
 
-def batches(script: str, pipeline: int, keys: int, once: bool) -> Iterator[bytes]:
-    template = b"".join(map(encode, script.split(";"))) * pipeline
+def batches(script: str, pipeline: int, keys: int, once: bool, after: list[str]) -> Iterator[bytes]:
+    template = b"".join(map(encode, script.split(";") * pipeline + after))
     count = script.count("#") * pipeline
     starts = range(0, keys, max(count, 1))
     for start in starts if once else itertools.cycle(starts):
@@ -45,7 +45,7 @@ def batches(script: str, pipeline: int, keys: int, once: bool) -> Iterator[bytes
 def count_replies(data: bytes) -> int:
     """Counts complete replies without parsing them, which would take CPU time from the peers.
 
-    Only VALUE and the two results of a block may span several lines.
+    Only VALUE and the two results of a block or of WAITAOF may span several lines.
     """
     return data.count(b"\n") - data.count(b"$%d\r\n" % len(VALUE)) - 2 * data.count(b"*2\r\n")
 
@@ -87,15 +87,17 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=50_000)
     parser.add_argument("--seconds", type=float, default=float("inf"))
     parser.add_argument("--once", action="store_true", help="stop after the last key")
+    parser.add_argument("--after", action="append", default=[], help="a command that ends each pipeline, and is not counted")
     options = parser.parse_args()
 
     ports = itertools.islice(itertools.cycle(options.ports), options.clients)
     clients = [Client(socket.create_connection(("127.0.0.1", port))) for port in ports]
     for client in clients:
         client.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    requests = batches(options.script, options.pipeline, options.keys, options.once)
+    requests = batches(options.script, options.pipeline, options.keys, options.once, options.after)
     started = time.perf_counter()
-    latencies, errors = run(clients, requests, len(options.script.split(";")) * options.pipeline, options.seconds)
+    replies = len(options.script.split(";")) * options.pipeline + len(options.after)
+    latencies, errors = run(clients, requests, replies, options.seconds)
     rate = (len(latencies) * options.pipeline - errors) / (time.perf_counter() - started)
     print(f"{rate:.0f} {statistics.median(latencies) * 1000:.4f} {errors}")
 
