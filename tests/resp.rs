@@ -19,6 +19,7 @@ mod objects;
 mod ordering;
 mod races;
 mod samples;
+mod threads;
 
 use crate::harness;
 use crate::harness::{Cluster, Folder, Peer, free_ports, json, put, tools, until};

@@ -7,7 +7,9 @@ use super::size::{format_size, parse_size};
 use super::{Exit, GlobalArgs, cgroup};
 use crate::limits;
 use crate::message::SyncMode;
+use crate::server::{available_cores, default_frontend_threads};
 use clap::ArgMatches;
+use clap::builder::RangedI64ValueParser;
 use clap::parser::ValueSource;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
@@ -94,6 +96,12 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_RESP_LINEARIZABLE", value_name = "PREFIX", help_heading = "HTTP and Redis frontends")]
     #[serde(deserialize_with = "deserialize_repeated")]
     pub resp_linearizable: Option<Vec<String>>,
+    /// Threads for HTTP and Redis clients and for streams; 0 serves them on the peer's own thread [default: two fewer than the
+    /// usable cores, at most 4]
+    #[arg(long, env = "HENGE_FRONTEND_THREADS", value_name = "COUNT", value_parser = frontend_threads_parser())]
+    #[arg(help_heading = "HTTP and Redis frontends")]
+    #[serde(deserialize_with = "deserialize_frontend_threads")]
+    pub frontend_threads: Option<u8>,
     /// File containing a token with write rights; HTTP and Redis clients must then present it or one from `henge token create`
     #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE", help_heading = "HTTP and Redis frontends")]
     pub client_token_file: Option<PathBuf>,
@@ -188,6 +196,7 @@ impl PeerOptions {
             memory: Some(cgroup::default_memory(cgroup::memory_limit(), 1)),
             unload_after: Some((limits::UNLOAD_AFTER_MS / 1_000) as u32),
             object_lease: Some(limits::OBJECT_LEASE_MS),
+            frontend_threads: Some(default_frontend_threads(available_cores())),
             tls_optional: Some(false),
             insecure: Some(false),
             no_hedge: Some(false),
@@ -382,6 +391,18 @@ fn deserialize_weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Resu
         }
         weight => Ok(weight),
     }
+}
+
+pub(super) fn frontend_threads_parser() -> RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(0..=i64::from(limits::FRONTEND_THREADS_MAX))
+}
+
+fn deserialize_frontend_threads<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u8>, D::Error> {
+    let check = |count: i64| {
+        let message = || format!("invalid frontend-threads {count}: expected a number from 0 to {}", limits::FRONTEND_THREADS_MAX);
+        u8::try_from(count).ok().filter(|count| *count <= limits::FRONTEND_THREADS_MAX).ok_or_else(|| D::Error::custom(message()))
+    };
+    Option::<i64>::deserialize(deserializer)?.map(check).transpose()
 }
 
 fn deserialize_seconds<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {

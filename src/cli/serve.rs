@@ -135,6 +135,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         seeds: addresses("--seeds", &options.seeds)?,
         object_lease: options.object_lease.map(Duration::from_millis),
         http_advertise: http_advertise.transpose()?,
+        frontend_threads: options.frontend_threads,
         ..ServeOptions::default()
     };
     Ok((config, serve_options, gateways(options, client_token)?))

@@ -5,7 +5,7 @@ mod security;
 
 use super::form::parse_partitions;
 use super::layout::plural;
-use super::options::{PeerOptions, format_lease, format_sync, parse_lease, parse_memory, parse_sync};
+use super::options::{PeerOptions, format_lease, format_sync, frontend_threads_parser, parse_lease, parse_memory, parse_sync};
 use super::signals::{StopSignals, ignored, on_reload_signals};
 use super::size::format_size;
 use super::{Exit, GlobalArgs, cgroup, cluster, output};
@@ -14,7 +14,7 @@ use crate::gateway::http::AllowedHost;
 use crate::gateway::resp;
 use crate::limits;
 use crate::message::{Status, SyncMode};
-use crate::server::{TlsFiles, data_dir};
+use crate::server::{TlsFiles, available_cores, data_dir, default_frontend_threads};
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use roster::{PEERS_MAX, Roster, peer_name, peer_numbers};
@@ -58,6 +58,9 @@ pub struct Args {
     /// Use TLS and require tokens; writes DIR/tls/ca.pem and DIR/admin.token, and stays on for this --dir
     #[arg(long, help_heading = "Network")]
     tls: bool,
+    /// Threads per peer for HTTP and Redis clients and for streams [default: from each peer's share of the cores]
+    #[arg(long, value_name = "COUNT", value_parser = frontend_threads_parser(), help_heading = "Network")]
+    frontend_threads: Option<u8>,
     /// Disable hedged reads
     #[arg(long, help_heading = "Network")]
     no_hedge: bool,
@@ -91,6 +94,7 @@ pub async fn run(mut args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     on_reload_signals(|signal| output::eprint_line(ignored(signal)))?;
     let numbers = peer_numbers(&args);
     args.memory = args.memory.or_else(|| memory_share(numbers.len() as u16));
+    args.frontend_threads = args.frontend_threads.or_else(|| thread_share(numbers.len()));
     if global.tls_cert.is_some() || global.tls_key.is_some() {
         return Err(Exit::new(Exit::USAGE, "`henge up --tls` makes its own certificates; omit --tls-cert and --tls-key"));
     }
@@ -121,10 +125,20 @@ pub async fn run(mut args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
 /// Each peer's share of the cgroup that they all run in. `None` if the usual default fits, or the peers inherit a setting.
 fn memory_share(peers: u16) -> Option<u64> {
-    let file = std::env::var_os("HENGE_CONFIG").and_then(|file| PeerOptions::from_file(Path::new(&file)).ok());
-    let is_inherited = std::env::var_os("HENGE_MEMORY").is_some() || file.is_some_and(|file| file.memory.is_some());
     let share = cgroup::default_memory(cgroup::memory_limit(), peers);
-    (share < limits::MEMORY_BYTES_DEFAULT && !is_inherited).then_some(share)
+    (share < limits::MEMORY_BYTES_DEFAULT && !is_inherited("HENGE_MEMORY", |file| file.memory.is_some())).then_some(share)
+}
+
+/// The same for the frontend threads, from each peer's share of the cores.
+fn thread_share(peers: usize) -> Option<u8> {
+    let [alone, share] = [1, peers.max(1)].map(|peers| default_frontend_threads(available_cores() / peers));
+    (share < alone && !is_inherited("HENGE_FRONTEND_THREADS", |file| file.frontend_threads.is_some())).then_some(share)
+}
+
+/// True if the peers get an option from this variable, or from their configuration file.
+fn is_inherited(variable: &str, is_in_file: impl FnOnce(PeerOptions) -> bool) -> bool {
+    let file = std::env::var_os("HENGE_CONFIG").and_then(|file| PeerOptions::from_file(Path::new(&file)).ok());
+    std::env::var_os(variable).is_some() || file.is_some_and(is_in_file)
 }
 
 /// A peer's launch configuration.
@@ -166,6 +180,9 @@ impl PeerSpec {
         }
         if let Some(lease_ms) = args.object_lease {
             arguments.extend(["--object-lease".to_string(), format_lease(lease_ms)]);
+        }
+        if let Some(count) = args.frontend_threads {
+            arguments.extend(["--frontend-threads".to_string(), count.to_string()]);
         }
         if args.no_hedge {
             arguments.push("--no-hedge".to_string());

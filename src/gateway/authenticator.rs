@@ -20,6 +20,11 @@ impl Authenticator {
         authenticator
     }
 
+    /// The same, with the client of another thread.
+    pub(super) fn with_client(&self, client: LocalClient) -> Authenticator {
+        Authenticator { client, token: self.token.clone() }
+    }
+
     pub(super) fn requires_token(&self) -> bool {
         self.client.access().requires_token(self.token.as_ref())
     }

@@ -11,6 +11,13 @@ pub(crate) const BULK_SHARE_DIVISOR: usize = 8;
 pub const CLIENT_CONNECTIONS_MAX: usize = 4_096;
 /// Maximum connections for each of the HTTP and RESP frontends. Browsers and connection pools hold many, mostly idle.
 pub const GATEWAY_CONNECTIONS_MAX: usize = 2_048;
+/// Maximum frontend threads. Each gets an equal share of [`RESP_REQUESTS_MAX`](super::RESP_REQUESTS_MAX), which must fit a full
+/// pipeline.
+pub(crate) const FRONTEND_THREADS_MAX: u8 = 16;
+/// Requests that the core takes from one frontend thread before it serves its links and the other threads.
+pub(crate) const PORT_REQUESTS_PER_TURN: usize = 1_024;
+/// A batch runs once its messages may end this many operations, so that their responses stay in the CPU cache.
+pub(crate) const RESPONSES_PER_BATCH_MAX: usize = 128;
 /// Messages up to this size (bytes) share a frame on a link, and at most `INPUTS_PER_BATCH_MAX` of them.
 pub(crate) const BATCHED_MESSAGE_BYTES_MAX: usize = 2 << 10;
 /// Handshake timeout (milliseconds).

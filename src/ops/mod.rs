@@ -9,6 +9,10 @@
 
 mod attempts;
 mod backend;
+#[cfg(feature = "server")]
+mod brief;
+#[cfg(feature = "server")]
+mod concurrent;
 pub(crate) mod patch;
 mod read;
 #[cfg(feature = "server")]
@@ -27,6 +31,10 @@ mod write;
 
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
+#[cfg(feature = "server")]
+pub use brief::{BriefReply, ValueReads};
+#[cfg(feature = "server")]
+pub(crate) use concurrent::for_each_concurrent;
 pub(crate) use read::{Consistency, Part, check_no_object, explain};
 pub use read::{Lookup, Read};
 pub(crate) use retry::{Retry, is_transient};

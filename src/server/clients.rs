@@ -11,10 +11,13 @@ use crate::auth::{AccessRequest, Action};
 use crate::limits;
 use crate::message::{Failure, FailureKind};
 use crate::peer::{Call, Response};
+use crate::transport::linger;
 use crate::wire::{
     ExtensionError, ExtensionKind, Frame, RefusalCode, Refused, StreamReply, StreamRequest, WireError, decode_access_request,
     decode_admin_request, decode_request, decode_stream_request, decode_transaction, encode_access_reply, encode_stream_reply,
 };
+use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -22,27 +25,44 @@ use tokio::time::timeout;
 pub(super) async fn serve_client(driver: SharedDriver, established: Established, principal: Principal) {
     let Established { mut reader, connection, protocol } = established;
     let client = driver.borrow_mut().add_client(connection.clone(), protocol, principal.clone());
-    let ending = match client {
-        Some(client) => {
-            let client = Client { id: client, protocol, principal: &principal };
-            let ending = tokio::select! {
-                biased;
-                ending = serve_requests(&driver, &mut reader, &connection, client) => ending,
-                () = principal.clone().expelled() => Ending::Closed,
-            };
-            driver.borrow_mut().remove_client(client.id);
-            ending
-        }
-        None => Ending::Refused(Refused::too_many_connections(limits::CLIENT_CONNECTIONS_MAX)),
+    let Some(id) = client else {
+        return refuse(connection, reader, Refused::too_many_connections(limits::CLIENT_CONNECTIONS_MAX)).await;
+    };
+    let mut expelled = pin!(principal.clone().expelled());
+    let ending = tokio::select! {
+        biased;
+        ending = serve_requests(&driver, &mut reader, &connection, Client { id, protocol, principal: &principal }) => ending,
+        () = &mut expelled => Ending::Closed,
     };
     match ending {
-        Ending::Closed => return connection.close(),
-        Ending::Streamed => {}
+        Ending::Closed => {
+            driver.borrow_mut().remove_client(id);
+            connection.close();
+        }
         Ending::Refused(refused) => {
-            tracing::debug!(address = %connection.address, reason = %refused.message, "closed a client connection");
-            handshake::reject(&connection, &refused);
+            driver.borrow_mut().remove_client(id);
+            refuse(connection, reader, refused).await;
+        }
+        Ending::Stream(local, request, transfer) => {
+            let stream = Box::pin(serve_stream(&local, reader.into_stream_input(), connection.socket(), request, transfer));
+            let input = tokio::select! {
+                biased;
+                input = stream => input,
+                () = expelled => None,
+            };
+            driver.borrow_mut().remove_client(id);
+            // Dropping it shuts down the write half. The client may still be uploading.
+            drop(connection);
+            if let Some(mut input) = input {
+                linger(&mut input).await;
+            }
         }
     }
+}
+
+async fn refuse(connection: Rc<Connection>, reader: FrameReader, refused: Refused) {
+    tracing::debug!(address = %connection.address, reason = %refused.message, "closed a client connection");
+    handshake::reject(&connection, &refused);
     // Dropping it shuts down the write half.
     drop(connection);
     reader.linger().await;
@@ -61,8 +81,8 @@ struct Client<'a> {
 enum Ending {
     /// Nothing more can be delivered.
     Closed,
-    /// The last frame of a stream has been sent, perhaps while the client is still uploading.
-    Streamed,
+    /// The stream with this request ID takes it over.
+    Stream(Box<LocalClient>, u64, Transfer),
     /// The server must send this and close it.
     Refused(Refused),
 }
@@ -83,12 +103,7 @@ async fn serve_requests(driver: &SharedDriver, reader: &mut FrameReader, connect
                 let _ = timeout(Duration::from_millis(limits::RETRY_AFTER_MS.into()), connection.closed()).await;
                 has_waited = true;
             }
-            NextAction::Stream(local, id, transfer) => {
-                // Boxed, so that other connections do not pay for its state.
-                return Box::pin(serve_stream(&local, reader, connection.socket(), id, transfer))
-                    .await
-                    .map_or(Ending::Closed, |()| Ending::Streamed);
-            }
+            NextAction::Stream(local, id, transfer) => return Ending::Stream(local, id, transfer),
             NextAction::Access(id, request) => {
                 driver.borrow_mut().begin_request(client.id);
                 let reply = Box::pin(serve_access_request(driver, client.principal, &connection.address, *request)).await;

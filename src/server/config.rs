@@ -1,7 +1,8 @@
 //! Server configuration and errors.
 
+use super::workers::{available_cores, default_frontend_threads};
 use crate::auth::Token;
-use crate::limits::{OBJECT_LEASE_MS, OBJECT_LEASE_MS_MAX, OBJECT_LEASE_MS_MIN};
+use crate::limits::{FRONTEND_THREADS_MAX, OBJECT_LEASE_MS, OBJECT_LEASE_MS_MAX, OBJECT_LEASE_MS_MIN};
 use crate::membership::Snapshot;
 use crate::message::SyncMode;
 use crate::object::Settings;
@@ -75,6 +76,9 @@ pub struct ServeOptions {
     pub require_token: Option<bool>,
     /// A token with write rights that native clients may present.
     pub client_token: Option<Token>,
+    /// Threads for the built-in HTTP and Redis frontends and for streams, at most 16. With 0 they run on the peer's own thread. The
+    /// default is two fewer than the cores that the process may use, up to 4.
+    pub frontend_threads: Option<u8>,
     pub(crate) replace_in: Option<Snapshot>,
     /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
     pub(crate) advertised: Arc<OnceLock<String>>,
@@ -91,6 +95,11 @@ impl ServeOptions {
 
     pub(super) fn requires_token(&self) -> bool {
         self.client_token.is_some() || self.require_token.unwrap_or(self.frontends_require_tls())
+    }
+
+    pub(super) fn frontend_threads(&self) -> u8 {
+        let chosen = self.frontend_threads.map(|count| count.min(FRONTEND_THREADS_MAX));
+        chosen.unwrap_or_else(|| default_frontend_threads(available_cores()))
     }
 
     pub(super) fn object_settings(&self) -> Settings {
@@ -173,8 +182,8 @@ pub enum ServeError {
         /// The directory, the problem and the remedy.
         reason: String,
     },
-    /// A disk thread could not be spawned.
-    #[error("cannot spawn a disk thread: {reason}")]
+    /// A disk or frontend thread could not be spawned.
+    #[error("cannot spawn a thread: {reason}")]
     Threads {
         /// The operating system error.
         reason: String,

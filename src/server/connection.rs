@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use std::cell::{Cell, Ref, RefCell};
 use std::io::ErrorKind;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -51,7 +52,7 @@ impl BufferBudget {
 pub(super) struct Connection {
     /// Remote `HOST:PORT`, for logs.
     pub(super) address: String,
-    socket: Writer,
+    socket: Arc<Writer>,
     /// Encoded frames that wait for the flusher.
     queue: RefCell<BytesMut>,
     /// The batch frame at the end of the queue, until any of the queue is written.
@@ -77,7 +78,7 @@ impl Connection {
     pub(super) fn new(address: String, socket: Writer, budget: BufferBudget) -> Rc<Connection> {
         Rc::new(Connection {
             address,
-            socket,
+            socket: Arc::new(socket),
             batch: Cell::default(),
             queue: RefCell::default(),
             bulk: RefCell::default(),
@@ -92,8 +93,8 @@ impl Connection {
     }
 
     /// The socket, for a stream, which writes to it directly while the queue is empty.
-    pub(super) fn socket(&self) -> &Writer {
-        &self.socket
+    pub(super) fn socket(&self) -> Arc<Writer> {
+        self.socket.clone()
     }
 
     /// Saves regrowing the queue for every few large values. Only for links, where gossip causes the write that frees it.

@@ -1,20 +1,23 @@
 //! The driver's side of the in-process interface: it takes the frontends' calls and delivers the responses.
 
 use super::access::Access;
+use super::completions::{Completions, Recipient};
 use super::driver::{Driver, SharedDriver};
 use super::lifecycle::Lifecycle;
 use super::local_client::LocalClient;
 use super::objects::Objects;
-use super::port::{Admitted, Port, Query};
+use super::port::{Admitted, Batch, Port, Query, Work};
+use super::workers::Worker;
 use crate::limits;
 use crate::membership::PROTOCOL;
-use crate::peer::Event;
+use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
+use tokio::task::spawn_local;
 
 /// The driver's state for all frontends.
 pub(super) struct Frontends {
-    pub(super) port: Arc<Port>,
+    pub(super) completions: Completions,
     lifecycle: Lifecycle,
     objects: Objects,
     access: Arc<Access>,
@@ -25,8 +28,8 @@ pub(super) struct Frontends {
     disconnects: u64,
 }
 
-/// The receiving end of the port. Dropping it fails all calls.
-pub(super) struct Calls(Arc<Port>);
+/// The receiving end of a port. Dropping it fails all calls.
+struct Calls(Arc<Port>);
 
 impl Drop for Calls {
     fn drop(&mut self) {
@@ -35,16 +38,24 @@ impl Drop for Calls {
 }
 
 impl Frontends {
-    /// `bytes_max` is the connection memory limit per frontend, in bytes.
+    /// `port` is that of the core's thread. `bytes_max` is the connection memory limit per frontend, in bytes.
     pub(super) fn new(
         port: Arc<Port>,
+        workers: Arc<[Worker]>,
         bytes_max: usize,
         lifecycle: Lifecycle,
         objects: Objects,
         access: Arc<Access>,
-    ) -> (Calls, Frontends) {
-        let template = LocalClient::new(port.clone(), lifecycle.watch(), objects.clone(), access.clone(), bytes_max);
-        (Calls(port.clone()), Frontends { port, lifecycle, objects, access, template, registered: Vec::new(), disconnects: 0 })
+    ) -> Frontends {
+        let others = workers.iter().map(|worker| worker.port.clone()).filter(|other| !Arc::ptr_eq(other, &port));
+        let completions = Completions::new(std::iter::once(port.clone()).chain(others));
+        let template = LocalClient::new(port, lifecycle.watch(), objects.clone(), access.clone(), workers, bytes_max);
+        Frontends { completions, lifecycle, objects, access, template, registered: Vec::new(), disconnects: 0 }
+    }
+
+    /// True if no call is queued or running.
+    pub(super) fn is_idle(&self) -> bool {
+        self.completions.ports().all(|port| port.is_idle())
     }
 
     /// Registers a frontend and returns its client.
@@ -79,34 +90,67 @@ impl Frontends {
 
     /// Signals the frontends to close all connections.
     pub(super) fn disconnect_all(&mut self) {
-        self.port.fail_all();
-        self.disconnects += 1;
+        // First, so that each connection has noticed by the time that its port accepts calls again.
         self.lifecycle.disconnect();
+        self.completions.fail_all();
+        self.disconnects += 1;
     }
 }
 
-/// Passes the port's calls and queries to the driver, for as long as the server runs.
-pub(super) async fn serve_port(driver: SharedDriver, calls: Calls) {
-    let mut batch = Vec::new();
+/// Spawns the tasks that pass the calls and queries of each port to the driver.
+pub(super) fn serve_ports(driver: &SharedDriver) {
+    for (index, port) in (0..).zip(driver.borrow().frontends.completions.ports()) {
+        spawn_local(serve_port(driver.clone(), index, Calls(port.clone())));
+    }
+}
+
+async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
+    let (port, mut batch) = (&calls.0, Batch::default());
     loop {
-        let queries = poll_fn(|context| calls.0.poll_admit(context, &mut batch, limits::INPUTS_PER_BATCH_MAX)).await;
-        {
-            let mut driver = driver.borrow_mut();
-            let disconnects = driver.frontends.disconnects;
-            queries.into_iter().for_each(|query| answer(&mut driver, query));
-            for Admitted { from, frontend, call } in batch.drain(..) {
-                // The peer may notice a long pause meanwhile. The calls from before it must not run then.
-                if driver.frontends.disconnects == disconnects {
-                    driver.admit(from, frontend, PROTOCOL, call);
-                }
+        poll_fn(|context| port.poll_batch(context, &mut batch)).await;
+        let disconnects = driver.borrow().frontends.disconnects;
+        batch.queries.drain(..).for_each(|query| answer(&mut driver.borrow_mut(), query));
+        let mut requests = 0;
+        for call in batch.calls.drain(..) {
+            requests += admit(&mut driver.borrow_mut(), index, call, disconnects);
+            if requests >= limits::PORT_REQUESTS_PER_TURN {
+                requests = 0;
+                tokio::task::yield_now().await;
             }
-            if let Some(unlocks) = calls.0.take_unlocks() {
-                driver.enqueue(Event::Unlock(unlocks));
-            }
+        }
+        if !batch.unlocks.is_empty() {
+            driver.borrow_mut().enqueue(Event::Unlock(std::mem::take(&mut batch.unlocks)));
         }
         // Callers on other threads could otherwise keep this task from ever yielding.
         tokio::task::coop::consume_budget().await;
     }
+}
+
+/// Turns work into ordinary calls, and returns their number.
+#[inline]
+fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitted, disconnects: u64) -> usize {
+    let admit_call = |driver: &mut Driver, from, call| {
+        // The peer may notice a long pause meanwhile. The calls from before it must not run then.
+        if driver.frontends.disconnects == disconnects {
+            driver.admit(from, frontend, PROTOCOL, call);
+        }
+    };
+    match work {
+        Work::Call(call) => admit_call(driver, Recipient::Call(port).origin(id), *call),
+        Work::Objects(call) => admit_call(driver, Origin { client: Origin::OBJECTS_CLIENT, request: id }, *call),
+        Work::Locked(call) => admit_call(driver, Recipient::Call(port).origin(id), Call::Locked(call)),
+        Work::LockedBrief(call) => admit_call(driver, Recipient::Brief(port).origin(id), Call::Locked(call)),
+        Work::Reads(_) if driver.frontends.disconnects != disconnects => {}
+        Work::Reads(reads) => {
+            let count = reads.0.len();
+            let group = driver.frontends.completions.open_group(port, id, count);
+            for (request, index) in reads.into_requests().zip(0..=u8::MAX) {
+                admit_call(driver, Recipient::Part(index).origin(group), Call::Request(request));
+            }
+            return count;
+        }
+    }
+    1
 }
 
 /// The caller may have stopped waiting.

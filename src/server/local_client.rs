@@ -1,22 +1,24 @@
 //! The in-process interface used by the HTTP and RESP frontends.
 //!
-//! A frontend runs on the peer's thread and sends the coordinator the same requests as a native client, so all frontends have the
-//! same guarantees. It never accesses the peer directly.
+//! A frontend sends the coordinator the same requests as a native client, so all frontends have the same guarantees. It never
+//! accesses the peer directly.
 
 use super::access::{Access, Principal};
 use super::lifecycle::LifecycleWatch;
 use super::objects::Objects;
-use super::port::{Completion, LaneId, Port, Query, Ticket};
+use super::port::{Completion, LaneId, Port, Query, Ticket, Work};
 use super::survey::Survey;
+use super::workers::Worker;
 use crate::auth::Action;
 use crate::membership::RingReport;
 use crate::message::lock::{LockId, LockRequest, LockedCall};
-use crate::message::{Reply, Request, Transaction, TransactionReply};
-use crate::peer::{Call, Response};
+use crate::message::{Failure, Reply, Request, Transaction, TransactionReply};
+use crate::ops::{BriefReply, ValueReads};
+use crate::peer::Call;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpListener;
 
@@ -32,8 +34,16 @@ pub struct LocalClient {
     transaction_lane: LaneId,
     lifecycle: LifecycleWatch,
     objects: Objects,
-    access: Arc<Access>,
     open: Arc<AtomicUsize>,
+    common: Arc<Common>,
+}
+
+/// The state that all local clients share.
+#[derive(Debug)]
+struct Common {
+    access: Arc<Access>,
+    workers: Arc<[Worker]>,
+    last_lock_id: AtomicU64,
     bytes_max: usize,
 }
 
@@ -61,13 +71,11 @@ impl Future for PendingReply<'_> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
         Poll::Ready(match &mut self.0 {
             Pending::Ready(reply) => *reply.take().expect("a future is not polled after it completes"),
-            Pending::Submitted { ticket, principal, is_write } => match ready!(ticket.poll(context)) {
-                Completion::Response(Response::Request(mut reply)) => {
-                    principal.redact(&mut reply);
-                    reply
-                }
-                unanswered => Reply::Failed(unanswered.failure(*is_write)),
-            },
+            Pending::Submitted { ticket, principal, is_write } => {
+                let mut reply = ready!(ticket.poll(context)).into_reply(*is_write);
+                principal.redact(&mut reply);
+                reply
+            }
         })
     }
 }
@@ -106,7 +114,7 @@ pub struct Gateway {
     pub serve: Serve,
 }
 
-/// Serves a listener. The last argument is the maximum number of concurrent connections.
+/// Serves a listener, starting on the peer's own thread. The last argument is the maximum number of concurrent connections.
 pub type Serve = Box<dyn FnOnce(TcpListener, LocalClient, usize) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 impl LocalClient {
@@ -116,10 +124,23 @@ impl LocalClient {
         lifecycle: LifecycleWatch,
         objects: Objects,
         access: Arc<Access>,
+        workers: Arc<[Worker]>,
         bytes_max: usize,
     ) -> LocalClient {
         let (lane, open) = (LaneId::DEFAULT, Arc::default());
-        LocalClient { name: "", port, lane, lock_lane: lane, transaction_lane: lane, lifecycle, objects, access, open, bytes_max }
+        let common = Arc::new(Common { access, workers, last_lock_id: AtomicU64::new(0), bytes_max });
+        LocalClient { name: "", port, lane, lock_lane: lane, transaction_lane: lane, lifecycle, objects, open, common }
+    }
+
+    /// The threads that serve connections. There is at least one.
+    pub(crate) fn workers(&self) -> &[Worker] {
+        &self.common.workers
+    }
+
+    /// A client without limits, for use on a worker's thread.
+    pub(crate) fn on(&self, worker: &Worker) -> LocalClient {
+        let lane = LaneId::DEFAULT;
+        LocalClient { port: worker.port.clone(), lane, lock_lane: lane, transaction_lane: lane, ..self.clone() }
     }
 
     /// A client for the frontend of this name, with its own count of connections.
@@ -134,7 +155,7 @@ impl LocalClient {
         LocalClient { lane, lock_lane, transaction_lane, ..self }
     }
 
-    pub(super) fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
@@ -147,30 +168,58 @@ impl LocalClient {
     /// Like [`LocalClient::call`], but submits the request at once, so that the future need not hold it.
     #[inline]
     pub(crate) fn submit(&self, request: Request) -> PendingReply<'_> {
-        self.submit_as(self.lane, request, Call::Request)
+        self.submit_as(self.lane, request, |request| Work::Call(Box::new(Call::Request(request))))
     }
 
     /// Like [`LocalClient::submit`], for a read or write under a lock: one that the caller has, or this one.
     #[inline]
     pub(crate) fn submit_locked(&self, lock: Option<LockRequest>, request: Request) -> PendingReply<'_> {
-        let lane = if lock.is_some() { self.lock_lane } else { self.lane };
-        self.submit_as(lane, request, |request| {
-            Call::Locked(Box::new(match lock {
-                Some(lock) => LockedCall::AcquireAndRun(lock, request),
-                None => LockedCall::Run(request),
-            }))
+        self.submit_as(self.lane_for(&lock), request, |request| Work::Locked(locked_call(lock, request)))
+    }
+
+    /// Like [`LocalClient::submit_locked`], for a write whose receipt is not needed.
+    #[inline]
+    pub(crate) fn submit_brief(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = BriefReply> {
+        let authorized = self.principal().authorize(Action::of_request(&request)).map_err(failed);
+        let mut submitted =
+            authorized.map(|()| self.port.submit(self.lane_for(&lock), self.name, Work::LockedBrief(locked_call(lock, request))));
+        poll_fn(move |context| match &mut submitted {
+            Ok(ticket) => ticket.poll(context).map(|completion| match completion {
+                Completion::Brief(reply) => reply,
+                unanswered => failed(unanswered.failure(true)),
+            }),
+            Err(denied) => Poll::Ready(denied.clone()),
         })
+    }
+
+    /// Submits 1 to 256 reads as one call. If one is not allowed, all fail.
+    #[inline]
+    pub(crate) fn submit_reads(&self, reads: ValueReads) -> impl Future<Output = Vec<BriefReply>> {
+        let (count, authorized) = (reads.0.len(), reads.0.iter().try_for_each(|key| self.principal().authorize(Action::Read(key))));
+        let mut submitted = authorized.map_err(failed).map(|()| self.port.submit(self.lane, self.name, Work::Reads(reads)));
+        poll_fn(move |context| match &mut submitted {
+            Ok(ticket) => ticket.poll(context).map(|completion| match completion {
+                Completion::Values(replies) => replies,
+                unanswered => vec![failed(unanswered.failure(false)); count],
+            }),
+            Err(denied) => Poll::Ready(vec![denied.clone(); count]),
+        })
+    }
+
+    #[inline]
+    fn lane_for(&self, lock: &Option<LockRequest>) -> LaneId {
+        if lock.is_some() { self.lock_lane } else { self.lane }
     }
 
     /// Waits for a lock, or until a fault makes that pointless. The caller must have the right to write its keys.
     pub(crate) async fn acquire(&self, lock: LockRequest) {
-        let mut ticket = self.port.submit(self.lock_lane, self.name, Call::Locked(Box::new(LockedCall::Acquire(lock))));
+        let mut ticket = self.port.submit(self.lock_lane, self.name, Work::Locked(Box::new(LockedCall::Acquire(lock))));
         poll_fn(|context| ticket.poll(context)).await;
     }
 
     #[inline]
     pub(crate) fn new_lock_id(&self) -> LockId {
-        self.port.next_lock_id()
+        LockId(self.common.last_lock_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Releases a lock under which this many commands have run.
@@ -180,14 +229,14 @@ impl LocalClient {
     }
 
     #[inline]
-    fn submit_as(&self, lane: LaneId, request: Request, into_call: impl FnOnce(Request) -> Call) -> PendingReply<'_> {
+    fn submit_as(&self, lane: LaneId, request: Request, into_work: impl FnOnce(Request) -> Work) -> PendingReply<'_> {
         let principal = self.principal();
         if let Err(failure) = principal.authorize(Action::of_request(&request)) {
             return Reply::Failed(failure).into();
         }
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
-        let ticket = self.port.submit(lane, self.name, into_call(request));
+        let ticket = self.port.submit(lane, self.name, into_work(request));
         PendingReply(Pending::Submitted { ticket, principal, is_write })
     }
 
@@ -195,7 +244,7 @@ impl LocalClient {
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
-        let mut ticket = self.port.submit(self.transaction_lane, self.name, Call::Transaction(transaction));
+        let mut ticket = self.port.submit(self.transaction_lane, self.name, Work::Call(Box::new(Call::Transaction(transaction))));
         poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(is_write)
     }
 
@@ -211,7 +260,7 @@ impl LocalClient {
     }
 
     pub(crate) fn access(&self) -> &Access {
-        &self.access
+        &self.common.access
     }
 
     /// The frontend's name.
@@ -246,7 +295,7 @@ impl LocalClient {
 
     /// Memory limit for all of this frontend's connections together, in bytes.
     pub fn bytes_max(&self) -> usize {
-        self.bytes_max
+        self.common.bytes_max
     }
 
     /// Counts a new connection until the returned guard is dropped.
@@ -267,6 +316,19 @@ impl LocalClient {
     }
 }
 
+#[inline]
+fn locked_call(lock: Option<LockRequest>, request: Request) -> Box<LockedCall> {
+    Box::new(match lock {
+        Some(lock) => LockedCall::AcquireAndRun(lock, request),
+        None => LockedCall::Run(request),
+    })
+}
+
+#[cold]
+fn failed(failure: Failure) -> BriefReply {
+    BriefReply::Other(Box::new(Reply::Failed(failure)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -285,7 +347,7 @@ mod tests {
         };
         let objects = Objects::new(port.clone(), Default::default(), 1 << 20, lifecycle.watch(), Principal::unrestricted());
         let access = Arc::new(Access::new(&config, &ServeOptions::default(), Vec::new()));
-        LocalClient::new(port.clone(), lifecycle.watch(), objects, access, 1 << 20)
+        LocalClient::new(port.clone(), lifecycle.watch(), objects, access, Arc::new([]), 1 << 20)
     }
 
     #[tokio::test]
@@ -294,9 +356,10 @@ mod tests {
         let client = client(&port, &lifecycle).limited_to(2);
         let mut stalled = [(); 5].map(|()| Box::pin(client.transact(Transaction::new([KeyOperation::new("k")]))));
         assert!(stalled.iter_mut().all(|transaction| transaction.as_mut().poll(context).is_pending()));
-        let (_read, mut batch) = (client.submit(crate::ops::Read::of("k".into()).into_request()), Vec::new());
-        drop(port.poll_admit(context, &mut batch, 100));
-        let transactions = batch.iter().filter(|admitted| matches!(admitted.call, Call::Transaction(_))).count();
+        let _read = client.submit(crate::ops::Read::of("k".into()).into_request());
+        let batch = port.take_batch().calls;
+        let is_transaction = |work: &Work| matches!(work, Work::Call(call) if matches!(**call, Call::Transaction(_)));
+        let transactions = batch.iter().filter(|admitted| is_transaction(&admitted.work)).count();
         assert_eq!((transactions, batch.len()), (2, 3));
     }
 }

@@ -1,9 +1,9 @@
 //! The I/O driver: listeners, peer links, disk threads and the event loop that runs the peer.
 //!
-//! One thread owns the sockets and the peer. Each socket has a reader task that parses frames in place and queues them for the
+//! One thread owns the peer, its links and its native clients. Each socket has a reader task that parses frames in place and queues them for the
 //! peer. The first reader wakes a flusher task, which runs after all runnable readers: it runs the batch through the peer, submits
 //! one WAL write and writes once to each connection. Batches thus form naturally under load, and a lone request is not delayed.
-//! Only disk jobs leave the thread.
+//! Disk jobs, streams and the HTTP and Redis frontends have other threads.
 
 mod access;
 mod address;
@@ -11,6 +11,7 @@ mod bulk_queue;
 mod clients;
 mod clock;
 mod compat;
+mod completions;
 mod config;
 mod connection;
 pub(crate) mod data_dir;
@@ -40,6 +41,7 @@ mod snapshots;
 mod stream_input;
 mod streams;
 mod survey;
+mod workers;
 
 pub use crate::transport::{FrontendTls, ServerTls, TlsFiles, linger};
 pub(crate) use access::Principal;
@@ -53,3 +55,4 @@ pub use preflight::{check, check_with};
 pub use reader::{READ_BYTES_MIN, next_read_bytes};
 pub use run::{serve, serve_with};
 pub(crate) use survey::Survey;
+pub(crate) use workers::{Assignment, Worker, available_cores, default_frontend_threads};

@@ -27,9 +27,14 @@ pub(super) struct FrameReader {
     read_bytes: usize,
     /// When the wait for the rest of a partial frame began.
     partial_since: Option<Instant>,
-    /// Bytes of partial frames across all connections that share the limit; `charged_bytes` is this connection's part.
-    partial_frames: BufferBudget,
-    charged_bytes: usize,
+    charge: Charge,
+}
+
+/// One connection's part of the bytes of partial frames.
+#[derive(Default)]
+struct Charge {
+    total: BufferBudget,
+    bytes: usize,
 }
 
 thread_local! {
@@ -55,8 +60,7 @@ impl FrameReader {
             is_trusted: true,
             read_bytes: READ_BYTES_MIN,
             partial_since: None,
-            partial_frames: BufferBudget::default(),
-            charged_bytes: 0,
+            charge: Charge::default(),
         }
     }
 
@@ -64,15 +68,13 @@ impl FrameReader {
     pub(super) fn restrict(&mut self, frame_bytes_max: usize, partial_frames: BufferBudget) {
         self.frame_bytes_max = frame_bytes_max;
         self.is_trusted = false;
-        self.partial_frames = partial_frames;
+        self.charge = Charge { total: partial_frames, bytes: 0 };
     }
 
     /// Hands the input to a stream, whose memory has its own budget.
-    pub(super) fn stream_input(&mut self) -> StreamInput<'_> {
+    pub(super) fn into_stream_input(self) -> StreamInput {
         // A copy, so that a stream that waits does not keep the shared buffer alive.
-        let inbox = BytesMut::from(&std::mem::take(&mut self.inbox)[..]);
-        self.update_budget();
-        StreamInput::new(&mut self.socket, inbox)
+        StreamInput::new(self.socket, BytesMut::from(&self.inbox[..]))
     }
 
     /// Returns the next frame if it is fully buffered.
@@ -105,7 +107,7 @@ impl FrameReader {
     }
 
     async fn read_some(&mut self, connection: &Connection) -> bool {
-        while self.inbox.len() > limits::PARTIAL_FRAME_BYTES_EXEMPT && self.partial_frames.is_exceeded() {
+        while self.inbox.len() > limits::PARTIAL_FRAME_BYTES_EXEMPT && self.charge.total.is_exceeded() {
             sleep(MEMORY_POLL_INTERVAL).await;
         }
         let read = tokio::select! {
@@ -167,15 +169,14 @@ impl FrameReader {
 
     /// Updates this connection's part of the shared total.
     fn update_budget(&mut self) {
-        self.partial_frames.add(self.inbox.len());
-        self.partial_frames.subtract(self.charged_bytes);
-        self.charged_bytes = self.inbox.len();
+        self.charge.total.add(self.inbox.len());
+        self.charge.total.subtract(std::mem::replace(&mut self.charge.bytes, self.inbox.len()));
     }
 }
 
-impl Drop for FrameReader {
+impl Drop for Charge {
     fn drop(&mut self) {
-        self.partial_frames.subtract(self.charged_bytes);
+        self.total.subtract(self.bytes);
     }
 }
 

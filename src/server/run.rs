@@ -8,7 +8,7 @@ use super::disk::DiskThreads;
 use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
 use super::fd_limit::connection_limits;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
-use super::frontends::{Frontends, serve_port};
+use super::frontends::{Frontends, serve_ports};
 use super::handshake::Credentials;
 use super::lifecycle::Lifecycle;
 use super::links::maintain_links;
@@ -19,6 +19,7 @@ use super::objects::{Objects, collect_garbage};
 use super::port::Port;
 use super::seeds::spawn_seed_dialers;
 use super::survey::serve_surveys;
+use super::workers::Threads;
 use super::{check_with, data_dir, refusal};
 use crate::limits;
 use crate::message::{Form, Request};
@@ -104,8 +105,12 @@ async fn serve_local(
         lifecycle.watch(),
         access.unrestricted().clone(),
     );
-    let (calls, frontends) = Frontends::new(port, buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
-    let request_metrics = RequestMetrics::new(config.slow_request);
+    let frontend_threads = options.frontend_threads();
+    let (_threads, workers) =
+        Threads::start(frontend_threads, &port).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
+    spawn_local(port.clone().relay());
+    let frontends = Frontends::new(port, workers, buffer_limit(config.memory_bytes) / 2, lifecycle, objects, access.clone());
+    let request_metrics = RequestMetrics::new(identity.member, config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address;
     let credentials = Credentials::new(access);
@@ -119,10 +124,10 @@ async fn serve_local(
     spawn_seed_dialers(&driver, &credentials, &options.seeds);
     spawn_local(maintain_links(driver.clone(), credentials.clone()));
     let accepting = spawn_local(accept_loop(driver.clone(), listener, credentials, connections.native));
-    spawn_local(serve_port(driver.clone(), calls));
+    serve_ports(&driver);
     spawn_local(collect_garbage(driver.clone()));
     let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
-    tracing::info!(name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(), "ready");
+    tracing::info!(name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(), frontend_threads, "ready");
     ready();
     let shutdown_requested = tokio::select! {
         () = signals.stop.notified() => false,

@@ -3,7 +3,7 @@
 
 use super::driver::{NATIVE, SharedDriver};
 use super::handshake::{self, Credentials, Established};
-use super::port::{Completion, LaneId};
+use super::port::{Completion, LaneId, Work};
 use crate::limits::CONNECT_TIMEOUT_MS;
 use crate::membership::{AdminReply, AdminRequest, Snapshot};
 use crate::peer::{Call, NodeIdentity, Response};
@@ -46,9 +46,11 @@ fn may_receive(remote: &NodeIdentity, snapshot: &Snapshot) -> bool {
 }
 
 async fn exchange_locally(driver: &SharedDriver, offered: Option<Snapshot>) -> Option<Snapshot> {
-    let port = driver.borrow().frontends.port.clone();
-    let mut ticket = port.submit(LaneId::DEFAULT, NATIVE, Call::Admin(Box::new(AdminRequest::Exchange(offered))));
-    let Completion::Response(Response::Admin(reply)) = poll_fn(|context| ticket.poll(context)).await else { return None };
+    let port = driver.borrow().frontends.completions.own_port().clone();
+    let call = Call::Admin(Box::new(AdminRequest::Exchange(offered)));
+    let mut ticket = port.submit(LaneId::DEFAULT, NATIVE, Work::Call(Box::new(call)));
+    let Completion::Response(response) = poll_fn(|context| ticket.poll(context)).await else { return None };
+    let Response::Admin(reply) = *response else { return None };
     if let AdminReply::Snapshot(snapshot) = *reply { snapshot } else { None }
 }
 

@@ -10,16 +10,16 @@ use tokio::io::AsyncReadExt;
 /// Size limit of the frame that ends the data.
 const END_FRAME_BYTES_MAX: usize = 1 << 10;
 
-pub(super) struct StreamInput<'a> {
-    socket: &'a mut Reader,
+pub(super) struct StreamInput {
+    pub(super) socket: Reader,
     inbox: BytesMut,
     /// The bytes of the current data frame that have not been returned.
     remaining: usize,
 }
 
-impl<'a> StreamInput<'a> {
+impl StreamInput {
     /// `inbox` holds the bytes received after the request.
-    pub(super) fn new(socket: &'a mut Reader, inbox: BytesMut) -> StreamInput<'a> {
+    pub(super) fn new(socket: Reader, inbox: BytesMut) -> StreamInput {
         StreamInput { socket, inbox, remaining: 0 }
     }
 
@@ -70,6 +70,6 @@ mod tests {
         let (socket, mut inbox) = (TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), BytesMut::new());
         drop(listener);
         crate::wire::encode_stream_data(1, &[], &mut inbox).unwrap();
-        assert_eq!(StreamInput::new(&mut Socket::plaintext(socket).reader, inbox).data().await.unwrap(), Some(Bytes::new()));
+        assert_eq!(StreamInput::new(Socket::plaintext(socket).reader, inbox).data().await.unwrap(), Some(Bytes::new()));
     }
 }

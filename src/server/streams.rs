@@ -1,15 +1,15 @@
 //! Native uploads and downloads. Each has a connection to itself, and uses its socket directly for the sake of backpressure.
 
-use super::reader::FrameReader;
 use super::stream_input::StreamInput;
-use super::{LocalClient, Source, Stored, limit_unsent};
+use super::{LocalClient, Source, Stored, Worker, limit_unsent};
 use crate::limits::STREAM_IDLE_MS;
 use crate::message::{Body, Failure, FailureKind, KeyOperation, Manifest, Mutation};
 use crate::ops::{Guard, Lookup, Read, Scope, Upload, WriteOptions, Written, unexpected_reply};
-use crate::transport::Writer;
+use crate::transport::{Reader, Writer};
 use crate::wire::{self, DownloadRequest, StreamReply, StreamRequest, UploadRequest};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -19,15 +19,22 @@ pub(super) enum Transfer {
     Download(Box<DownloadRequest>),
 }
 
-/// Runs a stream up to its last frame. Fails only if the client is gone or is not reading.
+/// Runs a stream on a worker's thread, up to its last frame, and returns the socket's read half. `None` if the client is gone or is
+/// not reading.
 pub(super) async fn serve_stream(
     client: &LocalClient,
-    reader: &mut FrameReader,
-    socket: &Writer,
+    mut input: StreamInput,
+    socket: Arc<Writer>,
     id: u64,
     transfer: Transfer,
-) -> io::Result<()> {
-    let input = reader.stream_input();
+) -> Option<Reader> {
+    let (index, _assignment) = Worker::assign(client.workers());
+    let worker = &client.workers()[index];
+    let client = client.on(worker);
+    worker.run(move || async move { run(&client, &mut input, &socket, id, transfer).await.ok().map(|()| input.socket) }).await?
+}
+
+async fn run(client: &LocalClient, input: &mut StreamInput, socket: &Writer, id: u64, transfer: Transfer) -> io::Result<()> {
     let sender = Sender { socket, id };
     let last = match transfer {
         Transfer::Upload(request) => {
@@ -126,7 +133,7 @@ impl Sender<'_> {
 
 /// The frames of an upload, as its source.
 struct Frames<'a> {
-    input: StreamInput<'a>,
+    input: &'a mut StreamInput,
     /// Present until `Ready` has been sent.
     unready: Option<Sender<'a>>,
     checksum: Option<u64>,

@@ -127,13 +127,14 @@ pub fn kill_grandchild(id: u32, parent: u32) {
     kill_process(pid(id), Signal::KILL).expect("SIGKILL is delivered");
 }
 
-/// A command without the `HENGE_` variables of the caller.
+/// A command without the `HENGE_` variables of the caller. Its peers have several frontend threads, whatever the machine.
 pub fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     // Tests must not inherit settings from the developer's shell.
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HENGE_")) {
         command.env_remove(name);
     }
+    command.env("HENGE_FRONTEND_THREADS", "3");
     command
 }
 

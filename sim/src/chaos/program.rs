@@ -81,7 +81,8 @@ impl Program {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HENGE_")) {
             command.env_remove(name);
         }
-        command.envs(self.environment.iter().cloned());
+        // Races between frontend threads must be tested on small machines too. Older releases ignore the variable.
+        command.env("HENGE_FRONTEND_THREADS", "3").envs(self.environment.iter().cloned());
         command
     }
 

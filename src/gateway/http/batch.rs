@@ -14,14 +14,13 @@ use crate::auth::Action;
 use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX, BATCH_RESPONSE_BYTES_MAX};
 use crate::message::{Failure, Found, Manifest, Value};
-use crate::ops::{Lookup, Read, Write, WriteOptions, Written};
+use crate::ops::{Lookup, Read, Write, WriteOptions, Written, for_each_concurrent};
 use crate::system::wall_ms;
 use crate::vclock::SignedContext;
 use axum::extract::{Extension, Request};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use serde::Serialize;
-use tokio::task::JoinSet;
 
 /// The result of one entry.
 #[derive(Serialize)]
@@ -115,9 +114,9 @@ pub(super) async fn get(Extension(state): Extension<AppState>, request: Request)
     let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
     let keys = parse_keys(&buffered.bytes)?;
     authorize_all(&state, keys.iter().map(|key| Action::Read(key)))?;
-    let reads = keys.iter().cloned().map(|key| {
-        let (state, read) = (state.clone(), Read { key, ..read.clone() });
-        async move { read.send(state.backend()).await }
+    let reads = (0..keys.len()).map(|index| {
+        let (backend, read) = (state.backend(), Read { key: keys[index].clone(), ..read.clone() });
+        async move { read.send(backend).await }
     });
     let mut budget = BATCH_RESPONSE_BYTES_MAX;
     let to_outcome = |index: usize, result: Result<Lookup, Failure>| match result {
@@ -155,8 +154,8 @@ pub(super) async fn put(Extension(state): Extension<AppState>, request: Request)
     };
     let writes = puts.into_iter().map(|put| {
         let options = WriteOptions { w, strict, deadline_ms, wants_context: true, ..put.options };
-        let (state, write) = (state.clone(), Write { options, ..put });
-        async move { write.send(state.backend()).await }
+        let (backend, write) = (state.backend(), Write { options, ..put });
+        async move { write.send(backend).await }
     });
     Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(writes, to_outcome).await }))
 }
@@ -168,26 +167,16 @@ fn authorize_all<'a>(state: &AppState, actions: impl Iterator<Item = Action<'a>>
 
 /// Runs the requests with bounded concurrency and returns the results in request order. `to_outcome` converts each response as it
 /// arrives.
-async fn run_concurrently<T: Send + 'static>(
-    requests: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
-    mut to_outcome: impl FnMut(usize, T) -> Outcome,
+async fn run_concurrently<F: Future>(
+    requests: impl Iterator<Item = F>,
+    mut to_outcome: impl FnMut(usize, F::Output) -> Outcome,
 ) -> Vec<Outcome> {
-    let mut requests = requests.enumerate();
-    let mut in_flight = JoinSet::new();
-    let mut outcomes: Vec<(usize, Outcome)> = Vec::new();
-    loop {
-        while in_flight.len() < BATCH_IN_FLIGHT_MAX
-            && let Some((index, request)) = requests.next()
-        {
-            in_flight.spawn(async move { (index, request.await) });
-        }
-        match in_flight.join_next().await {
-            Some(Ok((index, result))) => outcomes.push((index, to_outcome(index, result))),
-            // A panic is a bug and has already been reported by the panic hook.
-            Some(Err(_)) => {}
-            None => break,
-        }
-    }
+    let mut outcomes = Vec::new();
+    for_each_concurrent(BATCH_IN_FLIGHT_MAX, requests, |index, result| {
+        outcomes.push((index, to_outcome(index, result)));
+        true
+    })
+    .await;
     outcomes.sort_by_key(|(index, _)| *index);
     outcomes.into_iter().map(|(_, outcome)| outcome).collect()
 }

@@ -37,9 +37,10 @@ mod write_timeout;
 pub use host::{AllowedHost, AllowedHostError};
 
 use super::Token;
-use super::accept::{Refusals, accept_loop};
+use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
 use crate::server::{Gateway, LocalClient, limit_unsent};
+use crate::transport::Socket;
 use connection::{Timeouts, serve_connection};
 use routes::{App, Transport};
 use std::rc::Rc;
@@ -67,20 +68,20 @@ pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
 /// A non-empty list is always enforced. With an empty one, names are checked only on a loopback address without a token.
 pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allowed_hosts: Vec<AllowedHost>) -> Gateway {
     let serve = move |listener, client: LocalClient, connections_max| {
-        let app = Rc::new(App::new(Authenticator::new(&listener, client.clone(), options.token), allowed_hosts));
-        let shared_client = client.clone();
-        let acceptor = accept_loop(listener, client, connections_max, REFUSALS, move |socket, _| {
-            let (app, client) = (app.clone(), shared_client.clone());
-            async move {
-                limit_unsent(socket.tcp());
-                let is_loopback = socket.tcp().local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
-                let transport = Transport { is_loopback, is_tls: socket.is_tls() };
-                let (socket, handler) =
-                    (tokio::io::join(socket.reader, socket.writer), move |request| app.handle(request, transport));
-                serve_connection(socket, handler, async move { client.stopping().await }, Timeouts::default()).await;
-            }
-        });
-        Box::pin(acceptor) as _
+        let app = App::new(Authenticator::new(&listener, client.clone(), options.token), allowed_hosts);
+        let start_thread = move |client| {
+            let app = Rc::new(app.with_client(client));
+            move |socket, _| serve_socket(app.clone(), socket)
+        };
+        Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _
     };
     Gateway { name: "http", listen, insecure, serve: Box::new(serve) }
+}
+
+async fn serve_socket(app: Rc<App>, socket: Socket) {
+    limit_unsent(socket.tcp());
+    let is_loopback = socket.tcp().local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
+    let transport = Transport { is_loopback, is_tls: socket.is_tls() };
+    let (socket, handler) = (tokio::io::join(socket.reader, socket.writer), |request| app.handle(request, transport));
+    serve_connection(socket, handler, app.client().stopping(), Timeouts::default()).await;
 }

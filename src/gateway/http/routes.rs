@@ -67,6 +67,16 @@ impl App {
         App { router, state: AppState::new(authenticator.unrestricted().clone()), authenticator, allowed_hosts }
     }
 
+    /// The same, with the client of another thread. Memory budgets are shared.
+    pub(super) fn with_client(&self, client: LocalClient) -> App {
+        let (router, state, allowed_hosts) = (self.router.clone(), self.state.clone(), self.allowed_hosts.clone());
+        App { router, authenticator: self.authenticator.with_client(client), state, allowed_hosts }
+    }
+
+    pub(super) fn client(&self) -> &LocalClient {
+        self.authenticator.unrestricted()
+    }
+
     /// Handles a request. The handler gets an [`AppState`] with the rights of its token.
     pub(super) fn handle(&self, mut request: Request<Incoming>, transport: Transport) -> impl Future<Output = Response> + use<> {
         let state = self.admit(&request, transport.is_loopback).map(|client| self.state.for_request(client, transport.is_tls));

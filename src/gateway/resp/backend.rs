@@ -5,6 +5,7 @@ use crate::message::lock::{LockId, LockRequest};
 use crate::message::{Failure, Manifest, Reply, Request};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{RedisBackend, Uploaded};
+use crate::ops::{BriefReply, ValueReads};
 use crate::server::{LocalClient, Source, Stored};
 use bytes::Bytes;
 use std::io;
@@ -20,6 +21,11 @@ impl RedisBackend for LocalClient {
     }
 
     #[inline]
+    fn read_all(&self, reads: ValueReads) -> impl Future<Output = Vec<BriefReply>> {
+        self.submit_reads(reads)
+    }
+
+    #[inline]
     fn next_lock_id(&self) -> LockId {
         self.new_lock_id()
     }
@@ -31,6 +37,11 @@ impl RedisBackend for LocalClient {
     #[inline]
     fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply> {
         self.submit_locked(lock, request)
+    }
+
+    #[inline]
+    fn write_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = BriefReply> {
+        self.submit_brief(lock, request)
     }
 
     #[inline]

@@ -7,20 +7,21 @@
 use super::buffer::ChunkedBuffer;
 use super::encoding::Protocol;
 use super::framing::{Bounds, Frame};
-use super::frontend::{Shared, add};
+use super::frontend::{PerThread, Shared, add};
 use super::input::Input;
 use super::session::Session;
 use super::streamed::StreamedReply;
 use crate::limits;
 use crate::message::Failure;
 use crate::ops::redis::{self, Args, Connection as _, Queue, Response, Step};
-use crate::server::{limit_unsent, linger};
+use crate::server::{LocalClient, limit_unsent, linger};
 use crate::transport::Socket;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -33,7 +34,7 @@ const REJECTED: &str =
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Connection {
-    shared: Rc<Shared>,
+    shared: Arc<Shared>,
     socket: Socket,
     session: Session,
     input: Input,
@@ -69,11 +70,11 @@ enum Event {
 }
 
 /// Serves one client until either side closes the connection.
-pub(super) async fn serve(shared: Rc<Shared>, socket: Socket, address: SocketAddr) {
-    add(&shared.stats.connections, 1);
+pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: SocketAddr) {
+    add(&thread.shared.stats.connections, 1);
     let mut connection = Connection {
-        session: Session::new(&shared, address, socket.tcp()),
-        shared,
+        session: Session::new(&thread, address, socket.tcp()),
+        shared: thread.shared.clone(),
         socket,
         input: Input::default(),
         queue: Queue::default(),
@@ -86,7 +87,7 @@ pub(super) async fn serve(shared: Rc<Shared>, socket: Socket, address: SocketAdd
         blocked_since: None,
         renew_at: None,
     };
-    if let Err(error) = connection.run().await {
+    if let Err(error) = connection.run(thread.authenticator.unrestricted()).await {
         tracing::debug!(%address, %error, "RESP connection ended");
     }
     // The writes that have started stay within the connection's budget until they end.
@@ -95,9 +96,9 @@ pub(super) async fn serve(shared: Rc<Shared>, socket: Socket, address: SocketAdd
 }
 
 impl Connection {
-    async fn run(&mut self) -> Result<()> {
+    async fn run(&mut self, lifecycle: &LocalClient) -> Result<()> {
         let shared = self.shared.clone();
-        let stopping = shared.authenticator.unrestricted().stopping();
+        let stopping = lifecycle.stopping();
         tokio::pin!(stopping);
         loop {
             let needs_input = self.dispatch_buffered();
@@ -139,7 +140,7 @@ impl Connection {
                 ready = self.socket.writer.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
                 () = &mut stopping, if !self.closing => Event::Stopping,
                 () = self.session.expulsion.as_mut() => return Ok(()),
-                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => Event::Timeout,
+                () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => Event::Timeout,
             };
             match event {
                 Event::Completed | Event::Writable => {}
@@ -147,7 +148,7 @@ impl Connection {
                 Event::Streamed(Err(failure)) => self.abandon_reply(&failure),
                 Event::Readable => {
                     let received = if has_capacity {
-                        self.input.read(&self.socket.reader)?
+                        self.input.read(&mut self.socket.reader).await?
                     } else {
                         self.input.read_ahead(&self.socket.reader)?
                     };
@@ -208,19 +209,25 @@ impl Connection {
     /// Dispatches buffered commands while there is capacity. Returns true if more input is needed or the connection is closing.
     fn dispatch_buffered(&mut self) -> bool {
         let mut dispatched = 0;
+        let needs_input = self.dispatch_frames(&mut dispatched);
+        if dispatched > 0 {
+            add(&self.shared.stats.commands, dispatched as u64);
+            self.session.record_activity();
+            self.shared.release_overdraft(self.session.info.id);
+        }
+        needs_input
+    }
+
+    fn dispatch_frames(&mut self, dispatched: &mut usize) -> bool {
         while !self.closing {
-            if !self.has_capacity() || dispatched > limits::RESP_IN_FLIGHT_MAX {
+            if !self.has_capacity() || *dispatched > limits::RESP_IN_FLIGHT_MAX {
                 return false;
             }
             let bounds = if self.session.is_authenticated() { Bounds::CLIENT } else { Bounds::UNAUTHENTICATED };
             match self.input.next_frame(bounds) {
                 Ok(Some(frame)) => {
-                    if dispatched == 0 {
-                        self.session.record_activity();
-                    }
-                    dispatched += 1;
+                    *dispatched += 1;
                     self.partial_since = None;
-                    self.shared.release_overdraft(self.session.info.id);
                     self.dispatch(frame);
                 }
                 // After its last command the client may still want its replies.
@@ -242,7 +249,6 @@ impl Connection {
     }
 
     fn dispatch(&mut self, frame: Frame) {
-        add(&self.shared.stats.commands, 1);
         match (frame, &mut self.rejected) {
             (Frame::Command(args, _), _) if is_http(&args) => {
                 self.shared.warn_of_http(&self.session.info.address);
@@ -260,6 +266,7 @@ impl Connection {
             (Frame::Command(args, bytes), None) => match redis::dispatch(&mut self.session, args) {
                 Step::Response(response) => self.queue.push_response(response, self.session.protocol),
                 Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),
+                Step::Get(key, reader) => self.queue.push_get(key, reader, self.session.protocol, bytes),
                 Step::Block(future, access, held) => self.queue.push(future, access, self.session.protocol, bytes + held),
                 Step::Close(response) => {
                     self.queue.push_response(response, self.session.protocol);
@@ -284,7 +291,7 @@ impl Connection {
         // Rejected commands add nothing to the pending replies. A MULTI block is freed only by further input.
         let buffered_bytes =
             if self.rejected.is_some() { self.input.len() } else { self.buffered_bytes - self.session.commands.multi.bytes() };
-        if self.shared.buffered_bytes() <= self.shared.budget() || buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
+        if self.shared.buffered_bytes() <= self.shared.budget || buffered_bytes <= limits::PARTIAL_FRAME_BYTES_EXEMPT {
             self.shared.release_overdraft(id);
             return true;
         }

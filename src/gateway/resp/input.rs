@@ -5,7 +5,11 @@ use super::framing::{Bounds, Frame, Framing, FramingError};
 use crate::server::{READ_BYTES_MIN, next_read_bytes};
 use crate::transport::Reader;
 use bytes::BytesMut;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::Poll;
+use tokio_util::io::poll_read_buf;
 
 /// After a larger command the parse buffer is replaced, or an idle connection would keep that much memory (bytes).
 const RETAINED_BYTES_MAX: usize = 256 << 10;
@@ -43,12 +47,14 @@ impl Input {
         self.framing.is_discarding()
     }
 
-    /// Reads from the socket after [`Self::next_frame`] has returned `None`. True if bytes arrived.
-    pub(super) fn read(&mut self, stream: &Reader) -> io::Result<bool> {
+    /// Reads from the socket after [`Self::next_frame`] has returned `None`, without waiting. True if bytes arrived.
+    pub(super) async fn read(&mut self, stream: &mut Reader) -> io::Result<bool> {
         let wanted = self.read_bytes.max(READ_BYTES_MIN);
         self.inbox.reserve(wanted);
         let capacity = self.inbox.capacity() - self.inbox.len();
-        let result = stream.try_read_buf(&mut self.inbox);
+        // Unlike `try_read_buf`, this takes a short read to have emptied the socket, which saves a system call for each pipeline.
+        let polled = poll_fn(|context| Poll::Ready(poll_read_buf(Pin::new(&mut *stream), context, &mut self.inbox))).await;
+        let Poll::Ready(result) = polled else { return Ok(false) };
         if let Ok(read) = result {
             self.read_bytes = next_read_bytes(wanted, read, capacity);
         }

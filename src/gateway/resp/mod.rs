@@ -8,6 +8,7 @@
 
 mod backend;
 mod buffer;
+mod client_info;
 mod connection;
 mod encoding;
 pub mod framing;
@@ -19,7 +20,7 @@ mod session;
 mod streamed;
 
 use super::Token;
-use super::accept::{Refusals, accept_loop};
+use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
 use crate::limits::RESP_REQUESTS_MAX;
 pub(crate) use crate::ops::redis::Policy;
@@ -27,7 +28,8 @@ pub use crate::ops::redis::{Feature, ParseFeatureError};
 #[doc(hidden)]
 pub use crate::ops::redis::{glob, json_path};
 use crate::server::{Gateway, LocalClient};
-use frontend::Shared;
+use frontend::{PerThread, Shared};
+use std::rc::Rc;
 use tokio::net::TcpListener;
 
 /// Options of the RESP frontend.
@@ -55,10 +57,15 @@ pub(crate) fn gateway_with_policy(listen: String, insecure: bool, options: Optio
     };
     let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
-        let client = client.limited_to(RESP_REQUESTS_MAX);
-        let shared = Shared::new(Authenticator::new(&listener, client.clone(), options.token), address, connections_max, policy);
-        let serve_connection = move |socket, address| connection::serve(shared.clone(), socket, address);
-        Box::pin(accept_loop(listener, client, connections_max, REFUSALS, serve_connection)) as _
+        let authenticator = Authenticator::new(&listener, client.clone(), options.token);
+        let shared = Shared::new(address, connections_max, client.bytes_max());
+        let start_thread = move |client: LocalClient| {
+            let requests_max = RESP_REQUESTS_MAX / client.workers().len();
+            let thread =
+                Rc::new(PerThread::new(&shared, authenticator.with_client(client.limited_to(requests_max)), policy.clone()));
+            move |socket, address| connection::serve(thread.clone(), socket, address)
+        };
+        Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _
     };
     Gateway { name: "resp", listen, insecure, serve: Box::new(serve) }
 }

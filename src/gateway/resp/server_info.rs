@@ -9,7 +9,8 @@ use crate::ops::redis::{self, Args, CommandResult, Response, syntax_error};
 use crate::server::LocalClient;
 use crate::system::wall_ms;
 use bytes::Bytes;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 type Command = redis::Command<LocalClient>;
 
@@ -29,7 +30,7 @@ pub(super) fn time() -> Response {
 }
 
 /// `INFO [section …]`.
-pub(super) async fn info(client: LocalClient, shared: Rc<Shared>, args: Args) -> CommandResult {
+pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, args: Args) -> CommandResult {
     let (Reply::Status(status), Some(usage)) = (client.call(Request::Status).await, client.usage().await) else {
         return Err(Response::error("UNAVAILABLE this peer is stopping; try another peer"));
     };
@@ -63,9 +64,9 @@ pub(super) async fn info(client: LocalClient, shared: Rc<Shared>, args: Args) ->
     section(
         "Clients",
         &[
-            ("connected_clients", shared.clients.borrow().len().to_string()),
+            ("connected_clients", shared.clients().len().to_string()),
             ("maxclients", shared.connections_max.to_string()),
-            ("scan_cursors", shared.commands.cursors.borrow().len().to_string()),
+            ("scan_cursors", shared.commands.cursors().len().to_string()),
         ],
     );
     section(
@@ -84,11 +85,11 @@ pub(super) async fn info(client: LocalClient, shared: Rc<Shared>, args: Args) ->
     section(
         "Stats",
         &[
-            ("total_connections_received", stats.connections.get().to_string()),
-            ("total_commands_processed", stats.commands.get().to_string()),
-            ("total_error_replies", stats.errors.get().to_string()),
-            ("conflicts_resolved", shared.commands.resolved.get().to_string()),
-            ("conflicts_hidden_siblings", shared.commands.hidden.get().to_string()),
+            ("total_connections_received", stats.connections.load(Relaxed).to_string()),
+            ("total_commands_processed", stats.commands.load(Relaxed).to_string()),
+            ("total_error_replies", stats.errors.load(Relaxed).to_string()),
+            ("conflicts_resolved", shared.commands.resolved.load(Relaxed).to_string()),
+            ("conflicts_hidden_siblings", shared.commands.hidden.load(Relaxed).to_string()),
         ],
     );
     section("Replication", &[("role", "master".into()), ("connected_slaves", "0".into())]);

@@ -1,44 +1,31 @@
 //! Connection state (client details, protocol version, authentication) and its commands, such as HELLO, AUTH and CLIENT.
 
+use super::client_info::ClientInfo;
 use super::encoding::Protocol;
-use super::frontend::Shared;
+use super::frontend::PerThread;
 use super::server_info;
 use crate::auth::{Action, Token};
 use crate::ops::redis::{self, Args, CommandResult, Connection, KeyAccess, Local, Response, Step, parse_integer, syntax_error};
 use crate::server::LocalClient;
 use bytes::Bytes;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// A connection's entry in CLIENT LIST.
-pub(super) struct ClientInfo {
-    pub(super) id: i64,
-    /// The client's `HOST:PORT`; `local` is the server's.
-    pub(super) address: String,
-    local: String,
-    since: Instant,
-    name: RefCell<String>,
-    /// The name of its token; empty before it has authenticated.
-    user: RefCell<String>,
-    library: RefCell<String>,
-    library_version: RefCell<String>,
-    protocol: Cell<Protocol>,
-    last_command: Cell<&'static str>,
-    last_at: Cell<Instant>,
-}
-
 /// The state of one connection.
 pub(super) struct Session {
-    shared: Rc<Shared>,
+    thread: Rc<PerThread>,
     pub(super) commands: redis::Session<LocalClient>,
     /// Completes if the connection must close because its token was revoked.
     pub(super) expulsion: Pin<Box<dyn Future<Output = ()>>>,
-    pub(super) info: Rc<ClientInfo>,
+    pub(super) info: Arc<ClientInfo>,
+    /// Copied to `info` once per batch of commands, which saves a lock for each.
+    last_command: Cell<&'static str>,
     pub(super) protocol: Protocol,
     is_authenticated: bool,
     /// The time of the connect or last RESET.
@@ -60,11 +47,11 @@ impl Connection for Session {
     }
 
     fn has_spare_budget(&self) -> bool {
-        self.shared.has_spare_budget()
+        self.thread.shared.has_spare_budget()
     }
 
     fn record_command(&self, name: &'static str) {
-        self.info.last_command.set(name);
+        self.last_command.set(name);
     }
 
     fn run(&mut self, command: Local, args: Args) -> Step {
@@ -72,11 +59,11 @@ impl Connection for Session {
             Local::Auth => self.auth(&args),
             Local::Client => self.client(&args),
             Local::Command => server_info::commands(&args),
-            Local::Config => server_info::config(&self.shared, &args),
+            Local::Config => server_info::config(&self.thread.shared, &args),
             Local::Echo => Ok(Response::Bulk(args[1].clone())),
             Local::Hello => self.hello(&args),
             Local::Info => {
-                let info = server_info::info(self.local_client().clone(), self.shared.clone(), args);
+                let info = server_info::info(self.local_client().clone(), self.thread.shared.clone(), args);
                 return Step::Async(Box::pin(info), KeyAccess::Nothing);
             }
             Local::Ping => server_info::ping(&args),
@@ -90,32 +77,21 @@ impl Connection for Session {
 }
 
 impl Session {
-    pub(super) fn new(shared: &Rc<Shared>, address: SocketAddr, stream: &TcpStream) -> Session {
-        let now = Instant::now();
-        let info = Rc::new(ClientInfo {
-            id: shared.next_client_id(),
-            address: address.to_string(),
-            local: stream.local_addr().map(|local| local.to_string()).unwrap_or_default(),
-            since: now,
-            name: RefCell::default(),
-            user: RefCell::default(),
-            library: RefCell::default(),
-            library_version: RefCell::default(),
-            protocol: Cell::default(),
-            last_command: Cell::new("NULL"),
-            last_at: Cell::new(now),
-        });
-        shared.clients.borrow_mut().insert(info.id, info.clone());
+    pub(super) fn new(thread: &Rc<PerThread>, address: SocketAddr, stream: &TcpStream) -> Session {
+        let local = stream.local_addr().map(|local| local.to_string()).unwrap_or_default();
+        let info = Arc::new(ClientInfo::new(thread.shared.next_client_id(), address.to_string(), local));
+        thread.shared.clients().insert(info.id, info.clone());
         let mut session = Session {
-            shared: shared.clone(),
-            commands: redis::Session::new(shared.authenticator.unrestricted().clone(), shared.commands.clone()),
+            thread: thread.clone(),
+            commands: redis::Session::new(thread.authenticator.unrestricted().clone(), thread.commands.clone()),
+            last_command: Cell::new("NULL"),
             expulsion: Box::pin(std::future::pending()),
             info,
             protocol: Protocol::Two,
             is_authenticated: false,
-            since: now,
+            since: Instant::now(),
         };
-        session.act_as(shared.authenticator.anonymous());
+        session.act_as(thread.authenticator.anonymous());
         session
     }
 
@@ -127,7 +103,7 @@ impl Session {
     /// Takes the rights of `client`. `None` ends the authentication; the replies of earlier commands are still sent.
     fn act_as(&mut self, client: Option<LocalClient>) {
         self.is_authenticated = client.is_some();
-        *self.info.user.borrow_mut() = client.as_ref().map_or("", |client| client.principal().name()).to_string();
+        self.info.details().user = client.as_ref().map_or("", |client| client.principal().name()).to_string();
         if let Some(client) = client {
             self.expulsion = Box::pin(client.principal().clone().expelled());
             self.commands.set_backend(client);
@@ -139,16 +115,17 @@ impl Session {
         (!self.is_authenticated()).then_some(self.since)
     }
 
-    /// Called for each batch of commands.
+    /// Called after each batch of commands.
     pub(super) fn record_activity(&self) {
-        self.info.last_at.set(Instant::now());
+        let mut details = self.info.details();
+        (details.last_command, details.last_at) = (self.last_command.get(), Instant::now());
     }
 
     /// `AUTH [user] password`.
     fn auth(&mut self, args: &Args) -> CommandResult {
         let [_, credentials @ ..] = &args[..] else { return Err(syntax_error()) };
         match credentials {
-            [password] if !self.shared.authenticator.requires_token() && !Token::is_generated(password) => {
+            [password] if !self.thread.authenticator.requires_token() && !Token::is_generated(password) => {
                 return Err(Response::error(
                     "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
                 ));
@@ -162,7 +139,7 @@ impl Session {
 
     fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Result<(), Response> {
         let is_user = |client: &LocalClient| user == b"default" || user == client.principal().name().as_bytes();
-        let Some(client) = self.shared.authenticator.authenticate(password).ok().filter(is_user) else {
+        let Some(client) = self.thread.authenticator.authenticate(password).ok().filter(is_user) else {
             tracing::debug!(address = %self.info.address, "RESP authentication failed: invalid token");
             return Err(Response::error(
                 "WRONGPASS invalid username-password pair or user is disabled: the password is a token that has not been revoked, \
@@ -209,7 +186,7 @@ impl Session {
             ));
         }
         if let Some(name) = name {
-            *self.info.name.borrow_mut() = name;
+            self.info.details().name = name;
         }
         self.set_protocol(protocol);
         let number = if protocol == Protocol::Three { 3 } else { 2 };
@@ -226,22 +203,22 @@ impl Session {
 
     fn set_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
-        self.info.protocol.set(protocol);
+        self.info.details().protocol = protocol;
     }
 
     /// `RESET`: restores the initial connection state.
     fn reset(&mut self) -> CommandResult {
         self.set_protocol(Protocol::Two);
-        self.act_as(self.shared.authenticator.anonymous());
+        self.act_as(self.thread.authenticator.anonymous());
         self.commands.multi = Default::default();
         self.since = Instant::now();
-        self.info.name.borrow_mut().clear();
+        self.info.details().name.clear();
         Ok(Response::Simple("RESET"))
     }
 
     /// `CLIENT LIST [TYPE type | ID id …]`.
     fn list_clients(&self, filter: &[Bytes]) -> CommandResult {
-        let clients = self.shared.clients.borrow();
+        let clients = self.thread.shared.clients().clone();
         let ids: BTreeSet<i64> = match filter {
             [] => clients.keys().copied().collect(),
             [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => match &kind.to_ascii_lowercase()[..] {
@@ -258,31 +235,34 @@ impl Session {
         };
         // Other applications' addresses and client names are for admins only.
         let is_admin = self.local_client().principal().may(Action::Admin);
-        let is_visible = |client: &&Rc<ClientInfo>| is_admin || client.user == self.info.user;
+        let user = self.info.details().user.clone();
+        let is_visible = |client: &&Arc<ClientInfo>| is_admin || client.details().user == user;
         Ok(Response::Text(ids.iter().filter_map(|id| clients.get(id)).filter(is_visible).map(|client| client.line()).collect()))
     }
 
     /// `CLIENT …`.
     fn client(&mut self, args: &Args) -> CommandResult {
+        self.record_activity();
         let info = &self.info;
         let subcommand = args[1].to_ascii_uppercase();
         match (&subcommand[..], &args[2..]) {
             (b"ID", []) => Ok(Response::Integer(info.id)),
-            (b"GETNAME", []) => Ok(match &*info.name.borrow() {
+            (b"GETNAME", []) => Ok(match &info.details().name {
                 name if name.is_empty() => Response::Null,
                 name => Response::Bulk(name.clone().into()),
             }),
             (b"SETNAME", [name]) => {
-                *info.name.borrow_mut() = checked_name(name)?;
+                info.details().name = checked_name(name)?;
                 Ok(Response::OK)
             }
             (b"SETINFO", [attribute, value]) => {
+                let mut details = info.details();
                 let field = match &attribute.to_ascii_uppercase()[..] {
-                    b"LIB-NAME" => &info.library,
-                    b"LIB-VER" => &info.library_version,
+                    b"LIB-NAME" => &mut details.library,
+                    b"LIB-VER" => &mut details.library_version,
                     _ => return Err(Response::error(format!("ERR Unrecognized option '{}'", attribute.escape_ascii()))),
                 };
-                *field.borrow_mut() = checked_name(value)?;
+                *field = checked_name(value)?;
                 Ok(Response::OK)
             }
             (b"INFO", []) => Ok(Response::Text(info.line())),
@@ -307,26 +287,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.shared.clients.borrow_mut().remove(&self.info.id);
-    }
-}
-
-impl ClientInfo {
-    fn line(&self) -> String {
-        let (protocol, user) = (if self.protocol.get() == Protocol::Three { 3 } else { 2 }, self.user.borrow());
-        format!(
-            "id={} addr={} laddr={} name={} age={} idle={} flags=N db=0 cmd={} user={} lib-name={} lib-ver={} resp={protocol}\n",
-            self.id,
-            self.address,
-            self.local,
-            self.name.borrow(),
-            self.since.elapsed().as_secs(),
-            self.last_at.get().elapsed().as_secs(),
-            self.last_command.get(),
-            if user.is_empty() || user.starts_with('(') { "default" } else { &user },
-            self.library.borrow(),
-            self.library_version.borrow(),
-        )
+        self.thread.shared.clients().remove(&self.info.id);
     }
 }
 

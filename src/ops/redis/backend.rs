@@ -4,7 +4,7 @@ use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
 use crate::message::{Failure, Manifest, Reply, Request, TransactionOutcome};
 use crate::object::Publication;
-use crate::ops::Backend;
+use crate::ops::{Backend, BriefReply, ValueReads};
 use bytes::Bytes;
 
 /// A [`Backend`] with the rights of one user, and access to locks and large objects.
@@ -15,6 +15,18 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// The user's name, for the log.
     fn user(&self) -> &str;
 
+    /// Runs 1 to `RESP_CONCURRENT_KEYS` reads at the same time, and returns their replies in order.
+    fn read_all(&self, reads: ValueReads) -> impl Future<Output = Vec<BriefReply>> {
+        let started = Vec::from_iter(reads.into_requests().map(|request| self.call(request)));
+        async move {
+            let mut replies = Vec::with_capacity(started.len());
+            for reply in started {
+                replies.push(BriefReply::take(&mut reply.await));
+            }
+            replies
+        }
+    }
+
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;
 
@@ -23,6 +35,12 @@ pub trait RedisBackend: Backend + Clone + 'static {
 
     /// Like [`Backend::call`], under the lock of the request's key: one that the caller has, or else this one.
     fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply>;
+
+    /// Like [`RedisBackend::call_locked`], for a caller that needs no receipt.
+    fn write_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = BriefReply> {
+        let reply = self.call_locked(lock, request);
+        async move { BriefReply::take(&mut reply.await) }
+    }
 
     /// Releases a lock under which this many commands have run. It may not have been granted, or even requested.
     fn unlock(&self, id: LockId, commands: u32);

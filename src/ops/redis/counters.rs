@@ -11,7 +11,7 @@ use super::hashes::is_hash;
 use super::response::{CommandResult, Response, wrong_type};
 use super::strings::parse_integer;
 use super::update::Update;
-use crate::message::{Condition, Expiry, KeyOperation, Mutation, Value};
+use crate::message::{Condition, KeyOperation, Mutation, Value};
 use crate::ops::{Change, unexpected_reply};
 use crate::vclock::counter_add;
 use bytes::Bytes;
@@ -39,15 +39,16 @@ pub(super) async fn decrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
 
 /// The write of an [`Update::Add`]. Returns the number before it.
 pub(super) async fn add_to_key(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
+    // Neither the value nor the other path may enlarge the future, of which thousands are in flight.
     let before = match db.get(key).await?.map(|found| found.value) {
         Some(Some(value)) if is_hash(&value) => return Err(wrong_type()),
-        // Boxed, so that the future for a counter stays small.
-        Some(Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_))) => {
-            return Box::pin(add_to_string(db, key, amount)).await;
-        }
-        current => sum(current)?,
+        Some(Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_))) => None,
+        current => Some(sum(current)?),
     };
-    add_to_counter(db, key, before, amount).await
+    match before {
+        Some(before) => add_to_counter(db, key, before, amount).await,
+        None => Box::pin(add_to_string(db, key, amount)).await,
+    }
 }
 
 async fn add_to_string(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
@@ -63,7 +64,7 @@ async fn add_to_string(db: &Database<impl RedisBackend>, key: &Bytes, amount: i6
 
 async fn add_to_counter(db: &Database<impl RedisBackend>, key: &Bytes, before: i128, amount: i64) -> Result<i128, Response> {
     counter_add(before, amount).ok_or_else(overflow)?;
-    db.write(key, Change::Increment { path: String::new(), amount }, Expiry::Never).await?;
+    db.write_briefly(key, Change::Increment { path: String::new(), amount }).await?;
     Ok(before)
 }
 

@@ -1,13 +1,10 @@
 //! A command's access to the keys. Every read resolves siblings by last-writer-wins.
 
 use super::backend::RedisBackend;
-use super::combine::Groups;
-use super::cursors::Cursors;
 use super::expiry::remaining_ms;
-use super::feature::Feature;
-use super::multi::{self, Block, Stage, Watches};
+use super::multi::{self, Stage, Watches};
 use super::response::{CommandResult, Response, wrong_type};
-use super::update::Updates;
+use super::shared::Shared;
 use crate::broken::mutant;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::lock::{LockMode, LockRequest};
@@ -15,44 +12,18 @@ use crate::message::{
     Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Quorum, Reply, Request, Transaction, TransactionOutcome,
     TransactionReply,
 };
-use crate::ops::{Backend, Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
+use crate::ops::{
+    Backend, Change, Consistency, Lookup, Part, Read, Runtime, ValueReads, Write, WriteOptions, Written, unexpected_reply,
+};
 use crate::vclock::{PageRequest, Path, element_name};
 use bytes::Bytes;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 /// Members of more bytes than this are looked up in the whole value, so that the request stays far below the frame size limit.
 const SAMPLE_BYTES_MAX: usize = 64 << 10;
-
-/// The settings of a listener's commands.
-#[derive(Clone, Default, Debug)]
-pub struct Policy {
-    /// The optional commands that are enabled.
-    pub allowed: Vec<Feature>,
-    /// Commands on keys with one of these prefixes are conditional operations.
-    pub linearizable: Vec<Bytes>,
-}
-
-/// The state that all connections to one listener share.
-pub struct Shared {
-    pub(super) policy: Policy,
-    pub(super) updates: Updates,
-    pub(super) blocks: Groups<Block>,
-    pub(crate) cursors: RefCell<Cursors>,
-    /// Reads resolved by last-writer-wins.
-    pub(crate) resolved: Cell<u64>,
-    /// Siblings hidden by those reads.
-    pub(crate) hidden: Cell<u64>,
-}
-
-impl Shared {
-    /// `random` makes the cursors of SCAN distinct from those of other peers.
-    pub fn new(policy: Policy, random: u64) -> Shared {
-        let (updates, blocks, resolved, hidden) = Default::default();
-        Shared { policy, updates, blocks, cursors: RefCell::new(Cursors::new(random)), resolved, hidden }
-    }
-}
 
 /// The keys as one command sees them. It keeps the rights that it started with across a later `AUTH`.
 pub(crate) struct Database<B> {
@@ -188,22 +159,17 @@ impl<B: RedisBackend> Database<B> {
     /// Reads a whole key.
     #[inline]
     pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Found>, Response> {
-        match self.start_get(key) {
-            Some(reply) => self.finish_get(reply.await),
+        let is_locked_read = matches!(self.mode, Mode::Locked(_)) && !self.is_linearizable(key);
+        if !(is_locked_read || self.reads_plainly(key)) {
             // Boxed, so that the future of a plain read stays small.
-            None => Box::pin(self.read(key, Part::Whole)).await,
+            return Box::pin(self.read(key, Part::Whole)).await;
         }
-    }
-
-    /// Starts a [`Database::get`] at once if that is a single request, so that several can overlap without a task for each.
-    #[inline]
-    pub(super) fn start_get(&self, key: &Bytes) -> Option<impl Future<Output = Reply> + use<'_, B>> {
-        self.reads_plainly(key).then(|| self.backend.call(read_of(key).into_request()))
+        self.finish_get(self.call(read_of(key).into_request()).await)
     }
 
     /// True if a read of the key is one quorum read.
     #[inline]
-    fn reads_plainly(&self, key: &Bytes) -> bool {
+    pub(super) fn reads_plainly(&self, key: &Bytes) -> bool {
         let is_plain = match &self.mode {
             Mode::Direct => true,
             Mode::Watching(watches) => !watches.shares_tag_with(key),
@@ -217,7 +183,7 @@ impl<B: RedisBackend> Database<B> {
         self.read(key, if self.reads_plainly(key) { Part::Cardinality(page) } else { Part::Whole }).await
     }
 
-    /// Interprets the reply to [`Database::start_get`].
+    /// Interprets the reply to a plain read of a whole key.
     #[inline]
     pub(super) fn finish_get(&self, reply: Reply) -> Result<Option<Found>, Response> {
         let Reply::Found(found) = reply else { return Ok(Lookup::of(reply)?.into_found()) };
@@ -264,6 +230,24 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
+    /// Like [`Database::write`], without an expiry or a receipt.
+    #[inline]
+    pub(super) fn write_briefly(&self, key: &Bytes, change: Change) -> impl Future<Output = Result<(), Failure>> {
+        let started = match &self.mode {
+            Mode::Locked(unsent) => {
+                let write = Write { key: key.clone(), change, options: WriteOptions::default() };
+                Ok(self.backend.write_locked(unsent.take(), write.into_request()))
+            }
+            _ => Err(Box::pin(self.write(key, change, Expiry::Never))),
+        };
+        async move {
+            match started {
+                Ok(reply) => reply.await.into_written(),
+                Err(written) => written.await.map(drop),
+            }
+        }
+    }
+
     /// Like [`Database::write`], for an expiry that may be an absolute time.
     pub(super) async fn write_until(&self, key: &Bytes, change: Change, expiry: Expiry) -> Result<(), Failure> {
         let Expiry::At(at_ms) = expiry else { return self.write(key, change, expiry).await.map(drop) };
@@ -295,15 +279,15 @@ impl<B: RedisBackend> Database<B> {
     #[inline]
     fn record_hidden(&self, found: Option<&Found>) {
         if let Some(Found { hidden: hidden @ 1.., .. }) = found {
-            self.shared.resolved.update(|count| count.saturating_add(1));
-            self.shared.hidden.update(|count| count.saturating_add(u64::from(*hidden)));
+            self.shared.global.resolved.fetch_add(1, Ordering::Relaxed);
+            self.shared.global.hidden.fetch_add(u64::from(*hidden), Ordering::Relaxed);
         }
     }
 }
 
 #[inline]
 fn read_of(key: &Bytes) -> Read {
-    Read { last_writer_wins: true, ..Read::of(key.clone()) }
+    ValueReads::of(key.clone())
 }
 
 /// The sample of these members, or of all if they are too many.

@@ -2,11 +2,12 @@
 
 use super::backend::RedisBackend;
 use super::command::{Args, Command, Handler, Local};
-use super::database::{Database, Shared};
+use super::database::Database;
 use super::feature::Feature;
 use super::multi::{self, Multi};
-use super::queue::{CommandFuture, KeyAccess};
+use super::queue::{CommandFuture, GetAll, KeyAccess};
 use super::response::{Response, wrong_arity};
+use super::shared::Shared;
 use super::unsupported;
 use crate::limits::VALUE_BYTES_MAX;
 use bytes::Bytes;
@@ -37,6 +38,8 @@ pub trait Connection {
 pub struct Session<B: RedisBackend> {
     pub(super) db: Rc<Database<B>>,
     pub(crate) multi: Multi<B>,
+    /// Pipelines tend to repeat it, which saves a search of the table.
+    last_command: Option<&'static Command<B>>,
 }
 
 /// The result of dispatching a command.
@@ -45,7 +48,9 @@ pub enum Step {
     Response(Response),
     /// Asynchronous work to queue.
     Async(CommandFuture, KeyAccess),
-    /// The same for a MULTI block, with the memory that its commands take (bytes).
+    /// A GET that is one quorum read, for [`Queue::push_get`](super::Queue::push_get).
+    Get(Bytes, Rc<dyn GetAll>),
+    /// The same as `Async` for a MULTI block, with the memory that its commands take (bytes).
     Block(CommandFuture, KeyAccess, usize),
     /// A final response, after which the connection closes.
     Close(Response),
@@ -54,7 +59,7 @@ pub enum Step {
 impl<B: RedisBackend> Session<B> {
     /// The state of a new connection.
     pub fn new(backend: B, shared: Rc<Shared>) -> Session<B> {
-        Session { db: Rc::new(Database::new(backend, shared)), multi: Multi::default() }
+        Session { db: Rc::new(Database::new(backend, shared)), multi: Multi::default(), last_command: None }
     }
 
     /// The backend of new commands.
@@ -66,14 +71,29 @@ impl<B: RedisBackend> Session<B> {
     pub(crate) fn set_backend(&mut self, backend: B) {
         self.db = Rc::new(Database::new(backend, self.db.shared.clone()));
     }
+
+    #[inline]
+    fn reads_plainly(&self, key: &Bytes) -> bool {
+        !self.multi.has_watches() && self.db.reads_plainly(key)
+    }
+
+    #[inline]
+    fn find(&mut self, name: &[u8]) -> Option<&'static Command<B>> {
+        let repeated = self.last_command.filter(|last| last.name.as_bytes().eq_ignore_ascii_case(name));
+        self.last_command = repeated.or_else(|| Command::find(name));
+        self.last_command
+    }
 }
 
 /// Dispatches a command. `args` must not be empty.
-pub fn dispatch<C: Connection>(connection: &mut C, args: Args) -> Step {
-    let found = Command::find(&args[0]);
+pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
+    let found = connection.session().find(&args[0]);
     match admit(connection, found, &args) {
         Ok(command) if connection.session().multi.is_open() && command.is_queued() => {
             Step::Response(multi::enqueue(connection, command, &args))
+        }
+        Ok(command) if command.name == "get" && connection.session().reads_plainly(&args[1]) => {
+            Step::Get(std::mem::take(&mut args[1]), connection.session().db.clone())
         }
         Ok(command) => start(connection, command, args),
         Err(error) => Step::Response(connection.session().multi.refuse(found.map_or("", |command| command.name), error)),
@@ -114,7 +134,7 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
         Handler::Local(local) => connection.run(local, args),
         Handler::Transaction(control) => multi::control(connection, control, &args).unwrap_or_else(Step::Response),
         Handler::Scan(run) | Handler::Flush(run) | Handler::Read(run) | Handler::Write(run) => {
-            let (Session { db, multi }, access) = (connection.session(), command.access(&args));
+            let (Session { db, multi, .. }, access) = (connection.session(), command.access(&args));
             let db = multi.attach_watches(db);
             Step::Async(multi::wrap_linearizable(&db, command, &args).unwrap_or_else(|| run(db, args)), access)
         }

@@ -2,14 +2,15 @@
 
 use super::atomic;
 use super::backend::RedisBackend;
-use super::concurrent::for_each_concurrent;
 use super::database::Database;
 use super::hashes::is_hash;
 use super::response::{CommandResult, Response};
 use super::strings::Failures;
 use super::update::Update;
 use crate::limits::KEY_BYTES_MAX;
+use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::{Expiry, FailureKind, Found, Value};
+use crate::ops::for_each_concurrent;
 use crate::ops::{Change, Part};
 use crate::vclock::PageRequest;
 use bytes::Bytes;
@@ -28,7 +29,7 @@ pub(super) async fn del(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
     args[1..].iter().try_for_each(|key| check_key(key))?;
     let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
     let (mut removed, mut failures) = (0, Failures::default());
-    for_each_concurrent(keys.into_iter().map(|key| remove(db, key)), |_, done| {
+    for_each_concurrent(RESP_CONCURRENT_KEYS, keys.into_iter().map(|key| remove(db, key)), |_, done| {
         failures.record(done.map(|existed| removed += usize::from(existed)))
     })
     .await;
@@ -60,7 +61,7 @@ pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
 pub(super) async fn exists(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let (mut existing, mut failure) = (0, None);
-    for_each_concurrent(args[1..].iter().map(|key| db.sample(key, &[])), |_, found| {
+    for_each_concurrent(RESP_CONCURRENT_KEYS, args[1..].iter().map(|key| db.sample(key, &[])), |_, found| {
         match found {
             Ok(found) => existing += usize::from(found.is_some()),
             Err(error) => failure = Some(error),

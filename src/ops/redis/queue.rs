@@ -2,17 +2,27 @@
 //!
 //! A command waits for earlier commands that share a key with it, if either one writes. A command on many keys is a barrier for all
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
+//!
+//! Consecutive GETs that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
 
 use super::response::{CommandResult, Response};
 use crate::broken::mutant;
-use smallvec::SmallVec;
+use bytes::Bytes;
+use smallvec::{SmallVec, smallvec};
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 use twox_hash::XxHash3_64;
 
 /// A command's future. It does nothing until polled.
 pub type CommandFuture = Pin<Box<dyn Future<Output = CommandResult>>>;
+
+/// Runs GET commands.
+pub trait GetAll {
+    /// The future's result is an array with the response for each key.
+    fn get_all(self: Rc<Self>, keys: Vec<Bytes>) -> CommandFuture;
+}
 
 /// The keys that a command accesses.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,7 +43,7 @@ pub enum KeyAccess {
     },
 }
 
-/// Commands with more keys than this count as touching all.
+/// Commands with more keys than this count as touching all. It is also the length of a run.
 const KEYS_MAX: usize = 32;
 
 impl KeyAccess {
@@ -77,14 +87,19 @@ struct Slot<T> {
     access: KeyAccess,
     state: State,
     tag: T,
+    /// The size of its commands.
     bytes: usize,
+    is_run: bool,
 }
 
 enum State {
+    /// A run that starts at the next poll.
+    Gathering(Vec<Bytes>, Rc<dyn GetAll>),
     /// Blocked by an earlier command.
     Waiting(CommandFuture),
     Running(CommandFuture),
-    Done(Response),
+    /// The responses that have not been taken, last first.
+    Done(SmallVec<[Response; 1]>),
 }
 
 impl<T> Slot<T> {
@@ -98,6 +113,7 @@ impl<T> Slot<T> {
 #[derive(Default)]
 pub struct Queue<T> {
     slots: VecDeque<Slot<T>>,
+    commands: usize,
     weight: usize,
     waiting: usize,
     /// The number of writes and barriers. Without any, a read need not be compared with the others.
@@ -112,7 +128,7 @@ pub struct Queue<T> {
     is_abandoned: bool,
 }
 
-impl<T: Default> Queue<T> {
+impl<T: Clone + Default> Queue<T> {
     /// The number of keys in queued commands, including completed ones. A command without keys counts as one.
     pub(crate) fn weight(&self) -> usize {
         self.weight
@@ -132,55 +148,91 @@ impl<T: Default> Queue<T> {
 
     /// The responses of completed commands.
     pub(crate) fn responses(&self) -> impl Iterator<Item = &Response> {
-        self.slots.iter().filter_map(|slot| if let State::Done(response) = &slot.state { Some(response) } else { None })
+        self.slots.iter().flat_map(|slot| if let State::Done(responses) = &slot.state { &responses[..] } else { &[] })
     }
 
     /// Projected memory use in bytes, based on recent response sizes.
     pub(crate) fn projected_bytes(&self) -> usize {
-        self.bytes + self.slots.len() * self.response_bytes_estimate
+        self.bytes + self.commands * self.response_bytes_estimate
     }
 
     /// Queues an immediate response.
     pub fn push_response(&mut self, response: Response, tag: T) {
         let bytes = response.bytes();
-        self.bytes += bytes;
         self.with_objects += usize::from(response.has_object());
-        self.weight += KeyAccess::Nothing.weight();
-        self.slots.push_back(Slot { access: KeyAccess::Nothing, state: State::Done(response), tag, bytes });
+        self.push_slot(Slot { access: KeyAccess::Nothing, state: State::Done(smallvec![response]), tag, bytes, is_run: false });
     }
 
     /// Queues a command of size `bytes`. It starts on the first poll at which no earlier command blocks it.
     pub fn push(&mut self, future: CommandFuture, access: KeyAccess, tag: T, bytes: usize) {
         self.writers += usize::from(access.may_block());
-        let waits = self.writers > 0 && self.slots.iter().any(|slot| slot.blocks(&access));
-        let state = if waits { State::Waiting(future) } else { State::Running(future) };
-        self.waiting += usize::from(waits);
-        self.bytes += bytes;
-        self.weight += access.weight();
-        self.slots.push_back(Slot { access, state, tag, bytes });
+        let state = if self.is_blocked(&access) { State::Waiting(future) } else { State::Running(future) };
+        self.push_slot(Slot { access, state, tag, bytes, is_run: false });
+    }
+
+    /// Like [`Queue::push`], for a GET. If it joins a run, it gets the `reader` and `tag` of that.
+    #[inline]
+    pub fn push_get(&mut self, key: Bytes, reader: Rc<dyn GetAll>, tag: T, bytes: usize) {
+        let hash = XxHash3_64::oneshot(&key);
+        let access = KeyAccess::Keys { hashes: smallvec![hash], writes: false };
+        let is_blocked = self.is_blocked(&access);
+        match self.slots.back_mut() {
+            Some(Slot { state: State::Gathering(keys, _), access: KeyAccess::Keys { hashes, .. }, bytes: run_bytes, .. })
+                if !is_blocked && keys.len() < KEYS_MAX =>
+            {
+                if keys.len() == 1 {
+                    keys.reserve(KEYS_MAX / 2 - 1);
+                    hashes.reserve(KEYS_MAX / 2 - 1);
+                }
+                keys.push(key);
+                hashes.push(hash);
+                *run_bytes += bytes;
+                (self.commands, self.weight, self.bytes) = (self.commands + 1, self.weight + 1, self.bytes + bytes);
+            }
+            _ => {
+                let state =
+                    if is_blocked { State::Waiting(reader.get_all(vec![key])) } else { State::Gathering(vec![key], reader) };
+                self.push_slot(Slot { access, state, tag, bytes, is_run: true });
+            }
+        }
+    }
+
+    #[inline]
+    fn is_blocked(&self, access: &KeyAccess) -> bool {
+        self.writers > 0 && self.slots.iter().any(|slot| slot.blocks(access))
+    }
+
+    #[inline]
+    fn push_slot(&mut self, slot: Slot<T>) {
+        self.commands += 1;
+        self.waiting += usize::from(matches!(slot.state, State::Waiting(_)));
+        self.bytes += slot.bytes;
+        self.weight += slot.access.weight();
+        self.slots.push_back(slot);
     }
 
     /// Removes and returns the oldest command's response, if it is ready.
+    #[inline]
     pub fn take(&mut self) -> Option<(Response, T)> {
-        if !self.slots.front().is_some_and(|slot| matches!(slot.state, State::Done(_))) {
-            return None;
+        let Some(Slot { state: State::Done(responses), access, tag, .. }) = self.slots.front_mut() else { return None };
+        let (response, tag) = (responses.pop()?, tag.clone());
+        if responses.is_empty() {
+            self.weight -= access.weight();
+            self.writers -= usize::from(access.may_block());
+            self.slots.pop_front();
         }
-        let slot = self.slots.pop_front()?;
-        self.bytes -= slot.bytes;
-        self.weight -= slot.access.weight();
-        self.writers -= usize::from(slot.access.may_block());
-        let State::Done(response) = slot.state else { return None };
+        self.commands -= 1;
+        self.bytes -= response.bytes();
         self.with_objects -= usize::from(response.has_object());
-        Some((response, slot.tag))
+        Some((response, tag))
     }
 
     /// Drops all responses, and all commands except running writes. Those may hold locks, and run the commands of other clients.
     pub(crate) fn abandon(&mut self) {
         let mut kept = Queue { is_abandoned: true, ..Queue::default() };
         for slot in self.slots.drain(..).filter(|slot| matches!(slot.state, State::Running(_)) && slot.access.writes()) {
-            (kept.bytes, kept.weight, kept.writers) =
-                (kept.bytes + slot.bytes, kept.weight + slot.access.weight(), kept.writers + 1);
-            kept.slots.push_back(slot);
+            kept.writers += 1;
+            kept.push_slot(slot);
         }
         *self = kept;
     }
@@ -202,17 +254,25 @@ impl<T: Default> Queue<T> {
     fn poll_each(&mut self, context: &mut Context<'_>) -> bool {
         let mut completed = false;
         for slot in &mut self.slots {
-            if let State::Running(future) = &mut slot.state
-                && let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context)
-            {
+            if let State::Gathering(keys, reader) = &mut slot.state {
+                slot.state = State::Running(reader.clone().get_all(std::mem::take(keys)));
+            }
+            let State::Running(future) = &mut slot.state else { continue };
+            let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context) else { continue };
+            let mut responses: SmallVec<[Response; 1]> = match response {
+                Response::Array(responses) if slot.is_run => SmallVec::from_vec(responses),
+                response => smallvec![response],
+            };
+            responses.reverse();
+            self.bytes -= slot.bytes;
+            for response in responses.iter().rev() {
                 let bytes = response.bytes();
                 self.response_bytes_estimate = bytes.max(self.response_bytes_estimate - self.response_bytes_estimate / 8);
-                self.bytes = self.bytes - slot.bytes + bytes;
+                self.bytes += bytes;
                 self.with_objects += usize::from(response.has_object());
-                slot.bytes = bytes;
-                slot.state = State::Done(response);
-                completed = true;
             }
+            slot.state = State::Done(responses);
+            completed = true;
         }
         completed
     }
@@ -230,7 +290,7 @@ impl<T: Default> Queue<T> {
             }
             let slot = &mut self.slots[index];
             // `Done` is only a placeholder while the future is moved out.
-            if let State::Waiting(future) = std::mem::replace(&mut slot.state, State::Done(Response::Null)) {
+            if let State::Waiting(future) = std::mem::replace(&mut slot.state, State::Done(SmallVec::new())) {
                 slot.state = State::Running(future);
                 self.waiting -= 1;
             }
@@ -240,127 +300,4 @@ impl<T: Default> Queue<T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::cell::RefCell;
-    use std::rc::Rc;
-    use std::task::Waker;
-    use tokio::sync::oneshot;
-
-    /// A test harness whose commands start when polled and finish on demand.
-    #[derive(Default)]
-    struct Harness {
-        queue: Queue<u8>,
-        started: Rc<RefCell<Vec<i64>>>,
-        ends: Vec<Option<oneshot::Sender<()>>>,
-    }
-
-    impl Harness {
-        fn push(&mut self, access: KeyAccess) {
-            let (end, completed) = oneshot::channel();
-            let (started, number) = (self.started.clone(), self.ends.len() as i64);
-            self.ends.push(Some(end));
-            let future = async move {
-                started.borrow_mut().push(number);
-                let _ = completed.await;
-                Ok(Response::Integer(number))
-            };
-            self.queue.push(Box::pin(future), access, 2, 10);
-        }
-
-        fn keys(&mut self, keys: &[&str], writes: bool) {
-            let access = KeyAccess::keys(keys.iter().map(|key| key.as_bytes()), writes);
-            self.push(access);
-        }
-
-        /// Finishes command `number` and returns the newly started commands, in order.
-        fn end(&mut self, number: usize) -> Vec<i64> {
-            let _ = self.ends[number].take().map(|end| end.send(()));
-            self.started()
-        }
-
-        fn started(&mut self) -> Vec<i64> {
-            let _ = self.queue.poll(&mut Context::from_waker(Waker::noop()));
-            std::mem::take(&mut *self.started.borrow_mut())
-        }
-
-        fn responses(&mut self) -> Vec<Response> {
-            std::iter::from_fn(|| self.queue.take()).map(|(response, _)| response).collect()
-        }
-    }
-
-    #[test]
-    fn writes_to_a_key_are_serialized_and_reads_overlap() {
-        let mut harness = Harness::default();
-        harness.keys(&["a"], true);
-        harness.keys(&["a"], false);
-        harness.keys(&["a"], false);
-        harness.keys(&["a"], true);
-        harness.keys(&["b"], true);
-        assert_eq!(harness.started(), [0, 4]);
-        assert_eq!(harness.end(0), [1, 2]);
-        assert!(harness.end(1).is_empty());
-        assert_eq!(harness.end(2), [3]);
-    }
-
-    #[test]
-    fn responses_follow_command_order() {
-        let mut harness = Harness::default();
-        ["a", "b", "c"].iter().for_each(|key| harness.keys(&[key], true));
-        harness.queue.push_response(Response::OK, 3);
-        harness.started();
-        harness.end(2);
-        assert_eq!(harness.responses(), []);
-        harness.end(0);
-        assert_eq!(harness.responses(), [Response::Integer(0)]);
-        harness.end(1);
-        assert_eq!(harness.responses(), [Response::Integer(1), Response::Integer(2), Response::OK]);
-        assert_eq!((harness.queue.weight(), harness.queue.bytes(), harness.queue.waiting), (0, 0, 0));
-        assert!(harness.queue.is_empty());
-    }
-
-    #[test]
-    fn command_on_all_keys_is_a_barrier() {
-        let mut harness = Harness::default();
-        harness.keys(&["a", "b"], true);
-        harness.push(KeyAccess::All { writes: false });
-        harness.push(KeyAccess::Nothing);
-        harness.keys(&["c"], false);
-        assert_eq!(harness.started(), [0, 2]);
-        assert_eq!(harness.end(0), [1]);
-        assert_eq!(harness.end(1), [3]);
-        let many: Vec<String> = (0..=KEYS_MAX).map(|number| number.to_string()).collect();
-        assert_eq!(KeyAccess::keys(many.iter().map(|key| key.as_bytes()), false), KeyAccess::All { writes: false });
-    }
-
-    #[test]
-    fn waiting_command_blocks_later_conflicting_commands() {
-        let mut harness = Harness::default();
-        harness.keys(&["a"], true);
-        harness.keys(&["a", "b"], true);
-        harness.keys(&["b"], false);
-        assert_eq!(harness.started(), [0]);
-        assert_eq!(harness.end(0), [1]);
-        assert_eq!(harness.end(1), [2]);
-    }
-
-    #[test]
-    fn abandoned_queue_finishes_only_its_running_writes() {
-        let mut harness = Harness::default();
-        [("a", false), ("b", true), ("b", true)].into_iter().for_each(|(key, writes)| harness.keys(&[key], writes));
-        assert_eq!(harness.started(), [0, 1]);
-        harness.queue.abandon();
-        assert_eq!(harness.ends.iter().flatten().map(oneshot::Sender::is_closed).collect::<Vec<_>>(), [true, false, true]);
-        assert!(harness.end(1).is_empty() && harness.queue.is_empty());
-    }
-
-    #[test]
-    fn large_response_raises_projected_memory_use() {
-        let mut harness = Harness::default();
-        harness.push(KeyAccess::Nothing);
-        assert_eq!(harness.queue.projected_bytes(), 10);
-        harness.queue.slots[0].state = State::Running(Box::pin(async { Ok(Response::Bulk(vec![0; 1_000].into())) }));
-        harness.started();
-        assert!(harness.queue.bytes() > 1_000 && harness.queue.projected_bytes() > 2_000);
-    }
-}
+mod tests;

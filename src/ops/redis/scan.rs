@@ -1,15 +1,16 @@
 //! SCAN, KEYS, DBSIZE and FLUSHDB. They list keys in order from a read quorum of each partition.
 
 use super::backend::RedisBackend;
-use super::concurrent::for_each_concurrent;
 use super::database::Database;
 use super::glob::Pattern;
 use super::keys::{remove, type_name};
 use super::response::{CommandResult, Response, syntax_error};
 use super::strings::{Failures, parse_integer, response_too_large};
+use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{Failure, Reply, Request};
 use crate::ops::Backend;
+use crate::ops::for_each_concurrent;
 use crate::ops::{Page, Runtime, Scan, unexpected};
 use bytes::Bytes;
 
@@ -70,7 +71,7 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     let scan = ScanOptions::parse(&args[2..])?;
     let after = match cursor {
         0 => Bytes::new(),
-        _ => db.shared.cursors.borrow_mut().resume_key(cursor).ok_or_else(|| {
+        _ => db.shared.global.cursors().resume_key(cursor).ok_or_else(|| {
             Response::error(
                 "ERR invalid cursor: it has expired, predates a restart or belongs to another peer; restart the scan at 0 \
                      and stay on one peer",
@@ -79,9 +80,9 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
     };
     let page = fetch_page(db, &scan.scan_after(after)).await?;
     let next = if let Some(next) = page.next {
-        db.shared.cursors.borrow_mut().advance(cursor, next.after)
+        db.shared.global.cursors().advance(cursor, next.after)
     } else {
-        db.shared.cursors.borrow_mut().finish(cursor);
+        db.shared.global.cursors().finish(cursor);
         0
     };
     let mut keys = scan.filter(db.runtime(), page.keys).await;
@@ -95,7 +96,7 @@ pub(super) async fn scan(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 /// Filters keys by value type.
 async fn filter_by_type(db: &Database<impl RedisBackend>, keys: Vec<Bytes>, kind: &[u8]) -> Result<Vec<Bytes>, Response> {
     let (mut selected, mut failure) = (vec![false; keys.len()], None);
-    for_each_concurrent(keys.iter().map(|key| type_name(db, key)), |number, found| {
+    for_each_concurrent(RESP_CONCURRENT_KEYS, keys.iter().map(|key| type_name(db, key)), |number, found| {
         match found {
             Ok(found) => selected[number] = found.as_bytes() == kind,
             Err(error) => failure = Some(error),
@@ -165,7 +166,10 @@ pub(super) async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
             }
             page => page?,
         };
-        for_each_concurrent(page.keys.iter().map(|key| remove(db, key)), |_, done| failures.record(done.map(drop))).await;
+        for_each_concurrent(RESP_CONCURRENT_KEYS, page.keys.iter().map(|key| remove(db, key)), |_, done| {
+            failures.record(done.map(drop))
+        })
+        .await;
         let Some(next) = page.next.filter(|_| failures.is_empty()) else { return failures.outcome(Response::OK) };
         scan = next;
     }

@@ -2,53 +2,72 @@
 
 use super::atomic;
 use super::backend::RedisBackend;
-use super::concurrent::for_each_concurrent;
 use super::database::Database;
 use super::expiry::{self, parse_expiry};
 use super::keys::check_key;
+use super::queue::{CommandFuture, GetAll};
 use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::SetOptions;
 use super::text::{Text, get_text, text_reply};
 use super::update::Update;
-use crate::limits;
+use crate::limits::{self, RESP_CONCURRENT_KEYS};
 use crate::message::{Body, Expiry, Found, Value};
-use crate::ops::Change;
+use crate::ops::for_each_concurrent;
+use crate::ops::{BriefReply, Change, Part, ValueReads};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::rc::Rc;
 
 /// `GET key`.
 pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     text_reply(db.get(&args[1]).await?)
 }
 
+impl<B: RedisBackend> GetAll for Database<B> {
+    fn get_all(self: Rc<Self>, keys: Vec<Bytes>) -> CommandFuture {
+        Box::pin(async move {
+            let replies = self.backend.read_all(ValueReads(keys)).await;
+            let respond = |reply| match reply {
+                BriefReply::Bytes(bytes) => Text::Inline(bytes).reply(),
+                BriefReply::Other(reply) => text_reply(self.finish_get(*reply)?),
+                BriefReply::Missing | BriefReply::Written => Ok(Response::Null),
+            };
+            Ok(Response::Array(replies.into_iter().map(|reply| respond(reply).unwrap_or_else(|error| error)).collect()))
+        })
+    }
+}
+
 /// `MGET key …`. Non-string values are returned as null, as in Redis.
 pub(super) async fn mget(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let mut reads = args[1..].iter().map(|key| (key, db.start_get(key)));
-    let mut window: VecDeque<_> = reads.by_ref().take(limits::RESP_CONCURRENT_KEYS).collect();
     let (mut values, mut bytes) = (Vec::with_capacity(args.len() - 1), 0);
-    while let Some((key, read)) = window.pop_front() {
-        let found = match read {
-            Some(read) => db.finish_get(read.await)?,
-            None => db.get(key).await?,
-        };
-        // A set is returned as null, but it has been read.
-        if let Some(Found { value: Some(Value::Set(members)), .. }) = &found {
-            bytes += members.as_packed().len();
-        }
-        values.push(match found.map(Text::of) {
-            Some(Ok(text)) => {
-                bytes += text.len() as usize;
-                text.reply()?
+    for keys in args[1..].chunks(RESP_CONCURRENT_KEYS) {
+        let mut plain = Vec::with_capacity(keys.len());
+        plain.extend(keys.iter().filter(|key| db.reads_plainly(key)).cloned());
+        let mut replies = if plain.is_empty() { Vec::new() } else { db.backend.read_all(ValueReads(plain)).await }.into_iter();
+        for key in keys {
+            let (text, read_bytes) = match db.reads_plainly(key).then(|| replies.next()).flatten() {
+                Some(BriefReply::Bytes(value)) => (Some(Text::Inline(value)), 0),
+                Some(BriefReply::Missing | BriefReply::Written) => (None, 0),
+                Some(BriefReply::Other(reply)) => text_or_set(db.finish_get(*reply)?),
+                None => text_or_set(Box::pin(db.read(key, Part::Whole)).await?),
+            };
+            bytes += read_bytes + text.as_ref().map_or(0, Text::len) as usize;
+            values.push(text.map_or(Ok(Response::Null), Text::reply)?);
+            if bytes > limits::RESP_RESPONSE_BYTES_MAX {
+                return Err(response_too_large("ask for fewer keys at a time"));
             }
-            Some(Err(_)) | None => Response::Null,
-        });
-        if bytes > limits::RESP_RESPONSE_BYTES_MAX {
-            return Err(response_too_large("ask for fewer keys at a time"));
         }
-        window.extend(reads.next());
     }
     Ok(Response::Array(values))
+}
+
+/// A value as a string, or else the size of its set, which has been read although it is not returned.
+fn text_or_set(found: Option<Found>) -> (Option<Text>, usize) {
+    match found {
+        Some(Found { value: Some(Value::Set(members)), .. }) => (None, members.as_packed().len()),
+        found => (found.and_then(|found| Text::of(found).ok()), 0),
+    }
 }
 
 /// The error for a response that is too large to buffer.
@@ -100,8 +119,12 @@ async fn set_with_ttl(
 pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let last = distinct_pairs(&args[1..], "mset")?;
     let mut failures = Failures::default();
-    for_each_concurrent(last.into_iter().map(|(key, value)| put(db, key, value, Expiry::Never)), |_, done| failures.record(done))
-        .await;
+    for_each_concurrent(
+        RESP_CONCURRENT_KEYS,
+        last.into_iter().map(|(key, value)| put(db, key, value, Expiry::Never)),
+        |_, done| failures.record(done),
+    )
+    .await;
     failures.outcome(Response::OK)
 }
 

@@ -8,7 +8,7 @@ use super::{counters, expiry, hashes, keys, multi, sets, strings};
 use crate::broken::mutant;
 use crate::message::lock::LockMode;
 use crate::message::{Body, Expiry};
-use crate::ops::{Change, Part, Write, WriteOptions, Written};
+use crate::ops::{Change, Part, Write, WriteOptions};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::cell::Cell;
@@ -113,7 +113,6 @@ impl<B: RedisBackend> Database<B> {
         let mut is_unlocked = matches!(self.mode, Mode::Staged(_));
         mutant!(SetUnlocked, is_unlocked |= matches!(update, Update::Put(..)));
         mutant!(UpdateUnlocked, is_unlocked |= !matches!(update, Update::Put(..)) && !self.is_linearizable(key));
-        // Boxed, since the largest kind of update would set the size of every future.
         if is_unlocked {
             return Ok(update.reply(&mut Box::pin(update.run(self, key)).await?));
         }
@@ -121,7 +120,7 @@ impl<B: RedisBackend> Database<B> {
             return Box::pin(self.update_in_group(key, update)).await;
         };
         let locked = self.lock_lazily(SmallVec::from_buf([key.clone()]), LockMode::Exclusive);
-        Ok(update.reply(&mut Box::pin(update.run(&locked, key)).await?))
+        Ok(update.reply(&mut update.run(&locked, key).await?))
     }
 
     async fn update_in_group(&self, key: &Bytes, update: Update) -> CommandResult {
@@ -152,10 +151,10 @@ impl<B: RedisBackend> Database<B> {
         let (lock, guard) = self.lock_request(SmallVec::from_buf([key.clone()]), LockMode::Exclusive);
         let options = WriteOptions { expiry: *expiry, ..WriteOptions::default() };
         let write = Write { key: key.clone(), change: Change::Put(Body::Bytes(value.clone())), options };
-        let reply = self.backend.call_locked(Some(lock), write.into_request());
+        let reply = self.backend.write_locked(Some(lock), write.into_request());
         Some(async move {
             let _guards = (running, guard);
-            Ok(Written::of(reply.await).map(drop)?)
+            Ok(reply.await.into_written()?)
         })
     }
 }
@@ -229,17 +228,18 @@ impl Update {
         Some(self)
     }
 
+    /// Each kind has a box of its own size. An increment's future is small enough without.
     async fn run(&self, db: &Database<impl RedisBackend>, key: &Bytes) -> Result<Effect, Response> {
         Ok(match self {
-            Update::Put(value, expiry) => strings::store(db, key, value, *expiry).await.map(|()| Effect::Stored)?,
+            Update::Put(value, expiry) => Box::pin(strings::store(db, key, value, *expiry)).await.map(|()| Effect::Stored)?,
             Update::Add(amount) => Effect::Before(counters::add_to_key(db, key, *amount).await?),
-            Update::AddMembers(members) => Effect::Changed(sets::add_members(db, key, members).await?),
-            Update::RemoveMembers(members) => Effect::Changed(sets::remove_members(db, key, members).await?),
-            Update::SetFields(fields) => Effect::Changed(hashes::write_fields(db, key, fields).await?),
-            Update::RemoveFields(names) => Effect::Changed(hashes::remove_fields(db, key, names).await?),
-            Update::Delete => Effect::Found(keys::delete(db, key).await?),
-            Update::Expire { at_ms, .. } => Effect::Found(expiry::set_expiry(db, key, Expiry::At(*at_ms)).await?),
-            Update::Persist => Effect::Found(expiry::clear_expiry(db, key).await?),
+            Update::AddMembers(members) => Effect::Changed(Box::pin(sets::add_members(db, key, members)).await?),
+            Update::RemoveMembers(members) => Effect::Changed(Box::pin(sets::remove_members(db, key, members)).await?),
+            Update::SetFields(fields) => Effect::Changed(Box::pin(hashes::write_fields(db, key, fields)).await?),
+            Update::RemoveFields(names) => Effect::Changed(Box::pin(hashes::remove_fields(db, key, names)).await?),
+            Update::Delete => Effect::Found(Box::pin(keys::delete(db, key)).await?),
+            Update::Expire { at_ms, .. } => Effect::Found(Box::pin(expiry::set_expiry(db, key, Expiry::At(*at_ms))).await?),
+            Update::Persist => Effect::Found(Box::pin(expiry::clear_expiry(db, key)).await?),
         })
     }
 

@@ -21,8 +21,15 @@ impl Driver {
     #[inline]
     pub(super) fn enqueue_from(&mut self, frontend: &'static str, event: Event) {
         self.batch_size += event.parts();
+        self.batch_responses += match &event {
+            Event::Message { message: PeerMessage::Data(Message::Applied(applied)), .. } => applied.operations.len(),
+            // It serves some of the reads of one batch.
+            Event::Message { message: PeerMessage::Data(Message::Confirmed(_)), .. } => limits::INPUTS_PER_BATCH_MAX / 2,
+            _ => 0,
+        };
         self.inbox.push((event, frontend));
-        if self.batch_size < limits::INPUTS_PER_BATCH_MAX { self.signals.request_flush() } else { self.run_batch() }
+        let has_room = self.batch_size < limits::INPUTS_PER_BATCH_MAX && self.batch_responses < limits::RESPONSES_PER_BATCH_MAX;
+        if has_room { self.signals.request_flush() } else { self.run_batch() }
     }
 
     /// Whether the pending batch is non-empty but small enough to be worth a brief wait for more.
@@ -46,6 +53,7 @@ impl Driver {
     pub(super) fn run_batch(&mut self) {
         let mut inbox = std::mem::take(&mut self.inbox);
         let batch_size = std::mem::take(&mut self.batch_size);
+        self.batch_responses = 0;
         if self.phase == Phase::Stopping {
             // Nothing may be appended after the clean-shutdown marker, so keep only the WAL's own completions.
             inbox.retain(|(event, _)| matches!(event, Event::Disk(DiskDone::Written(_) | DiskDone::Prepared(_))));
@@ -60,7 +68,7 @@ impl Driver {
             for (event, frontend) in &mut inbox {
                 match event {
                     Event::Call { from, call } => {
-                        *from = self.request_metrics.begin(*from, frontend, call, self.upcoming_request())
+                        *from = self.request_metrics.begin(*from, frontend, call, self.peer.upcoming_operation())
                     }
                     Event::Message { from, message, .. } if tracing::enabled!(tracing::Level::DEBUG) => self.trace(*from, message),
                     _ => {}

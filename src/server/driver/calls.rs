@@ -2,12 +2,13 @@
 
 use super::objects::refuse_manifest;
 use super::ring::departure_failure;
-use super::{Driver, FRONTEND_CLIENT_ID, NATIVE, Phase, slot_key};
+use super::{Driver, NATIVE, Phase, slot_key};
 use crate::auth::Action;
 use crate::limits;
 use crate::membership::AdminRequest;
 use crate::message::{Failure, FailureKind, Reply, Request, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
+use crate::server::completions::Recipient;
 use crate::wire::{self, ExtensionKind, WireError};
 use bytes::BytesMut;
 
@@ -114,8 +115,8 @@ impl Driver {
 
     /// Passes a response to its caller. May move out of `response`, which must not be used afterwards.
     pub(super) fn deliver(&mut self, to: Origin, response: &mut Response) {
-        if matches!(to.client, FRONTEND_CLIENT_ID | Origin::OBJECTS_CLIENT) {
-            return self.frontends.port.complete(to.request, std::mem::replace(response, Response::Request(Reply::Formed)));
+        if let Some(recipient) = Recipient::of(to) {
+            return self.frontends.completions.push(recipient, to.request, response);
         }
         match response {
             Response::Request(reply) => self.deliver_reply(to, reply),

@@ -17,7 +17,6 @@ use super::disk::DiskThreads;
 use super::frontends::Frontends;
 use super::local_client::Usage;
 use super::metrics::{self, Queues, RequestMetrics, StepMetrics, slot_key};
-use super::port::FRONTEND_CLIENT_ID;
 use super::survey::SurveyRequests;
 use crate::limits;
 use crate::message::Recipients;
@@ -46,6 +45,8 @@ pub(super) struct Driver {
     inbox: Vec<(Event, &'static str)>,
     /// Size of the pending batch, in `Event::parts`.
     batch_size: usize,
+    /// An estimate of the operations that its messages end.
+    batch_responses: usize,
     outbox: Vec<Effect>,
     clients: SlotMap<DefaultKey, ClientState>,
     pub(super) frontends: Frontends,
@@ -131,6 +132,7 @@ impl Driver {
             signals,
             inbox: Vec::new(),
             batch_size: 0,
+            batch_responses: 0,
             outbox: Vec::new(),
             clients: SlotMap::new(),
             frontends,
@@ -173,6 +175,7 @@ impl Driver {
         for connection in self.unflushed.drain(..) {
             connection.flush();
         }
+        self.frontends.completions.flush();
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.partial_frames.bytes() + links;
         let streams = self.frontends.objects().fit_budget(self.peer.store().resources().memory_free as usize);
@@ -292,11 +295,8 @@ impl Driver {
     /// Closes and deregisters all links and clients, so that their buffered input is never processed.
     fn disconnect_all(&mut self) {
         self.frontends.disconnect_all();
-        for (client, state) in self.clients.drain() {
-            state.connection.close();
-            self.request_metrics.remove_client(client.data().as_ffi());
-        }
-        self.request_metrics.remove_client(FRONTEND_CLIENT_ID);
+        self.clients.drain().for_each(|(_, state)| state.connection.close());
+        self.request_metrics.remove_all_clients();
         while let Some((member, link)) = self.links.pop_first() {
             link.connection.close();
             self.step(Event::LinkDown { member });
@@ -338,7 +338,7 @@ impl Driver {
 
     /// True if neither a client nor another peer is waiting for a reply.
     pub(super) fn is_idle(&self) -> bool {
-        self.clients.values().all(|state| state.in_flight == 0) && self.frontends.port.is_idle() && self.peer.is_ready_to_stop()
+        self.clients.values().all(|state| state.in_flight == 0) && self.frontends.is_idle() && self.peer.is_ready_to_stop()
     }
 
     /// Closes the WAL, after which only its final writes run. Also closes the links, so that other peers stop relying on this one.

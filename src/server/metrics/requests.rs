@@ -7,6 +7,7 @@ use bytes::Bytes;
 use prometheus_client::encoding::{EncodeLabelSet, MetricEncoder};
 use prometheus_client::metrics::histogram::Histogram;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 use std::{fmt, ptr};
 
@@ -67,6 +68,7 @@ pub(in crate::server) struct RequestMetrics {
     series: Vec<Series>,
     /// In-flight requests, keyed by slot rather than by client-chosen IDs.
     in_flight: SlotMap<DefaultKey, InFlight>,
+    me: MemberId,
     started: Instant,
     /// The cached clock reading. Times here are nanoseconds since `started`, which are cheap to subtract.
     now: u64,
@@ -80,12 +82,12 @@ struct InFlight {
     /// The client and its own request ID.
     from: Origin,
     /// Index into `RequestMetrics::series`.
-    series: usize,
+    series: u32,
     key: Bytes,
-    id: RequestId,
+    operation: OperationId,
     started_ns: u64,
     /// When the response became ready, if it was then held for durability.
-    ready_ns: Option<u64>,
+    ready_ns: Option<NonZeroU64>,
 }
 
 /// A cluster-wide unique request ID: the receiving peer and its operation ID. Other peers log the request's messages under the same
@@ -175,8 +177,9 @@ impl LatencyHistogram {
 }
 
 impl RequestMetrics {
-    pub(in crate::server) fn new(slow_threshold: Duration) -> RequestMetrics {
+    pub(in crate::server) fn new(me: MemberId, slow_threshold: Duration) -> RequestMetrics {
         RequestMetrics {
+            me,
             slow: 0,
             siblings: 0,
             hidden: 0,
@@ -211,7 +214,7 @@ impl RequestMetrics {
     }
 
     /// Starts tracking a request or transaction. Returns a unique origin to which the peer addresses its response.
-    pub(in crate::server) fn begin(&mut self, from: Origin, frontend: &'static str, call: &Call, id: RequestId) -> Origin {
+    pub(in crate::server) fn begin(&mut self, from: Origin, frontend: &'static str, call: &Call, operation: OperationId) -> Origin {
         let (kind, key) = match call {
             _ if !is_tracked(from) => return from,
             Call::Request(request) => kind_and_key(request),
@@ -221,9 +224,10 @@ impl RequestMetrics {
             Call::Locked(call) if let Some(request) = call.request() => kind_and_key(request),
             Call::Admin(_) | Call::Locked(_) => return from,
         };
+        let id = RequestId { member: self.me, operation };
         tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
-        let series = self.series_index(Labels { kind, door: frontend });
-        let tracked = InFlight { from, series, key, id, started_ns: self.now, ready_ns: None };
+        let series = self.series_index(Labels { kind, door: frontend }) as u32;
+        let tracked = InFlight { from, series, key, operation, started_ns: self.now, ready_ns: None };
         Origin { request: self.in_flight.insert(tracked).data().as_ffi(), ..from }
     }
 
@@ -232,7 +236,7 @@ impl RequestMetrics {
         if is_tracked(origin)
             && let Some(tracked) = self.in_flight.get_mut(slot_key(origin.request))
         {
-            tracked.ready_ns = Some(self.now);
+            tracked.ready_ns = NonZeroU64::new(self.now);
         }
     }
 
@@ -263,11 +267,11 @@ impl RequestMetrics {
 
     #[inline]
     fn finish(&mut self, origin: Origin, outcome: usize) -> Option<Origin> {
-        let InFlight { from, series, key, id, started_ns, ready_ns } = self.in_flight.remove(slot_key(origin.request))?;
+        let InFlight { from, series, key, operation, started_ns, ready_ns } = self.in_flight.remove(slot_key(origin.request))?;
         // A response that was never held spent no time waiting for local durability.
         let elapsed = self.now - started_ns;
-        let quorum = ready_ns.map_or(elapsed, |ready_ns| ready_ns - started_ns);
-        let series = &mut self.series[series];
+        let quorum = ready_ns.map_or(elapsed, |ready_ns| ready_ns.get() - started_ns);
+        let series = &mut self.series[series as usize];
         series.latency.observe(elapsed);
         series.quorum.observe(quorum);
         series.requests[outcome] += 1;
@@ -275,6 +279,7 @@ impl RequestMetrics {
             self.slow += 1;
             let (Labels { kind, door: frontend }, outcome) = (series.labels, OUTCOMES[outcome]);
             if self.log_limiter.allow() {
+                let id = RequestId { member: self.me, operation };
                 let (took_ms, quorum_ms) = (elapsed / 1_000_000, quorum / 1_000_000);
                 tracing::warn!(
                     request = %id, door = frontend, kind, key = %display_key(&key), outcome, took_ms, quorum_ms,
@@ -297,6 +302,10 @@ impl RequestMetrics {
     /// Drops the in-flight requests of a disconnected client.
     pub(in crate::server) fn remove_client(&mut self, client: u64) {
         self.in_flight.retain(|_, tracked| tracked.from.client != client);
+    }
+
+    pub(in crate::server) fn remove_all_clients(&mut self) {
+        self.in_flight.clear();
     }
 }
 
@@ -380,8 +389,8 @@ mod tests {
 
     #[test]
     fn each_failure_kind_has_its_own_outcome_label() {
-        let mut request_metrics = RequestMetrics::new(Duration::MAX);
-        let id = RequestId { member: MemberId(1), operation: OperationId(1) };
+        let mut request_metrics = RequestMetrics::new(MemberId(1), Duration::MAX);
+        let id = OperationId(1);
         for kind in (1..).map_while(|number| FailureKind::try_from(number).ok()) {
             let origin = request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Call::Request(Request::Status), id);
             request_metrics
@@ -399,8 +408,8 @@ mod tests {
 
     #[test]
     fn a_late_response_is_dropped_after_its_slot_is_reused() {
-        let mut request_metrics = RequestMetrics::new(Duration::MAX);
-        let id = RequestId { member: MemberId(1), operation: OperationId(1) };
+        let mut request_metrics = RequestMetrics::new(MemberId(1), Duration::MAX);
+        let id = OperationId(1);
         let mut begin =
             |client| request_metrics.begin(Origin { client, request: 7 }, "native", &Call::Request(Request::Status), id);
         let (gone, next) = (begin(1), begin(2));

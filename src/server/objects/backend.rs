@@ -6,7 +6,7 @@ use crate::object::{Backend, Collector, Settings};
 use crate::peer::Call;
 use crate::ring::PartitionId;
 use crate::server::driver::{NATIVE, SharedDriver};
-use crate::server::port::{Completion, LaneId, Port, Query, Ticket};
+use crate::server::port::{Completion, LaneId, Port, Query, Ticket, Work};
 use bytes::Bytes;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -58,14 +58,14 @@ impl Backend for PeerBackend {
         let lane = match &request {
             Request::Put(put) if is_chunk(&put.key) => LaneId::CHUNK_WRITES,
             Request::Get(get) if is_chunk(&get.key) => LaneId::CHUNK_READS,
-            _ => LaneId::OBJECTS,
+            _ => LaneId::DEFAULT,
         };
-        let ticket = self.port.submit(lane, NATIVE, Call::Request(request));
+        let ticket = self.port.submit(lane, NATIVE, Work::Objects(Box::new(Call::Request(request))));
         ObjectCall { ticket: ticket.into_owned(self.port.clone()), is_write }
     }
 
     fn transact(&self, transaction: Transaction) -> impl Future<Output = TransactionReply> {
-        let mut ticket = self.port.submit(LaneId::OBJECTS, NATIVE, Call::Transaction(transaction));
+        let mut ticket = self.port.submit(LaneId::DEFAULT, NATIVE, Work::Objects(Box::new(Call::Transaction(transaction))));
         poll_fn(move |context| ticket.poll(context).map(|completion| completion.into_transaction_reply(true)))
     }
 

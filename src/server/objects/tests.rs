@@ -6,7 +6,7 @@ use crate::limits::{OBJECT_BYTES_MAX, OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
 use crate::message::{Expiry, Found, InternalKey, KeyOperation, ObjectId, Reply, Request, Value};
 use crate::peer::{Call, Response};
 use crate::server::lifecycle::Lifecycle;
-use crate::server::port::Admitted;
+use crate::server::port::{Admitted, Batch, Completion, Work};
 use twox_hash::XxHash3_64;
 
 const CHUNK_BYTES: usize = OBJECT_CHUNK_BYTES as usize;
@@ -24,20 +24,24 @@ fn service(lifecycle: &Lifecycle, object: Bytes) -> (Objects, Manifest) {
     let port = Arc::new(Port::default());
     let objects = Objects::new(port.clone(), Settings::default(), 6 * CHUNK_BYTES, lifecycle.watch(), Principal::unrestricted());
     let (id, length, checksum) = (ObjectId::new(b"k", 0), object.len() as u64, XxHash3_64::oneshot(&object));
+    tokio::spawn(port.clone().relay());
     tokio::spawn(async move {
-        let mut batch = Vec::new();
+        let mut batch = Batch::default();
         loop {
-            drop(std::future::poll_fn(|context| port.poll_admit(context, &mut batch, 1)).await);
-            for Admitted { from, call, .. } in batch.drain(..) {
-                let Call::Request(Request::Get(get)) = &call else {
-                    port.complete(from.request, call.fail(Failure::new(FailureKind::Unavailable, "there is no peer")));
+            std::future::poll_fn(|context| port.poll_batch(context, &mut batch)).await;
+            batch.queries.clear();
+            for Admitted { id, work, .. } in batch.calls.drain(..) {
+                let Work::Objects(call) = work else { panic!("{work:?} is not of the object layer") };
+                let complete = |response| port.complete(&mut vec![(id, Completion::Response(Box::new(response)))]);
+                let Call::Request(Request::Get(get)) = &*call else {
+                    complete(call.fail(Failure::new(FailureKind::Unavailable, "there is no peer")));
                     continue;
                 };
                 let Some(InternalKey::Chunk(_, index)) = InternalKey::parse(&get.key) else { panic!("{get:?} is not for a chunk") };
                 let value = object.chunks(CHUNK_BYTES).nth(index as usize).map(|chunk| Value::Bytes(object.slice_ref(chunk)));
                 let (conflicts, context, dots) = Default::default();
                 let found = Found { value, conflicts, hidden: 0, context, answered: 1, agreed: 1, dots, stood_in: 0, expiry_ms: 0 };
-                port.complete(from.request, Response::Request(Reply::Found(found)));
+                complete(Response::Request(Reply::Found(found)));
             }
         }
     });

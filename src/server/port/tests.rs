@@ -1,9 +1,9 @@
 use super::*;
 use crate::message::Request;
+use crate::ops::{BriefReply, ValueReads};
+use crate::peer::Call;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
-
-const FORMED: Response = Response::Request(Reply::Formed);
 
 #[derive(Default)]
 struct Task(AtomicUsize);
@@ -20,16 +20,26 @@ impl Task {
     }
 }
 
-fn submit<'a>(port: &'a Port, lane: LaneId, name: &'static str) -> Ticket<&'a Port> {
-    port.submit(lane, name, Call::Request(Request::Status))
+impl Port {
+    /// Runs the relay, and takes what it has for the driver.
+    pub(in crate::server) fn take_batch(&self) -> Batch {
+        let (context, mut batch) = (&Context::from_waker(Waker::noop()), Batch::default());
+        self.run_relay(context, &mut Vec::new());
+        let _ = self.poll_batch(context, &mut batch);
+        batch
+    }
 }
 
-fn admit(port: &Port, driver: &Arc<Task>) -> (Vec<&'static str>, Vec<u64>) {
-    let mut batch = Vec::new();
-    let waker = driver.clone().into();
-    let _ = port.poll_admit(&Context::from_waker(&waker), &mut batch, 100);
-    assert!(port.poll_admit(&Context::from_waker(&waker), &mut Vec::new(), 100).is_pending());
-    batch.into_iter().map(|admitted| (admitted.frontend, admitted.from.request)).unzip()
+fn submit<'a>(port: &'a Port, lane: LaneId, name: &'static str) -> Ticket<&'a Port> {
+    port.submit(lane, name, Work::Call(Box::new(Call::Request(Request::Status))))
+}
+
+fn admit(port: &Port) -> (Vec<&'static str>, Vec<u64>) {
+    port.take_batch().calls.into_iter().map(|admitted| (admitted.frontend, admitted.id)).unzip()
+}
+
+fn complete(port: &Port, id: u64) {
+    port.complete(&mut vec![(id, Completion::Brief(BriefReply::Written))]);
 }
 
 fn poll(ticket: &mut Ticket<&Port>, caller: &Arc<Task>) -> Poll<Completion> {
@@ -37,85 +47,135 @@ fn poll(ticket: &mut Ticket<&Port>, caller: &Arc<Task>) -> Poll<Completion> {
 }
 
 #[test]
+fn a_pipeline_wakes_the_relay_the_driver_and_its_caller_once() {
+    let (port, [relay, driver, caller]) = (Port::default(), [(); 3].map(|()| Arc::<Task>::default()));
+    let run_relay = || port.run_relay(&Context::from_waker(&relay.clone().into()), &mut Vec::new());
+    let mut batch = Batch::default();
+    run_relay();
+    assert!(port.poll_batch(&Context::from_waker(&driver.clone().into()), &mut batch).is_pending());
+    let mut tickets = [(); 16].map(|()| submit(&port, LaneId::DEFAULT, "call"));
+    assert!(tickets.iter_mut().all(|ticket| poll(ticket, &caller).is_pending()));
+    assert_eq!((relay.take_wakeups(), driver.take_wakeups()), (1, 0));
+    run_relay();
+    assert!(port.poll_batch(&Context::from_waker(Waker::noop()), &mut batch).is_ready());
+    assert_eq!((driver.take_wakeups(), batch.calls.len()), (1, 16));
+    port.complete(&mut batch.calls.iter().map(|call| (call.id, Completion::Lost)).collect());
+    run_relay();
+    assert_eq!((relay.take_wakeups(), caller.take_wakeups()), (1, 1));
+    assert!(tickets.iter_mut().all(|ticket| poll(ticket, &caller).is_ready()));
+}
+
+#[test]
 fn a_full_lane_keeps_its_order_and_does_not_delay_another() {
-    let (port, driver, caller) = (Port::default(), Arc::default(), Arc::default());
+    let (port, caller) = (Port::default(), Arc::default());
     let limited = port.add_lane(2);
     let mut tickets = ["a", "b", "c", "d"].map(|name| submit(&port, limited, name));
-    let (names, ids) = admit(&port, &driver);
+    let (names, ids) = admit(&port);
     assert_eq!(names, ["a", "b"]);
     let _other = submit(&port, LaneId::DEFAULT, "other");
-    assert_eq!((driver.take_wakeups(), admit(&port, &driver).0), (1, vec!["other"]));
+    assert_eq!(admit(&port).0, ["other"]);
     assert!(poll(&mut tickets[1], &caller).is_pending());
-    port.complete(ids[1], FORMED);
-    port.complete(ids[1], FORMED);
-    assert_eq!((caller.take_wakeups(), driver.take_wakeups(), admit(&port, &driver).0), (1, 1, vec!["c"]));
-    assert!(matches!(poll(&mut tickets[1], &caller), Poll::Ready(Completion::Response(Response::Request(Reply::Formed)))));
+    complete(&port, ids[1]);
+    complete(&port, ids[1]);
+    assert_eq!((admit(&port).0, caller.take_wakeups()), (vec!["c"], 1));
+    assert!(matches!(poll(&mut tickets[1], &caller), Poll::Ready(Completion::Brief(_))));
+}
+
+#[test]
+fn reads_count_one_by_one_towards_the_limit_of_their_lane() {
+    let port = Port::default();
+    let limited = port.add_lane(4);
+    let _tickets = ["a", "b", "c"].map(|name| port.submit(limited, name, Work::Reads(ValueReads(vec!["k".into(); 3]))));
+    let (names, ids) = admit(&port);
+    assert_eq!(names, ["a", "b"]);
+    complete(&port, ids[0]);
+    assert_eq!(admit(&port).0, ["c"]);
 }
 
 #[test]
 fn dropping_a_ticket_cancels_only_a_call_queued_in_a_limited_lane_and_leaks_nothing() {
-    let (port, driver) = (Port::default(), Arc::default());
+    let port = Port::default();
     let limited = port.add_lane(1);
     let running = submit(&port, limited, "running");
-    let (_, mut ids) = admit(&port, &driver);
+    let (_, mut ids) = admit(&port);
     drop((running, submit(&port, LaneId::DEFAULT, "kept")));
     (0..10_000).for_each(|_| drop(submit(&port, limited, "cancelled")));
-    assert!(port.lock().lanes[limited.0].queue.len() < 100);
+    assert!(port.lock().lanes[usize::from(limited.0)].queue.len() < 100);
     assert!(!port.is_idle());
-    port.complete(ids.remove(0), FORMED);
-    let (names, ids) = admit(&port, &driver);
+    complete(&port, ids.remove(0));
+    let (names, ids) = admit(&port);
     assert_eq!(names, ["kept"]);
-    port.complete(ids[0], FORMED);
+    complete(&port, ids[0]);
+    admit(&port);
     assert!(port.is_idle() && port.lock().slots.is_empty());
 }
 
 #[test]
 fn closing_tells_the_calls_that_never_ran_from_those_that_may_have() {
-    let (port, driver, caller) = (Port::default(), Arc::default(), Arc::default());
-    let limited = port.add_lane(1);
-    let [mut running, mut queued] = ["running", "queued"].map(|name| submit(&port, limited, name));
-    let (_, ids) = admit(&port, &driver);
+    let (port, caller) = (Port::default(), Arc::default());
+    let limited = port.add_lane(3);
+    let [mut answered, mut running] = ["answered", "running"].map(|name| submit(&port, limited, name));
+    let (_, ids) = admit(&port);
+    let [mut untaken, mut queued] = ["untaken", "queued"].map(|name| submit(&port, limited, name));
+    port.run_relay(&Context::from_waker(Waker::noop()), &mut Vec::new());
     assert!(poll(&mut running, &caller).is_pending() && poll(&mut queued, &caller).is_pending());
+    complete(&port, ids[0]);
     port.close();
-    port.complete(ids[0], FORMED);
-    assert_eq!(caller.take_wakeups(), 2);
+    complete(&port, ids[1]);
+    assert_eq!((admit(&port).0.len(), caller.take_wakeups()), (0, 2));
+    assert!(matches!(poll(&mut answered, &caller), Poll::Ready(Completion::Brief(_))));
     assert!(matches!(poll(&mut running, &caller), Poll::Ready(Completion::Lost)));
-    assert!(matches!(poll(&mut queued, &caller), Poll::Ready(Completion::Rejected)));
-    assert!(matches!(poll(&mut submit(&port, limited, "late"), &caller), Poll::Ready(Completion::Rejected)));
+    for rejected in [&mut untaken, &mut queued, &mut submit(&port, limited, "late")] {
+        assert!(matches!(poll(rejected, &caller), Poll::Ready(Completion::Rejected)));
+    }
     assert!(port.is_idle() && port.lock().slots.is_empty());
 }
 
 #[test]
+fn a_caller_that_was_running_during_a_disconnection_submits_nothing() {
+    let (port, caller) = (Port::default(), Arc::default());
+    port.fail_all();
+    assert!(matches!(poll(&mut submit(&port, LaneId::DEFAULT, "stale"), &caller), Poll::Ready(Completion::Rejected)));
+    port.unlock(LockId(1), 1);
+    let batch = port.take_batch();
+    assert_eq!((batch.calls.len(), batch.unlocks), (0, vec![(LockId(1), 1)]));
+    let _fresh = submit(&port, LaneId::DEFAULT, "fresh");
+    assert_eq!(admit(&port).0, ["fresh"]);
+}
+
+#[test]
 fn the_slots_of_a_burst_are_freed_and_its_ids_end_no_later_call() {
-    let (port, driver, caller) = (Port::default(), Arc::default(), Arc::default());
+    let (port, caller) = (Port::default(), Arc::default());
     let limited = port.add_lane(1);
     let mut burst: Vec<_> = (0..=IDLE_SLOTS_MAX).map(|_| submit(&port, limited, "burst")).collect();
-    let (_, old_ids) = admit(&port, &driver);
+    let (_, old_ids) = admit(&port);
     burst.truncate(1);
-    port.complete(old_ids[0], FORMED);
+    complete(&port, old_ids[0]);
+    admit(&port);
     assert!(poll(&mut burst[0], &caller).is_ready());
-    assert!(port.lock().slots.capacity() < 100 && port.lock().lanes[limited.0].queue.capacity() == 0);
+    assert!(port.lock().slots.capacity() < 100 && port.lock().lanes[usize::from(limited.0)].queue.capacity() == 0);
 
     let mut later = submit(&port, limited, "later");
-    let (names, ids) = admit(&port, &driver);
+    let (names, ids) = admit(&port);
     assert_eq!(names, ["later"]);
-    port.complete(old_ids[0], FORMED);
-    port.complete(ids[0], FORMED);
-    assert!(matches!(poll(&mut later, &caller), Poll::Ready(Completion::Response(Response::Request(Reply::Formed)))));
+    port.complete(&mut vec![(old_ids[0], Completion::Lost)]);
+    complete(&port, ids[0]);
+    admit(&port);
+    assert!(matches!(poll(&mut later, &caller), Poll::Ready(Completion::Brief(_))));
 }
 
 #[test]
 fn chunks_wait_for_their_window_and_dropped_ones_never_run() {
-    let (port, driver) = (Port::default(), Arc::default());
+    let port = Port::default();
     let [_first, dropped, _third, _fourth, _fifth] =
         ["a", "b", "c", "d", "e"].map(|name| submit(&port, LaneId::CHUNK_WRITES, name));
-    let _others = [submit(&port, LaneId::OBJECTS, "lease"), submit(&port, LaneId::CHUNK_READS, "read")];
-    let (names, ids) = admit(&port, &driver);
+    let _others = [submit(&port, LaneId::DEFAULT, "lease"), submit(&port, LaneId::CHUNK_READS, "read")];
+    let (names, ids) = admit(&port);
     assert_eq!(names, ["lease", "a", "read"]);
     drop(dropped);
     // A chunk that was alone sets the base latency, so the window grows however long it took.
-    port.complete(ids[1], FORMED);
-    assert_eq!(admit(&port, &driver).0, ["c", "d"]);
+    complete(&port, ids[1]);
+    assert_eq!(admit(&port).0, ["c", "d"]);
 }
 
 #[test]
@@ -124,8 +184,7 @@ fn a_query_outlives_a_disconnection_but_not_the_port() {
     let (mut answered, mut unanswered) = (Box::pin(port.query(Query::Metrics)), Box::pin(port.query(Query::Metrics)));
     assert!(answered.as_mut().poll(context).is_pending());
     port.fail_all();
-    let Poll::Ready(mut queries) = port.poll_admit(context, &mut Vec::new(), 1) else { panic!("the query is gone") };
-    let Some(Query::Metrics(responder)) = queries.pop() else { panic!("the query has changed") };
+    let Some(Query::Metrics(responder)) = port.take_batch().queries.pop() else { panic!("the query is gone") };
     responder.send("text".into()).unwrap();
     assert_eq!(answered.as_mut().poll(context), Poll::Ready(Some("text".into())));
     assert!(unanswered.as_mut().poll(context).is_pending());

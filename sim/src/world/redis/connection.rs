@@ -5,15 +5,42 @@ use crate::oracle::Violation;
 use crate::oracle::redis::Outcome;
 use crate::workload::redis::{Request, words};
 use bytes::Bytes;
-use henge::unstable::redis::{self, Args, KeyAccess, Local, Queue, Response, Session, Step};
+use henge::unstable::redis::{self, Args, CommandFuture, GetAll, KeyAccess, Local, Queue, Response, Session, Step};
+use std::cell::{OnceCell, RefCell};
 use std::future::{poll_fn, ready};
 use std::rc::Rc;
 
 /// An event in the life of a request.
+#[derive(Clone)]
 pub(super) enum Progress {
     /// The queue has let it run.
     Started,
     Ended(Response),
+}
+
+type Observer = Rc<dyn Fn(Progress)>;
+
+/// Reports the progress of each GET of a pipeline, whichever runs the queue forms.
+struct ObservedGets {
+    reader: Rc<dyn GetAll>,
+    /// Each command has its own copy of its key, whose address tells it from the others.
+    observers: RefCell<Vec<(Bytes, Observer)>>,
+}
+
+impl GetAll for ObservedGets {
+    fn get_all(self: Rc<Self>, keys: Vec<Bytes>) -> CommandFuture {
+        let all = self.observers.borrow();
+        let observer_of =
+            |key: &Bytes| all.iter().find(|(known, _)| known.as_ptr() == key.as_ptr()).expect("a queued GET").1.clone();
+        let observers = Vec::from_iter(keys.iter().map(observer_of));
+        let run = self.reader.clone().get_all(keys);
+        Box::pin(async move {
+            observers.iter().for_each(|observer| observer(Progress::Started));
+            let Ok(Response::Array(responses)) = run.await else { unreachable!("a run has a response for each GET") };
+            observers.iter().zip(&responses).for_each(|(observer, response)| observer(Progress::Ended(response.clone())));
+            Ok(Response::Array(responses))
+        })
+    }
 }
 
 /// The state of a connection.
@@ -58,20 +85,33 @@ impl Connection {
 
     /// Sends requests without waiting for their replies. `observe` gets the progress of each, by index.
     pub(super) async fn pipeline(&mut self, requests: &[Request], observe: impl Fn(usize, Progress) + 'static) -> Vec<Response> {
-        let (mut queue, observe) = (Queue::default(), Rc::new(observe));
+        let (mut queue, observe, gets) = (Queue::default(), Rc::new(observe), OnceCell::new());
         for (index, request) in requests.iter().enumerate() {
-            let (future, access) = match self.dispatch_request(request) {
-                Step::Async(future, access) | Step::Block(future, access, _) => (future, access),
-                Step::Response(response) | Step::Close(response) => (Box::pin(ready(Ok(response))) as _, KeyAccess::Nothing),
-            };
+            let step = self.dispatch_request(request);
             self.has_watched |= matches!(request, Request::Command(command) if command.starts_with("WATCH "));
             let may_retry = self.has_watched || matches!(request, Request::Command(_));
             let (observe, frontend, request) = (observe.clone(), self.frontend.clone(), request.clone());
+            let observer = move |progress: Progress| {
+                observe(index, progress.clone());
+                if let Progress::Ended(response) = progress {
+                    report(&frontend, request.clone(), response, may_retry);
+                }
+            };
+            let (future, access) = match step {
+                Step::Async(future, access) | Step::Block(future, access, _) => (future, access),
+                Step::Response(response) | Step::Close(response) => (Box::pin(ready(Ok(response))) as _, KeyAccess::Nothing),
+                Step::Get(key, reader) => {
+                    let gets: &Rc<ObservedGets> =
+                        gets.get_or_init(|| Rc::new(ObservedGets { reader, observers: RefCell::default() }));
+                    gets.observers.borrow_mut().push((key.clone(), Rc::new(observer)));
+                    queue.push_get(key, gets.clone(), (), 0);
+                    continue;
+                }
+            };
             let observed = async move {
-                observe(index, Progress::Started);
+                observer(Progress::Started);
                 let (Ok(response) | Err(response)) = future.await;
-                observe(index, Progress::Ended(response.clone()));
-                report(&frontend, request, response.clone(), may_retry);
+                observer(Progress::Ended(response.clone()));
                 Ok(response)
             };
             queue.push(Box::pin(observed), access, (), 0);

@@ -91,10 +91,15 @@ impl<B: RedisBackend> Multi<B> {
         self.block_bytes + self.watch_bytes
     }
 
+    #[inline]
+    pub(super) fn has_watches(&self) -> bool {
+        !self.watches.0.is_empty()
+    }
+
     /// The database for a command outside a block.
     #[inline]
     pub(super) fn attach_watches(&self, db: &Rc<Database<B>>) -> Rc<Database<B>> {
-        if self.watches.0.is_empty() { db.clone() } else { Rc::new(db.in_mode(Mode::Watching(self.watches.clone()))) }
+        if self.has_watches() { Rc::new(db.in_mode(Mode::Watching(self.watches.clone()))) } else { db.clone() }
     }
 
     /// Makes the open block fail, if there is one.
@@ -285,6 +290,7 @@ fn start<C: Connection>(
     let (bytes, started) = match dispatch::start(connection, command, args) {
         Step::Response(response) | Step::Close(response) => (response.bytes(), Started::Item(Item::Done(response))),
         Step::Async(future, _) | Step::Block(future, ..) => (INFO_BYTES, Started::Local(future)),
+        Step::Get(..) => unreachable!("a command on keys is pending"),
     };
     *info_bytes += if is_info { bytes } else { 0 };
     started

@@ -1,20 +1,20 @@
-//! The concurrency of a command on several keys.
+//! The concurrency of an operation on several keys.
 
-use crate::limits;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// Runs up to `RESP_CONCURRENT_KEYS` futures concurrently and passes each index and result to `on_result` in completion order.
+/// Runs up to `limit` futures concurrently and passes each index and result to `on_result` in completion order.
 /// Stops if `on_result` returns false.
-pub(super) async fn for_each_concurrent<F: Future>(
+pub(crate) async fn for_each_concurrent<F: Future>(
+    limit: usize,
     futures: impl Iterator<Item = F>,
     mut on_result: impl FnMut(usize, F::Output) -> bool,
 ) {
     let mut futures = futures.enumerate();
     let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
     loop {
-        let capacity = limits::RESP_CONCURRENT_KEYS - running.len();
+        let capacity = limit - running.len();
         running.extend(futures.by_ref().take(capacity).map(|(index, future)| (index, Box::pin(future))));
         if running.is_empty() {
             return;
@@ -59,20 +59,20 @@ mod tests {
             }
         });
         let mut completed = vec![false; 1_000];
-        for_each_concurrent(futures, |index, output| {
+        for_each_concurrent(64, futures, |index, output| {
             assert_eq!(index, output);
             assert!(!std::mem::replace(&mut completed[index], true));
             true
         })
         .await;
         assert!(completed.iter().all(|completed| *completed));
-        assert!(peak.get() <= limits::RESP_CONCURRENT_KEYS && peak.get() > 1, "{}", peak.get());
+        assert!(peak.get() <= 64 && peak.get() > 1, "{}", peak.get());
     }
 
     #[tokio::test]
     async fn each_stops_when_the_callback_returns_false() {
         let mut completed = 0;
-        for_each_concurrent((0..1_000).map(std::future::ready), |_, _| {
+        for_each_concurrent(64, (0..1_000).map(std::future::ready), |_, _| {
             completed += 1;
             completed < 10
         })

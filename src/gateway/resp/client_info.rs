@@ -1,0 +1,51 @@
+//! A connection's entry in CLIENT LIST, which the connections of other threads read.
+
+use super::encoding::Protocol;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::time::Instant;
+
+pub(super) struct ClientInfo {
+    pub(super) id: i64,
+    /// The client's `HOST:PORT`; `local` is the server's.
+    pub(super) address: String,
+    local: String,
+    since: Instant,
+    details: Mutex<Details>,
+}
+
+/// The fields that change.
+pub(super) struct Details {
+    pub(super) name: String,
+    /// The name of its token; empty before it has authenticated.
+    pub(super) user: String,
+    pub(super) library: String,
+    pub(super) library_version: String,
+    pub(super) protocol: Protocol,
+    pub(super) last_command: &'static str,
+    pub(super) last_at: Instant,
+}
+
+impl ClientInfo {
+    pub(super) fn new(id: i64, address: String, local: String) -> ClientInfo {
+        let ((name, user, library, library_version, protocol), now) = (Default::default(), Instant::now());
+        let details = Details { name, user, library, library_version, protocol, last_command: "NULL", last_at: now };
+        ClientInfo { id, address, local, since: now, details: Mutex::new(details) }
+    }
+
+    pub(super) fn details(&self) -> MutexGuard<'_, Details> {
+        self.details.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn line(&self) -> String {
+        let ClientInfo { id, address, local, since, .. } = self;
+        let Details { name, user, library, library_version, protocol, last_command, last_at } = &*self.details();
+        format!(
+            "id={id} addr={address} laddr={local} name={name} age={} idle={} flags=N db=0 cmd={last_command} user={} \
+             lib-name={library} lib-ver={library_version} resp={}\n",
+            since.elapsed().as_secs(),
+            last_at.elapsed().as_secs(),
+            if user.is_empty() || user.starts_with('(') { "default" } else { user },
+            if *protocol == Protocol::Three { 3 } else { 2 },
+        )
+    }
+}

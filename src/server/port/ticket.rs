@@ -1,0 +1,66 @@
+//! A caller's handle on its slot.
+
+use super::{Completion, Port, Slot, Stage};
+use slotmap::{DefaultKey, Key};
+use std::ops::Deref;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+/// A caller's claim to a response. Dropping it cancels the call only if that is still queued in a limited lane.
+#[derive(Debug)]
+pub(in crate::server) struct Ticket<P: Deref<Target = Port>> {
+    pub(super) port: P,
+    /// Null once the response has been taken.
+    pub(super) key: DefaultKey,
+}
+
+impl<P: Deref<Target = Port>> Ticket<P> {
+    /// Takes the response. Must not be called again after that.
+    #[inline]
+    pub(in crate::server) fn poll(&mut self, context: &Context<'_>) -> Poll<Completion> {
+        let mut state = self.port.lock();
+        let slot = &mut state.slots[self.key];
+        if !matches!(slot.stage, Stage::Done(_)) {
+            if !slot.caller.as_ref().is_some_and(|caller| caller.will_wake(context.waker())) {
+                slot.caller = Some(context.waker().clone());
+            }
+            return Poll::Pending;
+        }
+        match state.remove(std::mem::take(&mut self.key)) {
+            Some(Slot { stage: Stage::Done(completion), .. }) => Poll::Ready(completion),
+            _ => unreachable!("the slot was just seen to be done"),
+        }
+    }
+
+    /// A ticket that keeps its port alive. `port` must be the one that issued it.
+    pub(in crate::server) fn into_owned(mut self, port: Arc<Port>) -> Ticket<Arc<Port>> {
+        Ticket { port, key: std::mem::take(&mut self.key) }
+    }
+
+    #[cold]
+    fn abandon(&self) {
+        let state = &mut *self.port.lock();
+        let slot = &mut state.slots[self.key];
+        let lane = usize::from(slot.lane);
+        let is_cancelled = matches!(slot.stage, Stage::Queued(..)) && state.lanes[lane].running_max != usize::MAX;
+        if !is_cancelled && !matches!(slot.stage, Stage::Done(_)) {
+            (slot.is_abandoned, slot.caller) = (true, None);
+            return;
+        }
+        state.remove(self.key);
+        // While a lane is stalled, clients that reconnect would otherwise grow its queue without limit.
+        let queue = &mut state.lanes[lane].queue;
+        if queue.len() > 2 * state.slots.capacity() {
+            queue.retain(|key| state.slots.contains_key(*key));
+        }
+    }
+}
+
+impl<P: Deref<Target = Port>> Drop for Ticket<P> {
+    #[inline]
+    fn drop(&mut self) {
+        if !self.key.is_null() {
+            self.abandon();
+        }
+    }
+}

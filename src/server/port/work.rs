@@ -1,0 +1,90 @@
+//! What crosses the port. These types are small, and box the rest, since thousands are in flight.
+
+use super::Query;
+use crate::message::lock::{LockId, LockedCall};
+use crate::message::{Failure, FailureKind, Reply, TransactionReply};
+use crate::ops::{BriefReply, ValueReads, unexpected_reply};
+use crate::peer::{Call, Response};
+
+/// A call, or several that end together.
+#[derive(Debug)]
+pub(in crate::server) enum Work {
+    /// A frontend's call.
+    Call(Box<Call>),
+    /// A call of the object layer, with its privileges. It must use the port of the core's thread.
+    Objects(Box<Call>),
+    /// A frontend's call that involves a lock.
+    Locked(Box<LockedCall>),
+    /// The same, to end with [`Completion::Brief`].
+    LockedBrief(Box<LockedCall>),
+    /// At least one read, and at most 256. They end with [`Completion::Values`].
+    Reads(ValueReads),
+}
+
+/// How work ended.
+#[derive(Debug)]
+pub(in crate::server) enum Completion {
+    Response(Box<Response>),
+    Brief(BriefReply),
+    Values(Vec<BriefReply>),
+    /// It never reached the peer.
+    Rejected,
+    /// It reached the peer, which will not respond.
+    Lost,
+}
+
+/// Work that the driver must run and then complete.
+#[derive(Debug)]
+pub(in crate::server) struct Admitted {
+    pub id: u64,
+    pub frontend: &'static str,
+    pub work: Work,
+}
+
+/// All that a thread hands to the driver at once. The releases must be handled after the calls.
+#[derive(Default, Debug)]
+pub(in crate::server) struct Batch {
+    pub calls: Vec<Admitted>,
+    /// Released locks, each with its number of commands.
+    pub unlocks: Vec<(LockId, u32)>,
+    pub queries: Vec<Query>,
+}
+
+impl Work {
+    /// The number of requests that it counts as.
+    #[inline]
+    pub(super) fn weight(&self) -> usize {
+        if let Work::Reads(ValueReads(keys)) = self { keys.len() } else { 1 }
+    }
+}
+
+impl Batch {
+    pub(super) fn is_empty(&self) -> bool {
+        self.calls.is_empty() && self.unlocks.is_empty() && self.queries.is_empty()
+    }
+}
+
+impl Completion {
+    /// The reply to a request, or the failure that stands for none.
+    #[inline]
+    pub fn into_reply(self, is_write: bool) -> Reply {
+        let Completion::Response(response) = self else { return Reply::Failed(self.failure(is_write)) };
+        if let Response::Request(reply) = *response { reply } else { Reply::Failed(unexpected_reply()) }
+    }
+
+    /// Like `into_reply`, for a transaction.
+    pub fn into_transaction_reply(self, is_write: bool) -> TransactionReply {
+        let Completion::Response(response) = self else { return Err(self.failure(is_write)) };
+        if let Response::Transaction(reply) = *response { reply } else { Err(unexpected_reply()) }
+    }
+
+    /// Describes a call that got no response.
+    pub fn failure(&self, is_write: bool) -> Failure {
+        let (kind, outcome) = match self {
+            Completion::Rejected => (FailureKind::Unavailable, "nothing was done"),
+            _ if is_write => (FailureKind::Unknown, "it is not known whether the write took effect"),
+            _ => (FailureKind::Unavailable, "no result is available"),
+        };
+        Failure::new(kind, format!("this peer is stopping; {outcome}; try another peer"))
+    }
+}
