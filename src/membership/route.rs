@@ -3,6 +3,7 @@
 use super::{Phase, PlanError, RingConfig};
 use crate::broken::mutant;
 use crate::ring::{Change, Founder, MemberId, PartitionId, Placement, PlacementError};
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -11,18 +12,19 @@ use std::sync::Arc;
 pub struct Route {
     /// `None` if the partition is not moving.
     phase: Option<Phase>,
-    old: Vec<MemberId>,
-    target: Vec<MemberId>,
+    /// Inline, which saves every request a cache miss.
+    old: SmallVec<[MemberId; 3]>,
+    target: SmallVec<[MemberId; 3]>,
 }
 
 impl Route {
     /// The route of no partition, which has no owners.
-    pub const EMPTY: Route = Route { phase: None, old: Vec::new(), target: Vec::new() };
+    pub const EMPTY: Route = Route { phase: None, old: SmallVec::new_const(), target: SmallVec::new_const() };
 
     /// Both lists are in preference order. Outside a change they are equal.
     pub fn new(phase: Option<Phase>, old: Vec<MemberId>, target: Vec<MemberId>) -> Route {
         let is_moving = old.len() != target.len() || old.iter().any(|owner| !target.contains(owner));
-        Route { phase: phase.filter(|_| is_moving), old, target }
+        Route { phase: phase.filter(|_| is_moving), old: old[..].into(), target: target[..].into() }
     }
 
     /// True if the partition's set of owners is changing.

@@ -79,7 +79,10 @@ impl Peer {
         };
         let partition = placement.partition(key);
         // Reads that wait for a partition digest are looked up later, when their responses are built.
-        let is_later = matches!(request, Request::Get(get) if self.requests.expects_digest_read(self.env.now, &self.replica, partition, get.r));
+        let is_later = match request {
+            Request::Get(get) => self.requests.expects_digest_read(self.env.now, &self.replica, partition, get.r),
+            _ => false,
+        };
         Some((partition, if is_later { &[] } else { key }, !matches!(request, Request::Put(_))))
     }
 }

@@ -133,6 +133,13 @@ impl Cluster {
             && self.heartbeats.faults.get(&member).is_none_or(|faults| !faults.unreachable.contains(&self.me))
     }
 
+    /// True if every member is live and none is impaired, the common case, which needs no per-member lookup.
+    #[inline]
+    pub fn are_all_healthy(&self) -> bool {
+        let Heartbeats { silent, late, faults, .. } = &self.heartbeats;
+        silent.is_empty() && late.is_empty() && faults.is_empty() && self.are_all_live()
+    }
+
     /// True if a request to a member's replica may wait: it is unresponsive, or its disk is stalled or full.
     #[inline]
     pub fn is_stuck(&self, member: MemberId) -> bool {

@@ -160,11 +160,12 @@ impl LatencyTracker {
         let known = |owner: &MemberId| if self.is_enabled { self.members.get(owner) } else { None };
         let mut ranked = RankedOwners::with_capacity(owners.len());
         let (mut fastest, mut slowest) = (u64::MAX, 0);
+        let has_faults = !cluster.are_all_healthy();
         for owner in owners {
             let known = known(owner);
             let responsiveness = match known {
-                _ if !cluster.is_live(*owner) => Responsiveness::Down,
-                _ if *owner != cluster.me() && cluster.is_stuck(*owner) => Responsiveness::Slow,
+                _ if has_faults && !cluster.is_live(*owner) => Responsiveness::Down,
+                _ if has_faults && *owner != cluster.me() && cluster.is_stuck(*owner) => Responsiveness::Slow,
                 Some(known) if known.is_late(now_ms) => Responsiveness::Slow,
                 _ => Responsiveness::Quick,
             };

@@ -23,8 +23,8 @@ use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockedCall, PROTOCOL_LOCKS};
-use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply, Request};
-use crate::prefetch::prefetch;
+use crate::message::{Body, Failure, FailureKind, Lsn, OperationId, Put, Reply, Request};
+use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
 use claim::{Claim, is_responsive, is_stuck, server_among};
@@ -331,6 +331,9 @@ impl Locks {
             lookups = replica.store().prefetch(claims.map(|claim| {
                 let claim = claim?;
                 let request = claim.waiting.as_ref()?.0.call.request()?;
+                if let Request::Put(Put { body: Body::Bytes(value), .. }) = request {
+                    prefetch_bytes(value);
+                }
                 Some((claim.partition, key_of(request)?, !matches!(request, Request::Put(_))))
             }));
         }

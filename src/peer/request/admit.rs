@@ -44,7 +44,7 @@ impl Requests {
         let admitted = match request {
             Request::Get(get) => self.admit_get(cx, replica, to, get, lookup),
             Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) => {
-                self.admit_write(cx, replica, to, request, lookup)
+                self.admit_write(cx, replica, to, request, lookup, true)
             }
             Request::List(list) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_scan(cx, to, list)),
             Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, why)),
@@ -94,13 +94,15 @@ impl Requests {
         Ok(lookup.partition.unwrap_or_else(|| cluster.partition_of(key)))
     }
 
-    fn admit_write(
+    /// Without `may_sign`, the receipt has no context unless the write is forwarded.
+    pub(super) fn admit_write(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         to: ReplyTo,
         request: &Request,
         lookup: LookupHint,
+        may_sign: bool,
     ) -> Result<(), Rejection> {
         let write = &WriteRequest::from_request(request).expect("the request is a write");
         let partition = self.admit_key(cx.cluster, replica, write.key, lookup)?;
@@ -142,8 +144,12 @@ impl Requests {
             check_memory(cx.cluster, replica, partition, write, &intent)?;
         }
         let expiry_ms = resolve_expiry(cx, write.expiry)?;
-        let caller =
-            Caller { resumed: None, to, deadline_ms: deadline(cx.now, write.deadline_ms), wants_context: write.wants_context };
+        let caller = Caller {
+            resumed: None,
+            to,
+            deadline_ms: deadline(cx.now, write.deadline_ms),
+            wants_context: may_sign && write.wants_context,
+        };
         let key = write.key.clone();
         let pending = PendingWrite {
             partition,

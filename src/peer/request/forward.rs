@@ -74,14 +74,15 @@ impl Requests {
         purpose: Purpose,
         is_eligible: impl Fn(MemberId) -> bool,
     ) -> Option<MemberId> {
+        let has_faults = !cx.cluster.are_all_healthy();
         let rank = |(owner, responsiveness): &(MemberId, Responsiveness)| {
             // Peers disagree about who is slow. They must agree on a lock server, and on a proposer, lest those preempt each other.
             let is_slow = matches!(purpose, Purpose::Read | Purpose::Write) && *responsiveness == Responsiveness::Slow;
             let mut is_cut_off =
                 matches!(purpose, Purpose::Write | Purpose::Locked) && self.cut_off.contains(*owner, cx.now.monotonic_ms);
             mutant!(CutOffOwnerWrites, is_cut_off = false);
-            let mut is_unresponsive = !cx.cluster.is_responsive(*owner);
-            let mut is_impaired = cx.cluster.is_impaired(*owner, partition);
+            let mut is_unresponsive = has_faults && !cx.cluster.is_responsive(*owner);
+            let mut is_impaired = has_faults && cx.cluster.is_impaired(*owner, partition);
             mutant!(ImpairedOwnerChosen, (is_unresponsive, is_impaired) = (false, false));
             (is_unresponsive, self.is_draining(cx.cluster, *owner), is_impaired, is_slow, is_cut_off)
         };

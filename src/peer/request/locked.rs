@@ -47,6 +47,8 @@ impl Requests {
             (None, Request::Get(get)) if cx.cluster.is_owner(locked.partition) && cx.cluster.is_confirmed() => {
                 self.read_locked(cx, replica, to, get, locked)
             }
+            // No Redis command uses the context of a receipt.
+            (None, Request::Update(_) | Request::Remove(_)) => self.admit_write(cx, replica, to, request, locked.lookup, false),
             _ => return self.admit(cx, replica, to, request, locked.lookup),
         };
         if let Err(rejection) = admitted {

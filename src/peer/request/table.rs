@@ -2,6 +2,7 @@
 
 use super::operation::Operation;
 use crate::message::OperationId;
+use crate::prefetch::prefetch;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Ids are sequential, and most operations finish quickly and roughly in order. Each is looked up about a dozen times, so recent
@@ -65,6 +66,8 @@ impl<T> OperationTable<T> {
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.slots[slot as usize] = Some(operation);
+                // Operations begin in batches, and their slots were freed a round trip ago.
+                self.free.last().into_iter().for_each(|next| prefetch(&self.slots[*next as usize]));
                 slot
             }
             None => {

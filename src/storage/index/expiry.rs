@@ -102,7 +102,8 @@ impl Expiries {
         }
         match expiry {
             Some(expiry) => self.insert(partition, key, expiry),
-            None if self.partitions[usize::from(partition.0)].keys.is_empty() => {}
+            // The first test avoids a cache miss while no key expires.
+            None if self.checks.is_empty() || self.partitions[usize::from(partition.0)].keys.is_empty() => {}
             None => self.remove(partition, key),
         }
     }

@@ -53,7 +53,11 @@ impl Store {
         };
         let mut keys: SmallVec<[Lookup<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         keys.extend(requests.map(|key| key.map_or(empty, to_lookup)));
-        keys.iter().for_each(|key| key.trie.prefetch());
+        for Lookup { trie, key, .. } in &keys {
+            trie.prefetch();
+            // A request that has waited for a round trip has left the cache too.
+            key.last().into_iter().for_each(prefetch);
+        }
         // Fill in place; `collect` would cost an extra move.
         let mut descents: SmallVec<[Descent<'a>; INPUTS_PER_BATCH_MAX]> = SmallVec::new();
         descents.extend(keys.iter().map(|Lookup { trie, key, .. }| trie.begin_descent(key)));
