@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Runs stock redis-benchmark against one of three peers (N=3, R=W=2, --sync always), against the same of another build, and against a
-# Valkey primary with two replicas and `appendfsync always`. The stores take turns, and each cell is the median of its runs.
+# Runs stock redis-benchmark against one of three peers (N=3, R=W=2, --sync always), against the same of another build, and against
+# a Valkey primary with two replicas and `appendfsync always`. The stores take turns, and each cell is the median of its runs.
 #
 # Needs target/dist/henge (or HENGE=...), another build in BASELINE=..., redis-benchmark, redis-cli, python3, and valkey-server or
-# redis-server 7.2+ (or SERVER=...). Settings by environment: REQUESTS (500000), REPEATS (6), BASE_PORT (7700). All listen on loopback.
+# redis-server 7.2+ (or SERVER=...). Settings by environment: REQUESTS (500000), REPEATS (6), BASE_PORT (7700). All listen on
+# loopback.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=/dev/null
@@ -53,7 +54,8 @@ measure() { # STORE DIVISOR COMMAND
     read -ra words <<<"$3"
     if [[ -n $3 ]]; then
         # redis-benchmark stops at the first error reply.
-        redis-benchmark -p "${port[$1]}" -c 50 -P 16 -r 50000 -n $((requests / $2)) --csv "${words[@]}" | tail -n 1 | cut -d '"' -f 4
+        redis-benchmark -p "${port[$1]}" -c 50 -P 16 -r 50000 -n $((requests / $2)) --csv "${words[@]}" |
+            tail -n 1 | cut -d '"' -f 4
     else
         # Equal guarantees: a write is synced on two nodes. redis-benchmark cannot end a pipeline with another command.
         [[ $1 != valkey ]] || after=(--after 'WAITAOF 1 1 0')

@@ -41,8 +41,8 @@ for _ in $(seq "${REPEATS:-5}"); do
             before=$(cpu_times "$cluster")
             redis-benchmark -p $((base[$cluster] + 201)) -c 50 -P 16 -r 50000 -n "$requests" -q \
                 "$command" key:__rand_int__ ${argument[$command]:+"${argument[$command]}"} >/dev/null
-            echo "$before $(cpu_times "$cluster")" |
-                awk -v scale=$((requests * 1000)) '{ print ($4 - $1) / scale, ($5 - $2) / scale, ($6 - $3) / scale }' >>"$work/$command $cluster"
+            echo "$before $(cpu_times "$cluster")" | awk -v scale=$((requests * 1000)) \
+                '{ print ($4 - $1) / scale, ($5 - $2) / scale, ($6 - $3) / scale }' >>"$work/$command $cluster"
         done
     done
 done

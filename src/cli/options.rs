@@ -7,7 +7,6 @@ use super::size::{format_size, parse_size};
 use super::{Exit, GlobalArgs, cgroup};
 use crate::limits;
 use crate::message::SyncMode;
-use crate::server::{available_cores, default_frontend_threads};
 use clap::ArgMatches;
 use clap::builder::RangedI64ValueParser;
 use clap::parser::ValueSource;
@@ -97,7 +96,7 @@ pub struct PeerOptions {
     #[serde(deserialize_with = "deserialize_repeated")]
     pub resp_linearizable: Option<Vec<String>>,
     /// Threads for HTTP and Redis clients and for streams; 0 serves them on the peer's own thread [default: two fewer than the
-    /// usable cores, at most 4]
+    /// usable cores, at most 4 and one per 256MiB of --memory]
     #[arg(long, env = "HENGE_FRONTEND_THREADS", value_name = "COUNT", value_parser = frontend_threads_parser())]
     #[arg(help_heading = "HTTP and Redis frontends")]
     #[serde(deserialize_with = "deserialize_frontend_threads")]
@@ -196,7 +195,6 @@ impl PeerOptions {
             memory: Some(cgroup::default_memory(cgroup::memory_limit(), 1)),
             unload_after: Some((limits::UNLOAD_AFTER_MS / 1_000) as u32),
             object_lease: Some(limits::OBJECT_LEASE_MS),
-            frontend_threads: Some(default_frontend_threads(available_cores())),
             tls_optional: Some(false),
             insecure: Some(false),
             no_hedge: Some(false),

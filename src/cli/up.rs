@@ -94,7 +94,7 @@ pub async fn run(mut args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     on_reload_signals(|signal| output::eprint_line(ignored(signal)))?;
     let numbers = peer_numbers(&args);
     args.memory = args.memory.or_else(|| memory_share(numbers.len() as u16));
-    args.frontend_threads = args.frontend_threads.or_else(|| thread_share(numbers.len()));
+    args.frontend_threads = args.frontend_threads.or_else(|| thread_share(numbers.len(), args.memory));
     if global.tls_cert.is_some() || global.tls_key.is_some() {
         return Err(Exit::new(Exit::USAGE, "`henge up --tls` makes its own certificates; omit --tls-cert and --tls-key"));
     }
@@ -130,8 +130,9 @@ fn memory_share(peers: u16) -> Option<u64> {
 }
 
 /// The same for the frontend threads, from each peer's share of the cores.
-fn thread_share(peers: usize) -> Option<u8> {
-    let [alone, share] = [1, peers.max(1)].map(|peers| default_frontend_threads(available_cores() / peers));
+fn thread_share(peers: usize, memory: Option<u64>) -> Option<u8> {
+    let memory = memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT);
+    let [alone, share] = [1, peers.max(1)].map(|peers| default_frontend_threads(available_cores() / peers, memory));
     (share < alone && !is_inherited("HENGE_FRONTEND_THREADS", |file| file.frontend_threads.is_some())).then_some(share)
 }
 

@@ -45,7 +45,8 @@ struct Accepted {
 /// Connections beyond `connections_max` get a best-effort response and are closed.
 ///
 /// `start_thread` runs once on each thread, with the client for it, and returns the function that serves a connection. That must
-/// watch [`LocalClient::stopping`] and return after its in-flight request. It is dropped when `LocalClient::disconnected` completes.
+/// watch [`LocalClient::stopping`] and return after its in-flight request. It is dropped when `LocalClient::disconnected`
+/// completes.
 pub(super) async fn serve_listener<S, F>(
     listener: TcpListener,
     client: LocalClient,

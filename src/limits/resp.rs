@@ -18,6 +18,8 @@ pub const RESP_IN_FLIGHT_MAX: usize = 128;
 /// Maximum requests in the coordinator from all of a peer's RESP connections; the rest wait in the frontend. More concurrency adds
 /// no throughput, and on a busy machine some requests would miss their deadline, which starts when the coordinator receives them.
 pub const RESP_REQUESTS_MAX: usize = 2_048;
+/// Frontend threads divide [`RESP_REQUESTS_MAX`], but each gets this many, so that one stalled pipeline cannot block a thread.
+pub(crate) const RESP_THREAD_REQUESTS_MIN: usize = 4 * RESP_IN_FLIGHT_MAX;
 /// Limit on a connection's in-flight commands and projected responses, in bytes. One command is always admitted.
 pub const RESP_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Concurrent requests per multi-key command (MGET, MSET, DEL …): enough to keep three disks busy without starving other clients.

@@ -11,9 +11,11 @@ pub(crate) const BULK_SHARE_DIVISOR: usize = 8;
 pub const CLIENT_CONNECTIONS_MAX: usize = 4_096;
 /// Maximum connections for each of the HTTP and RESP frontends. Browsers and connection pools hold many, mostly idle.
 pub const GATEWAY_CONNECTIONS_MAX: usize = 2_048;
-/// Maximum frontend threads. Each gets an equal share of [`RESP_REQUESTS_MAX`](super::RESP_REQUESTS_MAX), which must fit a full
-/// pipeline.
+/// Maximum frontend threads: several times as many as one core thread can keep busy.
 pub(crate) const FRONTEND_THREADS_MAX: u8 = 16;
+/// The memory limit that the default requires for each frontend thread (bytes). After large values, a thread's heap keeps about
+/// 10 MiB, which must fit the headroom of an eighth.
+pub(crate) const MEMORY_BYTES_PER_FRONTEND_THREAD: u64 = 256 << 20;
 /// Requests that the core takes from one frontend thread before it serves its links and the other threads.
 pub(crate) const PORT_REQUESTS_PER_TURN: usize = 1_024;
 /// A batch runs once its messages may end this many operations, so that their responses stay in the CPU cache.

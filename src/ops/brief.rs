@@ -28,8 +28,8 @@ impl ValueReads {
     }
 
     #[inline]
-    pub fn into_requests(self) -> impl Iterator<Item = Request> {
-        self.0.into_iter().map(|key| ValueReads::of(key).into_request())
+    pub(crate) fn request_for(key: Bytes) -> Request {
+        ValueReads::of(key).into_request()
     }
 }
 

@@ -46,8 +46,14 @@ impl Recipient {
 
 /// The ports, of which the first is that of the core's thread, and what has yet to be handed to them.
 pub(super) struct Completions {
-    ports: Vec<(Arc<Port>, Vec<(u64, Completion)>)>,
+    ports: Vec<Outlet>,
     groups: SlotMap<DefaultKey, Group>,
+}
+
+struct Outlet {
+    port: Arc<Port>,
+    /// By call id.
+    unsent: Vec<(u64, Completion)>,
 }
 
 /// Reads that end together.
@@ -60,15 +66,15 @@ struct Group {
 
 impl Completions {
     pub(super) fn new(ports: impl IntoIterator<Item = Arc<Port>>) -> Completions {
-        Completions { ports: ports.into_iter().map(|port| (port, Vec::new())).collect(), groups: SlotMap::new() }
+        Completions { ports: ports.into_iter().map(|port| Outlet { port, unsent: Vec::new() }).collect(), groups: SlotMap::new() }
     }
 
     pub(super) fn own_port(&self) -> &Arc<Port> {
-        &self.ports[0].0
+        &self.ports[0].port
     }
 
     pub(super) fn ports(&self) -> impl Iterator<Item = &Arc<Port>> {
-        self.ports.iter().map(|(port, _)| port)
+        self.ports.iter().map(|outlet| &outlet.port)
     }
 
     /// Makes a port's call wait for this many reads. Returns the request number for their [`Recipient::Part`]s.
@@ -94,13 +100,13 @@ impl Completions {
                 (port, id, Completion::Values(replies))
             }
         };
-        self.ports[usize::from(port)].1.push((id, completion));
+        self.ports[usize::from(port)].unsent.push((id, completion));
     }
 
     /// Hands each port its completions.
     pub(super) fn flush(&mut self) {
-        for (port, completions) in self.ports.iter_mut().filter(|(_, completions)| !completions.is_empty()) {
-            port.complete(completions);
+        for Outlet { port, unsent } in self.ports.iter_mut().filter(|outlet| !outlet.unsent.is_empty()) {
+            port.complete(unsent);
         }
     }
 

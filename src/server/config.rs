@@ -77,7 +77,7 @@ pub struct ServeOptions {
     /// A token with write rights that native clients may present.
     pub client_token: Option<Token>,
     /// Threads for the built-in HTTP and Redis frontends and for streams, at most 16. With 0 they run on the peer's own thread. The
-    /// default is two fewer than the cores that the process may use, up to 4.
+    /// default is two fewer than the cores that the process may use, up to 4 and to one per 256 MiB of memory.
     pub frontend_threads: Option<u8>,
     pub(crate) replace_in: Option<Snapshot>,
     /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
@@ -97,9 +97,9 @@ impl ServeOptions {
         self.client_token.is_some() || self.require_token.unwrap_or(self.frontends_require_tls())
     }
 
-    pub(super) fn frontend_threads(&self) -> u8 {
+    pub(super) fn frontend_threads(&self, config: &Config) -> u8 {
         let chosen = self.frontend_threads.map(|count| count.min(FRONTEND_THREADS_MAX));
-        chosen.unwrap_or_else(|| default_frontend_threads(available_cores()))
+        chosen.unwrap_or_else(|| default_frontend_threads(available_cores(), config.memory_bytes as u64))
     }
 
     pub(super) fn object_settings(&self) -> Settings {

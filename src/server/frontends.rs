@@ -10,6 +10,7 @@ use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
 use crate::limits;
 use crate::membership::PROTOCOL;
+use crate::ops::ValueReads;
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -129,27 +130,27 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
 /// Turns work into ordinary calls, and returns their number.
 #[inline]
 fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitted, disconnects: u64) -> usize {
-    let admit_call = |driver: &mut Driver, from, call| {
-        // The peer may notice a long pause meanwhile. The calls from before it must not run then.
-        if driver.frontends.disconnects == disconnects {
-            driver.admit(from, frontend, PROTOCOL, call);
-        }
-    };
-    match work {
-        Work::Call(call) => admit_call(driver, Recipient::Call(port).origin(id), *call),
-        Work::Objects(call) => admit_call(driver, Origin { client: Origin::OBJECTS_CLIENT, request: id }, *call),
-        Work::Locked(call) => admit_call(driver, Recipient::Call(port).origin(id), Call::Locked(call)),
-        Work::LockedBrief(call) => admit_call(driver, Recipient::Brief(port).origin(id), Call::Locked(call)),
-        Work::Reads(_) if driver.frontends.disconnects != disconnects => {}
+    // The peer may notice a long pause meanwhile. The calls from before it must not run then.
+    let is_current = |driver: &Driver| driver.frontends.disconnects == disconnects;
+    let (from, call) = match work {
+        _ if !is_current(driver) => return 0,
+        Work::Call(call) => (Recipient::Call(port).origin(id), *call),
+        Work::Objects(call) => (Origin { client: Origin::OBJECTS_CLIENT, request: id }, *call),
+        Work::Locked(call) => (Recipient::Call(port).origin(id), Call::Locked(call)),
+        Work::LockedBrief(call) => (Recipient::Brief(port).origin(id), Call::Locked(call)),
         Work::Reads(reads) => {
             let count = reads.0.len();
             let group = driver.frontends.completions.open_group(port, id, count);
-            for (request, index) in reads.into_requests().zip(0..=u8::MAX) {
-                admit_call(driver, Recipient::Part(index).origin(group), Call::Request(request));
+            for (index, key) in (0..=u8::MAX).zip(reads.0) {
+                if is_current(driver) {
+                    let call = Call::Request(ValueReads::request_for(key));
+                    driver.admit(Recipient::Part(index).origin(group), frontend, PROTOCOL, call);
+                }
             }
             return count;
         }
-    }
+    };
+    driver.admit(from, frontend, PROTOCOL, call);
     1
 }
 

@@ -1,9 +1,9 @@
 //! The I/O driver: listeners, peer links, disk threads and the event loop that runs the peer.
 //!
-//! One thread owns the peer, its links and its native clients. Each socket has a reader task that parses frames in place and queues them for the
-//! peer. The first reader wakes a flusher task, which runs after all runnable readers: it runs the batch through the peer, submits
-//! one WAL write and writes once to each connection. Batches thus form naturally under load, and a lone request is not delayed.
-//! Disk jobs, streams and the HTTP and Redis frontends have other threads.
+//! One thread owns the peer, its links and its native clients. Each socket has a reader task that parses frames in place and queues
+//! them for the peer. The first reader wakes a flusher task, which runs after all runnable readers: it runs the batch through the
+//! peer, submits one WAL write and writes once to each connection. Batches thus form naturally under load, and a lone request is
+//! not delayed. Disk jobs, streams and the HTTP and Redis frontends have other threads.
 
 mod access;
 mod address;

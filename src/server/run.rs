@@ -105,7 +105,7 @@ async fn serve_local(
         lifecycle.watch(),
         access.unrestricted().clone(),
     );
-    let frontend_threads = options.frontend_threads();
+    let frontend_threads = options.frontend_threads(&config);
     let (_threads, workers) =
         Threads::start(frontend_threads, &port).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     spawn_local(port.clone().relay());
@@ -127,7 +127,10 @@ async fn serve_local(
     serve_ports(&driver);
     spawn_local(collect_garbage(driver.clone()));
     let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
-    tracing::info!(name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(), frontend_threads, "ready");
+    tracing::info!(
+        name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(),
+        frontend_threads, "ready"
+    );
     ready();
     let shutdown_requested = tokio::select! {
         () = signals.stop.notified() => false,

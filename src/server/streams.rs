@@ -31,7 +31,17 @@ pub(super) async fn serve_stream(
     let (index, _assignment) = Worker::assign(client.workers());
     let worker = &client.workers()[index];
     let client = client.on(worker);
-    worker.run(move || async move { run(&client, &mut input, &socket, id, transfer).await.ok().map(|()| input.socket) }).await?
+    // The request has been read already, so a long pause must be noticed from now, and not from when the task starts.
+    let disconnected = client.disconnected();
+    let task = move || async move {
+        let sent = tokio::select! {
+            biased;
+            () = disconnected => None,
+            sent = run(&client, &mut input, &socket, id, transfer) => sent.ok(),
+        };
+        sent.map(|()| input.socket)
+    };
+    worker.run(task).await?
 }
 
 async fn run(client: &LocalClient, input: &mut StreamInput, socket: &Writer, id: u64, transfer: Transfer) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! The threads that serve the frontends' connections. Each has a single-threaded runtime and a port, and a connection never moves.
 
 use super::port::Port;
+use crate::limits::MEMORY_BYTES_PER_FRONTEND_THREAD;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,10 +29,10 @@ pub(crate) struct Assignment(Arc<AtomicUsize>);
 #[derive(Default)]
 pub(super) struct Threads(Vec<(oneshot::Sender<()>, JoinHandle<()>)>);
 
-/// The number of frontend threads that suits this many cores. One is left for the core and one for its disk threads. Beyond four
-/// threads, the core is the limit under any load.
-pub(crate) fn default_frontend_threads(cores: usize) -> u8 {
-    cores.saturating_sub(2).min(4) as u8
+/// The number of frontend threads that suits this many cores and this memory limit. One core is left for the core thread and one
+/// for the disk threads. Beyond four threads, the core thread is the limit.
+pub(crate) fn default_frontend_threads(cores: usize, memory_bytes: u64) -> u8 {
+    (cores as u64).saturating_sub(2).min(4).min(memory_bytes / MEMORY_BYTES_PER_FRONTEND_THREAD) as u8
 }
 
 /// The cores that this process may use, given its affinity and its cgroup's quota.
@@ -135,7 +136,8 @@ mod tests {
 
     #[test]
     fn small_machines_get_no_threads_and_large_ones_a_few() {
-        assert_eq!([0, 1, 2, 3, 4, 6, 64].map(default_frontend_threads), [0, 0, 0, 1, 2, 4, 4]);
+        assert_eq!([0, 1, 2, 3, 4, 6, 64].map(|cores| default_frontend_threads(cores, 1 << 30)), [0, 0, 0, 1, 2, 4, 4]);
+        assert_eq!([128, 256, 767, 1 << 20].map(|mebibytes| default_frontend_threads(64, mebibytes << 20)), [0, 1, 2, 4]);
     }
 
     #[tokio::test]

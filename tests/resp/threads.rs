@@ -123,6 +123,23 @@ async fn each_get_of_a_pipeline_has_its_own_reply_or_error() {
     assert!(replies == ["v", super::WRONG_TYPE, &large, "nil", too_long, "1", &large, "v"]);
 }
 
+/// Without a cautious start, each connection would hold 128 values.
+#[tokio::test]
+async fn clients_that_do_not_read_large_values_hold_a_bounded_number_of_them() {
+    let (_cluster, addresses) = resp_cluster("threads-unread", 1, &["--memory", "128MiB"]).await;
+    let mut all = connections(&addresses[0]).await;
+    let (mut observer, value) = (all.remove(0), "x".repeat(1_000_000));
+    assert_eq!(observer.call_args(&["SET", "k", &value]).await, "+OK");
+    for redis in &mut all {
+        redis.send("GET k\r\n".repeat(200).as_bytes()).await;
+    }
+    until("full buffers", async || (info_number(&mut observer, "used_memory_buffers").await > 8 << 20).then_some(())).await;
+    for redis in &mut all {
+        assert!(redis.next().await.as_ref() == Some(&value));
+        assert!(info_number(&mut observer, "used_memory_buffers").await < CONNECTIONS as u64 * (20 << 20));
+    }
+}
+
 /// One request at a time would take at least a step each. The margin is for timers, and for input that arrives in pieces.
 #[tokio::test]
 async fn many_reads_take_few_steps_of_the_core_from_every_frontend() {

@@ -103,6 +103,8 @@ impl Connection {
         loop {
             let needs_input = self.dispatch_buffered();
             self.encode_responses();
+            // Before the client has a reply, or its next command at another thread could find the memory still free.
+            self.update_budget();
             self.write()?;
             self.update_budget();
             self.renew_leases();
@@ -279,9 +281,11 @@ impl Connection {
     /// True if one more command may begin, or be rejected.
     fn has_capacity(&self) -> bool {
         let projected = self.queue.projected_bytes() + self.streamed.bytes() + self.out.len();
-        let fits = self.queue.weight() < limits::RESP_IN_FLIGHT_MAX
-            && (self.queue.is_empty() || projected < limits::RESP_IN_FLIGHT_BYTES_MAX)
-            && self.can_buffer_response();
+        // While the budget is exceeded, only small commands and replies overlap.
+        let has_memory = projected < limits::PARTIAL_FRAME_BYTES_EXEMPT
+            || (projected < limits::RESP_IN_FLIGHT_BYTES_MAX && self.shared.buffered_bytes() <= self.shared.budget);
+        let fits =
+            self.queue.weight() < limits::RESP_IN_FLIGHT_MAX && (self.queue.is_empty() || has_memory) && self.can_buffer_response();
         !self.closing && (fits || self.rejected.is_some())
     }
 

@@ -22,7 +22,7 @@ mod streamed;
 use super::Token;
 use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
-use crate::limits::RESP_REQUESTS_MAX;
+use crate::limits::{RESP_REQUESTS_MAX, RESP_THREAD_REQUESTS_MIN};
 pub(crate) use crate::ops::redis::Policy;
 pub use crate::ops::redis::{Feature, ParseFeatureError};
 #[doc(hidden)]
@@ -60,7 +60,7 @@ pub(crate) fn gateway_with_policy(listen: String, insecure: bool, options: Optio
         let authenticator = Authenticator::new(&listener, client.clone(), options.token);
         let shared = Shared::new(address, connections_max, client.bytes_max());
         let start_thread = move |client: LocalClient| {
-            let requests_max = RESP_REQUESTS_MAX / client.workers().len();
+            let requests_max = (RESP_REQUESTS_MAX / client.workers().len()).max(RESP_THREAD_REQUESTS_MIN);
             let thread =
                 Rc::new(PerThread::new(&shared, authenticator.with_client(client.limited_to(requests_max)), policy.clone()));
             move |socket, address| connection::serve(thread.clone(), socket, address)

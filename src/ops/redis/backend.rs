@@ -17,7 +17,7 @@ pub trait RedisBackend: Backend + Clone + 'static {
 
     /// Runs 1 to `RESP_CONCURRENT_KEYS` reads at the same time, and returns their replies in order.
     fn read_all(&self, reads: ValueReads) -> impl Future<Output = Vec<BriefReply>> {
-        let started = Vec::from_iter(reads.into_requests().map(|request| self.call(request)));
+        let started = Vec::from_iter(reads.0.into_iter().map(|key| self.call(ValueReads::request_for(key))));
         async move {
             let mut replies = Vec::with_capacity(started.len());
             for reply in started {

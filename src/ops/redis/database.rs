@@ -164,7 +164,7 @@ impl<B: RedisBackend> Database<B> {
             // Boxed, so that the future of a plain read stays small.
             return Box::pin(self.read(key, Part::Whole)).await;
         }
-        self.finish_get(self.call(read_of(key).into_request()).await)
+        self.finish_get(self.call(ValueReads::request_for(key.clone())).await)
     }
 
     /// True if a read of the key is one quorum read.

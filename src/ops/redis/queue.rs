@@ -7,6 +7,7 @@
 
 use super::response::{CommandResult, Response};
 use crate::broken::mutant;
+use crate::limits::VALUE_BYTES_MAX;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use std::collections::VecDeque;
@@ -87,7 +88,7 @@ struct Slot<T> {
     access: KeyAccess,
     state: State,
     tag: T,
-    /// The size of its commands.
+    /// The size of its commands, and then of its responses.
     bytes: usize,
     is_run: bool,
 }
@@ -110,7 +111,6 @@ impl<T> Slot<T> {
 }
 
 /// In-flight commands, oldest first. Each has a tag, which is returned with its response.
-#[derive(Default)]
 pub struct Queue<T> {
     slots: VecDeque<Slot<T>>,
     commands: usize,
@@ -122,13 +122,21 @@ pub struct Queue<T> {
     with_objects: usize,
     /// Total size of queued commands and responses.
     bytes: usize,
-    /// A decaying maximum of recent response sizes, in bytes.
+    /// A decaying maximum of recent response sizes, in bytes. It starts high, or a new connection could read 128 large values.
     response_bytes_estimate: usize,
     /// True once responses are discarded.
     is_abandoned: bool,
 }
 
-impl<T: Clone + Default> Queue<T> {
+impl<T> Default for Queue<T> {
+    fn default() -> Queue<T> {
+        let (slots, commands, weight, waiting, writers, with_objects, bytes, is_abandoned) = Default::default();
+        let response_bytes_estimate = VALUE_BYTES_MAX;
+        Queue { slots, commands, weight, waiting, writers, with_objects, bytes, response_bytes_estimate, is_abandoned }
+    }
+}
+
+impl<T: Clone> Queue<T> {
     /// The number of keys in queued commands, including completed ones. A command without keys counts as one.
     pub(crate) fn weight(&self) -> usize {
         self.weight
@@ -214,16 +222,18 @@ impl<T: Clone + Default> Queue<T> {
     /// Removes and returns the oldest command's response, if it is ready.
     #[inline]
     pub fn take(&mut self) -> Option<(Response, T)> {
-        let Some(Slot { state: State::Done(responses), access, tag, .. }) = self.slots.front_mut() else { return None };
+        let Some(Slot { state: State::Done(responses), access, tag, bytes, .. }) = self.slots.front_mut() else { return None };
         let (response, tag) = (responses.pop()?, tag.clone());
+        let freed = if responses.is_empty() { *bytes } else { response.bytes() };
+        *bytes -= freed;
         if responses.is_empty() {
             self.weight -= access.weight();
             self.writers -= usize::from(access.may_block());
             self.slots.pop_front();
         }
         self.commands -= 1;
-        self.bytes -= response.bytes();
-        self.with_objects -= usize::from(response.has_object());
+        self.bytes -= freed;
+        self.with_objects -= usize::from(self.with_objects > 0 && response.has_object());
         Some((response, tag))
     }
 
@@ -264,11 +274,11 @@ impl<T: Clone + Default> Queue<T> {
                 response => smallvec![response],
             };
             responses.reverse();
-            self.bytes -= slot.bytes;
+            self.bytes -= std::mem::take(&mut slot.bytes);
             for response in responses.iter().rev() {
                 let bytes = response.bytes();
                 self.response_bytes_estimate = bytes.max(self.response_bytes_estimate - self.response_bytes_estimate / 8);
-                self.bytes += bytes;
+                (self.bytes, slot.bytes) = (self.bytes + bytes, slot.bytes + bytes);
                 self.with_objects += usize::from(response.has_object());
             }
             slot.state = State::Done(responses);

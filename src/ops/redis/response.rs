@@ -58,8 +58,10 @@ impl Response {
     }
 
     /// True if it must be sent as a `StreamedReply`.
+    #[inline]
     pub(crate) fn has_object(&self) -> bool {
-        self.objects().next().is_some()
+        let is_object = |element: &Response| matches!(element, Response::Object(..));
+        self.elements().iter().any(|element| element.elements().iter().any(is_object))
     }
 
     pub(crate) fn objects(&self) -> impl Iterator<Item = ObjectId> {

@@ -13,7 +13,7 @@ use super::update::Update;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
 use crate::message::{Body, Expiry, Found, Value};
 use crate::ops::for_each_concurrent;
-use crate::ops::{BriefReply, Change, Part, ValueReads};
+use crate::ops::{BriefReply, Change, ValueReads};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,35 +38,63 @@ impl<B: RedisBackend> GetAll for Database<B> {
     }
 }
 
-/// `MGET key …`. Non-string values are returned as null, as in Redis.
-pub(super) async fn mget(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let (mut values, mut bytes) = (Vec::with_capacity(args.len() - 1), 0);
-    for keys in args[1..].chunks(RESP_CONCURRENT_KEYS) {
-        let mut plain = Vec::with_capacity(keys.len());
-        plain.extend(keys.iter().filter(|key| db.reads_plainly(key)).cloned());
-        let mut replies = if plain.is_empty() { Vec::new() } else { db.backend.read_all(ValueReads(plain)).await }.into_iter();
-        for key in keys {
-            let (text, read_bytes) = match db.reads_plainly(key).then(|| replies.next()).flatten() {
-                Some(BriefReply::Bytes(value)) => (Some(Text::Inline(value)), 0),
-                Some(BriefReply::Missing | BriefReply::Written) => (None, 0),
-                Some(BriefReply::Other(reply)) => text_or_set(db.finish_get(*reply)?),
-                None => text_or_set(Box::pin(db.read(key, Part::Whole)).await?),
-            };
-            bytes += read_bytes + text.as_ref().map_or(0, Text::len) as usize;
-            values.push(text.map_or(Ok(Response::Null), Text::reply)?);
-            if bytes > limits::RESP_RESPONSE_BYTES_MAX {
-                return Err(response_too_large("ask for fewer keys at a time"));
-            }
-        }
+/// `MGET key …`. Non-string values are returned as null, as in Redis. It owns its arguments, so that they can be passed on as they
+/// are.
+pub(super) async fn mget(db: Rc<Database<impl RedisBackend>>, mut keys: Vec<Bytes>) -> CommandResult {
+    keys.remove(0);
+    let mut values = Values { texts: Vec::with_capacity(keys.len()), bytes: 0 };
+    if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.reads_plainly(key)) {
+        db.backend.read_all(ValueReads(keys)).await.into_iter().try_for_each(|reply| values.push_reply(&db, reply))?;
+    } else {
+        // Boxed, so that the future of the usual case stays small.
+        Box::pin(values.read_in_parts(&db, &keys)).await?;
     }
-    Ok(Response::Array(values))
+    Ok(Response::Array(values.texts))
 }
 
-/// A value as a string, or else the size of its set, which has been read although it is not returned.
-fn text_or_set(found: Option<Found>) -> (Option<Text>, usize) {
-    match found {
-        Some(Found { value: Some(Value::Set(members)), .. }) => (None, members.as_packed().len()),
-        found => (found.and_then(|found| Text::of(found).ok()), 0),
+/// The reply of MGET so far.
+struct Values {
+    texts: Vec<Response>,
+    /// The size of all that has been read. A set is returned as null, but counts.
+    bytes: usize,
+}
+
+impl Values {
+    async fn read_in_parts(&mut self, db: &Database<impl RedisBackend>, keys: &[Bytes]) -> Result<(), Response> {
+        for keys in keys.chunks(RESP_CONCURRENT_KEYS) {
+            let plain = Vec::from_iter(keys.iter().filter(|key| db.reads_plainly(key)).cloned());
+            let mut replies = if plain.is_empty() { Vec::new() } else { db.backend.read_all(ValueReads(plain)).await }.into_iter();
+            for key in keys {
+                match db.reads_plainly(key).then(|| replies.next()).flatten() {
+                    Some(reply) => self.push_reply(db, reply)?,
+                    None => self.push_found(db.get(key).await?)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn push_reply(&mut self, db: &Database<impl RedisBackend>, reply: BriefReply) -> Result<(), Response> {
+        match reply {
+            BriefReply::Bytes(value) => self.push(Some(Text::Inline(value))),
+            BriefReply::Missing | BriefReply::Written => self.push(None),
+            BriefReply::Other(reply) => self.push_found(db.finish_get(*reply)?),
+        }
+    }
+
+    fn push_found(&mut self, found: Option<Found>) -> Result<(), Response> {
+        if let Some(Found { value: Some(Value::Set(members)), .. }) = &found {
+            self.bytes += members.as_packed().len();
+        }
+        self.push(found.and_then(|found| Text::of(found).ok()))
+    }
+
+    #[inline]
+    fn push(&mut self, text: Option<Text>) -> Result<(), Response> {
+        self.bytes += text.as_ref().map_or(0, Text::len) as usize;
+        self.texts.push(text.map_or(Ok(Response::Null), Text::reply)?);
+        if self.bytes > limits::RESP_RESPONSE_BYTES_MAX { Err(response_too_large("ask for fewer keys at a time")) } else { Ok(()) }
     }
 }
 

@@ -18,7 +18,7 @@ impl Driver {
     }
 
     /// Like `enqueue`. A call is counted under the name of its frontend.
-    #[inline]
+    #[inline(always)]
     pub(super) fn enqueue_from(&mut self, frontend: &'static str, event: Event) {
         self.batch_size += event.parts();
         self.batch_responses += match &event {

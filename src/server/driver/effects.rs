@@ -20,6 +20,8 @@ impl Driver {
             self.respond(to, &mut response);
         }
         let mut outbox = std::mem::take(&mut self.outbox);
+        let recipient = |effect: &Effect| if let Effect::Respond { to, .. } = effect { Some(*to) } else { None };
+        self.request_metrics.prefetch(outbox.iter().filter_map(recipient));
         for effect in &mut outbox {
             // Most effects are encoded in place, which avoids moving them.
             match effect {

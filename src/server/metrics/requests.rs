@@ -2,6 +2,7 @@
 
 use crate::message::{Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, TransactionReply, Update, Why};
 use crate::peer::{Call, Origin, Response};
+use crate::prefetch::prefetch;
 use crate::ring::MemberId;
 use bytes::Bytes;
 use prometheus_client::encoding::{EncodeLabelSet, MetricEncoder};
@@ -229,6 +230,12 @@ impl RequestMetrics {
         let series = self.series_index(Labels { kind, door: frontend }) as u32;
         let tracked = InFlight { from, series, key, operation, started_ns: self.now, ready_ns: None };
         Origin { request: self.in_flight.insert(tracked).data().as_ffi(), ..from }
+    }
+
+    /// Loads the entries of requests that are about to end. They have left the CPU cache, and here their misses overlap.
+    #[inline]
+    pub(in crate::server) fn prefetch(&self, origins: impl Iterator<Item = Origin>) {
+        origins.filter_map(|origin| self.in_flight.get(slot_key(origin.request))).for_each(|tracked| prefetch(&tracked.key));
     }
 
     /// Records that the response is ready but may have to wait for local durability.

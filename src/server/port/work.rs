@@ -85,6 +85,6 @@ impl Completion {
             _ if is_write => (FailureKind::Unknown, "it is not known whether the write took effect"),
             _ => (FailureKind::Unavailable, "no result is available"),
         };
-        Failure::new(kind, format!("this peer is stopping; {outcome}; try another peer"))
+        Failure::new(kind, format!("this peer is stopping or was paused; {outcome}; try another peer"))
     }
 }

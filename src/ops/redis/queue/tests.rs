@@ -114,6 +114,8 @@ fn abandoned_queue_finishes_only_its_running_writes() {
 fn large_response_raises_projected_memory_use() {
     let mut harness = Harness::default();
     harness.push(KeyAccess::Nothing);
+    assert_eq!(harness.queue.projected_bytes(), 10 + VALUE_BYTES_MAX);
+    harness.queue.response_bytes_estimate = 0;
     assert_eq!(harness.queue.projected_bytes(), 10);
     harness.queue.slots[0].state = State::Running(Box::pin(async { Ok(Response::Bulk(vec![0; 1_000].into())) }));
     harness.started();
