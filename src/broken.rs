@@ -423,6 +423,10 @@ pub enum Rule {
     ReplacementDropsUnseen = 219,
     /// A hint is read and delivered without the changes that were logged as deltas.
     HintDeltasIgnored = 207,
+    /// A batch of reads accepts an owner's entry although another owner has a different hash.
+    ValueHashesUnread = 202,
+    /// A batch of reads is served from the local replica although the other owners have a different hash.
+    OwnValueHashUnread = 203,
 }
 
 impl Rule {
@@ -626,6 +630,8 @@ impl Rule {
         ("checkpoint_steps_clean", "storage", Rule::CheckpointStepsClean),
         ("replacement_drops_unseen", "storage", Rule::ReplacementDropsUnseen),
         ("hint_deltas_ignored", "storage", Rule::HintDeltasIgnored),
+        ("value_hashes_unread", "peer", Rule::ValueHashesUnread),
+        ("own_value_hash_unread", "peer", Rule::OwnValueHashUnread),
     ];
 }
 

@@ -185,6 +185,10 @@ pub const SLOW_MS_MAX: u64 = 250;
 /// Reads use a whole-partition digest once they have found the partition unchanged for this long (milliseconds). This is a few
 /// times the replication latency; the digests would not match while a write is in flight.
 pub const DIGEST_READ_IDLE_MS: u64 = 10;
+/// The most reads about which one message asks an owner.
+pub(crate) const VALUE_QUERIES_MAX: usize = 256;
+/// The most bytes of entries in its answer, which would otherwise delay the other messages on the link.
+pub(crate) const VALUE_ANSWER_BYTES_MAX: usize = 256 << 10;
 /// Interval at which one read probes a slow peer for recovery (milliseconds).
 pub const SLOW_PROBE_INTERVAL_MS: u64 = 1_000;
 /// A process pause longer than this resets the latency estimates (milliseconds). This peer, and others too, may have been

@@ -3,7 +3,7 @@
 use super::read::Merged;
 use super::write::{ReceiptContext, Written};
 use crate::message::{Attempt, Found, KeySnapshot, Missing, Receipt, Reply, Value};
-use crate::vclock::{DotSet, Dots, Entry, ExpiryOf, Kind, Path, PlainHeader, SignedContext, SigningKeys, render_with};
+use crate::vclock::{DotSet, Dots, Entry, ExpiryOf, Path, PlainHeader, SignedContext, SigningKeys, render_with};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -88,7 +88,7 @@ pub(crate) fn snapshot_reply(merged: &Merged, wall_ms: u64, bytes_max: u32) -> R
 /// Fast path of [`found_or_missing`] for the common case: a whole-key read of one plain version, with no context requested. Returns
 /// `None` if the value is not bytes or has expired.
 pub fn plain_found(plain: &PlainHeader, value: Bytes, answered: u8, wall_ms: u64) -> Option<Reply> {
-    if plain.kind != Kind::Bytes || (plain.expiry_ms != 0 && plain.expiry_ms <= wall_ms) {
+    if !plain.is_bytes_at(wall_ms) {
         return None;
     }
     Some(Reply::Found(Found {
@@ -126,6 +126,7 @@ fn filled(entry: &Entry) -> DotSet {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vclock::Kind;
     use crate::vclock::{Actor, Dot, Timestamp, Version, pack, plain};
 
     #[test]

@@ -16,6 +16,7 @@ mod reply;
 mod request;
 pub(crate) mod snapshot;
 mod transaction;
+pub(crate) mod values;
 mod why;
 
 #[doc(hidden)]

@@ -15,7 +15,7 @@ pub struct Lsn(pub u64);
 
 /// Identifies an operation at its coordinator. Each generation counts up from a different base, so a response delayed past a
 /// restart matches no operation. 0 is reserved for messages that belong to none.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct OperationId(pub u64);
 
 /// The recipients of a message: usually one member, or the owners of a key.

@@ -10,8 +10,6 @@
 mod attempts;
 mod backend;
 #[cfg(feature = "server")]
-mod brief;
-#[cfg(feature = "server")]
 mod concurrent;
 pub(crate) mod patch;
 mod read;
@@ -31,8 +29,6 @@ mod write;
 
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
-#[cfg(feature = "server")]
-pub use brief::{BriefReply, ValueReads};
 #[cfg(feature = "server")]
 pub(crate) use concurrent::for_each_concurrent;
 pub(crate) use read::{Consistency, Part, check_no_object, explain};

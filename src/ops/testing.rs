@@ -4,6 +4,7 @@ use super::redis::{RedisBackend, Uploaded};
 use super::{Backend, Runtime};
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
+use crate::message::values::{BriefReply, ValueWrite, value_read};
 use crate::message::{Failure, Found, Manifest, Reply, Request, Transaction, TransactionReply, Value};
 use crate::object::Publication;
 use bytes::Bytes;
@@ -107,6 +108,16 @@ impl Runtime for MockBackend {
     }
 }
 
+impl MockBackend {
+    async fn call_all(&self, requests: impl Iterator<Item = Request>) -> Vec<BriefReply> {
+        let mut replies = Vec::new();
+        for request in requests {
+            replies.push(BriefReply::take(&mut self.call(request).await));
+        }
+        replies
+    }
+}
+
 impl RedisBackend for MockBackend {
     fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
         Ok(())
@@ -114,6 +125,14 @@ impl RedisBackend for MockBackend {
 
     fn user(&self) -> &str {
         "default"
+    }
+
+    async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {
+        self.call_all(keys.into_iter().map(|key| Request::Get(value_read(key)))).await
+    }
+
+    async fn write_all(&self, writes: Vec<ValueWrite>) -> Vec<BriefReply> {
+        self.call_all(writes.into_iter().map(ValueWrite::into_request)).await
     }
 
     fn next_lock_id(&self) -> LockId {

@@ -1,6 +1,5 @@
 //! Routes calls, messages and resumed per-key tasks to the components.
 
-use super::lock::PendingCall;
 use super::objects::check_access;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
@@ -33,9 +32,14 @@ impl Peer {
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
             Call::Locked(_) => {
                 if let Call::Locked(call) = std::mem::replace(call, Call::Request(Request::Ring)) {
-                    let (cx, call) = (&mut self.env.cx(now, outbox), PendingCall { from, call });
-                    self.locks.on_call(cx, &mut self.replica, &mut self.requests, call, lookup);
+                    self.locks.on_call(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests, from, call, lookup);
                 }
+            }
+            Call::Reads(keys) => {
+                self.requests.read_values(&mut self.env.cx(now, outbox), &mut self.replica, from, std::mem::take(keys))
+            }
+            Call::Writes(first_lock, writes) => {
+                self.locks.on_writes(&mut self.env.cx(now, outbox), from, *first_lock, std::mem::take(writes))
             }
             Call::Transaction(transaction) => {
                 let transaction = std::mem::replace(transaction, Transaction::new([]));
@@ -55,7 +59,7 @@ impl Peer {
         outbox: &mut Vec<Effect>,
     ) {
         let is_accepted = match message {
-            PeerMessage::Data(_) | PeerMessage::PartialFetch(_) => self.accepts_from(from, generation),
+            PeerMessage::Data(_) | PeerMessage::PartialFetch(_) | PeerMessage::Values(_) => self.accepts_from(from, generation),
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
             PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {
                 self.env.cluster.is_linked(from, generation)
@@ -77,6 +81,7 @@ impl Peer {
             }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, from, *message),
+            PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),
             PeerMessage::Heartbeat(heartbeat) => return self.on_heartbeat(now, from, *heartbeat, outbox),
         };
         match message {

@@ -4,10 +4,12 @@ use crate::consensus::ConsensusMessage;
 use crate::membership::{AdminReply, AdminRequest, Control};
 use crate::message::heartbeat::Heartbeat;
 use crate::message::lock::{LockId, LockMessage, LockedCall};
+use crate::message::values::{BriefReply, ValueMessage, ValueWrite};
 use crate::message::{Failure, Lsn, Message, PartialFetch, Recipients, Reply, Request, Transaction, TransactionReply};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Generation};
+use bytes::Bytes;
 use smallvec::smallvec;
 
 /// The current time, supplied by the driver.
@@ -140,6 +142,11 @@ pub enum Call {
     Admin(Box<AdminRequest>),
     /// A local frontend's request for a lock, or its read or write under one.
     Locked(Box<LockedCall>),
+    /// A local frontend's majority reads of whole keys, resolved by last-writer-wins. They are independent of each other.
+    Reads(Vec<Bytes>),
+    /// A local frontend's independent writes. Each waits for the lock of its key, and releases it when it ends. The locks have
+    /// consecutive ids, from this one.
+    Writes(LockId, Vec<ValueWrite>),
 }
 
 /// The response to the [`Call`] of the same name.
@@ -155,6 +162,8 @@ pub enum Response {
     Admin(Box<AdminReply>),
     /// To a locked call without a request. One with a request gets the reply to that.
     Locked,
+    /// To reads or writes: a reply for each, in order.
+    Values(Vec<BriefReply>),
 }
 
 /// A message between members. Rare kinds are boxed, so that they do not enlarge the others.
@@ -173,6 +182,8 @@ pub enum PeerMessage {
     Lock(Box<LockMessage>),
     /// A sign of life, from protocol 5 on.
     Heartbeat(Box<Heartbeat>),
+    /// A batch of reads or its answers, from protocol 5 on.
+    Values(ValueMessage),
 }
 
 impl Event {
@@ -201,7 +212,17 @@ impl Call {
         match self {
             Call::Request(request) => Some(request),
             Call::Locked(call) => call.request(),
-            Call::Transaction(_) | Call::Admin(_) => None,
+            Call::Transaction(_) | Call::Admin(_) | Call::Reads(_) | Call::Writes(..) => None,
+        }
+    }
+
+    /// The number of requests that it counts as.
+    #[inline]
+    pub(crate) fn weight(&self) -> usize {
+        match self {
+            Call::Reads(keys) => keys.len(),
+            Call::Writes(_, writes) => writes.len(),
+            _ => 1,
         }
     }
 
@@ -210,6 +231,7 @@ impl Call {
         match self {
             Call::Locked(call) if call.request().is_none() => Response::Locked,
             Call::Request(_) | Call::Locked(_) => Response::Request(Reply::Failed(failure)),
+            Call::Reads(_) | Call::Writes(..) => Response::Values(vec![failure.into(); self.weight()]),
             Call::Transaction(_) => Response::Transaction(Err(failure)),
             Call::Admin(_) => Response::Admin(Box::new(AdminReply::Refused(failure.message))),
         }

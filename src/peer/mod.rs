@@ -207,15 +207,10 @@ impl Peer {
         if self.ring.take_durable_config(self.replica.store().durable()) {
             self.release_joint_writes(now, outbox);
         }
-        self.locks.finish_batch(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests);
-        self.requests.draw_batch_salt();
-        self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
-        self.flush_messages(now, outbox);
-        while self.transactions.is_due(now) || self.requests.has_diverted() {
-            self.measure_clock(now, outbox);
-            self.transactions.reroute(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
-            self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
-            self.flush_messages(now, outbox);
+        self.advance_requests(now, outbox);
+        // A write that has just ended may have had a lock for which another waits.
+        while self.env.outgoing.groups.ended_locks.has_durable(self.durable_lsn()) {
+            self.advance_requests(now, outbox);
         }
         let cx = &mut self.env.cx(now, outbox);
         self.replica.reclaim_expired(cx);
@@ -231,6 +226,21 @@ impl Peer {
         self.requests.drop_idle_hedges(cx);
         cx.outgoing.flush_acks(cx.outbox);
         self.requests.drive_drain(cx, self.transactions.in_flight());
+    }
+
+    /// Continues the calls that have their locks, and sends what requests and transactions have queued.
+    fn advance_requests(&mut self, now: Now, outbox: &mut Vec<Effect>) {
+        self.locks.finish_batch(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests);
+        self.requests.draw_batch_salt();
+        self.requests.send_value_queries(&mut self.env.cx(now, outbox));
+        self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
+        self.flush_messages(now, outbox);
+        while self.transactions.is_due(now) || self.requests.has_diverted() {
+            self.measure_clock(now, outbox);
+            self.transactions.reroute(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests);
+            self.transactions.poll(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.repair.anti_entropy);
+            self.flush_messages(now, outbox);
+        }
     }
 
     /// The next WAL batch, if there is data to write and no batch is in flight. The driver runs WAL writes in order and reports
@@ -371,6 +381,7 @@ impl Peer {
         self.repair.anti_entropy.wake_pulls(cx, &mut self.replica);
         self.locks.on_wake(cx);
         self.requests.hedge(cx);
+        self.requests.wake_value_reads(cx, &mut self.replica);
         self.requests.wake_digest_reads(cx, &mut self.replica);
         self.repair.anti_entropy.wake_gap_sealing(cx, &mut self.replica);
         self.wake_record_repairs(now, outbox);

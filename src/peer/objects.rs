@@ -45,6 +45,8 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
         Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if from.client == Origin::OBJECTS_CLIENT => Ok(()),
         Call::Transaction(transaction) => transaction.operations.iter().try_for_each(check_operation),
+        Call::Reads(keys) => keys.iter().try_for_each(|key| check_unreserved(key, None)),
+        Call::Writes(_, writes) => writes.iter().try_for_each(|write| check_unreserved(&write.key, None)),
         _ => call.request().map_or(Ok(()), check_request),
     }
 }

@@ -33,6 +33,7 @@ pub(super) struct TestCluster {
     pub machines: Vec<Machine>,
     pub network: VecDeque<(usize, (MemberId, Generation), Message)>,
     pub replies: BTreeMap<u64, Reply>,
+    pub brief_replies: BTreeMap<u64, Vec<crate::message::values::BriefReply>>,
     /// Called with the recipient of each message sent. Returning false drops the message.
     pub filter: Filter,
     /// If `Some`, records every message passed to the filter.
@@ -61,6 +62,7 @@ impl TestCluster {
             machines: (0..peers).map(|_| Machine::default()).collect(),
             network: VecDeque::new(),
             replies: BTreeMap::new(),
+            brief_replies: BTreeMap::new(),
             filter: Box::new(|_, _| true),
             sent_log: None,
             sent_bytes: None,
@@ -180,6 +182,9 @@ impl TestCluster {
                     Effect::Respond { to, response: Response::Request(reply), after } if after <= durable => {
                         drop(self.replies.insert(to.request, reply))
                     }
+                    Effect::Respond { to, response: Response::Values(replies), after } if after <= durable => {
+                        drop(self.brief_replies.insert(to.request, replies))
+                    }
                     Effect::Respond { response: Response::Transaction(reply), .. } => self.transaction_reply = Some(reply),
                     Effect::Send {
                         to,
@@ -187,6 +192,7 @@ impl TestCluster {
                             message @ (PeerMessage::PartialFetch(_)
                             | PeerMessage::Consensus(_)
                             | PeerMessage::Lock(_)
+                            | PeerMessage::Values(_)
                             | PeerMessage::Heartbeat(_)),
                         ..
                     } => self.machines[node].extensions.push((to, message)),

@@ -1,11 +1,9 @@
 //! The way back from the peer to the ports: the address of each response, and the completions that wait for the next flush.
 
-use super::metrics::slot_key;
 use super::port::{Completion, Port};
-use crate::message::Reply;
-use crate::ops::{BriefReply, unexpected_reply};
+use crate::message::values::BriefReply;
+use crate::ops::unexpected_reply;
 use crate::peer::{Origin, Response};
-use slotmap::{DefaultKey, Key, SlotMap};
 use std::sync::Arc;
 
 /// The destination of a response that is not for a native client.
@@ -15,8 +13,6 @@ pub(super) enum Recipient {
     Call(u8),
     /// The same, for a brief reply.
     Brief(u8),
-    /// The read with this index in a group.
-    Part(u8),
 }
 
 /// Client IDs from this one on are recipients. No connection gets one, since its low half is an index into a small table.
@@ -28,7 +24,6 @@ impl Recipient {
         let code = match self {
             Recipient::Call(port) => [0, port],
             Recipient::Brief(port) => [1, port],
-            Recipient::Part(index) => [2, index],
         };
         Origin { client: FIRST_CLIENT_ID + u64::from(u16::from_be_bytes(code)), request }
     }
@@ -38,7 +33,6 @@ impl Recipient {
         match (origin.client.checked_sub(FIRST_CLIENT_ID)? as u16).to_be_bytes() {
             [0, port] => Some(Recipient::Call(port)),
             [1, port] => Some(Recipient::Brief(port)),
-            [2, index] => Some(Recipient::Part(index)),
             _ => (origin.client == Origin::OBJECTS_CLIENT).then_some(Recipient::Call(0)),
         }
     }
@@ -47,7 +41,6 @@ impl Recipient {
 /// The ports, of which the first is that of the core's thread, and what has yet to be handed to them.
 pub(super) struct Completions {
     ports: Vec<Outlet>,
-    groups: SlotMap<DefaultKey, Group>,
 }
 
 struct Outlet {
@@ -56,17 +49,9 @@ struct Outlet {
     unsent: Vec<(u64, Completion)>,
 }
 
-/// Reads that end together.
-struct Group {
-    port: u8,
-    id: u64,
-    replies: Vec<BriefReply>,
-    missing: usize,
-}
-
 impl Completions {
     pub(super) fn new(ports: impl IntoIterator<Item = Arc<Port>>) -> Completions {
-        Completions { ports: ports.into_iter().map(|port| Outlet { port, unsent: Vec::new() }).collect(), groups: SlotMap::new() }
+        Completions { ports: ports.into_iter().map(|port| Outlet { port, unsent: Vec::new() }).collect() }
     }
 
     pub(super) fn own_port(&self) -> &Arc<Port> {
@@ -77,30 +62,14 @@ impl Completions {
         self.ports.iter().map(|outlet| &outlet.port)
     }
 
-    /// Makes a port's call wait for this many reads. Returns the request number for their [`Recipient::Part`]s.
-    pub(super) fn open_group(&mut self, port: u8, id: u64, reads: usize) -> u64 {
-        let replies = std::iter::repeat_with(|| BriefReply::Missing).take(reads).collect();
-        self.groups.insert(Group { port, id, replies, missing: reads }).data().as_ffi()
-    }
-
     /// Moves out of `response`, which must not be used afterwards.
     #[inline]
     pub(super) fn push(&mut self, to: Recipient, request: u64, response: &mut Response) {
-        let (port, id, completion) = match to {
-            Recipient::Call(port) => (port, request, Completion::Response(Box::new(std::mem::replace(response, Response::Locked)))),
-            Recipient::Brief(port) => (port, request, Completion::Brief(brief(response))),
-            Recipient::Part(index) => {
-                let Some(group) = self.groups.get_mut(slot_key(request)) else { return };
-                group.replies[usize::from(index)] = brief(response);
-                group.missing -= 1;
-                if group.missing > 0 {
-                    return;
-                }
-                let Some(Group { port, id, replies, .. }) = self.groups.remove(slot_key(request)) else { return };
-                (port, id, Completion::Values(replies))
-            }
+        let (port, completion) = match to {
+            Recipient::Call(port) => (port, Completion::Response(Box::new(std::mem::replace(response, Response::Locked)))),
+            Recipient::Brief(port) => (port, Completion::Brief(brief(response))),
         };
-        self.ports[usize::from(port)].unsent.push((id, completion));
+        self.ports[usize::from(port)].unsent.push((request, completion));
     }
 
     /// Hands each port its completions.
@@ -113,7 +82,6 @@ impl Completions {
     /// Ends the calls of all ports.
     pub(super) fn fail_all(&mut self) {
         self.flush();
-        self.groups.clear();
         self.ports().for_each(|port| port.fail_all());
     }
 }
@@ -122,41 +90,20 @@ impl Completions {
 fn brief(response: &mut Response) -> BriefReply {
     match response {
         Response::Request(reply) => BriefReply::take(reply),
-        _ => BriefReply::Other(Box::new(Reply::Failed(unexpected_reply()))),
+        _ => unexpected_reply().into(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::Missing;
-    use crate::ops::ValueReads;
-    use crate::server::port::{LaneId, Work};
-    use std::task::{Context, Poll, Waker};
 
     #[test]
     fn only_recipients_and_the_object_layer_have_their_client_ids() {
-        for recipient in [0, 255].into_iter().flat_map(|n| [Recipient::Call(n), Recipient::Brief(n), Recipient::Part(n)]) {
+        for recipient in [0, 255].into_iter().flat_map(|n| [Recipient::Call(n), Recipient::Brief(n)]) {
             assert_eq!(Recipient::of(recipient.origin(7)), Some(recipient));
         }
         let of_client = |client| Recipient::of(Origin { client, request: 0 });
         assert_eq!([Origin::OBJECTS_CLIENT, u64::MAX, u64::MAX << 32 | 9].map(of_client), [Some(Recipient::Call(0)), None, None]);
-    }
-
-    #[test]
-    fn a_group_ends_with_its_last_read_and_keeps_their_order() {
-        let (port, context) = (Arc::new(Port::default()), &Context::from_waker(Waker::noop()));
-        let mut completions = Completions::new([Arc::default(), port.clone()]);
-        let mut ticket = port.submit(LaneId::DEFAULT, "resp", Work::Reads(ValueReads(vec!["a".into(), "b".into()])));
-        let group = completions.open_group(1, port.take_batch().calls[0].id, 2);
-        let mut respond = |index, reply| {
-            completions.push(Recipient::Part(index), group, &mut Response::Request(reply));
-            completions.flush();
-            port.take_batch();
-            ticket.poll(context)
-        };
-        assert!(respond(1, Reply::Missing(Missing { context: Default::default(), answered: 2 })).is_pending());
-        let Poll::Ready(Completion::Values(replies)) = respond(0, Reply::Formed) else { panic!("the group has not ended") };
-        assert_eq!(replies, [BriefReply::Other(Box::new(Reply::Formed)), BriefReply::Missing]);
     }
 }

@@ -10,7 +10,6 @@ use super::port::{Admitted, Batch, Port, Query, Work};
 use super::workers::Worker;
 use crate::limits;
 use crate::membership::PROTOCOL;
-use crate::ops::ValueReads;
 use crate::peer::{Call, Event, Origin};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -127,31 +126,20 @@ async fn serve_port(driver: SharedDriver, index: u8, calls: Calls) {
     }
 }
 
-/// Turns work into ordinary calls, and returns their number.
+/// Passes work to the driver, and returns its number of requests.
 #[inline]
 fn admit(driver: &mut Driver, port: u8, Admitted { id, frontend, work }: Admitted, disconnects: u64) -> usize {
-    // The peer may notice a long pause meanwhile. The calls from before it must not run then.
-    let is_current = |driver: &Driver| driver.frontends.disconnects == disconnects;
     let (from, call) = match work {
-        _ if !is_current(driver) => return 0,
+        // The peer may notice a long pause meanwhile. The calls from before it must not run then.
+        _ if driver.frontends.disconnects != disconnects => return 0,
         Work::Call(call) => (Recipient::Call(port).origin(id), *call),
         Work::Objects(call) => (Origin { client: Origin::OBJECTS_CLIENT, request: id }, *call),
         Work::Locked(call) => (Recipient::Call(port).origin(id), Call::Locked(call)),
         Work::LockedBrief(call) => (Recipient::Brief(port).origin(id), Call::Locked(call)),
-        Work::Reads(reads) => {
-            let count = reads.0.len();
-            let group = driver.frontends.completions.open_group(port, id, count);
-            for (index, key) in (0..=u8::MAX).zip(reads.0) {
-                if is_current(driver) {
-                    let call = Call::Request(ValueReads::request_for(key));
-                    driver.admit(Recipient::Part(index).origin(group), frontend, PROTOCOL, call);
-                }
-            }
-            return count;
-        }
     };
+    let weight = call.weight();
     driver.admit(from, frontend, PROTOCOL, call);
-    1
+    weight
 }
 
 /// The caller may have stopped waiting.

@@ -12,7 +12,7 @@ use crate::ring::MemberId;
 use crate::vclock::Generation;
 use crate::wire::{
     ExtensionKind, Reassembly, RefusalCode, decode_batch, decode_consensus, decode_control, decode_heartbeat, decode_http_address,
-    decode_lock, decode_message, decode_partial_fetch, decode_token_sync,
+    decode_lock, decode_message, decode_partial_fetch, decode_token_sync, decode_values,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +88,8 @@ fn submit_frames(
             driver.enqueue(received(PeerMessage::Consensus(Box::new(message))));
         } else if ExtensionKind::Lock.matches(&frame, protocol) {
             driver.enqueue(received(PeerMessage::Lock(Box::new(decode_lock(&frame).map_err(|error| error.to_string())?))));
+        } else if ExtensionKind::Values.matches(&frame, protocol) {
+            driver.enqueue(received(PeerMessage::Values(decode_values(&frame).map_err(|error| error.to_string())?)));
         } else if ExtensionKind::Heartbeat.matches(&frame, protocol) {
             let heartbeat = decode_heartbeat(&frame).map_err(|error| error.to_string())?;
             driver.enqueue(received(PeerMessage::Heartbeat(Box::new(heartbeat))));

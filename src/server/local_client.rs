@@ -12,9 +12,10 @@ use super::workers::Worker;
 use crate::auth::Action;
 use crate::membership::RingReport;
 use crate::message::lock::{LockId, LockRequest, LockedCall};
+use crate::message::values::{BriefReply, ValueWrite};
 use crate::message::{Failure, Reply, Request, Transaction, TransactionReply};
-use crate::ops::{BriefReply, ValueReads};
 use crate::peer::Call;
+use bytes::Bytes;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -180,29 +181,39 @@ impl LocalClient {
     /// Like [`LocalClient::submit_locked`], for a write whose receipt is not needed.
     #[inline]
     pub(crate) fn submit_brief(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = BriefReply> {
-        let authorized = self.principal().authorize(Action::of_request(&request)).map_err(failed);
+        let authorized = self.principal().authorize(Action::of_request(&request)).map_err(BriefReply::from);
         let mut submitted =
             authorized.map(|()| self.port.submit(self.lane_for(&lock), self.name, Work::LockedBrief(locked_call(lock, request))));
         poll_fn(move |context| match &mut submitted {
             Ok(ticket) => ticket.poll(context).map(|completion| match completion {
                 Completion::Brief(reply) => reply,
-                unanswered => failed(unanswered.failure(true)),
+                unanswered => unanswered.failure(true).into(),
             }),
             Err(denied) => Poll::Ready(denied.clone()),
         })
     }
 
-    /// Submits 1 to 256 reads as one call. If one is not allowed, all fail.
+    /// Submits reads as one call. If one is not allowed, all fail.
     #[inline]
-    pub(crate) fn submit_reads(&self, reads: ValueReads) -> impl Future<Output = Vec<BriefReply>> {
-        let (count, authorized) = (reads.0.len(), reads.0.iter().try_for_each(|key| self.principal().authorize(Action::Read(key))));
-        let mut submitted = authorized.map_err(failed).map(|()| self.port.submit(self.lane, self.name, Work::Reads(reads)));
+    pub(crate) fn submit_reads(&self, keys: Vec<Bytes>) -> impl Future<Output = Vec<BriefReply>> {
+        let authorized = keys.iter().try_for_each(|key| self.principal().authorize(Action::Read(key)));
+        self.submit_batch(self.lane, authorized, Call::Reads(keys))
+    }
+
+    /// Like [`LocalClient::submit_reads`], for writes that each take the lock of their key.
+    #[inline]
+    pub(crate) fn submit_writes(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>> {
+        let authorized = writes.iter().try_for_each(|write| self.principal().authorize(Action::Write(&write.key)));
+        self.submit_batch(self.lock_lane, authorized, Call::Writes(self.new_lock_ids(writes.len()), writes))
+    }
+
+    #[inline]
+    fn submit_batch(&self, lane: LaneId, authorized: Result<(), Failure>, call: Call) -> impl Future<Output = Vec<BriefReply>> {
+        let (count, is_write) = (call.weight(), matches!(call, Call::Writes(..)));
+        let mut submitted = authorized.map(|()| self.port.submit(lane, self.name, Work::Call(Box::new(call))));
         poll_fn(move |context| match &mut submitted {
-            Ok(ticket) => ticket.poll(context).map(|completion| match completion {
-                Completion::Values(replies) => replies,
-                unanswered => vec![failed(unanswered.failure(false)); count],
-            }),
-            Err(denied) => Poll::Ready(vec![denied.clone(); count]),
+            Ok(ticket) => ticket.poll(context).map(|completion| completion.into_brief_replies(count, is_write)),
+            Err(denied) => Poll::Ready(vec![denied.clone().into(); count]),
         })
     }
 
@@ -217,9 +228,10 @@ impl LocalClient {
         poll_fn(|context| ticket.poll(context)).await;
     }
 
+    /// The first of this many consecutive ids.
     #[inline]
-    pub(crate) fn new_lock_id(&self) -> LockId {
-        LockId(self.common.last_lock_id.fetch_add(1, Ordering::Relaxed) + 1)
+    pub(crate) fn new_lock_ids(&self, count: usize) -> LockId {
+        LockId(self.common.last_lock_id.fetch_add(count as u64, Ordering::Relaxed) + 1)
     }
 
     /// Releases a lock under which this many commands have run.
@@ -322,11 +334,6 @@ fn locked_call(lock: Option<LockRequest>, request: Request) -> Box<LockedCall> {
         Some(lock) => LockedCall::AcquireAndRun(lock, request),
         None => LockedCall::Run(request),
     })
-}
-
-#[cold]
-fn failed(failure: Failure) -> BriefReply {
-    BriefReply::Other(Box::new(Reply::Failed(failure)))
 }
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 130] = [
+    const QUICK: [&str; 132] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -207,6 +207,8 @@ mod enabled {
         "lock_waits_for_silent",
         "lock_without_clock",
         "lock_digest_unread",
+        "value_hashes_unread",
+        "own_value_hash_unread",
         "lock_server_clock_stale",
         "unconfirmed_snapshot",
         "impaired_owner_chosen",

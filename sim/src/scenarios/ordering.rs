@@ -130,6 +130,21 @@ pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<V
     finish(world)
 }
 
+/// Every peer reads what one owner has missed, in turn and often enough to ask that owner.
+pub(super) fn reads_beside_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, true), print_trace);
+    let owners @ [first, ..] = owners(&world, PLAIN);
+    block_writes(&mut world, owners);
+    for round in 0..12 {
+        race(&mut world, PLAIN, &[(first, if round % 3 == 2 { "DEL $".into() } else { format!("SET $ {round}") }.as_str())]);
+        for peer in (0..5).cycle().skip(round).take(5) {
+            race(&mut world, PLAIN, &[(peer, "GET $")]);
+        }
+        wait(&mut world, NO_WAIT);
+    }
+    finish(world)
+}
+
 /// Each block runs at an owner that has missed the last write. On the old value, the first would write nothing.
 pub(super) fn blocks_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
     let mut world = start(plan(seed, true), print_trace);

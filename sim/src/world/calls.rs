@@ -7,7 +7,7 @@ use crate::trace::filter::Category;
 use bytes::Bytes;
 use henge::message::{Failure, FailureKind, Reply, Request, Transaction, TransactionReply};
 use henge::peer::Origin;
-use henge::unstable::{Call as PeerCall, Event as PeerEvent, LockId, LockedCall};
+use henge::unstable::{BriefReply, Call as PeerCall, Event as PeerEvent, LockId, LockedCall};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a client waits beyond its deadline (microseconds).
@@ -30,6 +30,7 @@ pub(crate) enum Response {
     Transaction(TransactionReply),
     /// The wait for a lock has ended.
     Locked,
+    Values(Vec<BriefReply>),
     /// The connection was refused, so the call had no effect.
     Refused,
     /// The connection broke or the client timed out. The call may still take effect.
@@ -43,6 +44,10 @@ impl Response {
 
     pub fn into_transaction_reply(self) -> TransactionReply {
         if let Response::Transaction(reply) = self { reply } else { Err(self.failure()) }
+    }
+
+    pub fn into_brief_replies(self, count: usize) -> Vec<BriefReply> {
+        if let Response::Values(replies) = self { replies } else { vec![self.failure().into(); count] }
     }
 
     fn failure(&self) -> Failure {
@@ -99,7 +104,7 @@ impl World {
 
     /// Like [`World::call`], for a frontend in the peer's process. The peer gets these calls and the releases in order, and must
     /// answer each call unless it stops.
-    pub(super) fn call_locked(&mut self, node: usize, call: LockedCall, on_end: impl FnOnce(&mut World, Response) + 'static) {
+    pub(super) fn call_locally(&mut self, node: usize, call: PeerCall, on_end: impl FnOnce(&mut World, Response) + 'static) {
         let origin = Origin { client: LOCAL_CLIENT, request: self.sequence };
         // Other calls use up their number by scheduling an event.
         self.sequence += 1;
@@ -110,13 +115,16 @@ impl World {
         }
         self.trace.event_in(&Category::Consensus, self.time, format_args!("ask {node} {origin:?}"), || {
             let summary = match &call {
-                LockedCall::Acquire(lock) => format!("{lock:?}"),
-                LockedCall::AcquireAndRun(lock, request) => format!("{lock:?}, then {}", trace::request(request)),
-                LockedCall::Run(request) => format!("under its lock, {}", trace::request(request)),
+                PeerCall::Locked(call) => match &**call {
+                    LockedCall::Acquire(lock) => format!("{lock:?}"),
+                    LockedCall::AcquireAndRun(lock, request) => format!("{lock:?}, then {}", trace::request(request)),
+                    LockedCall::Run(request) => format!("under its lock, {}", trace::request(request)),
+                },
+                other => format!("{other:?}"),
             };
             format!("client {}.{} ⇒ {}: {summary}", origin.client, origin.request, target.name)
         });
-        self.enqueue(node, PeerEvent::Call { from: origin, call: PeerCall::Locked(Box::new(call)) });
+        self.enqueue(node, PeerEvent::Call { from: origin, call });
     }
 
     /// Releases a lock of a frontend in the peer's process.

@@ -10,10 +10,10 @@ use crate::plan::schedule::{Injection, Kind};
 use crate::trace;
 use crate::trace::filter::Category;
 use henge::membership::Control;
-use henge::message::{FetchMode, Lsn, Message};
+use henge::message::{FetchMode, Lsn, Message, Reply};
 use henge::peer::{LookupHints, Peer};
 use henge::storage::DiskJob;
-use henge::unstable::{Effect, Event as PeerEvent, PeerMessage, Response};
+use henge::unstable::{BriefReply, Effect, Event as PeerEvent, PeerMessage, Response};
 
 impl World {
     /// Queues a message or request for the peer's next batch, which runs immediately if there is no batching delay.
@@ -182,9 +182,16 @@ impl World {
                 });
                 let delay = self.client_delay(n, to.client);
                 self.send_reply(delay, to, &reply);
-                self.maybe_cut_power_after_ack(n, &reply);
+                self.maybe_cut_power_after_ack(n, matches!(reply, Reply::Written(_)));
             }
             Effect::Respond { to, response: Response::Transaction(reply), .. } => self.send_transaction_reply(n, to, &reply),
+            Effect::Respond { to, response: Response::Values(replies), .. } => {
+                self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {to:?}"), || {
+                    format!("{} ⇒ client {}.{}: {replies:?}", self.nodes[n].name, to.client, to.request)
+                });
+                self.maybe_cut_power_after_ack(n, replies.contains(&BriefReply::Written));
+                self.end_call(to, calls::Response::Values(replies));
+            }
             Effect::Respond { to, response: Response::Locked, .. } => return self.end_call(to, calls::Response::Locked),
             Effect::Respond { to, response: Response::Admin(reply), .. } => return self.on_admin_reply(to, *reply),
             Effect::Removed => return self.on_removed(n),

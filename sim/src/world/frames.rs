@@ -10,16 +10,16 @@ use henge::message::{Message, PartialFetch, Reply, Request, Transaction, Transac
 use henge::unstable::{Event, PeerMessage};
 use henge::wire::{
     ExtensionKind, Frame, WireError, decode_consensus, decode_control, decode_heartbeat, decode_lock, decode_message,
-    decode_partial_fetch, decode_reply, decode_request, decode_transaction, decode_transaction_reply, encode_consensus,
-    encode_control, encode_heartbeat, encode_lock, encode_message, encode_partial_fetch, encode_reply, encode_request,
-    encode_transaction, encode_transaction_reply, take_frame,
+    decode_partial_fetch, decode_reply, decode_request, decode_transaction, decode_transaction_reply, decode_values,
+    encode_consensus, encode_control, encode_heartbeat, encode_lock, encode_message, encode_partial_fetch, encode_reply,
+    encode_request, encode_transaction, encode_transaction_reply, encode_values, take_frame,
 };
 
 /// The trace category of a message between peers.
 pub(super) fn category(payload: &PeerMessage) -> Category<'_> {
     match payload {
         PeerMessage::Data(message) => Category::Message(message),
-        PeerMessage::Consensus(_) | PeerMessage::Lock(_) => Category::Consensus,
+        PeerMessage::Consensus(_) | PeerMessage::Lock(_) | PeerMessage::Values(_) => Category::Consensus,
         _ => Category::Background,
     }
 }
@@ -55,6 +55,7 @@ pub(super) fn of_payload(payload: &PeerMessage) -> Result<Bytes, String> {
         PeerMessage::Consensus(message) => encode_consensus(message, out),
         PeerMessage::PartialFetch(partial) => encode_partial_fetch(partial, out),
         PeerMessage::Lock(message) => encode_lock(message, out),
+        PeerMessage::Values(message) => encode_values(message, out),
         PeerMessage::Heartbeat(heartbeat) => encode_heartbeat(heartbeat, out),
         other => unreachable!("the simulated driver does not encode {other:?}"),
     })
@@ -91,6 +92,9 @@ pub(super) fn payload(frame: Bytes) -> Result<PeerMessage, String> {
     }
     if ExtensionKind::Lock.matches(&frame, PROTOCOL) {
         return decode_lock(&frame).map(Box::new).map(PeerMessage::Lock).map_err(|error| error.to_string());
+    }
+    if ExtensionKind::Values.matches(&frame, PROTOCOL) {
+        return decode_values(&frame).map(PeerMessage::Values).map_err(|error| error.to_string());
     }
     let as_control = |error| {
         decode_control(&frame)

@@ -12,7 +12,7 @@ use henge::limits::REQUEST_DEADLINE_MS;
 use henge::message::{Reply, Request, Transaction, TransactionReply};
 use henge::object::Settings;
 use henge::peer::Now;
-use henge::unstable::LockedCall;
+use henge::unstable::{Call as PeerCall, LockedCall};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -162,14 +162,22 @@ impl Task {
     }
 
     /// Unlike other calls, this one reaches the peer at once, so that a release cannot overtake it.
-    pub(super) fn call_locked(&self, call: LockedCall) -> Promise<Response> {
+    pub(super) fn call_locally(&self, call: PeerCall) -> Promise<Response> {
         let node = self.node;
         self.promise(move |world, resolver| {
-            if let LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) = &call {
-                world.named_keys.extend(written_key(request).cloned());
+            match &call {
+                PeerCall::Locked(call) if let LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) = &**call => {
+                    world.named_keys.extend(written_key(request).cloned())
+                }
+                PeerCall::Writes(_, writes) => world.named_keys.extend(writes.iter().map(|write| write.key.clone())),
+                _ => {}
             }
-            world.call_locked(node, call, move |world, response| resolver.resolve(world, response));
+            world.call_locally(node, call, move |world, response| resolver.resolve(world, response));
         })
+    }
+
+    pub(super) fn call_locked(&self, call: LockedCall) -> Promise<Response> {
+        self.call_locally(PeerCall::Locked(Box::new(call)))
     }
 
     fn send<T: 'static>(&self, client: u64, call: Call, convert: fn(Response) -> T) -> Promise<T> {

@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::plan::schedule::Kind;
 use crate::plan::{HINT_DELIVERY_CUT, STALL};
 use crate::rng::SimRng;
-use henge::message::{Apply, Message, Reply};
+use henge::message::{Apply, Message};
 use henge::ring::{MemberId, PartitionId};
 
 /// Maximum isolation of an anti-entropy pair (microseconds), long enough for the damaged peer to restart.
@@ -14,12 +14,12 @@ const ISOLATION: u64 = 8_000_000;
 
 impl World {
     /// May cut a coordinator's power if it acknowledges a write while its own WAL is unsynced.
-    pub(super) fn maybe_cut_power_after_ack(&mut self, n: usize, reply: &Reply) {
+    pub(super) fn maybe_cut_power_after_ack(&mut self, n: usize, is_ack: bool) {
         let is_unsynced =
             |world: &World| world.nodes[n].peer.as_ref().is_some_and(|peer| peer.durable_lsn() < peer.store().appended());
         if self.faults_active
             && self.plan.triggers.power_cut_after_ack > 0.0
-            && matches!(reply, Reply::Written(_))
+            && is_ack
             && is_unsynced(self)
             && self.schedule.chance(Kind::CutAcknowledgement, self.plan.triggers.power_cut_after_ack)
             && let Some(injection) = self.schedule.next_injection(Kind::CutAcknowledgement)

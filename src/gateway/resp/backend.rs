@@ -2,10 +2,10 @@
 
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
+use crate::message::values::{BriefReply, ValueWrite};
 use crate::message::{Failure, Manifest, Reply, Request};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{RedisBackend, Uploaded};
-use crate::ops::{BriefReply, ValueReads};
 use crate::server::{LocalClient, Source, Stored};
 use bytes::Bytes;
 use std::io;
@@ -21,13 +21,18 @@ impl RedisBackend for LocalClient {
     }
 
     #[inline]
-    fn read_all(&self, reads: ValueReads) -> impl Future<Output = Vec<BriefReply>> {
-        self.submit_reads(reads)
+    fn read_all(&self, keys: Vec<Bytes>) -> impl Future<Output = Vec<BriefReply>> {
+        self.submit_reads(keys)
+    }
+
+    #[inline]
+    fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>> {
+        self.submit_writes(writes)
     }
 
     #[inline]
     fn next_lock_id(&self) -> LockId {
-        self.new_lock_id()
+        self.new_lock_ids(1)
     }
 
     fn lock(&self, lock: LockRequest) -> impl Future<Output = ()> {

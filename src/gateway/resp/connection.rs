@@ -268,7 +268,7 @@ impl Connection {
             (Frame::Command(args, bytes), None) => match redis::dispatch(&mut self.session, args) {
                 Step::Response(response) => self.queue.push_response(response, self.session.protocol),
                 Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),
-                Step::Get(key, reader) => self.queue.push_get(key, reader, self.session.protocol, bytes),
+                Step::Plain(command, runner) => self.queue.push_plain(command, runner, self.session.protocol, bytes),
                 Step::Block(future, access, held) => self.queue.push(future, access, self.session.protocol, bytes + held),
                 Step::Close(response) => {
                     self.queue.push_response(response, self.session.protocol);

@@ -2,9 +2,10 @@
 
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
+use crate::message::values::{BriefReply, ValueWrite};
 use crate::message::{Failure, Manifest, Reply, Request, TransactionOutcome};
 use crate::object::Publication;
-use crate::ops::{Backend, BriefReply, ValueReads};
+use crate::ops::Backend;
 use bytes::Bytes;
 
 /// A [`Backend`] with the rights of one user, and access to locks and large objects.
@@ -15,17 +16,11 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// The user's name, for the log.
     fn user(&self) -> &str;
 
-    /// Runs 1 to `RESP_CONCURRENT_KEYS` reads at the same time, and returns their replies in order.
-    fn read_all(&self, reads: ValueReads) -> impl Future<Output = Vec<BriefReply>> {
-        let started = Vec::from_iter(reads.0.into_iter().map(|key| self.call(ValueReads::request_for(key))));
-        async move {
-            let mut replies = Vec::with_capacity(started.len());
-            for reply in started {
-                replies.push(BriefReply::take(&mut reply.await));
-            }
-            replies
-        }
-    }
+    /// Runs up to `RESP_CONCURRENT_KEYS` majority reads of whole keys at the same time, and returns their replies in order.
+    fn read_all(&self, keys: Vec<Bytes>) -> impl Future<Output = Vec<BriefReply>>;
+
+    /// Like [`RedisBackend::read_all`], for writes of distinct keys. Each runs under the lock of its key. They start at once.
+    fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>>;
 
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;

@@ -8,13 +8,12 @@ use super::shared::Shared;
 use crate::broken::mutant;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::lock::{LockMode, LockRequest};
+use crate::message::values::{BriefReply, value_read};
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Quorum, Reply, Request, Transaction, TransactionOutcome,
     TransactionReply,
 };
-use crate::ops::{
-    Backend, Change, Consistency, Lookup, Part, Read, Runtime, ValueReads, Write, WriteOptions, Written, unexpected_reply,
-};
+use crate::ops::{Backend, Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
 use crate::vclock::{PageRequest, Path, element_name};
 use bytes::Bytes;
 use std::cell::Cell;
@@ -164,7 +163,7 @@ impl<B: RedisBackend> Database<B> {
             // Boxed, so that the future of a plain read stays small.
             return Box::pin(self.read(key, Part::Whole)).await;
         }
-        self.finish_get(self.call(ValueReads::request_for(key.clone())).await)
+        self.finish_get(self.call(Request::Get(value_read(key.clone()))).await)
     }
 
     /// True if a read of the key is one quorum read.
@@ -242,8 +241,8 @@ impl<B: RedisBackend> Database<B> {
         };
         async move {
             match started {
-                Ok(reply) => reply.await.into_written(),
-                Err(written) => written.await.map(drop),
+                Ok(reply) => written(reply.await),
+                Err(write) => write.await.map(drop),
             }
         }
     }
@@ -287,7 +286,7 @@ impl<B: RedisBackend> Database<B> {
 
 #[inline]
 fn read_of(key: &Bytes) -> Read {
-    ValueReads::of(key.clone())
+    Read { last_writer_wins: true, ..Read::of(key.clone()) }
 }
 
 /// The sample of these members, or of all if they are too many.
@@ -329,4 +328,10 @@ impl Outcome {
     pub(super) fn number(&self) -> CommandResult {
         Ok(Response::Integer(self.number.ok_or_else(unexpected_reply)?))
     }
+}
+
+/// The result of a write.
+#[inline]
+pub(super) fn written(reply: BriefReply) -> Result<(), Failure> {
+    if let BriefReply::Other(reply) = reply { Written::of(*reply).map(drop) } else { Ok(()) }
 }

@@ -5,7 +5,8 @@ use super::command::{Args, Command, Handler, Local};
 use super::database::Database;
 use super::feature::Feature;
 use super::multi::{self, Multi};
-use super::queue::{CommandFuture, GetAll, KeyAccess};
+use super::plain::{Plain, Runner};
+use super::queue::{CommandFuture, KeyAccess};
 use super::response::{Response, wrong_arity};
 use super::shared::Shared;
 use super::unsupported;
@@ -48,8 +49,8 @@ pub enum Step {
     Response(Response),
     /// Asynchronous work to queue.
     Async(CommandFuture, KeyAccess),
-    /// A GET that is one quorum read, for [`Queue::push_get`](super::Queue::push_get).
-    Get(Bytes, Rc<dyn GetAll>),
+    /// A command for [`Queue::push_plain`](super::Queue::push_plain).
+    Plain(Plain, Rc<dyn Runner>),
     /// The same as `Async` for a MULTI block, with the memory that its commands take (bytes).
     Block(CommandFuture, KeyAccess, usize),
     /// A final response, after which the connection closes.
@@ -73,8 +74,8 @@ impl<B: RedisBackend> Session<B> {
     }
 
     #[inline]
-    fn reads_plainly(&self, key: &Bytes) -> bool {
-        !self.multi.has_watches() && self.db.reads_plainly(key)
+    fn take_plain(&self, command: &Command<B>, args: &mut Args) -> Option<Plain> {
+        if self.multi.has_watches() { None } else { Plain::take(&self.db, command.name, args) }
     }
 
     #[inline]
@@ -92,10 +93,10 @@ pub fn dispatch<C: Connection>(connection: &mut C, mut args: Args) -> Step {
         Ok(command) if connection.session().multi.is_open() && command.is_queued() => {
             Step::Response(multi::enqueue(connection, command, &args))
         }
-        Ok(command) if command.name == "get" && connection.session().reads_plainly(&args[1]) => {
-            Step::Get(std::mem::take(&mut args[1]), connection.session().db.clone())
-        }
-        Ok(command) => start(connection, command, args),
+        Ok(command) => match connection.session().take_plain(command, &mut args) {
+            Some(plain) => Step::Plain(plain, connection.session().db.clone()),
+            None => start(connection, command, args),
+        },
         Err(error) => Step::Response(connection.session().multi.refuse(found.map_or("", |command| command.name), error)),
     }
 }

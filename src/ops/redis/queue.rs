@@ -3,12 +3,12 @@
 //! A command waits for earlier commands that share a key with it, if either one writes. A command on many keys is a barrier for all
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
 //!
-//! Consecutive GETs that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
+//! Consecutive plain GETs or SETs that wait for nothing form a *run*, which has one slot, one future and one call to the backend.
 
+use super::plain::{Plain, Run, Runner};
 use super::response::{CommandResult, Response};
 use crate::broken::mutant;
 use crate::limits::VALUE_BYTES_MAX;
-use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -18,12 +18,6 @@ use twox_hash::XxHash3_64;
 
 /// A command's future. It does nothing until polled.
 pub type CommandFuture = Pin<Box<dyn Future<Output = CommandResult>>>;
-
-/// Runs GET commands.
-pub trait GetAll {
-    /// The future's result is an array with the response for each key.
-    fn get_all(self: Rc<Self>, keys: Vec<Bytes>) -> CommandFuture;
-}
 
 /// The keys that a command accesses.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -95,7 +89,7 @@ struct Slot<T> {
 
 enum State {
     /// A run that starts at the next poll.
-    Gathering(Vec<Bytes>, Rc<dyn GetAll>),
+    Gathering(Run, Rc<dyn Runner>),
     /// Blocked by an earlier command.
     Waiting(CommandFuture),
     Running(CommandFuture),
@@ -178,31 +172,32 @@ impl<T: Clone> Queue<T> {
         self.push_slot(Slot { access, state, tag, bytes, is_run: false });
     }
 
-    /// Like [`Queue::push`], for a GET. If it joins a run, it gets the `reader` and `tag` of that.
+    /// Like [`Queue::push`], for a plain command. If it joins a run, it gets the `runner` and `tag` of that.
     #[inline]
-    pub fn push_get(&mut self, key: Bytes, reader: Rc<dyn GetAll>, tag: T, bytes: usize) {
-        let hash = XxHash3_64::oneshot(&key);
-        let access = KeyAccess::Keys { hashes: smallvec![hash], writes: false };
+    pub fn push_plain(&mut self, mut command: Plain, runner: Rc<dyn Runner>, tag: T, bytes: usize) {
+        let (hash, writes) = (XxHash3_64::oneshot(command.key()), matches!(command, Plain::Set(_)));
+        let access = KeyAccess::Keys { hashes: smallvec![hash], writes };
+        self.writers += usize::from(writes);
         let is_blocked = self.is_blocked(&access);
-        match self.slots.back_mut() {
-            Some(Slot { state: State::Gathering(keys, _), access: KeyAccess::Keys { hashes, .. }, bytes: run_bytes, .. })
-                if !is_blocked && keys.len() < KEYS_MAX =>
-            {
-                if keys.len() == 1 {
-                    keys.reserve(KEYS_MAX / 2 - 1);
-                    hashes.reserve(KEYS_MAX / 2 - 1);
-                }
-                keys.push(key);
+        if !is_blocked
+            && let Some(Slot { state: State::Gathering(run, _), access: KeyAccess::Keys { hashes, .. }, bytes: run_bytes, .. }) =
+                self.slots.back_mut()
+            && hashes.len() < KEYS_MAX
+        {
+            let Err(other_kind) = run.push(command) else {
+                hashes.reserve((KEYS_MAX / 2).saturating_sub(hashes.len()));
                 hashes.push(hash);
                 *run_bytes += bytes;
+                // A run counts as one writer.
+                self.writers -= usize::from(writes);
                 (self.commands, self.weight, self.bytes) = (self.commands + 1, self.weight + 1, self.bytes + bytes);
-            }
-            _ => {
-                let state =
-                    if is_blocked { State::Waiting(reader.get_all(vec![key])) } else { State::Gathering(vec![key], reader) };
-                self.push_slot(Slot { access, state, tag, bytes, is_run: true });
-            }
+                return;
+            };
+            command = other_kind;
         }
+        let run = Run::of(command);
+        let state = if is_blocked { State::Waiting(runner.start(run)) } else { State::Gathering(run, runner) };
+        self.push_slot(Slot { access, state, tag, bytes, is_run: true });
     }
 
     #[inline]
@@ -240,7 +235,8 @@ impl<T: Clone> Queue<T> {
     /// Drops all responses, and all commands except running writes. Those may hold locks, and run the commands of other clients.
     pub(crate) fn abandon(&mut self) {
         let mut kept = Queue { is_abandoned: true, ..Queue::default() };
-        for slot in self.slots.drain(..).filter(|slot| matches!(slot.state, State::Running(_)) && slot.access.writes()) {
+        let is_running = |slot: &Slot<T>| matches!(slot.state, State::Running(_) | State::Gathering(..));
+        for slot in self.slots.drain(..).filter(|slot| is_running(slot) && slot.access.writes()) {
             kept.writers += 1;
             kept.push_slot(slot);
         }
@@ -264,8 +260,8 @@ impl<T: Clone> Queue<T> {
     fn poll_each(&mut self, context: &mut Context<'_>) -> bool {
         let mut completed = false;
         for slot in &mut self.slots {
-            if let State::Gathering(keys, reader) = &mut slot.state {
-                slot.state = State::Running(reader.clone().get_all(std::mem::take(keys)));
+            if let State::Gathering(run, runner) = &mut slot.state {
+                slot.state = State::Running(runner.clone().start(std::mem::replace(run, Run::Gets(Vec::new()))));
             }
             let State::Running(future) = &mut slot.state else { continue };
             let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context) else { continue };

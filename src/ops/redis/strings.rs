@@ -5,15 +5,14 @@ use super::backend::RedisBackend;
 use super::database::Database;
 use super::expiry::{self, parse_expiry};
 use super::keys::check_key;
-use super::queue::{CommandFuture, GetAll};
 use super::response::{CommandResult, Response, wrong_arity};
 use super::string_options::SetOptions;
 use super::text::{Text, get_text, text_reply};
 use super::update::Update;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
-use crate::message::{Body, Expiry, Found, Value};
-use crate::ops::for_each_concurrent;
-use crate::ops::{BriefReply, Change, ValueReads};
+use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::{Body, Expiry, Found, Value, is_internal_key};
+use crate::ops::{Change, for_each_concurrent};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,27 +23,13 @@ pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
     text_reply(db.get(&args[1]).await?)
 }
 
-impl<B: RedisBackend> GetAll for Database<B> {
-    fn get_all(self: Rc<Self>, keys: Vec<Bytes>) -> CommandFuture {
-        Box::pin(async move {
-            let replies = self.backend.read_all(ValueReads(keys)).await;
-            let respond = |reply| match reply {
-                BriefReply::Bytes(bytes) => Text::Inline(bytes).reply(),
-                BriefReply::Other(reply) => text_reply(self.finish_get(*reply)?),
-                BriefReply::Missing | BriefReply::Written => Ok(Response::Null),
-            };
-            Ok(Response::Array(replies.into_iter().map(|reply| respond(reply).unwrap_or_else(|error| error)).collect()))
-        })
-    }
-}
-
 /// `MGET key …`. Non-string values are returned as null, as in Redis. It owns its arguments, so that they can be passed on as they
 /// are.
 pub(super) async fn mget(db: Rc<Database<impl RedisBackend>>, mut keys: Vec<Bytes>) -> CommandResult {
     keys.remove(0);
     let mut values = Values { texts: Vec::with_capacity(keys.len()), bytes: 0 };
     if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.reads_plainly(key)) {
-        db.backend.read_all(ValueReads(keys)).await.into_iter().try_for_each(|reply| values.push_reply(&db, reply))?;
+        db.backend.read_all(keys).await.into_iter().try_for_each(|reply| values.push_reply(&db, reply))?;
     } else {
         // Boxed, so that the future of the usual case stays small.
         Box::pin(values.read_in_parts(&db, &keys)).await?;
@@ -63,7 +48,7 @@ impl Values {
     async fn read_in_parts(&mut self, db: &Database<impl RedisBackend>, keys: &[Bytes]) -> Result<(), Response> {
         for keys in keys.chunks(RESP_CONCURRENT_KEYS) {
             let plain = Vec::from_iter(keys.iter().filter(|key| db.reads_plainly(key)).cloned());
-            let mut replies = if plain.is_empty() { Vec::new() } else { db.backend.read_all(ValueReads(plain)).await }.into_iter();
+            let mut replies = if plain.is_empty() { Vec::new() } else { db.backend.read_all(plain).await }.into_iter();
             for key in keys {
                 match db.reads_plainly(key).then(|| replies.next()).flatten() {
                     Some(reply) => self.push_reply(db, reply)?,
@@ -118,7 +103,6 @@ pub(super) async fn set(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
         SetOptions { condition: None, returns_previous: false, expiry } => {
             put(db, &args[1], &args[2], expiry).await.map(|()| Response::OK)
         }
-        // Boxed, so that the future of a plain SET stays small.
         options => Box::pin(atomic::set(db, &args[1], &args[2], options)).await,
     }
 }
@@ -145,14 +129,18 @@ async fn set_with_ttl(
 
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
 pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    let last = distinct_pairs(&args[1..], "mset")?;
+    let is_plain =
+        |(key, value): &(&Bytes, &Bytes)| db.reads_plainly(key) && !is_internal_key(key) && value.len() <= limits::VALUE_BYTES_MAX;
+    let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(&args[1..], "mset")?.into_iter().partition(is_plain);
     let mut failures = Failures::default();
-    for_each_concurrent(
-        RESP_CONCURRENT_KEYS,
-        last.into_iter().map(|(key, value)| put(db, key, value, Expiry::Never)),
-        |_, done| failures.record(done),
-    )
-    .await;
+    for pairs in plain.chunks(RESP_CONCURRENT_KEYS) {
+        let writes = pairs.iter().map(|&(key, value)| ValueWrite { key: key.clone(), value: value.clone(), ttl_ms: 0 });
+        for response in db.put_all(writes.collect()).await {
+            failures.record(if matches!(response, Response::Error(_)) { Err(response) } else { Ok(()) });
+        }
+    }
+    let others = others.into_iter().map(|(key, value)| put(db, key, value, Expiry::Never));
+    for_each_concurrent(RESP_CONCURRENT_KEYS, others, |_, done| failures.record(done)).await;
     failures.outcome(Response::OK)
 }
 
@@ -210,11 +198,7 @@ async fn put(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expir
         let options = SetOptions { condition: None, returns_previous: false, expiry };
         return Box::pin(atomic::set(db, key, value, options)).await.map(drop);
     }
-    let update = Update::Put(value.clone(), expiry);
-    if let Some(put) = db.start_put(key, &update) {
-        return put.await;
-    }
-    Box::pin(db.update(key, update)).await.map(drop)
+    db.update(key, Update::Put(value.clone(), expiry)).await.map(drop)
 }
 
 /// The write of an [`Update::Put`].

@@ -2,13 +2,15 @@
 
 use super::backend::RedisBackend;
 use super::combine::{Groups, Job};
-use super::database::{Database, Mode, sample_of, whole_sample};
+use super::database::{Database, Mode, sample_of, whole_sample, written};
 use super::response::{CommandResult, Response};
 use super::{counters, expiry, hashes, keys, multi, sets, strings};
 use crate::broken::mutant;
+use crate::limits::RESP_CONCURRENT_KEYS;
+use crate::message::Expiry;
 use crate::message::lock::LockMode;
-use crate::message::{Body, Expiry};
-use crate::ops::{Change, Part, Write, WriteOptions};
+use crate::message::values::ValueWrite;
+use crate::ops::{Part, for_each_concurrent};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::cell::Cell;
@@ -134,28 +136,37 @@ impl<B: RedisBackend> Database<B> {
         combined.result
     }
 
-    /// Starts an update at once if it is a single request and needs no group, as most SETs are. Thousands are in flight, and are
-    /// polled whenever another of their connection completes, so this future is as small and flat as it can be.
-    #[inline]
-    pub(super) fn start_put(
-        &self,
-        key: &Bytes,
-        update: &Update,
-    ) -> Option<impl Future<Output = Result<(), Response>> + use<'_, B>> {
-        mutant!(SetUnlocked, return None);
-        let Update::Put(value, expiry @ (Expiry::Never | Expiry::After(_))) = update else { return None };
-        if matches!(self.mode, Mode::Staged(_)) {
-            return None;
+    /// Runs up to `RESP_CONCURRENT_KEYS` plain SETs of distinct keys, and returns their replies. Those that need no group share one
+    /// call. Requires: no key is linearizable, and the command has no lock and no copy.
+    pub(super) async fn put_all(&self, mut writes: Vec<ValueWrite>) -> Vec<Response> {
+        let (mut running, mut hot) = (Vec::with_capacity(writes.len()), Vec::new());
+        writes.retain(|ValueWrite { key, value, ttl_ms }| {
+            let expiry = if *ttl_ms == 0 { Expiry::Never } else { Expiry::After(*ttl_ms) };
+            let mut alone = self.shared.updates.start_alone(key, &Update::Put(Bytes::new(), expiry));
+            mutant!(SetUnlocked, alone = None);
+            if alone.is_none() {
+                hot.push((running.len(), key.clone(), Update::Put(value.clone(), expiry)));
+            }
+            running.push(alone);
+            running.last().is_some_and(Option::is_some)
+        });
+        let batch = (!writes.is_empty()).then(|| self.backend.write_all(writes));
+        let mut responses = vec![Response::OK; running.len()];
+        if !hot.is_empty() {
+            let updates = hot.iter().map(|(_, key, update)| self.update(key, update.clone()));
+            for_each_concurrent(RESP_CONCURRENT_KEYS, updates, |nth, (Ok(response) | Err(response))| {
+                responses[hot[nth].0] = response;
+                true
+            })
+            .await;
         }
-        let running = self.shared.updates.start_alone(key, update)?;
-        let (lock, guard) = self.lock_request(SmallVec::from_buf([key.clone()]), LockMode::Exclusive);
-        let options = WriteOptions { expiry: *expiry, ..WriteOptions::default() };
-        let write = Write { key: key.clone(), change: Change::Put(Body::Bytes(value.clone())), options };
-        let reply = self.backend.write_locked(Some(lock), write.into_request());
-        Some(async move {
-            let _guards = (running, guard);
-            Ok(reply.await.into_written()?)
-        })
+        if let Some(batch) = batch {
+            let batched = responses.iter_mut().zip(&running).filter(|(_, running)| running.is_some());
+            for ((response, _), reply) in batched.zip(batch.await) {
+                *response = written(reply).map_or_else(Response::from, |()| Response::OK);
+            }
+        }
+        responses
     }
 }
 

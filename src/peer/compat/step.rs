@@ -284,13 +284,13 @@ impl Untaken {
                 PeerMessage::Consensus(message) => self.transactions.push(TransactionOutput::Send { to, message: *message }),
                 PeerMessage::Control(message) => self.ring.push(RingOutput::Send { to: to[0], message: *message }),
                 // The released interface has no way to request a lock or to receive such a message.
-                PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {}
+                PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) | PeerMessage::Values(_) => {}
             },
             Effect::Respond { to, response, after } => match response {
                 Response::Request(reply) => outbox.push(Output::Reply { to, reply, after }),
                 Response::Transaction(reply) => self.transactions.push(TransactionOutput::Reply { to, reply }),
                 Response::Admin(reply) => self.ring.push(RingOutput::Reply { to, reply: *reply }),
-                Response::Locked => {}
+                Response::Locked | Response::Values(_) => {}
             },
             Effect::Disk(job) => outbox.push(Output::Disk(job)),
             Effect::MembersChanged => outbox.push(Output::Members),

@@ -1,18 +1,21 @@
 //! A local frontend's request for locks, and the choice of its servers.
 
-use super::PendingCall;
 use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::membership::Phase;
-use crate::message::lock::{LockMode, LockName, LockRequest, LockedCall, PROTOCOL_LOCKS};
+use crate::message::lock::{LockMode, LockName, LockedCall, PROTOCOL_LOCKS};
+use crate::message::values::ValueWrite;
 use crate::message::{OperationId, Request};
+use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
+use crate::peer::outgoing::Part;
+use crate::peer::request::locked::key_of;
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
 use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
-/// A [`LockRequest`], until it is released.
+/// A request for locks, until it is released.
 #[derive(Debug)]
 pub(super) struct Claim {
     pub names: SmallVec<[LockName; 1]>,
@@ -39,14 +42,37 @@ pub(super) struct Claim {
     pub waiting: Option<(PendingCall, OperationId)>,
 }
 
+/// What continues once a claim has its locks, and where its reply goes.
+#[derive(Debug)]
+pub(super) enum PendingCall {
+    /// The frontend releases the locks.
+    Locked(Origin, Box<LockedCall>),
+    /// The peer releases the lock when the write ends.
+    Write(Part, ValueWrite),
+}
+
+impl PendingCall {
+    /// The key of its request, and whether that reads the value.
+    #[inline]
+    pub fn key(&self) -> Option<(&[u8], bool)> {
+        match self {
+            PendingCall::Locked(_, call) => {
+                call.request().and_then(|request| Some((key_of(request)?, !matches!(request, Request::Put(_)))))
+            }
+            PendingCall::Write(_, write) => Some((&write.key, false)),
+        }
+    }
+}
+
 impl Claim {
-    pub fn new(cluster: &Cluster, request: &LockRequest, cohort: u64, since_tick: u64) -> Claim {
+    #[inline]
+    pub fn new(cluster: &Cluster, keys: &[Bytes], mode: LockMode, cohort: u64, since_tick: u64) -> Claim {
         let hasher = SipHasher13::new_with_key(cluster.placement().map_or(&[0; 16], |placement| placement.secret()));
-        let mut names: SmallVec<[LockName; 1]> = request.keys.iter().map(|key| LockName(hasher.hash(key))).collect();
+        let mut names: SmallVec<[LockName; 1]> = keys.iter().map(|key| LockName(hasher.hash(key))).collect();
         names.sort_unstable();
         names.dedup();
         mutant!(LockFirstKeyOnly, names.truncate(1));
-        let partition = request.keys.first().map_or(PartitionId(0), |key| cluster.partition_of(key));
+        let partition = keys.first().map_or(PartitionId(0), |key| cluster.partition_of(key));
         let (mut servers, mut future_server, mut is_ordered) = (SmallVec::new(), None, true);
         for owners in layouts(cluster, partition).into_iter().flatten().filter(|_| !names.is_empty()) {
             let server = server_among(cluster, owners);
@@ -62,7 +88,7 @@ impl Claim {
         servers.sort_unstable();
         Claim {
             names,
-            mode: request.mode,
+            mode,
             partition,
             servers,
             future_server,
@@ -85,7 +111,8 @@ impl Claim {
     /// The key of the waiting read, if the server and this peer are a majority of its owners.
     #[inline]
     pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {
-        let LockedCall::AcquireAndRun(_, Request::Get(get)) = &*self.waiting.as_ref()?.0.call else { return None };
+        let PendingCall::Locked(_, call) = &self.waiting.as_ref()?.0 else { return None };
+        let LockedCall::AcquireAndRun(_, Request::Get(get)) = &**call else { return None };
         let is_pair = self.servers.len() == 1 && self.servers[0] != cluster.me() && cluster.is_owner(self.partition);
         (is_pair && cluster.owners_of(self.partition).len() <= 3 && get.key.len() <= KEY_BYTES_MAX).then(|| get.key.clone())
     }

@@ -17,17 +17,18 @@ use super::replica::Replica;
 use super::request::Requests;
 use super::request::forward::Purpose;
 use super::request::locked::{Locked, key_of};
-use super::request::operation::ReplyTo;
+use super::request::operation::{ReplyTo, send_uncounted};
 use super::request::table::OperationTable;
 use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
-use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockedCall, PROTOCOL_LOCKS};
-use crate::message::{Body, Failure, FailureKind, Lsn, OperationId, Put, Reply, Request};
+use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockedCall, PROTOCOL_LOCKS};
+use crate::message::values::ValueWrite;
+use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply};
 use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::LookupHint;
-use claim::{Claim, is_responsive, is_stuck, server_among};
+use claim::{Claim, PendingCall, is_responsive, is_stuck, server_among};
 use cohorts::Cohorts;
 use server::{Granted, LockServer};
 use std::collections::BTreeSet;
@@ -57,13 +58,6 @@ pub(super) struct Locks {
     /// True once this peer has served or requested a lock.
     is_used: bool,
     unordered_commands: u64,
-}
-
-/// A frontend's call, and where its response goes.
-#[derive(Debug)]
-pub(super) struct PendingCall {
-    pub from: Origin,
-    pub call: Box<LockedCall>,
 }
 
 impl Locks {
@@ -105,24 +99,41 @@ impl Locks {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         requests: &mut Requests,
-        mut call: PendingCall,
+        from: Origin,
+        mut call: Box<LockedCall>,
         lookup: LookupHint,
     ) {
-        let request = match &mut *call.call {
+        let request = match &mut *call {
             LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) => request,
             LockedCall::Run(request) => {
                 let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
                 let coordinator = remote_coordinator(cx, requests, partition);
                 let locked = Locked { partition, lookup, coordinator, digest: None };
-                return requests.admit_locked(cx, replica, ReplyTo::Client(call.from), request, locked);
+                return requests.admit_locked(cx, replica, ReplyTo::Client(from), request, locked);
             }
         };
-        let (id, claim) = (request.id, Claim::new(cx.cluster, request, self.unsent.current_ping(), self.ticks));
+        let (id, claim) = (request.id, Claim::new(cx.cluster, &request.keys, request.mode, self.unsent.current_ping(), self.ticks));
         // The driver has logged the call under this id.
+        let waiting = Some((PendingCall::Locked(from, call), cx.next_operation_id()));
+        self.add_claim(cx.cluster, id, Claim { waiting, ..claim });
+    }
+
+    /// Handles a frontend's writes, each of which takes the lock of its key.
+    pub fn on_writes(&mut self, cx: &mut Cx<'_>, from: Origin, first_lock: LockId, writes: Vec<ValueWrite>) {
+        let parts = cx.outgoing.groups.open(from, writes.len(), Some(first_lock), cx.outbox);
         let logged_as = cx.next_operation_id();
-        self.claims.insert(OperationId(id.0), Claim { waiting: Some((call, logged_as)), ..claim });
+        for ((to, write), id) in parts.zip(writes).zip(first_lock.0..) {
+            let keys = std::slice::from_ref(&write.key);
+            let claim = Claim::new(cx.cluster, keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
+            self.add_claim(cx.cluster, LockId(id), Claim { waiting: Some((PendingCall::Write(to, write), logged_as)), ..claim });
+        }
+    }
+
+    #[inline]
+    fn add_claim(&mut self, cluster: &Cluster, id: LockId, claim: Claim) {
+        self.claims.insert(OperationId(id.0), claim);
         self.new_claims += 1;
-        self.ask_next_server(cx.cluster, id, None);
+        self.ask_next_server(cluster, id, None);
     }
 
     /// Asks a claim's next server or, after the last, lets its call continue.
@@ -179,12 +190,13 @@ impl Locks {
                 }
             }
         }
+        let cancelled = || Reply::Failed(Failure::new(FailureKind::Unavailable, "the command was cancelled; nothing was done"));
         match claim.waiting {
-            Some((PendingCall { from: to, call }, _)) => {
-                let cancelled = || Failure::new(FailureKind::Unavailable, "the command was cancelled; nothing was done");
-                let response = call.request().map_or(Response::Locked, |_| Response::Request(Reply::Failed(cancelled())));
+            Some((PendingCall::Locked(to, call), _)) => {
+                let response = call.request().map_or(Response::Locked, |_| Response::Request(cancelled()));
                 cx.outbox.push(Effect::Respond { to, response, after: Lsn(0) });
             }
+            Some((PendingCall::Write(to, _), _)) => send_uncounted(cx, ReplyTo::Part(to), cancelled(), Lsn(0)),
             None if claim.is_ordered => {}
             None => self.unordered_commands += u64::from(commands),
         }
@@ -286,6 +298,9 @@ impl Locks {
     /// Delivers the grants of this batch, sends its messages, and continues the calls that have their locks.
     #[inline]
     pub fn finish_batch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, requests: &mut Requests) {
+        while let Some(id) = cx.outgoing.groups.ended_locks.pop_durable(replica.store().durable()) {
+            self.unlock(cx, id, 1);
+        }
         while !self.server.granted.is_empty() {
             self.deliver_grants(cx.cluster, replica);
         }
@@ -327,14 +342,13 @@ impl Locks {
         if self.cohorts.ready.len() > 1 && cx.cluster.topology().is_some() {
             let claims = self.cohorts.ready.iter().map(|id| self.claims.get(&OperationId(id.0)));
             // The calls have left the CPU cache during their round trip.
-            claims.clone().flatten().flat_map(|claim| &claim.waiting).for_each(|(pending, _)| prefetch(&*pending.call));
+            claims.clone().flatten().flat_map(|claim| &claim.waiting).for_each(|(pending, _)| match pending {
+                PendingCall::Locked(_, call) => prefetch(&**call),
+                PendingCall::Write(_, write) => prefetch_bytes(&write.value),
+            });
             lookups = replica.store().prefetch(claims.map(|claim| {
-                let claim = claim?;
-                let request = claim.waiting.as_ref()?.0.call.request()?;
-                if let Request::Put(Put { body: Body::Bytes(value), .. }) = request {
-                    prefetch_bytes(value);
-                }
-                Some((claim.partition, key_of(request)?, !matches!(request, Request::Put(_))))
+                let (key, is_read) = claim?.waiting.as_ref()?.0.key()?;
+                Some((claim?.partition, key, is_read))
             }));
         }
         let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
@@ -343,15 +357,23 @@ impl Locks {
             let Some(&mut Claim { ref mut waiting, partition, digest, .. }) = self.claims.get_mut(&OperationId(id.0)) else {
                 continue;
             };
-            let Some((PendingCall { from, mut call }, logged_as)) = waiting.take() else { continue };
-            let LockedCall::AcquireAndRun(_, request) = &mut *call else {
-                cx.outbox.push(Effect::Respond { to: from, response: Response::Locked, after: Lsn(0) });
-                continue;
-            };
+            let Some((pending, logged_as)) = waiting.take() else { continue };
             let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
-            tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
-            let coordinator = remote_coordinator(cx, requests, partition);
-            requests.admit_locked(cx, replica, ReplyTo::Client(from), request, Locked { partition, lookup, coordinator, digest });
+            let locked = Locked { partition, lookup, coordinator: remote_coordinator(cx, requests, partition), digest };
+            if pending.key().is_some() {
+                tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
+            }
+            match pending {
+                PendingCall::Write(to, write) => {
+                    requests.admit_locked(cx, replica, ReplyTo::Part(to), &mut write.into_request(), locked)
+                }
+                PendingCall::Locked(to, mut call) => match &mut *call {
+                    LockedCall::AcquireAndRun(_, request) => {
+                        requests.admit_locked(cx, replica, ReplyTo::Client(to), request, locked)
+                    }
+                    _ => cx.outbox.push(Effect::Respond { to, response: Response::Locked, after: Lsn(0) }),
+                },
+            }
         }
     }
 

@@ -30,6 +30,12 @@ impl<T> DurabilityQueue<T> {
         self.queue.len()
     }
 
+    /// True if [`DurabilityQueue::pop_durable`] has an item.
+    #[inline]
+    pub(crate) fn has_durable(&self, durable: Lsn) -> bool {
+        self.queue.front().is_some_and(|(after, _)| *after <= durable)
+    }
+
     /// Pops the first item if its LSN is at most `durable`.
     pub(crate) fn pop_durable(&mut self, durable: Lsn) -> Option<T> {
         self.queue.pop_front_if(|(after, _)| *after <= durable).map(|(_, item)| item)

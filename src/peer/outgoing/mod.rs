@@ -2,8 +2,10 @@
 
 mod acks;
 mod durability_queue;
+mod groups;
 
 pub(crate) use durability_queue::DurabilityQueue;
+pub(super) use groups::Part;
 
 use super::cluster::Cluster;
 use super::cluster::latency::LatencyTracker;
@@ -13,6 +15,7 @@ use crate::coordinator::Effects;
 use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, Recipients, Request};
 use crate::ring::MemberId;
 use acks::PendingAck;
+use groups::Groups;
 use smallvec::smallvec;
 use std::collections::VecDeque;
 
@@ -24,6 +27,8 @@ const HELD_VOTES_MAX: usize = 16_384;
 pub(super) struct Outgoing {
     /// Messages between a coordinator or proposer and its local replica, to handle in order before the batch ends.
     pub loopback: VecDeque<PeerMessage>,
+    /// The replies so far to calls with several requests.
+    pub groups: Groups,
     /// The local replica's acks and read responses that wait for the WAL.
     held_loopback: DurabilityQueue<Message>,
     /// Write acks to send at the end of this batch.

@@ -92,10 +92,16 @@ impl Replica {
 
     /// The hash of an owned key's state, 0 if it is absent. `None` unless this replica could serve it now, as a complete one.
     pub fn digest(&mut self, cluster: &Cluster, partition: PartitionId, key: &Bytes) -> Option<u64> {
+        self.digest_at(cluster, partition, key, LookupHint::default())
+    }
+
+    /// Like [`Replica::digest`], with a prefetched lookup.
+    #[inline]
+    pub fn digest_at(&mut self, cluster: &Cluster, partition: PartitionId, key: &Bytes, lookup: LookupHint) -> Option<u64> {
         if !self.can_read_locally(cluster, partition, key) || !self.counts_as_complete(partition) {
             return None;
         }
-        let (hash, lsn) = self.store.key_digest(partition, key);
+        let (hash, lsn) = self.store.key_digest(partition, key, lookup);
         (self.read_barrier(lsn) <= self.store().durable()).then_some(hash)
     }
 

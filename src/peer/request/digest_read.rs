@@ -97,7 +97,7 @@ impl DigestReads {
     }
 
     /// Disables the fast path for a partition for `DIGEST_READ_IDLE_MS` after a failed attempt.
-    fn back_off(&mut self, partition: PartitionId, now_ms: u64) {
+    pub(super) fn back_off(&mut self, partition: PartitionId, now_ms: u64) {
         if let Some(cached) = self.hashes.get_mut(usize::from(partition.0)) {
             cached.since_ms = now_ms;
         }
@@ -129,10 +129,7 @@ impl Requests {
     #[inline]
     fn round_for(&mut self, cx: &mut Cx<'_>, replica: &Replica, params: &ReadParams) -> Option<(usize, u64)> {
         let partition = params.partition;
-        let CachedHash { hash, since_ms, .. } = self.cached_hash(cx, replica, partition);
-        if cx.now.monotonic_ms < since_ms + DIGEST_READ_IDLE_MS {
-            return None;
-        }
+        let hash = self.idle_partition_hash(cx, replica, partition)?;
         let owners = cx.cluster.owners_of(partition);
         let is_compatible =
             |round: &Round| round.waits_for.len() == params.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
@@ -145,7 +142,15 @@ impl Requests {
         Some((self.digest_reads.unsent.len() - 1, hash))
     }
 
+    /// A partition's hash, unless it has changed recently. Requires: the partition exists.
+    #[inline]
+    pub(super) fn idle_partition_hash(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId) -> Option<u64> {
+        let CachedHash { hash, since_ms, .. } = self.cached_hash(cx, replica, partition);
+        (cx.now.monotonic_ms >= since_ms + DIGEST_READ_IDLE_MS).then_some(hash)
+    }
+
     /// Refreshes and returns a partition's cached hash. Requires: the partition exists.
+    #[inline]
     fn cached_hash(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId) -> CachedHash {
         let (store, now_ms) = (replica.store(), cx.now.monotonic_ms);
         let changed_at = store.changed_at(partition);
@@ -205,7 +210,10 @@ impl Requests {
     pub fn on_digest_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, from: MemberId, confirm: &Confirm) {
         let mut others = Vec::new();
         for (slot, (partition, hash)) in (0..).zip(&confirm.sums) {
-            if !self.digest_matches(cx, replica, *partition, *hash) {
+            let own = self.durable_partition_hash(cx, replica, *partition);
+            let mut is_equal = own == Some(*hash);
+            mutant!(SumsUnread, is_equal = own.is_some());
+            if !is_equal {
                 others.push(slot);
             }
         }
@@ -213,15 +221,14 @@ impl Requests {
         replica.respond(cx, from, Message::Confirmed(confirmed), Lsn(0));
     }
 
-    /// True if this peer owns a complete copy of the partition whose hash is `hash` and whose last change is durable.
-    fn digest_matches(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId, hash: u64) -> bool {
+    /// A partition's hash, if this peer has a complete copy whose last change is durable.
+    #[inline]
+    pub(super) fn durable_partition_hash(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId) -> Option<u64> {
         if !cx.cluster.is_writer(partition) || !replica.counts_as_complete(partition) {
-            return false;
+            return None;
         }
         let cached = self.cached_hash(cx, replica, partition);
-        let mut is_equal = cached.hash == hash;
-        mutant!(SumsUnread, is_equal = true);
-        is_equal && replica.read_barrier(cached.changed_at) <= replica.store().durable()
+        (replica.read_barrier(cached.changed_at) <= replica.store().durable()).then_some(cached.hash)
     }
 
     /// Handles a digest response, which lists the mismatches.
@@ -254,13 +261,10 @@ impl Requests {
         let lookup = store.prefetch(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
         for (Waiting { params, hash, is_confirmed }, lookup) in round.reads.drain(..).zip(lookup) {
             // Local changes made since the request are unconfirmed.
-            let is_confirmed = is_confirmed && has_all && self.cached_hash(cx, replica, params.partition).hash == hash;
-            if is_confirmed && reply_from_local(cx, replica, &params, lookup) {
-                continue;
-            }
-            if let Some(params) = if is_confirmed { self.wait_for_record(cx, replica, params) } else { Some(params) } {
-                self.digest_reads.back_off(params.partition, cx.now.monotonic_ms);
-                self.begin_read(cx, replica, params);
+            if is_confirmed && has_all && self.cached_hash(cx, replica, params.partition).hash == hash {
+                self.finish_confirmed(cx, replica, params, lookup);
+            } else {
+                self.read_without_digest(cx, replica, params);
             }
         }
         if round.reads.capacity() <= READS_KEPT_MAX {
@@ -268,22 +272,41 @@ impl Requests {
         }
     }
 
-    /// Checks rounds that have exceeded the usual latency. Their reads fall back to quorum reads if the hedging budget allows or a
-    /// queried owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are
-    /// actually lost, and quorum reads would multiply the load on a busy cluster.
+    /// Serves a read whose state R owners are known to hold. `lookup` is the prefetched lookup.
+    #[inline]
+    pub(super) fn finish_confirmed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams, lookup: LookupHint) {
+        if !reply_from_local(cx, replica, &params, lookup)
+            && let Some(params) = self.wait_for_record(cx, replica, params)
+        {
+            self.read_without_digest(cx, replica, params);
+        }
+    }
+
+    fn read_without_digest(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams) {
+        self.digest_reads.back_off(params.partition, cx.now.monotonic_ms);
+        self.begin_read(cx, replica, params);
+    }
+
+    /// Checks the rounds that have exceeded the usual latency.
     pub fn wake_digest_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         self.end_waiting_reads(cx, replica, cx.now.monotonic_ms);
         while let Some(index) = self.digest_reads.sent.iter().position(|round| round.due_ms <= cx.now.monotonic_ms) {
             let round = &self.digest_reads.sent[index];
-            let waited_ms = cx.now.monotonic_ms.saturating_sub(round.sent_ms);
-            let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.resend_budget.take_all(round.reads.len()));
-            let is_late = round.waits_for.iter().any(|other| cx.latency.is_late(*other, cx.now.monotonic_ms));
-            if is_lost || is_late || cx.latency.may_hedge() {
-                self.end_round(cx, replica, index);
-            } else {
-                self.digest_reads.sent[index].due_ms = cx.now.monotonic_ms + HEDGE_RETRY_MS;
+            match self.next_round_check(cx, &round.waits_for.clone(), round.sent_ms, round.reads.len()) {
+                Some(due_ms) => self.digest_reads.sent[index].due_ms = due_ms,
+                None => self.end_round(cx, replica, index),
             }
         }
+    }
+
+    /// When to check an overdue round again. `None` if its reads should fall back, because the hedging budget allows it or a queried
+    /// owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are actually lost,
+    /// and quorum reads would multiply the load on a busy cluster.
+    pub(super) fn next_round_check(&mut self, cx: &mut Cx<'_>, waits_for: &[MemberId], sent_ms: u64, reads: usize) -> Option<u64> {
+        let waited_ms = cx.now.monotonic_ms.saturating_sub(sent_ms);
+        let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.resend_budget.take_all(reads));
+        let is_late = waits_for.iter().any(|other| cx.latency.is_late(*other, cx.now.monotonic_ms));
+        (!(is_lost || is_late || cx.latency.may_hedge())).then_some(cx.now.monotonic_ms + HEDGE_RETRY_MS)
     }
 
     /// Turns all waiting reads into quorum reads, which fixes their owners.

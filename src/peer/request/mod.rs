@@ -1,7 +1,8 @@
 //! The coordinator role: admits and routes client requests, and drives their quorum state machines.
 //!
 //! Every write passes through `admit`, `forward` (routing), `prepare` and `write` (local apply, replication and reply). Every read
-//! passes through `admit`, `forward`, `digest_read` and, unless digests settle it, `read`.
+//! passes through `admit`, `forward`, `digest_read` and, unless digests settle it, `read`. A frontend's batch of reads tries
+//! `value_read` first.
 
 pub(super) mod admit;
 mod cardinality;
@@ -20,6 +21,7 @@ mod retry;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
+mod value_read;
 mod waiting_read;
 mod why;
 mod write;
@@ -46,6 +48,7 @@ use rand::{RngExt, SeedableRng};
 use retry::recorded_write;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use table::OperationTable;
+use value_read::ValueReads;
 use waiting_read::WaitingReads;
 
 /// The requests that this peer coordinates or has forwarded.
@@ -59,6 +62,7 @@ pub(super) struct Requests {
     dedup: DedupTable,
     counter_compaction: CounterCompaction,
     digest_reads: DigestReads,
+    value_reads: ValueReads,
     waiting_reads: WaitingReads,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
     batch_salt: u128,
@@ -89,6 +93,7 @@ impl Requests {
             dedup,
             counter_compaction: CounterCompaction::with_seed(seed),
             digest_reads: DigestReads::default(),
+            value_reads: ValueReads::default(),
             waiting_reads: WaitingReads::default(),
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -103,7 +108,7 @@ impl Requests {
 
     /// The number of requests in flight.
     pub fn in_flight(&self) -> usize {
-        self.operations.len() + self.digest_reads.len() + self.waiting_reads.len()
+        self.operations.len() + self.digest_reads.len() + self.value_reads.len() + self.waiting_reads.len()
     }
 
     /// Prefetches the state of operations that are about to receive a response.
@@ -126,12 +131,14 @@ impl Requests {
             .map(|check| check.0)
             .into_iter()
             .chain(self.digest_reads.next_wake())
+            .chain(self.value_reads.next_wake())
             .chain(self.waiting_reads.next_wake())
             .min()
     }
 
     /// Called before a new configuration takes effect. Operations keep the owners that they have, and hold up the next phase.
     pub fn end_epoch(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        self.abandon_value_reads(cx, replica, |_| true);
         self.end_digest_rounds(cx, replica);
         self.earlier_epochs = self.operations.iter().map(|(id, _)| id).collect();
     }

@@ -9,9 +9,11 @@ use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_AFTER_MS;
+use crate::message::values::BriefReply;
 use crate::message::{Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Quorum, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
+use crate::peer::outgoing::Part;
 use crate::peer::replica::{LocalCardinality, Replica};
 use crate::peer::{CHECK_MS, Effect, Now, Origin, Response};
 use crate::ring::{MemberId, PartitionId};
@@ -24,6 +26,8 @@ use std::sync::Arc;
 pub(in crate::peer) enum ReplyTo {
     /// To a client of this peer.
     Client(Origin),
+    /// To a local frontend, with the other replies to its call.
+    Part(Part),
     /// To a peer that has forwarded a request.
     Peer(MemberId, OperationId),
     /// To a scan of this peer that waits for the key.
@@ -237,6 +241,7 @@ impl Requests {
 
     /// Updates all operations after a member has become unreachable.
     pub fn on_link_lost(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
+        self.abandon_value_reads(cx, replica, |target| target == member);
         self.fail_over_digest_reads(cx, replica, member);
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
         for id in ids {
@@ -377,9 +382,10 @@ pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, af
 
 /// Sends a reply without counting it.
 #[inline]
-pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Lsn) {
+pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: Reply, after: Lsn) {
     match to {
         ReplyTo::Client(origin) => cx.outbox.push(Effect::Respond { to: origin, response: Response::Request(reply), after }),
+        ReplyTo::Part(part) => cx.outgoing.groups.reply(part, BriefReply::take(&mut reply), after, cx.outbox),
         ReplyTo::Peer(member, operation) => {
             let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
             cx.outbox.push(Effect::send(member, message, after));

@@ -3,6 +3,7 @@
 use super::{Driver, NATIVE, Phase};
 use crate::consensus::ConsensusMessage;
 use crate::limits;
+use crate::message::values::ValueMessage;
 use crate::message::{Message, OperationOwner};
 use crate::peer::{Effect, Event, LookupHints, PeerMessage};
 use crate::ring::MemberId;
@@ -20,11 +21,16 @@ impl Driver {
     /// Like `enqueue`. A call is counted under the name of its frontend.
     #[inline(always)]
     pub(super) fn enqueue_from(&mut self, frontend: &'static str, event: Event) {
-        self.batch_size += event.parts();
+        self.batch_size += match &event {
+            Event::Call { call, .. } => call.weight(),
+            Event::Message { message: PeerMessage::Values(ValueMessage::Queries(_, queries)), .. } => queries.len(),
+            _ => event.parts(),
+        };
         self.batch_responses += match &event {
             Event::Message { message: PeerMessage::Data(Message::Applied(applied)), .. } => applied.operations.len(),
             // It serves some of the reads of one batch.
             Event::Message { message: PeerMessage::Data(Message::Confirmed(_)), .. } => limits::INPUTS_PER_BATCH_MAX / 2,
+            Event::Message { message: PeerMessage::Values(ValueMessage::Answers(_, answers)), .. } => answers.len(),
             _ => 0,
         };
         self.inbox.push((event, frontend));
@@ -99,7 +105,7 @@ impl Driver {
             PeerMessage::Data(message) => self.trace_data(from, message),
             PeerMessage::PartialFetch(partial) => self.trace_data(from, &Message::Fetch(partial.fetch.clone())),
             PeerMessage::Consensus(message) => self.trace_consensus(from, message),
-            PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {}
+            PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) | PeerMessage::Values(_) => {}
         }
     }
 

@@ -34,7 +34,7 @@ impl Driver {
                 let (principal, address) = (state.principal.clone(), state.connection.address.clone());
                 self.authorize_admin(&principal, &address, request)
             }
-            Call::Locked(_) => unreachable!("no frame decodes to a locked call"),
+            Call::Locked(_) | Call::Reads(_) | Call::Writes(..) => unreachable!("no frame decodes to a frontend's call"),
         };
         match authorized {
             Ok(()) => self.admit(from, NATIVE, protocol, call),
@@ -70,7 +70,9 @@ impl Driver {
             Call::Request(request) if self.phase == Phase::Serving => {
                 return self.redirection(request, protocol).map_or(Ok(()), Err);
             }
-            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) => return self.check_admission(),
+            Call::Request(_) | Call::Transaction(_) | Call::Locked(_) | Call::Reads(_) | Call::Writes(..) => {
+                return self.check_admission();
+            }
             Call::Admin(request) => {
                 self.is_running() && (self.phase == Phase::Serving || !matches!(**request, AdminRequest::Propose(_)))
             }
@@ -122,7 +124,7 @@ impl Driver {
             Response::Request(reply) => self.deliver_reply(to, reply),
             Response::Transaction(reply) => self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out)),
             Response::Admin(reply) => self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out)),
-            Response::Locked => unreachable!("only frontends request locks"),
+            Response::Locked | Response::Values(_) => unreachable!("only frontends make such calls"),
         }
     }
 

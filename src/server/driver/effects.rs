@@ -78,6 +78,9 @@ impl Driver {
                 self.send_extension(ExtensionKind::Consensus, to, &|out| wire::encode_consensus(message, out))
             }
             PeerMessage::Lock(message) => self.send_extension(ExtensionKind::Lock, to, &|out| wire::encode_lock(message, out)),
+            PeerMessage::Values(message) => {
+                self.send_extension(ExtensionKind::Values, to, &|out| wire::encode_values(message, out))
+            }
             PeerMessage::Heartbeat(heartbeat) => {
                 self.send_extension(ExtensionKind::Heartbeat, to, &|out| wire::encode_heartbeat(heartbeat, out))
             }

@@ -43,7 +43,7 @@ pub(super) struct Driver {
     pub(super) signals: Rc<Signals>,
     /// Events for the next batch, in arrival order, each with the name of its frontend.
     inbox: Vec<(Event, &'static str)>,
-    /// Size of the pending batch, in `Event::parts`.
+    /// Size of the pending batch, in requests and messages.
     batch_size: usize,
     /// An estimate of the operations that its messages end.
     batch_responses: usize,

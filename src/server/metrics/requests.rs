@@ -1,5 +1,6 @@
 //! Request metrics by kind, frontend and outcome, and the slow request log.
 
+use crate::message::values::BriefReply;
 use crate::message::{Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, TransactionReply, Update, Why};
 use crate::peer::{Call, Origin, Response};
 use crate::prefetch::prefetch;
@@ -165,8 +166,12 @@ impl Series {
 
 impl LatencyHistogram {
     pub(super) fn observe(&mut self, elapsed: u64) {
-        self.counts[BUCKETS_NS.iter().take_while(|end| **end < elapsed).count()] += 1;
-        self.nanoseconds += u128::from(elapsed);
+        self.observe_many(elapsed, 1);
+    }
+
+    fn observe_many(&mut self, elapsed: u64, count: u64) {
+        self.counts[BUCKETS_NS.iter().take_while(|end| **end < elapsed).count()] += count;
+        self.nanoseconds += u128::from(elapsed) * u128::from(count);
     }
 
     /// Encodes the histogram in seconds.
@@ -214,7 +219,7 @@ impl RequestMetrics {
         self.now = self.started.elapsed().as_nanos() as u64;
     }
 
-    /// Starts tracking a request or transaction. Returns a unique origin to which the peer addresses its response.
+    /// Starts tracking a call. Returns a unique origin to which the peer addresses its response.
     pub(in crate::server) fn begin(&mut self, from: Origin, frontend: &'static str, call: &Call, operation: OperationId) -> Origin {
         let (kind, key) = match call {
             _ if !is_tracked(from) => return from,
@@ -223,6 +228,8 @@ impl RequestMetrics {
                 ("transaction", transaction.operations.first().map(|operation| operation.key.clone()).unwrap_or_default())
             }
             Call::Locked(call) if let Some(request) = call.request() => kind_and_key(request),
+            Call::Reads(keys) => ("get", keys.first().cloned().unwrap_or_default()),
+            Call::Writes(_, writes) => ("put", writes.first().map(|write| write.key.clone()).unwrap_or_default()),
             Call::Admin(_) | Call::Locked(_) => return from,
         };
         let id = RequestId { member: self.me, operation };
@@ -251,16 +258,27 @@ impl RequestMetrics {
     pub(in crate::server) fn end(&mut self, origin: Origin, response: &Response) -> Option<Origin> {
         match response {
             Response::Request(reply) if is_tracked(origin) => {
-                let from = self.finish(origin, outcome(reply))?;
+                let from = self.finish(origin, [outcome(reply)])?;
                 if let Reply::Found(found) = reply {
                     self.count_siblings(found);
                 }
                 Some(from)
             }
             Response::Transaction(reply) if is_tracked(origin) => {
-                let from = self.finish(origin, transaction_outcome(reply))?;
+                let from = self.finish(origin, [transaction_outcome(reply)])?;
                 let results = reply.iter().flat_map(|outcome| &outcome.results);
                 results.filter_map(|result| result.previous.as_ref()).for_each(|found| self.count_siblings(found));
+                Some(from)
+            }
+            Response::Values(replies) => {
+                let from = self.finish(origin, replies.iter().map(brief_outcome))?;
+                for reply in replies {
+                    if let BriefReply::Other(other) = reply
+                        && let Reply::Found(found) = &**other
+                    {
+                        self.count_siblings(found);
+                    }
+                }
                 Some(from)
             }
             _ => Some(origin),
@@ -272,19 +290,24 @@ impl RequestMetrics {
         self.hidden += u64::from(found.hidden);
     }
 
+    /// The requests of one call end together. The log names the first one's key, and the worst outcome.
     #[inline]
-    fn finish(&mut self, origin: Origin, outcome: usize) -> Option<Origin> {
+    fn finish(&mut self, origin: Origin, outcomes: impl IntoIterator<Item = usize>) -> Option<Origin> {
         let InFlight { from, series, key, operation, started_ns, ready_ns } = self.in_flight.remove(slot_key(origin.request))?;
         // A response that was never held spent no time waiting for local durability.
         let elapsed = self.now - started_ns;
         let quorum = ready_ns.map_or(elapsed, |ready_ns| ready_ns.get() - started_ns);
         let series = &mut self.series[series as usize];
-        series.latency.observe(elapsed);
-        series.quorum.observe(quorum);
-        series.requests[outcome] += 1;
+        let (mut count, mut worst) = (0, 0);
+        for outcome in outcomes {
+            series.requests[outcome] += 1;
+            (count, worst) = (count + 1, worst.max(outcome));
+        }
+        series.latency.observe_many(elapsed, count);
+        series.quorum.observe_many(quorum, count);
         if Duration::from_nanos(elapsed) >= self.slow_threshold {
-            self.slow += 1;
-            let (Labels { kind, door: frontend }, outcome) = (series.labels, OUTCOMES[outcome]);
+            self.slow += count;
+            let (Labels { kind, door: frontend }, outcome) = (series.labels, OUTCOMES[worst]);
             if self.log_limiter.allow() {
                 let id = RequestId { member: self.me, operation };
                 let (took_ms, quorum_ms) = (elapsed / 1_000_000, quorum / 1_000_000);
@@ -362,6 +385,14 @@ fn outcome(reply: &Reply) -> usize {
         Reply::Missing(_) => 2,
         Reply::Failed(failure) => failure_outcome(failure),
         _ => 0,
+    }
+}
+
+fn brief_outcome(reply: &BriefReply) -> usize {
+    match reply {
+        BriefReply::Bytes(_) | BriefReply::Written => 0,
+        BriefReply::Missing => 2,
+        BriefReply::Other(reply) => outcome(reply),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::requests::{LatencyHistogram, display_key};
 use crate::limits::LONG_STEP_MS;
+use crate::message::values::ValueMessage;
 use crate::message::{Message, Request};
 use crate::peer::{Call, Event, PeerMessage};
 use std::time::{Duration, Instant};
@@ -45,6 +46,8 @@ impl StepMetrics {
 fn kind_of(event: &Event) -> &'static str {
     match event {
         Event::Call { call: Call::Transaction(_), .. } => "transaction",
+        Event::Call { call: Call::Reads(_), .. } => "read",
+        Event::Call { call: Call::Writes(..), .. } => "write",
         Event::Call { call, .. } => match call.request() {
             Some(Request::Get(_)) => "read",
             Some(Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_)) => "write",
@@ -61,7 +64,10 @@ fn kind_of(event: &Event) -> &'static str {
             Message::Comparing(_) => "anti-entropy",
             _ => "other message",
         },
-        Event::Message { message: PeerMessage::PartialFetch(_), .. } => "replica read",
+        Event::Message { message: PeerMessage::PartialFetch(_) | PeerMessage::Values(ValueMessage::Queries(..)), .. } => {
+            "replica read"
+        }
+        Event::Message { message: PeerMessage::Values(ValueMessage::Answers(..)), .. } => "read response",
         Event::Message { message: PeerMessage::Consensus(_), .. } => "consensus",
         Event::Message { message: PeerMessage::Control(_), .. } => "ring change",
         Event::Message { message: PeerMessage::Lock(_), .. } | Event::Unlock(_) => "lock",

@@ -1,6 +1,6 @@
 use super::*;
 use crate::message::Request;
-use crate::ops::{BriefReply, ValueReads};
+use crate::message::values::BriefReply;
 use crate::peer::Call;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
@@ -85,7 +85,7 @@ fn a_full_lane_keeps_its_order_and_does_not_delay_another() {
 fn reads_count_one_by_one_towards_the_limit_of_their_lane() {
     let port = Port::default();
     let limited = port.add_lane(4);
-    let _tickets = ["a", "b", "c"].map(|name| port.submit(limited, name, Work::Reads(ValueReads(vec!["k".into(); 3]))));
+    let _tickets = ["a", "b", "c"].map(|name| port.submit(limited, name, Work::Call(Box::new(Call::Reads(vec!["k".into(); 3])))));
     let (names, ids) = admit(&port);
     assert_eq!(names, ["a", "b"]);
     complete(&port, ids[0]);

@@ -2,11 +2,12 @@
 
 use super::Query;
 use crate::message::lock::{LockId, LockedCall};
+use crate::message::values::BriefReply;
 use crate::message::{Failure, FailureKind, Reply, TransactionReply};
-use crate::ops::{BriefReply, ValueReads, unexpected_reply};
+use crate::ops::unexpected_reply;
 use crate::peer::{Call, Response};
 
-/// A call, or several that end together.
+/// A call.
 #[derive(Debug)]
 pub(in crate::server) enum Work {
     /// A frontend's call.
@@ -17,8 +18,6 @@ pub(in crate::server) enum Work {
     Locked(Box<LockedCall>),
     /// The same, to end with [`Completion::Brief`].
     LockedBrief(Box<LockedCall>),
-    /// At least one read, and at most 256. They end with [`Completion::Values`].
-    Reads(ValueReads),
 }
 
 /// How work ended.
@@ -26,7 +25,6 @@ pub(in crate::server) enum Work {
 pub(in crate::server) enum Completion {
     Response(Box<Response>),
     Brief(BriefReply),
-    Values(Vec<BriefReply>),
     /// It never reached the peer.
     Rejected,
     /// It reached the peer, which will not respond.
@@ -54,7 +52,7 @@ impl Work {
     /// The number of requests that it counts as.
     #[inline]
     pub(super) fn weight(&self) -> usize {
-        if let Work::Reads(ValueReads(keys)) = self { keys.len() } else { 1 }
+        if let Work::Call(call) = self { call.weight() } else { 1 }
     }
 }
 
@@ -76,6 +74,12 @@ impl Completion {
     pub fn into_transaction_reply(self, is_write: bool) -> TransactionReply {
         let Completion::Response(response) = self else { return Err(self.failure(is_write)) };
         if let Response::Transaction(reply) = *response { reply } else { Err(unexpected_reply()) }
+    }
+
+    /// Like `into_reply`, for this many reads or writes.
+    pub fn into_brief_replies(self, count: usize, is_write: bool) -> Vec<BriefReply> {
+        let Completion::Response(response) = self else { return vec![self.failure(is_write).into(); count] };
+        if let Response::Values(replies) = *response { replies } else { vec![unexpected_reply().into(); count] }
     }
 
     /// Describes a call that got no response.

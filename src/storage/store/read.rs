@@ -104,6 +104,15 @@ impl Store {
         Some((plain, value, self.read_barrier(partition, location)))
     }
 
+    /// The packed entry of a key that is no collection, if it is in memory. The context is explicit.
+    pub(crate) fn read_packed(&mut self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> Option<Bytes> {
+        let (slot, _) = self.slot_at(partition, key, lookup)?;
+        if slot.flags & PLAIN == 0 && self.is_collection(partition, key) {
+            return None;
+        }
+        self.packed_at(location_of(slot)).ok()
+    }
+
     /// Fails if a read of the key needs a record that is only on disk.
     pub(crate) fn check_in_memory(&mut self, partition: PartitionId, key: &[u8]) -> Result<(), StoreError> {
         match self.index.location(partition, key).filter(|_| self.collections.get(partition, key).is_none()) {
@@ -175,14 +184,14 @@ impl Store {
         if hash == 0 {
             return None;
         }
-        let (own, lsn) = self.key_digest(partition, key);
+        let (own, lsn) = self.key_digest(partition, key, LookupHint::default());
         (own == hash).then_some(lsn)
     }
 
     /// The hash of a key's live state, 0 if it is absent, and the LSN that must be durable before responding.
-    pub(crate) fn key_digest(&self, partition: PartitionId, key: &[u8]) -> (u64, Lsn) {
-        match self.index.partition(partition).trie().get(key) {
-            Some(slot) => (slot.hash, self.read_barrier(partition, location_of(slot)).max(self.last_delta(partition, key))),
+    pub(crate) fn key_digest(&self, partition: PartitionId, key: &[u8], lookup: LookupHint) -> (u64, Lsn) {
+        match self.slot_at(partition, key, lookup) {
+            Some((slot, _)) => (slot.hash, self.read_barrier(partition, location_of(slot)).max(self.last_delta(partition, key))),
             None => (0, self.absent(partition, key).1),
         }
     }

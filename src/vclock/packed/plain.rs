@@ -29,6 +29,14 @@ pub struct PlainHeader {
     pub value: Range<usize>,
 }
 
+impl PlainHeader {
+    /// True if the value is plain bytes, and has not expired at this Unix time in milliseconds.
+    #[inline]
+    pub(crate) fn is_bytes_at(&self, wall_ms: u64) -> bool {
+        self.kind == Kind::Bytes && (self.expiry_ms == 0 || self.expiry_ms > wall_ms)
+    }
+}
+
 /// Decodes the header of a plain entry: one version at the root path and an empty explicit context. Returns `None` for other or
 /// malformed entries. Takes a few nanoseconds and does not allocate.
 pub fn plain(packed: &[u8]) -> Option<PlainHeader> {

@@ -7,6 +7,7 @@ pub(super) mod lock;
 pub(super) mod partial_fetch;
 pub(super) mod stream;
 pub(super) mod transaction;
+pub(super) mod values;
 
 use super::body_reader::skip_bounded;
 use super::frame::write_numbered_frame;
@@ -20,6 +21,7 @@ use crate::membership::{AdminReply, AdminRequest, Control, PROTOCOL_RING_CHANGES
 use crate::message::PROTOCOL_PARTIAL_READS;
 use crate::message::heartbeat::{Heartbeat, PROTOCOL_HEARTBEATS};
 use crate::message::lock::PROTOCOL_LOCKS;
+use crate::message::values::PROTOCOL_VALUES;
 use bytes::BytesMut;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -69,6 +71,8 @@ pub enum ExtensionKind {
     Fragment = 103,
     /// Several small messages, on a link.
     Batch = 104,
+    /// A batch of reads for an owner, or its answers, on a link.
+    Values = 105,
 }
 
 impl ExtensionKind {
@@ -94,6 +98,7 @@ impl ExtensionKind {
         Self::Heartbeat,
         Self::Fragment,
         Self::Batch,
+        Self::Values,
     ];
 
     /// Whether a connection with this negotiated version may carry the kind.
@@ -113,6 +118,7 @@ impl ExtensionKind {
             }
             Self::PartialFetch => protocol >= PROTOCOL_PARTIAL_READS,
             Self::Lock => protocol >= PROTOCOL_LOCKS,
+            Self::Values => protocol >= PROTOCOL_VALUES,
             Self::Heartbeat | Self::Fragment | Self::Batch => protocol >= PROTOCOL_HEARTBEATS,
         }
     }
@@ -127,7 +133,7 @@ impl ExtensionKind {
         match self {
             Self::AdminRequest | Self::AdminReply | Self::Control | Self::HttpAddress => MEMBERSHIP_BODY_BYTES_MAX,
             Self::AccessReply | Self::TokenSync | Self::Heartbeat => MEMBERSHIP_BODY_BYTES_MAX,
-            Self::Authenticate | Self::Authenticated | Self::AccessRequest => CREDENTIAL_BODY_BYTES_MAX,
+            Self::Authenticate | Self::Authenticated | Self::AccessRequest | Self::Values => CREDENTIAL_BODY_BYTES_MAX,
             Self::StreamData | Self::Fragment | Self::Batch => 0,
             Self::Transaction | Self::StreamRequest => REQUEST_FRAME_BYTES_MAX,
             Self::TransactionReply | Self::StreamReply | Self::Consensus | Self::PartialFetch | Self::Lock => FRAME_BYTES_MAX,

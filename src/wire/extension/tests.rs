@@ -8,10 +8,14 @@ use crate::membership::{
 };
 use crate::message::heartbeat::Faults;
 use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName};
+use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, OperationId, PartialFetch};
+use crate::ring::PartitionId;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
 use crate::vclock::{Actor, Path, Selection, Timestamp};
-use crate::wire::{Kind, decode_lock, decode_partial_fetch, encode_lock, encode_partial_fetch, take_frame};
+use crate::wire::{
+    Kind, decode_lock, decode_partial_fetch, decode_values, encode_lock, encode_partial_fetch, encode_values, take_frame,
+};
 use std::fmt::Debug;
 
 fn founder(id: u128) -> Founder {
@@ -149,6 +153,14 @@ fn a_lock_message_matches_the_golden_file() {
     let samples =
         [LockMessage { time: Timestamp(1), ping: 2, pong: 3, acquires, releases: vec![(id, name)], advanced: vec![id], grants }];
     assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
+}
+
+#[test]
+fn value_queries_and_answers_match_the_golden_file() {
+    let queries = vec![ValueQuery::Partition(PartitionId(3)), ValueQuery::Digest("k".into()), ValueQuery::Entry("k".into())];
+    let answers = vec![None, Some(ValueAnswer { hash: 5, entry: "e".into() })];
+    let samples = [ValueMessage::Queries(OperationId(7), queries), ValueMessage::Answers(OperationId(7), answers)];
+    assert_golden(ExtensionKind::Values, &samples, encode_values, decode_values);
 }
 
 #[test]

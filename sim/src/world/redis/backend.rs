@@ -9,7 +9,7 @@ use henge::auth::Action;
 use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Policy, RedisBackend, Shared, Uploaded};
-use henge::unstable::{Backend, LockId, LockRequest, LockedCall, Runtime};
+use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, ValueWrite};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -81,6 +81,24 @@ impl Frontend {
         }
         reply
     }
+
+    fn observe_brief(&self, key: Option<Bytes>, reply: BriefReply) -> BriefReply {
+        if let BriefReply::Other(reply) = reply { BriefReply::Other(Box::new(self.observe(key, *reply))) } else { reply }
+    }
+
+    /// Waits as long as a request or reply of this listener takes.
+    async fn delay(&self) {
+        let (node, client) = (self.task.node, self.task.listener.client);
+        if client != LOCAL_CLIENT {
+            self.task.wait(self.task.query(move |world| world.client_delay(node, client)).await).await;
+        }
+    }
+
+    /// The first of this many consecutive ids.
+    fn new_lock_ids(&self, count: usize) -> LockId {
+        let last = &self.task.listener.last_lock_id;
+        LockId(last.replace(last.get() + count as u64) + 1)
+    }
 }
 
 impl Backend for Frontend {
@@ -131,10 +149,24 @@ impl RedisBackend for Frontend {
         "default"
     }
 
+    async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {
+        self.delay().await;
+        let (count, response) = (keys.len(), self.task.call_locally(Call::Reads(keys)).await);
+        self.delay().await;
+        response.into_brief_replies(count).into_iter().map(|reply| self.observe_brief(None, reply)).collect()
+    }
+
+    fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>> {
+        let keys = Vec::from_iter(writes.iter().map(|write| write.key.clone()));
+        let response = self.task.call_locally(Call::Writes(self.new_lock_ids(writes.len()), writes));
+        async move {
+            let replies = response.await.into_brief_replies(keys.len());
+            keys.into_iter().zip(replies).map(|(key, reply)| self.observe_brief(Some(key), reply)).collect()
+        }
+    }
+
     fn next_lock_id(&self) -> LockId {
-        let last = &self.task.listener.last_lock_id;
-        last.update(|id| id + 1);
-        LockId(last.get())
+        self.new_lock_ids(1)
     }
 
     async fn lock(&self, lock: LockRequest) {

@@ -5,7 +5,7 @@ use crate::oracle::Violation;
 use crate::oracle::redis::Outcome;
 use crate::workload::redis::{Request, words};
 use bytes::Bytes;
-use henge::unstable::redis::{self, Args, CommandFuture, GetAll, KeyAccess, Local, Queue, Response, Session, Step};
+use henge::unstable::redis::{self, Args, CommandFuture, KeyAccess, Local, Queue, Response, Run, Runner, Session, Step};
 use std::cell::{OnceCell, RefCell};
 use std::future::{poll_fn, ready};
 use std::rc::Rc;
@@ -20,23 +20,26 @@ pub(super) enum Progress {
 
 type Observer = Rc<dyn Fn(Progress)>;
 
-/// Reports the progress of each GET of a pipeline, whichever runs the queue forms.
-struct ObservedGets {
-    reader: Rc<dyn GetAll>,
+/// Reports the progress of each plain command of a pipeline, whichever runs the queue forms.
+struct ObservedRuns {
+    runner: Rc<dyn Runner>,
     /// Each command has its own copy of its key, whose address tells it from the others.
     observers: RefCell<Vec<(Bytes, Observer)>>,
 }
 
-impl GetAll for ObservedGets {
-    fn get_all(self: Rc<Self>, keys: Vec<Bytes>) -> CommandFuture {
+impl Runner for ObservedRuns {
+    fn start(self: Rc<Self>, run: Run) -> CommandFuture {
         let all = self.observers.borrow();
         let observer_of =
-            |key: &Bytes| all.iter().find(|(known, _)| known.as_ptr() == key.as_ptr()).expect("a queued GET").1.clone();
-        let observers = Vec::from_iter(keys.iter().map(observer_of));
-        let run = self.reader.clone().get_all(keys);
+            |key: &Bytes| all.iter().find(|(known, _)| known.as_ptr() == key.as_ptr()).expect("a queued command").1.clone();
+        let observers = match &run {
+            Run::Gets(keys) => Vec::from_iter(keys.iter().map(observer_of)),
+            Run::Sets(writes) => Vec::from_iter(writes.iter().map(|write| observer_of(&write.key))),
+        };
+        let run = self.runner.clone().start(run);
         Box::pin(async move {
             observers.iter().for_each(|observer| observer(Progress::Started));
-            let Ok(Response::Array(responses)) = run.await else { unreachable!("a run has a response for each GET") };
+            let Ok(Response::Array(responses)) = run.await else { unreachable!("a run has a response for each command") };
             observers.iter().zip(&responses).for_each(|(observer, response)| observer(Progress::Ended(response.clone())));
             Ok(Response::Array(responses))
         })
@@ -83,9 +86,9 @@ impl Connection {
         self.pipeline(&[request.into()], |_, _| {}).await.remove(0)
     }
 
-    /// Sends requests without waiting for their replies. `observe` gets the progress of each, by index.
+    /// Sends requests without waiting for their replies. `observe` runs the progress of each, by index.
     pub(super) async fn pipeline(&mut self, requests: &[Request], observe: impl Fn(usize, Progress) + 'static) -> Vec<Response> {
-        let (mut queue, observe, gets) = (Queue::default(), Rc::new(observe), OnceCell::new());
+        let (mut queue, observe, runs) = (Queue::default(), Rc::new(observe), OnceCell::new());
         for (index, request) in requests.iter().enumerate() {
             let step = self.dispatch_request(request);
             self.has_watched |= matches!(request, Request::Command(command) if command.starts_with("WATCH "));
@@ -100,11 +103,11 @@ impl Connection {
             let (future, access) = match step {
                 Step::Async(future, access) | Step::Block(future, access, _) => (future, access),
                 Step::Response(response) | Step::Close(response) => (Box::pin(ready(Ok(response))) as _, KeyAccess::Nothing),
-                Step::Get(key, reader) => {
-                    let gets: &Rc<ObservedGets> =
-                        gets.get_or_init(|| Rc::new(ObservedGets { reader, observers: RefCell::default() }));
-                    gets.observers.borrow_mut().push((key.clone(), Rc::new(observer)));
-                    queue.push_get(key, gets.clone(), (), 0);
+                Step::Plain(command, runner) => {
+                    let runs: &Rc<ObservedRuns> =
+                        runs.get_or_init(|| Rc::new(ObservedRuns { runner, observers: RefCell::default() }));
+                    runs.observers.borrow_mut().push((command.key().clone(), Rc::new(observer)));
+                    queue.push_plain(command, runs.clone(), (), 0);
                     continue;
                 }
             };

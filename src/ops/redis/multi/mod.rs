@@ -290,7 +290,7 @@ fn start<C: Connection>(
     let (bytes, started) = match dispatch::start(connection, command, args) {
         Step::Response(response) | Step::Close(response) => (response.bytes(), Started::Item(Item::Done(response))),
         Step::Async(future, _) | Step::Block(future, ..) => (INFO_BYTES, Started::Local(future)),
-        Step::Get(..) => unreachable!("a command on keys is pending"),
+        Step::Plain(..) => unreachable!("a command on keys is pending"),
     };
     *info_bytes += if is_info { bytes } else { 0 };
     started

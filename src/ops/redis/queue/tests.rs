@@ -1,4 +1,6 @@
 use super::*;
+use crate::message::values::ValueWrite;
+use bytes::Bytes;
 use std::cell::RefCell;
 use std::task::Waker;
 use tokio::sync::oneshot;
@@ -126,8 +128,12 @@ fn large_response_raises_projected_memory_use() {
 #[derive(Default)]
 struct Echo(RefCell<Vec<usize>>);
 
-impl GetAll for Echo {
-    fn get_all(self: Rc<Self>, keys: Vec<Bytes>) -> CommandFuture {
+impl Runner for Echo {
+    fn start(self: Rc<Self>, run: Run) -> CommandFuture {
+        let keys = match run {
+            Run::Gets(keys) => keys,
+            Run::Sets(writes) => writes.into_iter().map(|write| write.key).collect(),
+        };
         Box::pin(async move {
             self.0.borrow_mut().push(keys.len());
             Ok(Response::Array(keys.into_iter().map(Response::Bulk).collect()))
@@ -139,7 +145,7 @@ impl GetAll for Echo {
 fn consecutive_gets_share_bounded_calls_and_keep_their_order() {
     let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
     let keys = Vec::from_iter((0..KEYS_MAX + 5).map(|number| Bytes::from(number.to_string())));
-    keys.iter().for_each(|key| harness.queue.push_get(key.clone(), echo.clone(), 2, 10));
+    keys.iter().for_each(|key| harness.queue.push_plain(Plain::Get(key.clone()), echo.clone(), 2, 10));
     assert_eq!((harness.queue.weight(), harness.queue.bytes()), (keys.len(), 10 * keys.len()));
     harness.started();
     assert_eq!(echo.0.take(), [KEYS_MAX, 5]);
@@ -151,11 +157,37 @@ fn consecutive_gets_share_bounded_calls_and_keep_their_order() {
 fn get_behind_a_write_waits_alone_and_a_write_waits_for_a_run() {
     let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
     harness.keys(&["b"], true);
-    ["a", "b", "c", "d"].into_iter().for_each(|key| harness.queue.push_get(key.into(), echo.clone(), 2, 10));
+    ["a", "b", "c", "d"].into_iter().for_each(|key| harness.queue.push_plain(Plain::Get(key.into()), echo.clone(), 2, 10));
     harness.keys(&["d"], true);
     assert_eq!(harness.queue.waiting, 2);
     assert_eq!((harness.started(), echo.0.take()), (vec![0, 1], vec![1, 2]));
     harness.end(0);
     assert_eq!(echo.0.take(), [1]);
     assert_eq!(harness.responses()[1..], ["a", "b", "c", "d"].map(Response::bulk));
+}
+
+fn set(key: &'static str) -> Plain {
+    Plain::Set(ValueWrite { key: key.into(), value: "v".into(), ttl_ms: 0 })
+}
+
+#[test]
+fn sets_share_a_call_until_a_key_repeats_or_the_kind_changes() {
+    let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
+    for command in [set("a"), set("b"), set("c"), set("a"), set("d"), Plain::Get("e".into()), Plain::Get("d".into())] {
+        harness.queue.push_plain(command, echo.clone(), 2, 10);
+    }
+    assert_eq!(harness.queue.waiting, 2);
+    harness.started();
+    assert_eq!(echo.0.take(), [3, 1, 1, 1, 1]);
+    assert_eq!(harness.responses(), ["a", "b", "c", "a", "d", "e", "d"].map(Response::bulk));
+    assert_eq!((harness.queue.writers, harness.queue.weight(), harness.queue.projected_bytes()), (0, 0, 0));
+}
+
+#[test]
+fn sets_that_arrive_just_before_a_disconnect_still_run() {
+    let (mut harness, echo) = (Harness::default(), Rc::new(Echo::default()));
+    [set("a"), set("b"), Plain::Get("c".into())].into_iter().for_each(|it| harness.queue.push_plain(it, echo.clone(), 2, 10));
+    harness.queue.abandon();
+    harness.started();
+    assert_eq!((echo.0.take(), harness.queue.is_empty()), (vec![2], true));
 }

@@ -10,6 +10,7 @@ mod overload;
 mod reads;
 mod scans;
 mod sets;
+mod values;
 mod why;
 mod writes;
 

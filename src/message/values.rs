@@ -1,0 +1,111 @@
+//! Batches of whole values: a frontend's reads and writes, their brief replies, and the messages between peers.
+//!
+//! A [`Request`] or [`Reply`] takes four cache lines. With thousands in flight, moving them costs more than serving them.
+
+use super::{Body, Failure, Found, Get, OperationId, Put, Quorum, Reply, Request, Value};
+use crate::ring::PartitionId;
+use bytes::Bytes;
+
+/// The first protocol version with [`ValueMessage`].
+pub(crate) const PROTOCOL_VALUES: u16 = 5;
+
+/// A majority write of plain bytes, which supersedes the key's contents.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ValueWrite {
+    /// The key.
+    pub key: Bytes,
+    /// Its new value.
+    pub value: Bytes,
+    /// Milliseconds until the value expires; 0 for never.
+    pub ttl_ms: u64,
+}
+
+/// A reply without the versions, acks and expiry, for a caller that needs at most the value.
+#[derive(Clone, PartialEq, Debug)]
+pub enum BriefReply {
+    /// A value of plain bytes that hides no sibling.
+    Bytes(Bytes),
+    /// The key does not exist.
+    Missing,
+    /// The write has its quorum.
+    Written,
+    /// Any other reply, and one whose quorum includes a fallback node.
+    Other(Box<Reply>),
+}
+
+/// One peer's part in a batch of reads that another coordinates.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ValueMessage {
+    /// To an owner.
+    Queries(OperationId, Vec<ValueQuery>),
+    /// One for each query, in order. `None` if the owner cannot answer it at once.
+    Answers(OperationId, Vec<Option<ValueAnswer>>),
+}
+
+/// A question about an owner's replica.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ValueQuery {
+    /// The Merkle hash of a partition.
+    Partition(PartitionId),
+    /// The hash of a key's state.
+    Digest(Bytes),
+    /// The hash of a key's state, and its entry.
+    Entry(Bytes),
+}
+
+/// The state of a complete replica, all of which is durable.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ValueAnswer {
+    /// The hash that was requested; 0 for an absent key.
+    pub hash: u64,
+    /// The packed entry. Empty unless it was requested and the key exists.
+    pub entry: Bytes,
+}
+
+/// A majority read of a whole key, resolved by last-writer-wins.
+#[inline]
+pub(crate) fn value_read(key: Bytes) -> Get {
+    let (path, session) = Default::default();
+    Get { key, path, r: Quorum::Default, session, last_writer_wins: true, deadline_ms: 0, wants_context: false }
+}
+
+impl ValueWrite {
+    #[inline]
+    pub(crate) fn into_request(self) -> Request {
+        let ValueWrite { key, value, ttl_ms } = self;
+        Request::Put(Put {
+            key,
+            body: Body::Bytes(value),
+            context: Bytes::new(),
+            w: Quorum::Default,
+            deadline_ms: 0,
+            retry: None,
+            strict: false,
+            ttl_ms,
+            wants_context: false,
+        })
+    }
+}
+
+impl From<Failure> for BriefReply {
+    fn from(failure: Failure) -> BriefReply {
+        BriefReply::Other(Box::new(Reply::Failed(failure)))
+    }
+}
+
+impl BriefReply {
+    /// Moves what it needs out of `reply`, which must not be used afterwards.
+    #[inline]
+    pub fn take(reply: &mut Reply) -> BriefReply {
+        match reply {
+            Reply::Found(Found { value: Some(Value::Bytes(bytes)), hidden: 0, conflicts, stood_in: 0, .. })
+                if conflicts.is_empty() =>
+            {
+                BriefReply::Bytes(std::mem::take(bytes))
+            }
+            Reply::Missing(_) => BriefReply::Missing,
+            Reply::Written(receipt) if receipt.stood_in.is_empty() => BriefReply::Written,
+            other => BriefReply::Other(Box::new(std::mem::replace(other, Reply::Formed))),
+        }
+    }
+}

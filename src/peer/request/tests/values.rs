@@ -1,0 +1,163 @@
+//! A frontend's batches of reads and writes.
+
+use super::*;
+use crate::limits::{DIGEST_READ_IDLE_MS, VALUE_ANSWER_BYTES_MAX};
+use crate::membership::PROTOCOL;
+use crate::message::lock::LockId;
+use crate::message::values::{BriefReply, PROTOCOL_VALUES, ValueMessage, ValueQuery, ValueWrite};
+use bytes::Bytes;
+
+fn cluster(peers: usize, protocol: u16) -> TestCluster {
+    let mut cluster = TestCluster::new(peers);
+    cluster.protocol = protocol;
+    (0..peers).for_each(|node| cluster.connect(node));
+    cluster
+}
+
+fn keys(count: usize) -> Vec<Bytes> {
+    Vec::from_iter((0..count).map(|number| Bytes::from(format!("key {number}"))))
+}
+
+/// Delivers no message.
+fn begin(cluster: &mut TestCluster, node: usize, call: Call) -> u64 {
+    cluster.requests += 1;
+    cluster.step(node, Event::Call { from: Origin { client: 1, request: cluster.requests }, call });
+    cluster.requests
+}
+
+fn begin_writes(cluster: &mut TestCluster, node: usize, keys: &[Bytes], value: impl Fn(&Bytes) -> Bytes, ttl_ms: u64) -> u64 {
+    let writes = keys.iter().map(|key| ValueWrite { key: key.clone(), value: value(key), ttl_ms });
+    begin(cluster, node, Call::Writes(LockId(cluster.requests * 100), writes.collect()))
+}
+
+fn finish(cluster: &mut TestCluster, id: u64) -> Vec<BriefReply> {
+    cluster.run();
+    cluster.brief_replies.remove(&id).expect("no timer is needed")
+}
+
+/// Gives each key itself as its value.
+fn write(cluster: &mut TestCluster, node: usize, keys: &[Bytes]) {
+    let id = begin_writes(cluster, node, keys, Bytes::clone, 0);
+    assert_eq!(finish(cluster, id), vec![BriefReply::Written; keys.len()]);
+}
+
+fn read(cluster: &mut TestCluster, node: usize, keys: &[Bytes]) -> Vec<BriefReply> {
+    let id = begin(cluster, node, Call::Reads(keys.to_vec()));
+    finish(cluster, id)
+}
+
+fn values(keys: &[Bytes]) -> Vec<BriefReply> {
+    keys.iter().cloned().map(BriefReply::Bytes).collect()
+}
+
+/// The undelivered queries of a peer, by message.
+fn queries(cluster: &TestCluster, node: usize) -> Vec<Vec<ValueQuery>> {
+    let of_message = |(_, message): &(_, PeerMessage)| match message {
+        PeerMessage::Values(ValueMessage::Queries(_, queries)) => Some(queries.clone()),
+        _ => None,
+    };
+    cluster.machines[node].extensions.iter().filter_map(of_message).collect()
+}
+
+#[test]
+fn reads_at_any_peer_take_one_message_for_each_owner_and_none_between_owners() {
+    let (mut cluster, keys) = (cluster(9, PROTOCOL), keys(64));
+    write(&mut cluster, 3, &keys[..60]);
+    cluster.sent_log = Some(Vec::new());
+    let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
+    assert!((2..=8).contains(&queries(&cluster, 0).len()));
+    assert_eq!(finish(&mut cluster, id), [values(&keys[..60]), vec![BriefReply::Missing; 4]].concat());
+    assert_eq!((cluster.take_sent().len(), cluster.peer(0).load().operations), (0, 0));
+}
+
+#[test]
+fn owner_compares_keys_until_their_partition_is_idle() {
+    let (mut cluster, keys) = (cluster(3, PROTOCOL), keys(1));
+    write(&mut cluster, 0, &keys);
+    for is_idle in [false, true] {
+        let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
+        assert_eq!(matches!(queries(&cluster, 0).concat()[..], [ValueQuery::Partition(_)]), is_idle);
+        assert_eq!(finish(&mut cluster, id), values(&keys));
+        cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
+    }
+}
+
+#[test]
+fn stale_owner_is_outvoted_at_every_peer() {
+    for (stale, reader) in (0..3).flat_map(|stale| (0..4).map(move |reader| (stale, reader))) {
+        let (mut cluster, keys) = (cluster(4, PROTOCOL), keys(1));
+        let nodes = cluster.owners("key 0");
+        let (stale, writer) = (nodes[stale], nodes[(stale + 1) % 3]);
+        let old = begin_writes(&mut cluster, writer, &keys, |_| "old".into(), 0);
+        finish(&mut cluster, old);
+        cluster.filter = Box::new(move |to, message| to != stale || message.applies().is_empty());
+        write(&mut cluster, writer, &keys);
+        for _ in 0..8 {
+            assert_eq!(read(&mut cluster, nodes[reader], &keys), values(&keys));
+            cluster.now.monotonic_ms += DIGEST_READ_IDLE_MS;
+        }
+    }
+}
+
+#[test]
+fn other_peer_renders_documents_hides_expired_values_and_gets_large_ones() {
+    let (mut cluster, keys) = (cluster(4, PROTOCOL), keys(1));
+    let other = cluster.owners("key 0")[3];
+    let id = begin_writes(&mut cluster, other, &keys, Bytes::clone, 5);
+    finish(&mut cluster, id);
+    assert_eq!(read(&mut cluster, other, &keys), values(&keys));
+    cluster.now.wall_ms += 5;
+    assert_eq!(read(&mut cluster, other, &keys), [BriefReply::Missing]);
+    cluster.put(other, "key 0", r#"{"a":1}"#, &NONE);
+    let [BriefReply::Other(reply)] = &read(&mut cluster, other, &keys)[..] else { panic!("a document is not brief") };
+    assert!(matches!(&**reply, Reply::Found(found) if found.value == json(r#"{"a":1}"#)), "{reply:?}");
+    let large = Bytes::from(vec![7; VALUE_ANSWER_BYTES_MAX + 1]);
+    let id = begin_writes(&mut cluster, other, &keys, |_| large.clone(), 0);
+    finish(&mut cluster, id);
+    assert!(read(&mut cluster, other, &keys) == [BriefReply::Bytes(large)]);
+}
+
+#[test]
+fn older_peers_get_ordinary_requests() {
+    let (mut cluster, keys) = (cluster(5, PROTOCOL_VALUES - 1), keys(20));
+    write(&mut cluster, 0, &keys);
+    let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
+    assert!(queries(&cluster, 0).is_empty());
+    assert_eq!(finish(&mut cluster, id), values(&keys));
+}
+
+#[test]
+fn reads_outlive_lost_queries_and_a_lost_owner() {
+    for loses_link in [false, true] {
+        let (mut cluster, keys) = (cluster(5, PROTOCOL), keys(20));
+        write(&mut cluster, 0, &keys);
+        let id = begin(&mut cluster, 0, Call::Reads(keys.clone()));
+        let (to, _) = cluster.machines[0].extensions.remove(0);
+        let silent = (0..5).find(|node| cluster.id(*node) == to[0]).unwrap();
+        if loses_link {
+            cluster.kill(silent)
+        } else {
+            cluster.wait(100)
+        }
+        assert_eq!(finish(&mut cluster, id), values(&keys));
+        assert_eq!(cluster.peer(0).load().operations, 0);
+    }
+}
+
+#[test]
+fn batches_that_want_each_others_locks_end_and_release_them() {
+    let (mut cluster, keys) = (cluster(4, PROTOCOL), keys(20));
+    let ids = [0, 1, 2, 3].map(|node| begin_writes(&mut cluster, node, &keys, Bytes::clone, 0));
+    ids.into_iter().for_each(|id| assert_eq!(finish(&mut cluster, id), vec![BriefReply::Written; 20]));
+    (0..4).for_each(|node| assert_eq!((cluster.peer(node).locks_in_use(), cluster.peer(node).unordered_commands()), (0, 0)));
+}
+
+#[test]
+fn invalid_key_fails_only_its_own_request() {
+    let mut cluster = cluster(3, PROTOCOL);
+    let keys = [Bytes::new(), "k".into()];
+    let id = begin_writes(&mut cluster, 0, &keys, Bytes::clone, 0);
+    assert!(matches!(finish(&mut cluster, id)[..], [BriefReply::Other(_), BriefReply::Written]));
+    assert!(matches!(read(&mut cluster, 0, &keys)[..], [BriefReply::Other(_), BriefReply::Bytes(_)]));
+    assert_eq!(read(&mut cluster, 0, &[]), []);
+}
