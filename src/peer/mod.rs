@@ -336,6 +336,11 @@ impl Peer {
         self.locks.len()
     }
 
+    /// The calls of which only some requests have ended, each with the number of the others.
+    pub(crate) fn partly_ended_calls(&self) -> impl Iterator<Item = (Origin, usize)> {
+        self.env.outgoing.groups.partly_ended()
+    }
+
     /// The key of a large collection that the last batch had to process whole.
     #[inline]
     pub(crate) fn take_costly_key(&mut self) -> Option<Bytes> {

@@ -72,6 +72,13 @@ impl Completions {
         self.ports[usize::from(port)].unsent.push((request, completion));
     }
 
+    /// Tells a call's port that only this many of its requests are still running.
+    pub(super) fn push_partial(&mut self, to: Origin, running: usize) {
+        if let Some(Recipient::Call(port)) = Recipient::of(to) {
+            self.ports[usize::from(port)].unsent.push((to.request, Completion::Partial(running)));
+        }
+    }
+
     /// Hands each port its completions.
     pub(super) fn flush(&mut self) {
         for Outlet { port, unsent } in self.ports.iter_mut().filter(|outlet| !outlet.unsent.is_empty()) {

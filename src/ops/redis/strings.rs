@@ -18,6 +18,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
+/// The calls that a large MSET has in flight, so that one slow key does not hold up all later ones.
+const MSET_CALLS: usize = 4;
+
 /// `GET key`.
 pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     text_reply(db.get(&args[1]).await?)
@@ -133,12 +136,14 @@ pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
         |(key, value): &(&Bytes, &Bytes)| db.reads_plainly(key) && !is_internal_key(key) && value.len() <= limits::VALUE_BYTES_MAX;
     let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(&args[1..], "mset")?.into_iter().partition(is_plain);
     let mut failures = Failures::default();
-    for pairs in plain.chunks(RESP_CONCURRENT_KEYS) {
-        let writes = pairs.iter().map(|&(key, value)| ValueWrite { key: key.clone(), value: value.clone(), ttl_ms: 0 });
-        for response in db.put_all(writes.collect()).await {
-            failures.record(if matches!(response, Response::Error(_)) { Err(response) } else { Ok(()) });
-        }
-    }
+    let write = |&(key, value): &(&Bytes, &Bytes)| ValueWrite { key: key.clone(), value: value.clone(), ttl_ms: 0 };
+    let calls = plain.chunks(RESP_CONCURRENT_KEYS / MSET_CALLS).map(|pairs| db.put_all(pairs.iter().map(write).collect()));
+    for_each_concurrent(MSET_CALLS, calls, |_, responses| {
+        responses
+            .into_iter()
+            .all(|response| failures.record(if let Response::Error(_) = response { Err(response) } else { Ok(()) }))
+    })
+    .await;
     let others = others.into_iter().map(|(key, value)| put(db, key, value, Expiry::Never));
     for_each_concurrent(RESP_CONCURRENT_KEYS, others, |_, done| failures.record(done)).await;
     failures.outcome(Response::OK)

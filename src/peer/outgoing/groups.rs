@@ -51,6 +51,11 @@ impl Groups {
         (0..count as u32).map(move |index| Part { group, index })
     }
 
+    /// The calls of which only some requests have ended, each with the number of the others.
+    pub fn partly_ended(&self) -> impl Iterator<Item = (Origin, usize)> {
+        self.open.values().filter(|group| group.missing < group.replies.len()).map(|group| (group.to, group.missing))
+    }
+
     /// Records a reply that holds once the WAL is durable up to `after`. Responds to the call if that was its last.
     #[inline]
     pub fn reply(&mut self, to: Part, reply: BriefReply, after: Lsn, outbox: &mut Vec<Effect>) {

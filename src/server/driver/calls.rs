@@ -115,6 +115,16 @@ impl Driver {
         self.signals.request_flush();
     }
 
+    /// Frees the places that ended requests have in their lanes. Otherwise a few writes that wait for a frozen peer would, with the
+    /// rest of their calls, keep out all others.
+    pub(super) fn report_partial_calls(&mut self) {
+        for (origin, running) in self.peer.partly_ended_calls() {
+            if let Some(to) = self.request_metrics.client_origin(origin) {
+                self.frontends.completions.push_partial(to, running);
+            }
+        }
+    }
+
     /// Passes a response to its caller. May move out of `response`, which must not be used afterwards.
     pub(super) fn deliver(&mut self, to: Origin, response: &mut Response) {
         if let Some(recipient) = Recipient::of(to) {

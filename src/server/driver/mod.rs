@@ -76,6 +76,8 @@ pub(super) struct Driver {
     link_queue_bytes_max: usize,
     /// When resident memory was last measured, in monotonic milliseconds.
     measured_ms: u64,
+    /// The same for the last report of calls that have partly ended.
+    reported_ms: u64,
     /// Bytes of unsent responses and of partially received frames, across all clients.
     pub(super) unsent: BufferBudget,
     pub(super) partial_frames: BufferBudget,
@@ -154,6 +156,7 @@ impl Driver {
             logged_refusals: BTreeSet::new(),
             link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit.max(2 * limits::FRAME_BYTES_MAX)),
             measured_ms: 0,
+            reported_ms: 0,
             unsent: BufferBudget::with_limit(limits::UNSENT_BYTES_MAX.min(limit)),
             partial_frames: BufferBudget::with_limit(limits::PARTIAL_FRAMES_BYTES_MAX.min(limit)),
         }
@@ -175,12 +178,16 @@ impl Driver {
         for connection in self.unflushed.drain(..) {
             connection.flush();
         }
+        let now_ms = self.clock.now().monotonic_ms;
+        if now_ms >= self.reported_ms + PARTIAL_REPORT_INTERVAL_MS {
+            self.reported_ms = now_ms;
+            self.report_partial_calls();
+        }
         self.frontends.completions.flush();
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.partial_frames.bytes() + links;
         let streams = self.frontends.objects().fit_budget(self.peer.store().resources().memory_free as usize);
         self.peer.set_memory_overhead(limits::MEMORY_BYTES_BASELINE + connections + streams);
-        let now_ms = self.clock.now().monotonic_ms;
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
             self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
@@ -372,6 +379,9 @@ pub(super) fn buffer_limit(memory_bytes: usize) -> usize {
 
 /// Interval between measurements of resident memory. The allocator takes about this long to return freed memory.
 const MEMORY_SAMPLE_INTERVAL_MS: u64 = 1_000;
+
+/// Interval between reports of calls that have partly ended. Heartbeats cause a flush at least this often.
+const PARTIAL_REPORT_INTERVAL_MS: u64 = 100;
 
 /// Approximate upper bound on the memory of an idle client connection.
 const CONNECTION_BYTES: usize = 24 << 10;

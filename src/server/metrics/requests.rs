@@ -245,6 +245,11 @@ impl RequestMetrics {
         origins.filter_map(|origin| self.in_flight.get(slot_key(origin.request))).for_each(|tracked| prefetch(&tracked.key));
     }
 
+    /// The client's own origin for one that [`RequestMetrics::begin`] has returned, unless it has disconnected.
+    pub(in crate::server) fn client_origin(&self, origin: Origin) -> Option<Origin> {
+        self.in_flight.get(slot_key(origin.request)).map(|tracked| tracked.from)
+    }
+
     /// Records that the response is ready but may have to wait for local durability.
     pub(in crate::server) fn mark_ready(&mut self, origin: Origin) {
         if is_tracked(origin)
@@ -313,6 +318,7 @@ impl RequestMetrics {
                 let (took_ms, quorum_ms) = (elapsed / 1_000_000, quorum / 1_000_000);
                 tracing::warn!(
                     request = %id, door = frontend, kind, key = %display_key(&key), outcome, took_ms, quorum_ms,
+                    batch = (count > 1).then_some(count),
                     "slow request"
                 );
             }

@@ -274,6 +274,10 @@ impl State {
             let Stage::Running(weight, sent) = slot.stage else { continue };
             let lane = &mut self.lanes[usize::from(slot.lane)];
             lane.running -= weight;
+            if let Completion::Partial(weight) = completion {
+                (lane.running, slot.stage) = (lane.running + weight, Stage::Running(weight, sent));
+                continue;
+            }
             if let Some(((sent_at, ahead), window)) = sent.zip(lane.window.as_mut()) {
                 window.record(sent_at.elapsed(), ahead);
                 lane.running_max = window.size();

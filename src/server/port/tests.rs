@@ -192,3 +192,18 @@ fn a_query_outlives_a_disconnection_but_not_the_port() {
     assert_eq!(unanswered.as_mut().poll(context), Poll::Ready(None));
     assert_eq!(Box::pin(port.query(Query::Metrics)).as_mut().poll(context), Poll::Ready(None));
 }
+
+#[test]
+fn requests_that_have_ended_leave_their_lane_before_their_call_does() {
+    let (port, caller) = (Port::default(), Arc::new(Task::default()));
+    let limited = port.add_lane(3);
+    let mut batch = port.submit(limited, "batch", Work::Call(Box::new(Call::Reads(vec!["k".into(); 3]))));
+    let _others = ["a", "b", "c"].map(|name| submit(&port, limited, name));
+    let (names, ids) = admit(&port);
+    assert_eq!(names, ["batch"]);
+    port.complete(&mut vec![(ids[0], Completion::Partial(1))]);
+    assert_eq!(admit(&port).0, ["a", "b"]);
+    assert!(poll(&mut batch, &caller).is_pending());
+    complete(&port, ids[0]);
+    assert_eq!(admit(&port).0, ["c"]);
+}

@@ -25,6 +25,8 @@ pub(in crate::server) enum Work {
 pub(in crate::server) enum Completion {
     Response(Box<Response>),
     Brief(BriefReply),
+    /// It has not ended, but now counts as only this many requests. The caller does not see this.
+    Partial(usize),
     /// It never reached the peer.
     Rejected,
     /// It reached the peer, which will not respond.

@@ -16,6 +16,8 @@ const NO_ANSWER: u8 = 0;
 const ANSWER: u8 = 1;
 /// A tag, a hash and a length.
 const ANSWER_BYTES: usize = 13;
+/// The entries of a larger frame are copied, since one that waits for a slow client would keep all of it in memory.
+const SHARED_BYTES_MAX: usize = 16 << 10;
 
 /// Appends queries or answers to a send buffer. Requires: no key is longer than 65,535 bytes.
 ///
@@ -74,7 +76,8 @@ pub fn decode_values(frame: &Frame) -> Result<ValueMessage, ExtensionError> {
     let (operation, is_answer) = positional::parse(body).map_err(|what| invalid(&what))?;
     let (operation, payload) = (OperationId(operation), Bytes::copy_from_slice(payload));
     let message = if is_answer {
-        decode_records(payload, take_answer).map(|answers| ValueMessage::Answers(operation, answers))
+        let is_shared = payload.len() <= SHARED_BYTES_MAX;
+        decode_records(payload, |rest| take_answer(rest, is_shared)).map(|answers| ValueMessage::Answers(operation, answers))
     } else {
         decode_records(payload, take_query).map(|queries| ValueMessage::Queries(operation, queries))
     };
@@ -100,12 +103,13 @@ fn take_query(payload: &mut Bytes) -> Option<ValueQuery> {
 }
 
 #[inline]
-fn take_answer(payload: &mut Bytes) -> Option<Option<ValueAnswer>> {
+fn take_answer(payload: &mut Bytes, is_shared: bool) -> Option<Option<ValueAnswer>> {
     match payload.try_get_u8().ok()? {
         NO_ANSWER => Some(None),
         ANSWER => {
             let (hash, length) = (payload.try_get_u64().ok()?, payload.try_get_u32().ok()?);
-            take_bytes(payload, length as usize).map(|entry| Some(ValueAnswer { hash, entry }))
+            let entry = take_bytes(payload, length as usize)?;
+            Some(Some(ValueAnswer { hash, entry: if is_shared { entry } else { Bytes::copy_from_slice(&entry) } }))
         }
         _ => None,
     }
