@@ -427,6 +427,10 @@ pub enum Rule {
     ValueHashesUnread = 202,
     /// A batch of reads is served from the local replica although the other owners have a different hash.
     OwnValueHashUnread = 203,
+    /// A script that is stopped keeps its earlier writes.
+    AbortedScriptWrites = 204,
+    /// The commit of a script requires only the types of its keys.
+    ScriptGuardsTypes = 205,
 }
 
 impl Rule {
@@ -632,6 +636,8 @@ impl Rule {
         ("hint_deltas_ignored", "storage", Rule::HintDeltasIgnored),
         ("value_hashes_unread", "peer", Rule::ValueHashesUnread),
         ("own_value_hash_unread", "peer", Rule::OwnValueHashUnread),
+        ("aborted_script_writes", "ops", Rule::AbortedScriptWrites),
+        ("script_guards_types", "ops", Rule::ScriptGuardsTypes),
     ];
 }
 

@@ -19,6 +19,7 @@ mod objects;
 mod ordering;
 mod races;
 mod samples;
+mod scripts;
 mod threads;
 
 use crate::harness;
@@ -158,14 +159,14 @@ async fn check_unsupported_commands(address: &str) {
         ("SETRANGE a 0 x", "SET IFEQ"),
         ("SET a 1 IFDEQ 0", "digests"),
         ("DELEX a IFDNE 0", "digests"),
-        ("INCRBYFLOAT a 1.5", "smallest unit"),
-        ("EVAL x 0", "scripts are not supported"),
+        ("EVAL x 0", "--resp-allow scripts"),
+        ("FCALL f 0", "use EVAL"),
         ("BLPOP a 0", "lists and streams"),
         ("HEXPIRE a 1 FIELDS 1 b", "EXPIRE the hash"),
         ("JSON.ARRAPPEND a $ 1", "JSON.SET"),
         ("XADD a * b c", "lists and streams"),
         ("ZADD a 1 b", "sorted sets"),
-        ("RENAME a b", "GET the value"),
+        ("COPY a b", "GET the value"),
         ("SUBSCRIBE a", "message broker"),
         ("FLUSHALL", "--resp-allow flush"),
         ("CLUSTER SLOTS", "cluster support disabled"),

@@ -86,7 +86,7 @@ pub struct PeerOptions {
     /// Address of the Redis (RESP) listener
     #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
     pub resp: Option<String>,
-    /// Non-atomic Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL)
+    /// Optional Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL), scripts (Lua)
     #[arg(long, env = "HENGE_RESP_ALLOW", value_name = "FEATURE,...", value_delimiter = ',')]
     #[arg(help_heading = "HTTP and Redis frontends")]
     #[serde(deserialize_with = "deserialize_list")]

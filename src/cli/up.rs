@@ -67,7 +67,7 @@ pub struct Args {
     /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
     http_allowed_hosts: Vec<AllowedHost>,
-    /// Non-atomic Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL)
+    /// Optional Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL), scripts (Lua)
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', help_heading = "Network")]
     resp_allow: Vec<resp::Feature>,
     /// Makes Redis commands on keys with this prefix linearizable also under faults; they then need a majority. Repeatable; "" for all

@@ -56,3 +56,27 @@ pub const RESP_COUNTED_KEYS_MAX: usize = 10_000;
 pub const RESP_DISCARD_ARG_BYTES_MAX: usize = 512 << 20;
 /// Maximum arguments in an oversized command that is skipped with an error response. A larger count is a protocol error.
 pub const RESP_DISCARD_ARGS_MAX: usize = 16 << 20;
+/// The longest script, in bytes. It is compiled without yielding.
+pub(crate) const RESP_SCRIPT_BYTES_MAX: usize = 128 << 10;
+/// The most `and`, `or`, `elseif` and `break` in a script. Compiling them takes quadratic time.
+pub(crate) const RESP_SCRIPT_BRANCHES_MAX: usize = 2_048;
+/// Memory of a peer's cached scripts, in bytes.
+pub(crate) const RESP_SCRIPT_CACHE_BYTES_MAX: usize = 8 << 20;
+/// Memory of one running script, in bytes, including its arguments. Also the limit for each value that it passes to the host.
+pub(crate) const RESP_SCRIPT_MEMORY_MAX: usize = 16 << 20;
+/// The time for which one script may run, in milliseconds. It holds the locks of its keys for about twice as long.
+pub(crate) const RESP_SCRIPT_RUN_MS_MAX: u64 = 300;
+/// Long scripts wait for their turns until this long after their block began, in milliseconds: well before its locks are lost.
+pub(crate) const RESP_SCRIPT_WAIT_MS_MAX: u64 = 2_000;
+/// The most long scripts that wait for a turn on one thread.
+pub(crate) const RESP_SUSPENDED_SCRIPTS_MAX: usize = 64;
+/// Their memory together, in bytes.
+pub(crate) const RESP_SUSPENDED_BYTES_MAX: usize = 24 << 20;
+/// The steps of one pattern search, which runs without yielding. Enough to scan the largest value.
+pub(crate) const RESP_SCRIPT_PATTERN_STEPS_MAX: usize = 4 << 20;
+/// The deepest nesting of a script's result.
+pub(crate) const RESP_SCRIPT_DEPTH_MAX: usize = 128;
+/// The longest string that a script may build, in bytes. One comparison of two cannot be interrupted, and takes up to 40 ns a byte.
+pub(crate) const RESP_SCRIPT_STRING_BYTES_MAX: usize = 2 << 20;
+/// A script's error or status is cut to this many bytes.
+pub(crate) const RESP_SCRIPT_LINE_BYTES_MAX: usize = 4 << 10;

@@ -22,6 +22,12 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("atomic only within a hash tag", "MSETNX a v {g}h v", ":1", "-CROSSSLOT "),
     ("atomic only within a hash tag", "WATCH a {g}h", "+OK", "-CROSSSLOT "),
     ("atomic only within a hash tag", "WATCH a; MULTI; SET {g}h v; EXEC", "[+OK]", "-CROSSSLOT "),
+    ("atomic only within a hash tag", "SET a v; RENAME a {g}h", "+OK", "-CROSSSLOT "),
+    ("atomic only within a hash tag", "EVAL return(1) 2 a {g}h", ":1", "-CROSSSLOT "),
+    ("scripts declare their keys", "EVAL return(redis.call('GET','a')) 0", "nil", "-ERR the script accessed the undeclared key"),
+    ("scripts lack some libraries", "EVAL return(type(cmsgpack)) 0", "table", "-ERR user_script:1: Script attempted to access"),
+    ("scripts lack some libraries", "EVAL return(type(loadstring)) 0", "function", "-ERR user_script:1: Script attempted to access"),
+    ("scripts see replies in RESP 2", "EVAL redis.setresp(3) 0", "nil", "-ERR redis.setresp supports only"),
     ("a block has one token", "MULTI; AUTH default x", "+QUEUED", "-ERR Command not allowed inside a transaction"),
     ("watches compare versions", "WATCH a; SET a v; DEL a; MULTI; PING; EXEC", "nil", "[+PONG]"),
     ("hashes are documents", "HSET a f v; GET a", "-WRONGTYPE", "{\"f\":\"v\"}"),
@@ -73,6 +79,7 @@ const TEMPLATES: &[&str] = &[
     "APPEND $key $integer", "GETDEL $key", "GETEX $key PERSIST|persist|KEEPTTL|EX", "GETEX $key EX|PX $duration",
     "GETEX $key EXAT $seconds", "MSETNX {g}h $value {g}h|{g}i $value", "EXPIRE|PEXPIRE $key $duration NX|XX",
     "EXPIREAT $key $seconds NX|XX|GT|lt", "PEXPIREAT $key $millis NX|XX|GT|LT XX|GT|LT|x",
+    "INCRBYFLOAT $key $float", "RENAME|RENAMENX {g}h|{g}i {g}h|{g}i",
 ];
 
 /// Commands on hashes, and those of the others that treat a hash as Redis does.
@@ -83,7 +90,7 @@ const HASH_TEMPLATES: &[&str] = &[
     "HINCRBY $key $member $integer", "HINCRBY $key m 1|-5", "HLEN|TYPE|EXISTS|PERSIST $key", "HGETALL|HKEYS|HVALS $key",
     "HSCAN $key 0|x MATCH $pattern", "HSCAN $key 0 COUNT|x 1000|0|x", "SCAN 0 COUNT 1000 TYPE string|HASH", "DEL|DEL|INCR $key",
     "SET $key $value NX|XX|KEEPTTL", "SADD|SREM|SISMEMBER $key $member", "EXPIRE $key $duration", "PEXPIREAT $key $millis",
-    "EXPIREAT $key $seconds NX|GT",
+    "EXPIREAT $key $seconds NX|GT", "HINCRBYFLOAT $key m $float", "RENAME {g}h|{g}i {g}h|{g}i",
 ];
 
 /// Parts of the templates whose replies are not exact, and so cannot be compared inside the reply of EXEC.
@@ -95,6 +102,7 @@ fn choices(word: &'static str) -> Vec<&'static str> {
         "$value" => "v|''|hello-world|{\"a\":1.0}|é\r\n\0|\u{feff}[]",
         "$member" => "m|''|0|00|a.b|a/b|*|\\|\"|é\0",
         "$integer" => "0|1|2|-1|-2|-100|-200|100|9223372036854775807|-9223372036854775808|9223372036854775808|01|-0|+1|1.0|''",
+        "$float" => "1|-1|0.1|0.2|-0.7|1e3|2.5E-3|.5|+1.|1e18|123456789.123456789|inf|nan|1e|x|''",
         "$duration" => "5000000|7000001|9000500|0|-1|-5000|05000000|+5000000|1e9|''|9223372036854775807|-9223372036854775808",
         "$seconds" => "4000000000|4000000001|4100000000|1|1000000000|0|-1|04000000000|9223372036854776|-9223372036854776",
         "$millis" => "4000000000001|4000000000499|4000000000500|1|1000000000000|0|-1|-0|9223372036854775808|-9223372036854775808",
@@ -140,6 +148,13 @@ const SCRIPTS: &[&str] = &[
     "HSET a f v; WATCH a; HDEL a x; MULTI; HLEN a; EXEC; WATCH a; EXPIRE a 5000; MULTI; EXEC; WATCH a; DEL a; UNWATCH; MULTI; EXEC",
     "INCR {g}h; WATCH {g}h {g}i; INCR {g}h; MULTI; SET {g}i v; EXEC; WATCH {g}h; MULTI; INCR {g}h; SET {g}i v; EXEC",
     "SET a v; SADD {g}h m; FLUSHDB x; FLUSHDB SYNC x; FLUSHDB; DBSIZE; HSET a f v; FLUSHALL async; MULTI; SET a v; FLUSHDB; DBSIZE; EXEC",
+    "SCRIPT FLUSH; EVALSHA 01 0; SCRIPT LOAD return; SCRIPT EXISTS 63143b6f8007b98c53ca2149822777b3566f9241 x; SCRIPT FLUSH x",
+    "SCRIPT LOAD return; EVALSHA 63143B6F8007B98C53CA2149822777B3566F9241 0; EVALSHA_RO 63143b6f8007b98c53ca2149822777b3566f9241 0",
+    "EVAL return -1; EVAL return 2 a; EVAL return x; EVAL_RO return(redis.call('SET',KEYS[1],1)) 1 a; EVAL_RO return(1) 0; SCRIPT KILL",
+    "MULTI; SET a 1; EVAL return(redis.call('INCR',KEYS[1])) 1 a; EVAL error('x') 0; EVALSHA 01 0; GET a; EXEC",
+    "INCRBYFLOAT a 0.1; INCRBYFLOAT a 0.2; PEXPIREAT a 4000000000001; INCRBYFLOAT a -0.3; INCR a; HINCRBYFLOAT {g}h f 1e2",
+    "INCR {g}h; PEXPIREAT {g}h 4000000000001; SADD {g}i m; RENAMENX {g}h {g}i; RENAME {g}h {g}i; RENAMENX {g}i {g}h; INCR {g}h",
+    "SADD {g}h m n; SADD {g}i o; PEXPIREAT {g}i 4000000000001; RENAME {g}h {g}i; HSET {g}h f v; RENAME {g}h {g}i; RENAME {g}h {g}i",
     "INCRBY a 9223372036854775807; INCR a; DECR a; DECRBY a -9223372036854775808; DEL a; INCRBY a -9223372036854775808; DECR a",
 ];
 
@@ -167,7 +182,7 @@ impl Pair {
             return None;
         }
         // With four peers some keys are coordinated locally and others are forwarded.
-        let arguments = [&["--sync", "never", "--resp-allow", "batch-multi,flush"], arguments].concat();
+        let arguments = [&["--sync", "never", "--resp-allow", "batch-multi,flush,scripts"], arguments].concat();
         let (cluster, addresses) = resp_cluster(name, 4, &arguments).await;
         let port = free_ports(1).to_string();
         let mut command = Command::new("redis-server");
@@ -288,6 +303,21 @@ impl Pair {
         }
     }
 
+    /// Runs each line of `scripts.txt` on two keys and two arguments. The details of an error that start with `~` may differ.
+    async fn check_lua(&mut self, resp3: bool) {
+        for line in include_str!("scripts.txt").lines().filter(|line| !line.is_empty() && !line.starts_with("--")) {
+            self.reset(resp3).await;
+            let source = line.trim_start_matches('~').replace('¶', "\n");
+            let args = ["EVAL", &source, "2", "{g}h", "{g}i", "10", "a b"];
+            let (redis, henge) = tokio::join!(self.redis.call_args(&args), self.henge.call_args(&args));
+            let is_same_kind = line.starts_with('~') && is_error(&redis) && redis.split(' ').next() == henge.split(' ').next();
+            self.expect(redis == henge || is_same_kind, line, (redis, henge));
+            for probe in ["TYPE {g}h", "MGET {g}h {g}i"].into_iter().take(if line.contains("'hset'") { 1 } else { 2 }) {
+                self.compare(probe).await;
+            }
+        }
+    }
+
     /// Sends one word too few and, if the arity is fixed, one too many.
     async fn check_arity(&mut self, name: &str) {
         let info = self.redis.call(&format!("COMMAND INFO {name}")).await;
@@ -383,6 +413,14 @@ async fn every_supported_command_behaves_as_in_redis_on_linearizable_keys() {
     if let Some(pair) = Pair::start("resp-differential-linearizable", &["--resp-linearizable", ""]).await {
         check_every_command(pair).await;
     }
+}
+
+#[tokio::test]
+async fn scripts_convert_format_and_fail_as_in_redis() {
+    let Some(mut pair) = Pair::start("resp-differential-lua", &[]).await else { return };
+    pair.check_lua(false).await;
+    pair.check_lua(true).await;
+    assert!(pair.mismatches.is_empty(), "{}", pair.mismatches.join("\n"));
 }
 
 #[tokio::test]

@@ -6,10 +6,10 @@ use std::process::Command;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// Runs a script in this folder with the URL of a peer.
+/// Runs a script in this folder with the URLs of three peers.
 async fn run(name: &str, interpreter: &str, script: &str) {
-    let (cluster, addresses) = resp_cluster(name, 3, &["--resp-allow", "batch-multi,flush", "--sync", "never"]).await;
-    let arguments = [format!("{ROOT}/tests/resp/{script}"), format!("redis://{}", addresses[0])];
+    let (cluster, addresses) = resp_cluster(name, 3, &["--resp-allow", "batch-multi,flush,scripts", "--sync", "never"]).await;
+    let arguments = [format!("{ROOT}/tests/resp/{script}")].into_iter().chain(addresses.iter().map(|it| format!("redis://{it}")));
     let output = process::run(Command::new(interpreter).args(arguments)).await;
     assert_eq!((output.code, output.stdout.trim()), (Some(0), "ok"), "{output:?}");
     cluster.check_events();
@@ -26,5 +26,19 @@ async fn django_and_redis_py_work() {
 async fn node_redis_works() {
     if tools::available("node", &["-e", "require.resolve(process.argv[1])", &format!("{ROOT}/target/node/node_modules/redis")]) {
         run("resp-node", "node", "node_app.mjs").await;
+    }
+}
+
+#[tokio::test]
+async fn python_locks_and_rate_limiters_are_exact() {
+    if tools::available("python3", &["-c", "import django_ratelimit, django_redis, limits"]) {
+        run("resp-python-limits", "python3", "python_limits.py").await;
+    }
+}
+
+#[tokio::test]
+async fn node_locks_and_rate_limiters_are_exact() {
+    if tools::available("node", &["-e", "require.resolve(process.argv[1])", &format!("{ROOT}/target/node/node_modules/redlock")]) {
+        run("resp-node-limits", "node", "node_limits.mjs").await;
     }
 }

@@ -37,6 +37,7 @@ const WRITES: &[&str] = &[
     "SADD # new own@", "SADD # old", "SREM # old new",
     "HSET # old @ new @", "HMSET # own@ v", "HSETNX # new 1@", "HINCRBY # old @000", "HDEL # old new",
     r#"JSON.SET # $ {"old":@}"#, "JSON.SET # $.new @ NX", "JSON.DEL # $.old", "JSON.DEL #",
+    "INCRBYFLOAT # @.5", "HINCRBYFLOAT # old @.5", "RENAME # {#}@", "RENAMENX # {#}n",
     "MULTI; INCR #; EXPIRE # 8@00000 NX; EXEC", "MULTI; INCR #; EXPIRE # 9@00000; EXEC", "MULTI; DEL #; SADD # block@; EXEC",
     "MULTI; HSET # old 2@; PERSIST #; EXEC", "MULTI; INCR {#}n; TYPE #; SET # g@; EXEC",
 ];

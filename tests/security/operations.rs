@@ -84,6 +84,10 @@ const RESP: &[(Need, &str)] = &[
     (Need::Read, "json.get a:d, watch a:k"),
     // These peers do not allow flushing. tests/resp/multi.rs checks its rights, and those of queued commands.
     (Need::AnyToken, "multi, exec, discard, unwatch, flushdb, flushall"),
+    // Nor do they allow scripts. tests/resp/scripts.rs checks the rights of their commands.
+    (Need::AnyToken, "script flush"),
+    (Need::Read, "eval x 1 a:k, eval_ro x 1 a:k, evalsha x 1 a:k, evalsha_ro x 1 a:k"),
+    (Need::Write, "incrbyfloat a:f 1, hincrbyfloat a:h g 1, rename both:{t} a:{t}, renamenx a:{t} both:{t}"),
     (Need::Write, "hset a:h f 1, hmset a:h f 1, hsetnx a:h g 1, hincrby a:h f 1, hdel a:h f, json.set a:j $ 1, json.del a:j"),
     (Need::ReadAll, "dbsize, scan 0, scan 0 match a*, keys *, keys [a]:*"),
     (Need::Write, "set a:k 1, setex a:k 99 1, psetex a:k 99000 1, setnx a:k 1, getset a:k 1, append a:k 1, getex a:k ex 99"),

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 132] = [
+    const QUICK: [&str; 134] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -209,6 +209,8 @@ mod enabled {
         "lock_digest_unread",
         "value_hashes_unread",
         "own_value_hash_unread",
+        "aborted_script_writes",
+        "script_guards_types",
         "lock_server_clock_stale",
         "unconfirmed_snapshot",
         "impaired_owner_chosen",

@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 109] = [
+pub const DIRECTED: [Directed; 111] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -70,6 +70,8 @@ pub const DIRECTED: [Directed; 109] = [
     Directed { rule: Rule::LockWithoutClock, name: "a stale owner has a slow clock", run: ordering::stale_owner_with_slow_clock },
     Directed { rule: Rule::ValueHashesUnread, name: "a peer reads from a stale owner", run: ordering::reads_beside_a_stale_owner },
     Directed { rule: Rule::OwnValueHashUnread, name: "a stale owner reads", run: ordering::reads_beside_a_stale_owner },
+    Directed { rule: Rule::AbortedScriptWrites, name: "a script is stopped", run: ordering::scripts_race },
+    Directed { rule: Rule::ScriptGuardsTypes, name: "scripts race", run: ordering::scripts_race },
     Directed { rule: Rule::LockDigestUnread, name: "a stale owner has a slow clock", run: ordering::stale_owner_with_slow_clock },
     Directed { rule: Rule::UnconfirmedSnapshot, name: "blocks run at a stale owner", run: ordering::blocks_at_a_stale_owner },
     Directed { rule: Rule::LockFirstKeyOnly, name: "a block races on each of its keys", run: ordering::block_races_on_each_key },

@@ -14,6 +14,7 @@ use crate::plan::redis::RedisPlan;
 use crate::plan::ring::RingPlan;
 use crate::workload::redis::Request;
 use crate::workload::redis::races::Group;
+use crate::workload::redis::scripts::{FAIL, MIRROR, TRESPASS};
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::tasks::Promise;
@@ -127,6 +128,19 @@ pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<V
         race(&mut world, PLAIN, &[(stale, next)]);
         race(&mut world, PLAIN, &[(first, "GET $;PTTL $;GET %")]);
     }
+    finish(world)
+}
+
+/// Scripts start together at all peers, some of which fail or are stopped between others that share their commit.
+pub(super) fn scripts_race(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start(plan(seed, true), print_trace);
+    let [mirror, fail, trespass] =
+        [format!("EVAL {MIRROR} 2 $ %"), format!("EVAL {FAIL} 2 $ % 50"), format!("EVAL {TRESPASS} 2 $ % 70")];
+    race(&mut world, PLAIN, &[(0, "SET $ 1"), (0, "SET % 1")]);
+    race(&mut world, PLAIN, &[0, 1, 2, 3, 4, 4].map(|peer| (peer, &mirror[..])));
+    race(&mut world, PLAIN, &[(4, &mirror), (4, &trespass), (4, &mirror), (4, &fail), (3, &mirror)]);
+    race(&mut world, PLAIN, &[(0, &trespass)]);
+    race(&mut world, PLAIN, &[(1, "GET $;GET %")]);
     finish(world)
 }
 

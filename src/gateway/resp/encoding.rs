@@ -18,7 +18,8 @@ impl Response {
     pub(super) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
         match self {
             Response::Simple(text) => put_line(out, b'+', text.as_bytes()),
-            Response::Error(text) => put_error(out, text),
+            Response::Status(text) => put_text_line(out, b'+', text),
+            Response::Error(text) => put_text_line(out, b'-', text),
             Response::Integer(number) => put_number(out, b':', *number),
             Response::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
             Response::Object(..) => unreachable!("objects are streamed"),
@@ -55,8 +56,8 @@ fn put_line(out: &mut BytesMut, type_byte: u8, text: &[u8]) {
 }
 
 /// Replaces control characters: text after a line break would be parsed as another response.
-fn put_error(out: &mut BytesMut, text: &str) {
-    out.put_u8(b'-');
+fn put_text_line(out: &mut BytesMut, type_byte: u8, text: &str) {
+    out.put_u8(type_byte);
     out.extend(text.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }));
     out.put_slice(b"\r\n");
 }
@@ -111,6 +112,7 @@ mod tests {
         for (response, two, three) in [
             (Response::OK, "+OK\r\n", "+OK\r\n"),
             (Response::error("ERR no\r\n+OK"), "-ERR no  +OK\r\n", "-ERR no  +OK\r\n"),
+            (Response::Status("a\r\n:1".into()), "+a  :1\r\n", "+a  :1\r\n"),
             (Response::bulk("h\r\n"), "$3\r\nh\r\n\r\n", "$3\r\nh\r\n\r\n"),
             (Response::bulk(""), "$0\r\n\r\n", "$0\r\n\r\n"),
             (Response::Null, "$-1\r\n", "_\r\n"),

@@ -25,8 +25,7 @@ pub(super) fn ping(args: &Args) -> CommandResult {
 
 /// `TIME`.
 pub(super) fn time() -> Response {
-    let ms = wall_ms();
-    Response::Array([ms / 1_000, ms % 1_000 * 1_000].map(|number| Response::Bulk(number.to_string().into())).into())
+    Response::time(wall_ms())
 }
 
 /// `INFO [section …]`.

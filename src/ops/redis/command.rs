@@ -5,6 +5,7 @@ use super::database::Database;
 use super::feature::Feature;
 use super::multi::Control;
 use super::queue::{CommandFuture, KeyAccess};
+use super::script;
 use crate::auth::Action;
 use crate::message::Failure;
 use bytes::Bytes;
@@ -43,6 +44,8 @@ pub(super) enum Keys {
     All,
     /// Alternating keys and values.
     Pairs,
+    /// As many as the second argument says, after that.
+    Counted,
 }
 
 /// A command's category and handler.
@@ -53,6 +56,8 @@ pub(super) enum Handler<B> {
     Read(Run<B>),
     /// Writes its keys.
     Write(Run<B>),
+    /// Runs or manages scripts, if [`Feature::Scripts`] is allowed. The commands of a script are authorized as it calls them.
+    Script(Run<B>),
     /// Scans the key space.
     Scan(Run<B>),
     /// Deletes all keys, if [`Feature::Flush`] is allowed.
@@ -110,6 +115,19 @@ impl<B: RedisBackend> Command<B> {
         !matches!(self.handler, Handler::Unsupported(_))
     }
 
+    /// True if it takes this many arguments, including its name.
+    #[inline]
+    pub(super) fn accepts_count(&self, count: usize) -> bool {
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        if self.arity >= 0 { count == self.arity } else { count >= -self.arity }
+    }
+
+    /// True for a script that is not read-only, and has keys that the user may write.
+    pub(super) fn is_writing_script(&self, db: &Database<B>, args: &Args) -> bool {
+        let may_write = |key| db.backend.authorize(Action::Write(key)).is_ok();
+        ["eval", "evalsha"].contains(&self.name) && self.keys(args).any(may_write)
+    }
+
     /// False if it runs at once, also after MULTI.
     pub(super) fn is_queued(&self) -> bool {
         !["multi", "exec", "discard", "watch", "reset", "quit"].contains(&self.name)
@@ -118,7 +136,7 @@ impl<B: RedisBackend> Command<B> {
     /// Key positions as `(first, last, step)`. A negative `last` counts from the end.
     pub(crate) fn key_positions(&self) -> (i64, i64, i64) {
         match self.keys {
-            Keys::None => (0, 0, 0),
+            Keys::None | Keys::Counted => (0, 0, 0),
             Keys::First => (1, 1, 1),
             Keys::All => (1, -1, 1),
             Keys::Pairs => (1, -1, 2),
@@ -130,6 +148,8 @@ impl<B: RedisBackend> Command<B> {
         match self.handler {
             Handler::Write(_) | Handler::Flush(_) => &["write"],
             Handler::Read(_) | Handler::Scan(_) => &["readonly"],
+            Handler::Script(_) if self.name == "script" => &["noscript"],
+            Handler::Script(_) => &["noscript", "movablekeys"],
             _ if !self.needs_authentication() => &["fast", "no_auth"],
             _ => &["fast"],
         }
@@ -141,11 +161,12 @@ impl<B: RedisBackend> Command<B> {
             _ if !self.needs_authentication() => "connection",
             Handler::Local(_) | Handler::Flush(_) => "server",
             Handler::Scan(_) => "generic",
+            Handler::Script(_) => "scripting",
             Handler::Transaction(_) => "transactions",
             _ if self.name.starts_with("json.") => "json",
             _ if self.name.starts_with('h') => "hash",
             _ if ["sadd", "srem", "smembers", "sismember", "smismember", "scard", "sscan"].contains(&self.name) => "set",
-            _ if ["del", "unlink", "exists", "touch", "type", "persist"].contains(&self.name) => "generic",
+            _ if ["del", "unlink", "exists", "touch", "type", "persist", "rename", "renamenx"].contains(&self.name) => "generic",
             _ if self.name.contains("expire") || self.name.ends_with("ttl") => "generic",
             _ => "string",
         }
@@ -158,7 +179,7 @@ impl<B: RedisBackend> Command<B> {
             _ if !self.needs_authentication() => Ok(()),
             Handler::Read(_) => self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key))),
             Handler::Write(_) => self.keys(args).try_for_each(|key| backend.authorize(Action::Write(key))),
-            Handler::Transaction(_) => {
+            Handler::Transaction(_) | Handler::Script(_) => {
                 backend.authorize(Action::Status)?;
                 self.keys(args).try_for_each(|key| backend.authorize(Action::Read(key)))
             }
@@ -178,6 +199,7 @@ impl<B: RedisBackend> Command<B> {
             Handler::Scan(_) => KeyAccess::All { writes: false },
             Handler::Flush(_) => KeyAccess::All { writes: true },
             Handler::Read(_) => KeyAccess::keys(self.keys(args), false),
+            Handler::Script(_) => KeyAccess::keys(self.keys(args), !self.name.ends_with("_ro")),
             Handler::Write(_) => KeyAccess::keys(self.keys(args), true),
             _ => KeyAccess::Nothing,
         }
@@ -188,6 +210,7 @@ impl<B: RedisBackend> Command<B> {
             Keys::None => &args[..0],
             Keys::First => &args[1..2],
             Keys::All | Keys::Pairs => &args[1..],
+            Keys::Counted => script::declared_keys(args).unwrap_or_default(),
         };
         keys.iter().step_by(if matches!(self.keys, Keys::Pairs) { 2 } else { 1 }).map(|key| &key[..])
     }

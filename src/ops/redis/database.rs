@@ -102,14 +102,19 @@ impl<B: RedisBackend> Database<B> {
         self.shared.policy.linearizable.iter().any(|prefix| key.starts_with(prefix)) && !matches!(self.mode, Mode::Staged(_))
     }
 
+    /// True if the command runs on a copy of its keys.
+    pub(super) fn is_staged(&self) -> bool {
+        matches!(self.mode, Mode::Staged(_))
+    }
+
     /// True if no other Redis command writes between this one's requests.
     pub(super) fn is_exclusive(&self) -> bool {
         matches!(self.mode, Mode::Locked(_) | Mode::Staged(_))
     }
 
-    /// The local Unix time in milliseconds.
+    /// The local Unix time in milliseconds. It stands still for the commands on a copy.
     pub(super) fn wall_ms(&self) -> u64 {
-        self.runtime().wall_ms()
+        if let Mode::Staged(stage) = &self.mode { stage.wall_ms() } else { self.runtime().wall_ms() }
     }
 
     /// Reads a part of a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.

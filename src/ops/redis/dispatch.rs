@@ -112,20 +112,25 @@ fn admit<C: Connection>(
     }
     let command = found.ok_or_else(|| unknown(args))?;
     connection.record_command(command.name);
-    let count = i64::try_from(args.len()).unwrap_or(i64::MAX);
-    if (command.arity >= 0 && count != command.arity) || count < -command.arity {
+    if !command.accepts_count(args.len()) {
         return Err(wrong_arity(command.name));
     }
+    check(&connection.session().db, command, args).map(|()| command)
+}
+
+/// The checks of a command that has the right number of arguments, whether a client or a script sends it.
+#[inline]
+pub(super) fn check<B: RedisBackend>(db: &Database<B>, command: &Command<B>, args: &Args) -> Result<(), Response> {
     // Other arguments, such as patterns, are processed without yielding.
     if args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) && command.group() != "string" {
         return Err(Response::error(format!("ERR an argument of '{}' must be at most {VALUE_BYTES_MAX} bytes", command.name)));
     }
-    let db = &connection.session().db;
     command.authorize(db, args)?;
     match command.handler {
         Handler::Unsupported(reason) => Err(Response::error(reason)),
         Handler::Flush(_) if !db.shared.policy.allowed.contains(&Feature::Flush) => Err(Response::error(unsupported::FLUSH)),
-        _ => Ok(command),
+        Handler::Script(_) if !db.shared.policy.allowed.contains(&Feature::Scripts) => Err(Response::error(unsupported::SCRIPT)),
+        _ => Ok(()),
     }
 }
 
@@ -138,6 +143,10 @@ pub(super) fn start<C: Connection>(connection: &mut C, command: &Command<C::Back
             let (Session { db, multi, .. }, access) = (connection.session(), command.access(&args));
             let db = multi.attach_watches(db);
             Step::Async(multi::wrap_linearizable(&db, command, &args).unwrap_or_else(|| run(db, args)), access)
+        }
+        Handler::Script(run) => {
+            let (Session { db, multi, .. }, access) = (connection.session(), command.access(&args));
+            Step::Async(run(multi.attach_watches(db), args), access)
         }
         Handler::Unsupported(reason) => Step::Response(Response::error(reason)),
     }

@@ -1,4 +1,4 @@
-//! Commands that are off by default, because they cannot be atomic as they are in Redis.
+//! Commands that are off by default, because they cannot be atomic as they are in Redis, or run clients' code.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,11 +11,13 @@ pub enum Feature {
     BatchMulti,
     /// `flush`: FLUSHDB and FLUSHALL.
     Flush,
+    /// `scripts`: EVAL, EVALSHA and SCRIPT.
+    Scripts,
 }
 
 /// A text is not a [`Feature`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("expected batch-multi or flush, got {0:?}")]
+#[error("expected batch-multi, flush or scripts, got {0:?}")]
 pub struct ParseFeatureError(String);
 
 impl fmt::Display for Feature {
@@ -23,6 +25,7 @@ impl fmt::Display for Feature {
         f.write_str(match self {
             Feature::BatchMulti => "batch-multi",
             Feature::Flush => "flush",
+            Feature::Scripts => "scripts",
         })
     }
 }
@@ -31,7 +34,8 @@ impl FromStr for Feature {
     type Err = ParseFeatureError;
 
     fn from_str(text: &str) -> Result<Feature, ParseFeatureError> {
-        let known = [Feature::BatchMulti, Feature::Flush].into_iter().find(|feature| feature.to_string() == text.trim());
+        let known =
+            [Feature::BatchMulti, Feature::Flush, Feature::Scripts].into_iter().find(|feature| feature.to_string() == text.trim());
         known.ok_or_else(|| ParseFeatureError(text.to_string()))
     }
 }

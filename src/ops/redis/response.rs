@@ -13,6 +13,8 @@ pub type CommandResult = Result<Response, Response>;
 pub enum Response {
     /// A simple string.
     Simple(&'static str),
+    /// A simple string that a script has made.
+    Status(String),
     /// An upper-case error code, a space and a message.
     Error(Cow<'static, str>),
     /// An integer.
@@ -52,6 +54,11 @@ impl Response {
         Response::Error(text.into())
     }
 
+    /// The reply of TIME, for a Unix time in milliseconds.
+    pub(crate) fn time(ms: u64) -> Response {
+        Response::Array([ms / 1_000, ms % 1_000 * 1_000].map(|number| Response::Bulk(number.to_string().into())).into())
+    }
+
     /// True for the error after which a write may or may not apply.
     pub(crate) fn is_unknown(&self) -> bool {
         matches!(self, Response::Error(text) if text.starts_with("UNKNOWN "))
@@ -84,7 +91,7 @@ impl Response {
                 Response::Error(text) => text.len(),
                 Response::Bulk(bytes) => bytes.len(),
                 Response::Object(manifest, _) => size_of::<Manifest>() + manifest.content_type.len(),
-                Response::Text(text) => text.len(),
+                Response::Text(text) | Response::Status(text) => text.len(),
                 Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),
                 Response::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
             }

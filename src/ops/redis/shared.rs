@@ -4,6 +4,7 @@ use super::combine::Groups;
 use super::cursors::Cursors;
 use super::feature::Feature;
 use super::multi::Block;
+use super::script::{Cache, Scripts};
 use super::update::Updates;
 use bytes::Bytes;
 use std::sync::atomic::AtomicU64;
@@ -24,6 +25,7 @@ pub struct Shared {
     pub(super) policy: Policy,
     pub(super) updates: Updates,
     pub(super) blocks: Groups<Block>,
+    pub(super) scripts: Scripts,
     pub(super) global: Arc<Global>,
 }
 
@@ -31,6 +33,7 @@ pub struct Shared {
 pub(crate) struct Global {
     /// A client with a pool continues its scan on any connection.
     cursors: Mutex<Cursors>,
+    scripts: Mutex<Cache>,
     /// Reads resolved by last-writer-wins.
     pub(crate) resolved: AtomicU64,
     /// Siblings hidden by those reads.
@@ -44,14 +47,23 @@ impl Shared {
     }
 
     pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
-        Shared { policy, updates: Updates::default(), blocks: Groups::default(), global }
+        Shared { policy, updates: Updates::default(), blocks: Groups::default(), scripts: Scripts::default(), global }
     }
 }
 
 impl Global {
     /// See [`Shared::new`] for `random`.
     pub(crate) fn new(random: u64) -> Global {
-        Global { cursors: Mutex::new(Cursors::new(random)), resolved: AtomicU64::new(0), hidden: AtomicU64::new(0) }
+        Global {
+            cursors: Mutex::new(Cursors::new(random)),
+            scripts: Mutex::default(),
+            resolved: AtomicU64::new(0),
+            hidden: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn scripts(&self) -> MutexGuard<'_, Cache> {
+        self.scripts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn cursors(&self) -> MutexGuard<'_, Cursors> {

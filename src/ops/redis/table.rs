@@ -1,16 +1,25 @@
 //! The table of all commands.
 
 use super::backend::RedisBackend;
-use super::command::Handler::{self, Flush, Read, Scan, Transaction, Write};
-use super::command::Keys::{self, All, First, Pairs};
+use super::command::Handler::{self, Flush, Read, Scan, Script, Transaction, Write};
+use super::command::Keys::{self, All, Counted, First, Pairs};
 use super::command::{Command, Local};
-use super::multi::Control;
-use super::{atomic, counters, expiry, hashes, json, keys, scan, sets, strings, unsupported};
+use super::multi::{self, Control};
+use super::{atomic, counters, expiry, floats, hashes, json, keys, rename, scan, script, sets, strings, unsupported};
 
 /// Turns a handler into a function that returns a future which owns the arguments.
 macro_rules! run {
     ($handler:path) => {
         |db, args| Box::pin(async move { $handler(&db, &args).await })
+    };
+}
+
+/// The same for a handler that must run on a copy of its keys.
+macro_rules! run_staged {
+    ($handler:path) => {
+        |db, args| {
+            Box::pin(async move { if db.is_staged() { $handler(&db, &args).await } else { multi::run_as_block(&db, args).await } })
+        }
     };
 }
 
@@ -52,7 +61,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("cluster", unsupported::CLUSTER),
         local("command", -1, Local::Command, "Describes the supported commands."),
         local("config", -2, Local::Config, "Returns the equivalents of some Redis options (CONFIG GET only)."),
-        refuse("copy", unsupported::RENAME),
+        refuse("copy", unsupported::COPY),
         command("dbsize", 1, Keys::None, Scan(run!(scan::dbsize)), "Returns the number of keys."),
         refuse("debug", unsupported::SERVER),
         command("decr", 2, First, Write(run!(counters::decr)), "Decrements a number by one."),
@@ -64,18 +73,18 @@ impl<B: RedisBackend> Command<B> {
         command("discard", 1, Keys::None, Transaction(Control::Discard), "Drops a block."),
         refuse("dump", unsupported::DUMP),
         local("echo", 2, Local::Echo, "Returns its argument."),
-        refuse("eval", unsupported::SCRIPT),
-        refuse("eval_ro", unsupported::SCRIPT),
-        refuse("evalsha", unsupported::SCRIPT),
-        refuse("evalsha_ro", unsupported::SCRIPT),
+        command("eval", -3, Counted, Script(script::eval), "Runs a Lua script atomically."),
+        command("eval_ro", -3, Counted, Script(script::eval), "Runs a Lua script that only reads."),
+        command("evalsha", -3, Counted, Script(script::eval), "Runs a cached script atomically."),
+        command("evalsha_ro", -3, Counted, Script(script::eval), "Runs a cached script that only reads."),
         command("exec", 1, Keys::None, Transaction(Control::Exec), "Runs a block, atomically within one hash tag."),
         command("exists", -2, All, Read(run!(keys::exists)), "Counts how many of the given keys exist."),
         command("expire", -3, First, Write(run!(expiry::expire)), "Sets a key's TTL in seconds."),
         command("expireat", -3, First, Write(run!(expiry::expireat)), "Sets a key's expiry as a Unix time in seconds."),
         command("expiretime", 2, First, Read(run!(expiry::expiretime)), "Returns a key's expiry as a Unix time in seconds."),
         refuse("failover", unsupported::SERVER),
-        refuse("fcall", unsupported::SCRIPT),
-        refuse("fcall_ro", unsupported::SCRIPT),
+        refuse("fcall", unsupported::FUNCTION),
+        refuse("fcall_ro", unsupported::FUNCTION),
         command(
             "flushall",
             -1,
@@ -84,7 +93,7 @@ impl<B: RedisBackend> Command<B> {
             "Deletes all keys, not atomically; needs --resp-allow flush.",
         ),
         command("flushdb", -1, Keys::None, Flush(run!(scan::flush)), "Deletes all keys, not atomically; needs --resp-allow flush."),
-        refuse("function", unsupported::SCRIPT),
+        refuse("function", unsupported::FUNCTION),
         refuse("geoadd", unsupported::SORTED),
         refuse("geodist", unsupported::SORTED),
         refuse("geohash", unsupported::SORTED),
@@ -110,7 +119,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("hgetdel", unsupported::HASH),
         refuse("hgetex", unsupported::HASH),
         command("hincrby", 4, First, Write(run!(hashes::hincrby)), "Increments a field atomically."),
-        refuse("hincrbyfloat", unsupported::FLOAT),
+        command("hincrbyfloat", 4, First, Write(run_staged!(floats::hincrbyfloat)), "Adds a float to a field atomically."),
         command("hkeys", 2, First, Read(run!(hashes::hkeys)), "Returns the fields of a hash."),
         command("hlen", 2, First, Read(run!(hashes::hlen)), "Returns the number of fields in a hash."),
         command("hmget", -3, First, Read(run!(hashes::hmget)), "Returns the values of several fields."),
@@ -130,7 +139,7 @@ impl<B: RedisBackend> Command<B> {
         command("hvals", 2, First, Read(run!(hashes::hvals)), "Returns the values of a hash."),
         command("incr", 2, First, Write(run!(counters::incr)), "Increments a number by one."),
         command("incrby", 3, First, Write(run!(counters::incrby)), "Increments a number by an amount."),
-        refuse("incrbyfloat", unsupported::FLOAT),
+        command("incrbyfloat", 3, First, Write(run_staged!(floats::incrbyfloat)), "Adds a float to a number atomically."),
         local("info", -1, Local::Info, "Returns this peer's status and statistics."),
         refuse("json.arrappend", unsupported::JSON),
         refuse("json.arrindex", unsupported::JSON),
@@ -181,7 +190,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("migrate", unsupported::DUMP),
         refuse("module", unsupported::SERVER),
         refuse("monitor", unsupported::MONITOR),
-        refuse("move", unsupported::RENAME),
+        refuse("move", unsupported::COPY),
         command("mset", -3, Pairs, Write(run!(strings::mset)), "Sets several keys, not atomically."),
         refuse("msetex", unsupported::MSETEX),
         command("msetnx", -3, Pairs, Write(run!(atomic::msetnx)), "Sets keys that share a hash tag, if none of them exists."),
@@ -206,8 +215,8 @@ impl<B: RedisBackend> Command<B> {
         refuse("randomkey", unsupported::RANDOM),
         refuse("readonly", unsupported::CLUSTER),
         refuse("readwrite", unsupported::CLUSTER),
-        refuse("rename", unsupported::RENAME),
-        refuse("renamenx", unsupported::RENAME),
+        command("rename", 3, All, Write(run_staged!(rename::rename)), "Renames a key within its hash tag."),
+        command("renamenx", 3, All, Write(run_staged!(rename::renamenx)), "Renames a key, unless the new name exists."),
         refuse("replicaof", unsupported::SERVER),
         local("reset", 1, Local::Reset, "Resets the connection state."),
         refuse("restore", unsupported::DUMP),
@@ -219,7 +228,7 @@ impl<B: RedisBackend> Command<B> {
         refuse("save", unsupported::SERVER),
         command("scan", -2, Keys::None, Scan(run!(scan::scan)), "Iterates over keys in order."),
         command("scard", 2, First, Read(run!(sets::scard)), "Returns the size of a set."),
-        refuse("script", unsupported::SCRIPT),
+        command("script", -2, Keys::None, Script(script::manage), "Loads, tests or forgets this peer's cached scripts."),
         refuse("sdiff", unsupported::SET),
         refuse("sdiffstore", unsupported::SET),
         local("select", 2, Local::Select, "Selects database 0, the only one."),

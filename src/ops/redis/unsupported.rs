@@ -6,12 +6,14 @@ pub(super) const DIGEST: &str = "ERR digests are not supported: compare the valu
 pub(super) const MSETEX: &str = "ERR MSETEX is not supported: use MSET, MSETNX, or one SET with an expiry for each key";
 /// SETRANGE.
 pub(super) const SETRANGE: &str = "ERR SETRANGE is not supported: use APPEND, or GET the value and write it back with SET IFEQ";
-/// Floating-point increments.
-pub(super) const FLOAT: &str = "ERR not supported: counters are integers, because floating-point sums depend on their order. \
-     Count in the smallest unit with INCRBY or HINCRBY";
-/// Scripts.
-pub(super) const SCRIPT: &str = "ERR scripts are not supported: use single commands, such as SET IFEQ to compare and swap, and \
-     DELEX IFEQ to release a lock";
+/// EVAL and its kin, unless they are allowed.
+pub(super) const SCRIPT: &str = "ERR scripts are disabled: start the peer with --resp-allow scripts";
+/// Scans and flushes in a script.
+pub(super) const SCAN_IN_SCRIPT: &str = "ERR a script can access only the keys that it declares: run KEYS or SCAN outside of it";
+/// INFO and COMMAND in a script.
+pub(super) const INFO_IN_SCRIPT: &str = "ERR INFO and COMMAND are not supported in a script: run them outside of it";
+/// Redis functions.
+pub(super) const FUNCTION: &str = "ERR functions are not supported: use EVAL and EVALSHA, with --resp-allow scripts";
 /// Lists and streams, including blocking commands.
 pub(super) const LIST: &str = "ERR lists and streams are not supported: concurrent appends on different peers have no defined \
      order. Use a set (SADD), or one key for each item and SCAN";
@@ -31,9 +33,9 @@ pub(super) const SET: &str = "ERR not supported for sets: use SMEMBERS, SADD and
 /// Pub/sub.
 pub(super) const CHANNEL: &str =
     "ERR publish and subscribe are not supported: henge replicates only stored data. Use a message broker";
-/// Renaming and copying.
-pub(super) const RENAME: &str = "ERR not supported: two keys may be on different peers and cannot change atomically. GET the \
-     value, SET it under the other name, then DEL the first";
+/// COPY and MOVE.
+pub(super) const COPY: &str =
+    "ERR not supported: use RENAME within one {hash tag}, or GET the value and SET it under the other name";
 /// FLUSHALL and FLUSHDB, unless they are allowed.
 pub(super) const FLUSH: &str = "ERR flushing is disabled, because it deletes every key of the cluster and is not atomic: start the \
      peer with --resp-allow flush, or find keys with SCAN and DEL them";

@@ -10,6 +10,7 @@ mod glob;
 mod hosts;
 mod json_path;
 mod load_input;
+mod lua;
 mod msgpack;
 mod objects;
 mod resp;
@@ -38,6 +39,7 @@ pub fn all() -> Vec<Target> {
         json_path::targets(),
         glob::targets(),
         load_input::targets(),
+        lua::targets(),
         objects::targets(),
         resp::targets(),
         ring_state::targets(),

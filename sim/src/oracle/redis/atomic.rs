@@ -100,12 +100,11 @@ impl History {
         };
         let is_plain = self.guarantee == Guarantee::OrderedWrites && !call.is_watched && !call.is_watch();
         let is_racing_read = || !call.writes() && self.calls.iter().any(|other| other.writes() && other.overlaps(call));
+        let is_divisible = |command| ["MSET", "DEL", "UNLINK"].contains(&words(command)[0]);
         match &call.request {
             _ if !matters => &[],
             Request::Command(_) if is_plain && is_racing_read() => &[],
-            Request::Command(command) if is_plain && call.writes() && call.keys().len() == 2 && !command.starts_with("MSETNX ") => {
-                &[Some(0), Some(1)]
-            }
+            Request::Command(command) if is_plain && call.keys().len() == 2 && is_divisible(command) => &[Some(0), Some(1)],
             _ => &[None],
         }
     }

@@ -3,6 +3,7 @@
 pub mod atomic;
 pub mod expiry;
 pub mod races;
+pub mod scripts;
 
 /// A day in milliseconds.
 pub const DAY_MS: u64 = 24 * 3_600 * 1_000;
@@ -41,7 +42,8 @@ pub fn words(command: &str) -> Vec<&str> {
 pub fn keys_of<'a>(command: &[&'a str]) -> Vec<&'a str> {
     match command[0] {
         "MSET" | "MSETNX" => command[1..].iter().step_by(2).copied().collect(),
-        "DEL" | "UNLINK" | "EXISTS" | "MGET" => command[1..].to_vec(),
+        "DEL" | "UNLINK" | "EXISTS" | "MGET" | "RENAME" | "RENAMENX" => command[1..].to_vec(),
+        "EVAL" => command[3..][..command[2].parse().expect("a number of keys")].to_vec(),
         _ => vec![command[1]],
     }
 }

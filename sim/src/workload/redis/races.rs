@@ -1,7 +1,7 @@
 //! Every write command, and reads, on a group of two keys with one hash tag. The keys change their types.
 
 use super::atomic::{Round, Watched};
-use super::{DAY_MS, Request};
+use super::{DAY_MS, Request, scripts};
 use crate::plan::EPOCH_MS;
 use crate::rng::SimRng;
 
@@ -134,7 +134,7 @@ impl Workload {
         self.value += 1_000;
         let (key, value) = (&self.key(choices), self.value);
         let members = *rng.pick(&["x", "x", "y", "x y", "y z"]);
-        match (choices.weighted(&[12, 2, 4, 2]), self.family(choices)) {
+        match (choices.weighted(&[12, 2, 4, 2, 3]), self.family(choices)) {
             (0, Family::String) => self.write_string(key, choices, rng),
             (0, Family::Counter) => match *choices.pick(&["INCR", "INCR", "INCRBY", "DECR", "DECRBY"]) {
                 name if name.ends_with("BY") => format!("{name} {key} {}", rng.between(2, 9)),
@@ -149,6 +149,7 @@ impl Workload {
                 let name = format!("{}EXPIRE{}", if unit.starts_with('P') { "P" } else { "" }, &unit[2..]);
                 format!("{name} {key} {time}{}", choices.pick(&["", "", "", "", " NX", " XX", " GT", " LT"]))
             }
+            (4, _) => self.write_on_copy(key, choices),
             _ => {
                 let [a, b] = self.group.keys();
                 match *choices.pick(&["SET", "SET", "SET", "MSET", "MSETNX", "DEL"]) {
@@ -157,6 +158,20 @@ impl Workload {
                     name => format!("{name} {a} {value} {b} {value}"),
                 }
             }
+        }
+    }
+
+    /// A script, or another command that is a block of its own.
+    fn write_on_copy(&self, key: &str, choices: &mut SimRng) -> String {
+        let ([a, b], value) = (self.group.keys(), self.value);
+        match choices.weighted(&[4, 2, 1, 2, 2, 1, 1]) {
+            0 => format!("EVAL {} 2 {a} {b}", scripts::MIRROR),
+            1 => format!("EVAL {} 1 {key} {}", scripts::RELEASE, self.last_string),
+            2 => format!("EVAL {} 1 {key} {value}", scripts::FAIL),
+            3 => format!("EVAL {} 1 {key} {value}", scripts::TRESPASS),
+            4 => format!("{} {key} {}", choices.pick(&["RENAME", "RENAMENX"]), choices.pick(&[&a, &b, &b])),
+            5 => format!("INCRBYFLOAT {key} 0.5"),
+            _ => format!("HINCRBYFLOAT {key} x 0.5"),
         }
     }
 
@@ -228,7 +243,8 @@ mod tests {
     fn the_workload_has_every_write_command_of_the_table() {
         let table = include_str!("../../../../src/ops/redis/table.rs");
         let writes = table.split("command(").filter(|entry| entry.contains("Write(") && entry.trim_start().starts_with('"'));
-        let supported = BTreeSet::from_iter(writes.filter_map(|entry| Some(entry.split('"').nth(1)?.to_uppercase())));
+        let mut supported = BTreeSet::from_iter(writes.filter_map(|entry| Some(entry.split('"').nth(1)?.to_uppercase())));
+        supported.insert("EVAL".into());
         let (mut workload, choices, rng) = (Workload::new(false, true), &mut SimRng::new(0, 0), &mut SimRng::new(0, 1));
         let commands = (0..20_000).map(|_| workload.write(choices, rng));
         let generated = BTreeSet::from_iter(commands.filter(|it| is_write(it)).map(|it| words(&it)[0].to_string()));

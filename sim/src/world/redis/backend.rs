@@ -8,7 +8,7 @@ use bytes::Bytes;
 use henge::auth::Action;
 use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
-use henge::unstable::redis::{Policy, RedisBackend, Shared, Uploaded};
+use henge::unstable::redis::{Feature, Policy, RedisBackend, Shared, Uploaded};
 use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, ValueWrite};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ impl Listener {
     /// In a healthy run no call is delayed, since on slow links that would hold locks for far longer than in a real process.
     pub(super) fn new(node: usize, plan: &Plan) -> Listener {
         let client = if plan.is_fault_free() { LOCAL_CLIENT } else { DELAYED_CLIENT };
-        let policy = Policy { allowed: Vec::new(), linearizable: vec![LINEARIZABLE_PREFIX.into()] };
+        let policy = Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()] };
         Listener {
             shared: Rc::new(Shared::new(policy, node as u64)),
             client,

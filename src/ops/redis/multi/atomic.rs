@@ -12,14 +12,13 @@
 use super::Stage;
 use super::block::Watched;
 use crate::broken::mutant;
-use crate::coordinator::DryRun;
 use crate::limits::{RESP_EXEC_ATTEMPTS_MAX, RESP_EXEC_PAUSE_MS_MAX};
 use crate::message::{Condition, ETag, Failure, FailureKind, KeyOperation, KeyResult, Mutation, Transaction, ValueType};
 use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::{Database, Mode, whole_sample};
 use crate::ops::redis::response::Response;
-use crate::ops::{Backend, Part};
+use crate::ops::{Backend, Part, Runtime};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -174,10 +173,9 @@ async fn stage<B: RedisBackend, T>(
     snapshot: &Snapshot,
     program: &impl AsyncFn(&Rc<Database<B>>, &Stage) -> T,
 ) -> Result<Staged<T>, NotRun> {
-    let values = snapshot.iter().map(|(key, result)| (key, result.previous.as_ref()));
-    let wall_ms = db.wall_ms();
-    let copy = DryRun::new(values, wall_ms).map_err(|failure| NotRun::TooLarge(failure.message))?;
-    let stage = Rc::new(Stage::new(copy, wall_ms));
+    let values = snapshot.iter().map(|(key, result)| (key.clone(), result.previous.clone())).collect();
+    let stage = Stage::new(values, db.wall_ms(), db.runtime().monotonic()).map_err(|failure| NotRun::TooLarge(failure.message))?;
+    let stage = Rc::new(stage);
     let output = program(&Rc::new(db.in_mode(Mode::Staged(stage.clone()))), &stage).await;
     match stage.refusal() {
         Some(reason) => Err(NotRun::TooLarge(reason.clone())),

@@ -15,6 +15,7 @@ use crate::ops::redis::database::{Database, sample_of, whole_sample};
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::{Backend, Part, Runtime};
 use bytes::Bytes;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use twox_hash::XxHash3_64;
@@ -24,15 +25,25 @@ const COMMAND_BYTES: usize = 2 * RESP_COMBINED_BYTES_MAX / TRANSACTION_OPERATION
 
 /// The commands of a block that access keys.
 #[derive(Clone)]
-pub(in crate::ops::redis) struct Block(pub Rc<[Args]>);
+pub(in crate::ops::redis) struct Block {
+    commands: Rc<[Args]>,
+    /// The errors of the scripts that have exhausted a limit, by index. They do not run again if the block starts over.
+    exhausted: Rc<RefCell<BTreeMap<usize, Response>>>,
+}
 
 /// The tag that each watched key must have.
 pub(super) type Watched<'a> = BTreeMap<&'a Bytes, Option<ETag>>;
 
 impl Block {
+    pub(super) fn new(commands: Rc<[Args]>) -> Block {
+        Block { commands, exhausted: Rc::default() }
+    }
+
     /// Returns an array of replies, or a null one if a watch has tripped. `keys` are sorted, and include the watched ones.
     pub(super) async fn run<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
-        let writes = self.commands::<B>().any(|(command, _)| matches!(command.handler, Handler::Write(_)));
+        let writes = self
+            .commands::<B>()
+            .any(|(command, args)| matches!(command.handler, Handler::Write(_)) || command.is_writing_script(db, args));
         let mut is_optimistic = !writes || !watched.is_empty();
         mutant!(BlockUnlocked, is_optimistic = true);
         // Blocks that have only some of their keys in common cannot be combined. Without exclusive locks, they still share rounds.
@@ -49,19 +60,26 @@ impl Block {
     }
 
     fn commands<B: RedisBackend>(&self) -> impl Iterator<Item = (&'static Command<B>, &Args)> {
-        self.0.iter().map(|args| (Command::find(&args[0]).expect("a block has only known commands"), args))
+        self.commands.iter().map(|args| (Command::find(&args[0]).expect("a block has only known commands"), args))
     }
 
     /// Runs the commands' usual handlers on a copy of their keys.
     async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, stage: &Stage) -> Response {
         let mut replies = Replies::default();
-        for (command, args) in self.commands::<B>().take_while(|_| stage.refusal().is_none()) {
-            let (Handler::Read(run) | Handler::Write(run)) = command.handler else { unreachable!("{} has no keys", command.name) };
+        for (index, (command, args)) in self.commands::<B>().enumerate().take_while(|_| stage.refusal().is_none()) {
+            let (Handler::Read(run) | Handler::Write(run) | Handler::Script(run)) = command.handler else {
+                unreachable!("{} has no keys", command.name)
+            };
             // Staged commands never wait, so nothing else would share the thread.
             if stage.begin_command(command.keys(args)) {
                 copy.runtime().yield_now().await;
             }
-            replies.push(run(copy.clone(), args.clone()).await.unwrap_or_else(|error| stage.record_error(error)));
+            let exhausted = self.exhausted.borrow().get(&index).cloned();
+            let result = if let Some(error) = exhausted { Err(error) } else { run(copy.clone(), args.clone()).await };
+            if let (true, Err(error)) = (stage.take_forbids_repeat(), &result) {
+                self.exhausted.borrow_mut().insert(index, error.clone());
+            }
+            replies.push(result.unwrap_or_else(|error| stage.record_error(error)));
         }
         Response::Array(replies.items)
     }
@@ -73,7 +91,13 @@ impl Job for Block {
     }
 
     fn bytes(&self) -> usize {
-        self.0.iter().map(|args| COMMAND_BYTES + args.iter().map(Bytes::len).sum::<usize>()).sum()
+        let bytes = |args: &[Bytes]| args.iter().map(Bytes::len).sum::<usize>();
+        // The text of a script is not written, and most make a few writes.
+        let is_script = |args: &Args| args[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case(b"eval"));
+        self.commands
+            .iter()
+            .map(|args| if is_script(args) { 2 * COMMAND_BYTES + bytes(&args[2..]) } else { COMMAND_BYTES + bytes(args) })
+            .sum()
     }
 
     async fn run_all(db: &Database<impl RedisBackend>, keys: &[Bytes], jobs: &[Block]) -> Result<Vec<Response>, Response> {
@@ -106,12 +130,18 @@ async fn commit_all<B: RedisBackend>(
 fn depends_only_on_types((command, args): (&Command<impl RedisBackend>, &Args)) -> bool {
     let reads_value =
         |option: &Bytes| ["GET", "IFEQ", "IFNE", "KEEPTTL"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
+    mutant!(
+        ScriptGuardsTypes,
+        if command.name == "eval" {
+            return true;
+        }
+    );
     match command.name {
         "set" => !args[3..].iter().any(reads_value),
         "expire" | "pexpire" | "expireat" | "pexpireat" => args.len() == 3,
         "setex" | "psetex" | "setnx" | "mset" | "del" | "unlink" | "incr" | "incrby" | "decr" | "decrby" => true,
         "sadd" | "hset" | "hmset" | "hincrby" => true,
-        _ => !matches!(command.handler, Handler::Write(_)),
+        _ => !matches!(command.handler, Handler::Write(_) | Handler::Script(_)),
     }
 }
 
@@ -122,7 +152,7 @@ fn named_members<'a, B: RedisBackend>(commands: impl Iterator<Item = (&'static C
     for (command, args) in commands {
         match command.name {
             "hset" | "hmset" => members.extend(args[2..].iter().step_by(2).cloned()),
-            "hsetnx" | "hincrby" | "hget" | "hexists" | "hstrlen" => members.push(args[2].clone()),
+            "hsetnx" | "hincrby" | "hincrbyfloat" | "hget" | "hexists" | "hstrlen" => members.push(args[2].clone()),
             "hmget" | "hdel" | "sadd" | "srem" | "sismember" | "smismember" => members.extend_from_slice(&args[2..]),
             _ => return None,
         }

@@ -278,7 +278,9 @@ fn start<C: Connection>(
     args: Args,
     info_bytes: &mut usize,
 ) -> Started<C::Backend> {
-    if let Handler::Read(run) | Handler::Write(run) | Handler::Scan(run) | Handler::Flush(run) = command.handler {
+    if let Handler::Read(run) | Handler::Write(run) | Handler::Script(run) | Handler::Scan(run) | Handler::Flush(run) =
+        command.handler
+    {
         return Started::Item(Item::Pending(command, run, args));
     }
     let is_info = matches!(command.handler, Handler::Local(Local::Client | Local::Command | Local::Config | Local::Info));
@@ -320,7 +322,7 @@ async fn run<B: RedisBackend>(
             };
         }
         let pending = items.iter().filter_map(|item| if let Item::Pending(.., args) = item { Some(args.clone()) } else { None });
-        match Block(pending.collect()).run(&db, &Vec::from_iter(keys), &tags).await {
+        match Block::new(pending.collect()).run(&db, &Vec::from_iter(keys), &tags).await {
             Ok(Response::Array(replies)) => {
                 let mut replies = replies.into_iter();
                 let reply = |item| if let Item::Done(response) = item { Some(response) } else { replies.next() };
@@ -348,17 +350,28 @@ pub(super) fn wrap_linearizable<B: RedisBackend>(db: &Rc<Database<B>>, command: 
     if !is_compound || !share_tag(keys.iter()) {
         return None;
     }
-    let (db, block) = (db.clone(), Block([args.clone()].into()));
-    Some(Box::pin(async move {
-        match block.run(&db, &Vec::from_iter(keys), &Watched::new()).await {
-            Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
-            Err(Response::Error(error)) if error.starts_with(TOO_LARGE) => {
-                let reason = &error[TOO_LARGE.len()..];
-                Err(Response::error(format!("ERR the command is too large for one linearizable operation: {reason}")))
-            }
-            result => result,
+    let (db, args) = (db.clone(), args.clone());
+    Some(Box::pin(async move { run_as_block(&db, args).await }))
+}
+
+/// Runs one command as a block. Requires: it reads or writes keys, or is a script.
+pub(super) async fn run_as_block<B: RedisBackend>(db: &Database<B>, args: Args) -> CommandResult {
+    let command = Command::<B>::find(&args[0]).expect("the command has been admitted");
+    let keys = Vec::from_iter(BTreeSet::from_iter(command.keys(&args).map(Bytes::copy_from_slice)));
+    require_one_tag(&keys)?;
+    match Block::new([args].into()).run(db, &keys, &Watched::new()).await {
+        Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
+        Err(Response::Error(error)) if error.starts_with(TOO_LARGE) => {
+            let reason = &error[TOO_LARGE.len()..];
+            Err(Response::error(format!("ERR the command is too large for one linearizable operation: {reason}")))
         }
-    }))
+        result => result,
+    }
+}
+
+pub(super) fn require_one_tag(keys: &[Bytes]) -> Result<(), Response> {
+    let refusal = "CROSSSLOT Keys in request don't hash to the same slot: they must share a {hash tag}; nothing was written";
+    if share_tag(keys.iter()) { Ok(()) } else { Err(Response::error(refusal)) }
 }
 
 /// The replies of a block, up to the size limit.
@@ -372,7 +385,12 @@ impl Replies {
     fn push(&mut self, response: Response) {
         self.bytes += response.bytes();
         self.items.push(match response {
-            Response::Bulk(_) | Response::Array(_) | Response::Map(_) | Response::Set(_) | Response::Text(_)
+            Response::Bulk(_)
+            | Response::Array(_)
+            | Response::Map(_)
+            | Response::Set(_)
+            | Response::Text(_)
+            | Response::Status(_)
                 if self.bytes > RESP_RESPONSE_BYTES_MAX =>
             {
                 Response::error("UNKNOWN the command ran, but the reply of EXEC is too large: send smaller blocks")

@@ -1,7 +1,8 @@
 //! Replaces the backend while the commands of a block run on a copy of their keys, and records their writes.
 
+use super::atomic::operation;
 use crate::coordinator::DryRun;
-use crate::limits::{RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::limits::{RESP_RESPONSE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, Reply, Transaction, TransactionReply,
 };
@@ -11,6 +12,7 @@ use crate::ops::{Change, Lookup, Part, Write, Written, unexpected_reply};
 use crate::vclock::Path;
 use bytes::Bytes;
 use std::cell::{Cell, OnceCell, RefCell};
+use std::time::Duration;
 
 /// Reading a member costs about as much as copying this many bytes.
 const MEMBER_BYTES: usize = 64;
@@ -20,6 +22,8 @@ const COMMAND_BYTES: usize = 1 << 10;
 const TURN_BYTES: usize = 64 << 10;
 
 pub(in crate::ops::redis) struct Stage {
+    /// The keys as they were read.
+    values: Vec<(Bytes, Option<Found>)>,
     copy: RefCell<DryRun>,
     writes: RefCell<Vec<(Bytes, Mutation)>>,
     /// Why the block cannot be one transaction.
@@ -29,18 +33,74 @@ pub(in crate::ops::redis) struct Stage {
     /// The cost of the commands since the last turn of other tasks.
     turn_bytes: Cell<usize>,
     has_error: Cell<bool>,
+    forbids_repeat: Cell<bool>,
+    /// The size of the results of scripts.
+    result_bytes: Cell<usize>,
     /// The local time at which the attempt began, in Unix milliseconds.
     wall_ms: u64,
+    /// The same by the monotonic clock.
+    began: Duration,
 }
 
+/// The number of writes at some point.
+pub(in crate::ops::redis) struct Savepoint(usize);
+
 impl Stage {
-    pub(super) fn new(copy: DryRun, wall_ms: u64) -> Stage {
-        let (writes, refusal, read_bytes, turn_bytes, has_error) = Default::default();
-        Stage { copy: RefCell::new(copy), writes, refusal, read_bytes, turn_bytes, has_error, wall_ms }
+    /// Fails if a document exceeds the limits.
+    pub(super) fn new(values: Vec<(Bytes, Option<Found>)>, wall_ms: u64, began: Duration) -> Result<Stage, Failure> {
+        let copy = RefCell::new(copy_of(&values, wall_ms)?);
+        let (writes, refusal, read_bytes, turn_bytes, has_error, forbids_repeat, result_bytes) = Default::default();
+        Ok(Stage { values, copy, writes, refusal, read_bytes, turn_bytes, has_error, forbids_repeat, result_bytes, wall_ms, began })
+    }
+
+    pub(in crate::ops::redis) fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    pub(in crate::ops::redis) fn began(&self) -> Duration {
+        self.began
+    }
+
+    pub(in crate::ops::redis) fn savepoint(&self) -> Savepoint {
+        Savepoint(self.writes.borrow().len())
+    }
+
+    /// Undoes the writes since a savepoint. That is rare, so it repeats the earlier ones on a new copy.
+    pub(in crate::ops::redis) fn roll_back(&self, Savepoint(count): Savepoint) {
+        let mut writes = self.writes.borrow_mut();
+        if writes.len() == count {
+            return;
+        }
+        writes.truncate(count);
+        let repeated = copy_of(&self.values, self.wall_ms).and_then(|mut copy| {
+            for (key, mutation) in writes.iter().cloned() {
+                copy.run(&Transaction::new([operation(&key, &Part::SUMMARY).then(mutation)]))?;
+            }
+            Ok(copy)
+        });
+        match repeated {
+            Ok(copy) => *self.copy.borrow_mut() = copy,
+            Err(failure) => drop(self.refuse(failure.message)),
+        }
+    }
+
+    /// Counts a script's result. False if there is no room for it: all are kept until the commit.
+    pub(in crate::ops::redis) fn admit_result(&self, bytes: usize) -> bool {
+        let total = Some(self.result_bytes.get() + bytes).filter(|total| *total <= RESP_RESPONSE_BYTES_MAX);
+        total.inspect(|total| self.result_bytes.set(*total)).is_some()
+    }
+
+    /// Records that the current command has failed at a cost that must not be paid again.
+    pub(in crate::ops::redis) fn forbid_repeat(&self) {
+        self.forbids_repeat.set(true);
+    }
+
+    pub(super) fn take_forbids_repeat(&self) -> bool {
+        self.forbids_repeat.take()
     }
 
     /// Returns true if other tasks should run before a command on these keys.
-    pub(super) fn begin_command<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> bool {
+    pub(in crate::ops::redis) fn begin_command<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> bool {
         let is_due = self.turn_bytes.get() + self.read_bytes.take() >= TURN_BYTES;
         let earlier = if is_due { 0 } else { self.turn_bytes.get() };
         self.turn_bytes
@@ -76,7 +136,7 @@ impl Stage {
         writes
     }
 
-    pub(super) fn refusal(&self) -> Option<&String> {
+    pub(in crate::ops::redis) fn refusal(&self) -> Option<&String> {
         self.refusal.get()
     }
 
@@ -140,6 +200,10 @@ impl Stage {
             *expiry = if found.expiry_ms == 0 { Expiry::Never } else { clamp(Expiry::At(found.expiry_ms), self.wall_ms) };
         }
     }
+}
+
+fn copy_of(values: &[(Bytes, Option<Found>)], wall_ms: u64) -> Result<DryRun, Failure> {
+    DryRun::new(values.iter().map(|(key, found)| (key, found.as_ref())), wall_ms)
 }
 
 fn removes_members(mutation: &Mutation) -> bool {

@@ -33,6 +33,12 @@ impl Key {
         self.key_type.is_some()
     }
 
+    /// The same contents, as new versions.
+    pub fn written_by(mut self, writer: usize) -> Key {
+        self.members.values_mut().for_each(|version| version.writer = writer);
+        self
+    }
+
     pub fn run(&mut self, command: &[&str], writer: usize) -> Response {
         let (name, args) = (command[0], &command[2..]);
         let reply = match name {
@@ -77,6 +83,15 @@ impl Key {
         let sum = digits.parse::<i64>().ok().filter(|number| number.to_string() == digits).ok_or("ERR")? + amount;
         self.insert(key_type, name, &sum.to_string(), writer);
         Ok(Response::Integer(sum))
+    }
+
+    /// The amounts of the workload have exact sums.
+    fn add_float(&mut self, key_type: KeyType, name: &str, amount: &str, writer: usize) -> Reply {
+        self.require(key_type)?;
+        let parse = |digits: &str| digits.parse::<f64>().or(Err("ERR"));
+        let sum = (parse(self.member(name).unwrap_or("0"))? + parse(amount)?).to_string();
+        self.insert(key_type, name, &sum, writer);
+        Ok(bulk(sum))
     }
 
     fn text(&self) -> Reply<Option<String>> {
@@ -154,6 +169,7 @@ impl Key {
             ("INCR", []) => self.add(KeyType::String, STRING, 1, writer)?,
             ("DECR", []) => self.add(KeyType::String, STRING, -1, writer)?,
             ("INCRBY", [amount]) => self.add(KeyType::String, STRING, integer(amount), writer)?,
+            ("INCRBYFLOAT", [amount]) => self.add_float(KeyType::String, STRING, amount, writer)?,
             ("DECRBY", [amount]) => self.add(KeyType::String, STRING, -integer(amount), writer)?,
             _ => panic!("not in the specification: {name} {args:?}"),
         })
@@ -214,6 +230,7 @@ impl Key {
             }
             ("HSETNX", [field, value]) => flag(self.member(field).is_none() && self.insert(KeyType::Hash, field, value, writer)),
             ("HINCRBY", [field, amount]) => self.add(KeyType::Hash, field, integer(amount), writer)?,
+            ("HINCRBYFLOAT", [field, amount]) => self.add_float(KeyType::Hash, field, amount, writer)?,
             ("HDEL", fields) => self.remove(fields),
             ("JSON.GET", []) => nullable(self.text()?),
             ("JSON.SET", ["$", _, options @ ..]) if !self.allows(options)? => Response::Null,

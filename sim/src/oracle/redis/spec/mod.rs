@@ -5,7 +5,7 @@
 mod key;
 
 use super::OK;
-use crate::workload::redis::{DAY_MS, Request, keys_of, words};
+use crate::workload::redis::{DAY_MS, Request, keys_of, scripts, words};
 use henge::unstable::redis::Response;
 use key::{Key, flag};
 use std::collections::BTreeMap;
@@ -133,8 +133,42 @@ impl State {
                 let values = keys.map(|key| self.run_on_key(&["GET", key], writer));
                 Response::Array(values.map(|value| if let Response::Error(_) = value { Response::Null } else { value }).collect())
             }
+            "EVAL" => self.run_script(command[1], &command[3..], writer),
+            "RENAME" | "RENAMENX" => self.rename(command, writer),
             _ => self.run_on_key(command, writer),
         }
+    }
+
+    /// `args` are the keys and then the other arguments.
+    fn run_script(&mut self, script: &str, args: &[&str], writer: usize) -> Response {
+        match (script, args) {
+            (scripts::RELEASE, [key, token]) => self.run_on_key(&["DELIFEQ", key, token], writer),
+            (scripts::MIRROR, [from, to]) => {
+                let reply = self.run_on_key(&["INCR", from], writer);
+                if let Response::Integer(number) = reply {
+                    self.run_on_key(&["SET", to, &number.to_string()], writer);
+                }
+                reply
+            }
+            (scripts::FAIL, [key, .., value]) => {
+                self.run_on_key(&["SET", key, value], writer);
+                Response::Error("ERR".into())
+            }
+            (scripts::TRESPASS, _) => Response::Error("ERR".into()),
+            _ => panic!("not in the specification: {script} {args:?}"),
+        }
+    }
+
+    fn rename(&mut self, command: &[&str], writer: usize) -> Response {
+        let (from, to, may_replace) = (command[1], command[2], command[0] == "RENAME");
+        let Some(key) = self.keys.get(from).cloned() else { return Response::Error("ERR".into()) };
+        let moves = from != to && (may_replace || !self.keys.contains_key(to));
+        if moves {
+            self.run_on_key(&["DEL", from], writer);
+            self.keys.insert(to.into(), key.written_by(writer));
+            self.watches.values_mut().filter(|watch| watch.key == to).for_each(|watch| watch.was_changed = true);
+        }
+        if may_replace { OK } else { flag(moves) }
     }
 
     fn run_on_key(&mut self, command: &[&str], writer: usize) -> Response {
