@@ -331,6 +331,7 @@ impl Cluster {
         if self.config.has_frontends {
             let Frontends { resp, http } = *peer.frontends.borrow();
             command.args(["--resp", &format!("127.0.0.1:{resp}"), "--http", &format!("127.0.0.1:{http}")]);
+            command.args(["--resp-allow", "scripts"]);
         }
         let started = Process::start(command, &self.dir.path.join(format!("{}.log", peer.name)));
         peer.process = Some(started.map_err(|error| format!("cannot start {}: {error}", peer.name))?);

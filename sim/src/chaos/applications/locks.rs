@@ -1,9 +1,11 @@
 //! Leases, as docs/consistency.md describes them: acquired with SET NX PX, renewed with IFEQ, and released with DELEX IFEQ.
+//! Half are renewed and released by scripts instead, as lock libraries do.
 
 use super::client::Client;
 use super::outcome::{Call, Failure, Outcome};
 use super::resp::Reply;
 use super::{Application, Shared, Task, lines};
+use crate::workload::redis::scripts::RELEASE;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -17,6 +19,8 @@ const WORK_MS_MAX: u64 = 150;
 const ABANDONED_SHARE: f64 = 0.05;
 /// The share of failed acquisitions that are released anyway, which shows whether they took effect.
 const PROBED_SHARE: f64 = 0.2;
+/// Sets the TTL of a key that has the token. A command has no spaces but those between its words.
+const RENEW: &str = "return\tredis.call('GET',KEYS[1])==ARGV[1]and\tredis.call('PEXPIRE',KEYS[1],ARGV[2])or\t0";
 
 pub(super) struct Lock {
     key: String,
@@ -40,6 +44,11 @@ impl Lock {
 
     async fn hold(&self, client: &mut Client) -> Result<(), Failure> {
         let (key, token, ttl) = (&self.key, client.unique(), TTL.as_millis());
+        let (renew, release) = if client.rng.chance(0.5) {
+            (format!("EVAL {RENEW} 1 {key} {token} {ttl}"), format!("EVAL {RELEASE} 1 {key} {token}"))
+        } else {
+            (format!("SET {key} {token} IFEQ {token} PX {ttl}"), format!("DELEX {key} IFEQ {token}"))
+        };
         let (acquire, mut result) = send(client, &format!("SET {key} {token} NX PX {ttl}")).await;
         let mut lease = Lease { acquire, renewals: Vec::new(), release: None, lost_at: None };
         for _ in 0..client.rng.between(0, RENEWALS_MAX) {
@@ -48,12 +57,12 @@ impl Lock {
             }
             sleep(Duration::from_millis(client.rng.below(WORK_MS_MAX))).await;
             let renewal;
-            (renewal, result) = send(client, &format!("SET {key} {token} IFEQ {token} PX {ttl}")).await;
+            (renewal, result) = send(client, &renew).await;
             lease.lost_at = (result == Ok(false)).then_some(renewal.ended);
             lease.renewals.push(renewal);
         }
         if client.rng.chance(if acquire.may_apply() { 1.0 - ABANDONED_SHARE } else { PROBED_SHARE }) {
-            let (release, released) = send(client, &format!("DELEX {key} IFEQ {token}")).await;
+            let (release, released) = send(client, &release).await;
             lease.lost_at = lease.lost_at.or((released == Ok(false)).then_some(release.ended));
             lease.release = Some(release);
             result = if matches!(released, Err(Failure::Unexpected(_))) { released } else { result.and(released) };
