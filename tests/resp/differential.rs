@@ -373,7 +373,7 @@ impl Pair {
 /// Whether a case meets the difference "hashes are documents" of [`INTENDED`].
 fn reads_a_hash_as_a_string(case: &Case, first: usize, redis: &Outcome) -> bool {
     let has = |script: &str, names: &[&str]| script.split(' ').any(|word| names.contains(&word));
-    let makes_a_hash = |script| has(script, &["HSET", "HMSET", "HSETNX", "HINCRBY"]);
+    let makes_a_hash = |script| has(script, &["HSET", "HMSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT"]);
     (0..2).any(|side| {
         let may_be_a_hash = makes_a_hash(case.start) || (side != first && makes_a_hash(case.writes[first]));
         let reads_a_string = has(case.writes[side], &["GET", "GETSET", "GETDEL", "GETEX", "APPEND"]);

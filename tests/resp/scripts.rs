@@ -89,8 +89,8 @@ async fn a_script_leaves_nothing_for_the_next() {
     let mut redis = Redis::connect(&addresses[0]).await;
     let attempts = "for _, t in ipairs({_G, string, table, math, redis, cjson, bit, (...), getmetatable('')}) do \
          pcall(function() t.x = 1 end) pcall(rawset, t, 'x', 1) pcall(table.insert, t, 1) pcall(setmetatable, t, {}) \
-         pcall(function() select(2, pairs(t)).x = 1 end) pcall(function() getmetatable(t).__index.x = 1 end) end \
-         pcall(function() _ENV = {} end)";
+         pcall(function() select(2, pairs(t)).x = 1 end) pcall(function() getmetatable(t).__index.x = 1 end) end";
+    assert!(redis.call("EVAL _ENV={} 0").await.contains("'_ENV' is a reserved name"));
     assert_eq!(redis.call_args(&["EVAL", attempts, "0"]).await, "nil");
     let check = "for _, t in ipairs({_G, string, table, math, redis, cjson, bit, (...)}) do \
          if rawget(t, 'x') or rawget(t, 1) then return 'changed' end end return ('').x or 'clean'";
