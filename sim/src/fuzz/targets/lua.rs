@@ -21,7 +21,7 @@ pub(super) fn targets() -> Vec<Target> {
     };
     let patterns = Target {
         name: "patterns",
-        seeds: || [&b"(%a+):(%d*)()\nuser:12"[..], b"^%f[%w][^a-c]-%b()$\nxy(z)", b"(.)%1?\naa"].map(<[u8]>::to_vec).into(),
+        seeds: || [&b"(%a+):(%d*)()\nuser:12"[..], b"^%f[%w][^a-c]-%b()$\nxy(z)", b"(.)%1a?\naa"].map(<[u8]>::to_vec).into(),
         dictionary: &[b"%", b"%b", b"%f", b"%1", b"[", b"[^", b"]", b"(", b")", b"*", b"-", b"?", b"\n"],
         check: check_pattern,
         ..scripts
