@@ -42,7 +42,7 @@ pub(super) struct Claim {
     pub waiting: Option<(PendingCall, OperationId)>,
 }
 
-/// What continues once a claim has its locks, and where its reply goes.
+/// The call that runs once a claim has its locks, and the recipient of its reply.
 #[derive(Debug)]
 pub(super) enum PendingCall {
     /// The frontend releases the locks.

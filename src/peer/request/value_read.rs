@@ -68,7 +68,7 @@ struct Read {
     partition: PartitionId,
     source: Source,
     missing_answers: u8,
-    /// What the owners have agreed on so far.
+    /// The hash in all answers so far, and the entry if one had it.
     agreed: Option<ValueAnswer>,
 }
 

@@ -71,6 +71,9 @@ enum Abort {
     TooLarge(String),
     #[error("{0}")]
     Unsupported(&'static str),
+    /// `cjson.decode` turns this one into an ordinary error.
+    #[error("ERR invalid JSON: {0}")]
+    InvalidJson(#[from] serde_json::Error),
     #[error("ERR the interpreter failed: {0}")]
     Interpreter(mlua::Error),
 }

@@ -74,9 +74,10 @@ impl<B: RedisBackend> Invocation<'_, B> {
                     (false, format!("cjson takes strings of at most {VALUE_BYTES_MAX} bytes")).into_lua_multi(lua)?
                 }
                 Request::QuoteJson => (true, lua.create_string(quote_json(text))?).into_lua_multi(lua)?,
-                Request::DecodeJson => match serde_json::from_slice(text) {
-                    Ok(json) => (true, Converter::new(lua).json_to_lua(json, 0)?).into_lua_multi(lua)?,
-                    Err(error) => (false, format!("Expected valid JSON: {error}")).into_lua_multi(lua)?,
+                Request::DecodeJson => match Converter::new(lua).decode_json(text) {
+                    Ok(value) => (true, value).into_lua_multi(lua)?,
+                    Err(Abort::InvalidJson(error)) => (false, format!("Expected valid JSON: {error}")).into_lua_multi(lua)?,
+                    Err(abort) => return Err(abort),
                 },
                 Request::Sha1 => (true, sha1_hex(text)).into_lua_multi(lua)?,
                 Request::OutOfMemory => return Err(Abort::OutOfMemory),

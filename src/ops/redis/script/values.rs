@@ -9,7 +9,7 @@ use mlua::{Lua, Table, Value};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one element counts towards the memory limit, besides its data.
+/// Approximate memory of one element, besides its data.
 const ELEMENT_BYTES: usize = 96;
 
 /// Limits a conversion, which the interpreter's own limits do not cover. A table may contain itself, or another many times.
@@ -138,24 +138,29 @@ impl<'a> Converter<'a> {
         self.charge(if is_first { 0 } else { self.lua.used_memory() / 8 })
     }
 
-    /// The value that `cjson.decode` returns, for valid JSON inside `depth` others. serde_json would round numbers wrongly.
-    pub fn json_to_lua(&mut self, json: &RawValue, depth: usize) -> Result<Value, Abort> {
-        let (text, invalid) = (json.get(), |error| Abort::Interpreter(mlua::Error::external(error)));
+    /// The value that `cjson.decode` returns.
+    pub fn decode_json(&mut self, text: &[u8]) -> Result<Value, Abort> {
+        self.json_to_lua(serde_json::from_slice(text)?, 0)
+    }
+
+    /// Converts JSON that is nested `depth` deep. It parses numbers itself, since serde_json would round them wrongly.
+    fn json_to_lua(&mut self, json: &RawValue, depth: usize) -> Result<Value, Abort> {
+        let text = json.get();
         self.charge(text.len())?;
         match text.as_bytes().first() {
             Some(b'[' | b'{') if depth == RESP_SCRIPT_DEPTH_MAX => Err(Abort::DeepValue),
             Some(b'[') => {
-                let items: Vec<&RawValue> = serde_json::from_str(text).map_err(invalid)?;
+                let items: Vec<&RawValue> = serde_json::from_str(text)?;
                 self.list(items, |converter, item| converter.json_to_lua(item, depth + 1))
             }
             Some(b'{') => {
                 let table = self.lua.create_table()?;
-                for (name, member) in serde_json::from_str::<BTreeMap<String, &RawValue>>(text).map_err(invalid)? {
+                for (name, member) in serde_json::from_str::<BTreeMap<String, &RawValue>>(text)? {
                     table.raw_set(self.string(name.as_bytes())?, self.json_to_lua(member, depth + 1)?)?;
                 }
                 Ok(Value::Table(table))
             }
-            Some(b'"') => self.string(serde_json::from_str::<String>(text).map_err(invalid)?.as_bytes()),
+            Some(b'"') => self.string(serde_json::from_str::<String>(text)?.as_bytes()),
             Some(b't' | b'f') => Ok(Value::Boolean(text == "true")),
             _ => Ok(text.parse().map_or(Value::NULL, Value::Number)),
         }
