@@ -431,6 +431,25 @@ pub enum Rule {
     AbortedScriptWrites = 204,
     /// The commit of a script requires only the types of its keys.
     ScriptGuardsTypes = 205,
+    // S3
+    /// Attributes are written while a member may run an older release.
+    AttributesUngated = 176,
+    /// The collector cuts the lifetime of a multipart upload to one lease.
+    AssemblyCapped = 177,
+    /// A multipart upload is completed although it was aborted or has expired.
+    CompletedAfterAbort = 178,
+    /// The chunks of replaced and unlisted parts are never deleted.
+    UnusedPartsKept = 179,
+    /// Every attempt at a part is written to the same chunks.
+    PartsShareChunks = 180,
+    /// `If-Match` is tested by a read, and the write has no condition.
+    MatchUnguarded = 181,
+    /// An object is read from a quorum, outside the order of transactions.
+    ObjectReadPlain = 182,
+    /// A bucket is deleted without waiting for writers that have it cached.
+    BucketDeletedEarly = 183,
+    /// A write is acknowledged without checking that its bucket still exists.
+    BucketUnconfirmed = 184,
 }
 
 impl Rule {
@@ -638,6 +657,15 @@ impl Rule {
         ("own_value_hash_unread", "peer", Rule::OwnValueHashUnread),
         ("aborted_script_writes", "ops", Rule::AbortedScriptWrites),
         ("script_guards_types", "ops", Rule::ScriptGuardsTypes),
+        ("attributes_ungated", "peer", Rule::AttributesUngated),
+        ("assembly_capped", "object", Rule::AssemblyCapped),
+        ("completed_after_abort", "object", Rule::CompletedAfterAbort),
+        ("unused_parts_kept", "object", Rule::UnusedPartsKept),
+        ("parts_share_chunks", "object", Rule::PartsShareChunks),
+        ("match_unguarded", "ops", Rule::MatchUnguarded),
+        ("object_read_plain", "ops", Rule::ObjectReadPlain),
+        ("bucket_deleted_early", "ops", Rule::BucketDeletedEarly),
+        ("bucket_unconfirmed", "ops", Rule::BucketUnconfirmed),
     ];
 }
 

@@ -31,6 +31,8 @@ pub mod limits;
 pub mod broken;
 
 #[cfg(feature = "server")]
+mod concurrent;
+#[cfg(feature = "server")]
 mod key_map;
 #[cfg(feature = "server")]
 mod prefetch;

@@ -3,6 +3,8 @@
 mod compat;
 mod http;
 mod resp;
+#[cfg(feature = "server")]
+pub(crate) mod s3;
 mod server;
 
 pub use compat::*;
@@ -138,7 +140,7 @@ pub const RESTORED_VERSIONS_MAX: usize = 4 * DOCUMENT_LEAVES_MAX;
 /// Siblings of a restored leaf. Each owner may have accepted the maximum while it was cut off from the others.
 pub const RESTORED_SIBLINGS_MAX: usize = SIBLINGS_MAX * REPLICAS_MAX as usize;
 
-/// Size of a large object, which is any value above `VALUE_BYTES_MAX`. The largest has two million chunks to index.
+/// Size of a large object, as which any value above `VALUE_BYTES_MAX` is stored. The largest has two million chunks to index.
 pub const OBJECT_BYTES_MAX: u64 = 1 << 40;
 /// Chunk size of new objects. Chunks share links and the WAL with small requests, which larger ones would delay for longer.
 /// With its key and header, a chunk's record fits the allocator's size class of 512 KiB.
@@ -153,6 +155,14 @@ pub const OBJECT_LEASE_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
 pub const OBJECT_LEASE_MS_MIN: u64 = 1_000;
 /// The longest. Garbage collection then runs once an hour.
 pub const OBJECT_LEASE_MS_MAX: u64 = 86_400_000;
+/// Parts of a multipart upload, as in S3. Their manifest then takes a quarter of an ordinary value.
+pub(crate) const OBJECT_PARTS_MAX: u16 = 10_000;
+/// The default time within which a multipart upload must be completed. It outlasts a weekend's interruption.
+pub(crate) const UPLOAD_LIFETIME_MS: u64 = 7 * 86_400_000;
+/// The longest, which bounds how long abandoned parts take space.
+pub(crate) const UPLOAD_LIFETIME_MS_MAX: u64 = 90 * 86_400_000;
+/// A larger S3 object is stored in chunks, because a listing reads the value of each key that it returns.
+pub(crate) const S3_INLINE_BYTES_MAX: usize = 64 << 10;
 /// How long a chunk waits for live owners beyond its majority. This paces an upload to its slowest replica.
 pub const OBJECT_LINGER_MS: u64 = 2_000;
 /// How long a stream retries one step, which exceeds the time to detect a dead peer.

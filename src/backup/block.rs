@@ -5,8 +5,10 @@ use super::ReadError;
 use std::io::{self, Read, Write};
 use twox_hash::XxHash3_64;
 
-/// The format that this release writes.
+/// The format that every release reads.
 pub const FORMAT: u32 = 1;
+/// The same, except that values may have attributes. An older release would not recognize the manifests among them.
+pub(crate) const FORMAT_ATTRIBUTES: u32 = 2;
 /// The most that a block may hold, before compression.
 pub const BLOCK_BYTES: usize = 1 << 20;
 
@@ -30,8 +32,12 @@ impl<W: Write> BlockWriter<W> {
     ///
     /// # Errors
     /// Here and below, those of the output.
-    pub fn new(mut output: W) -> io::Result<BlockWriter<W>> {
-        output.write_all(&header(MAGIC, FORMAT))?;
+    pub fn new(output: W) -> io::Result<BlockWriter<W>> {
+        BlockWriter::with_format(output, FORMAT)
+    }
+
+    pub(crate) fn with_format(mut output: W, format: u32) -> io::Result<BlockWriter<W>> {
+        output.write_all(&header(MAGIC, format))?;
         Ok(BlockWriter { output, compressor: zstd::bulk::Compressor::new(ZSTD_LEVEL)?, checksum: 0, written: HEADER_BYTES as u64 })
     }
 
@@ -76,15 +82,16 @@ pub(super) struct BlockReader<R> {
     checksum: u64,
     block_offset: u64,
     offset: u64,
+    pub format: u32,
 }
 
 impl<R: Read> BlockReader<R> {
     pub fn open(input: R) -> Result<BlockReader<R>, ReadError> {
-        let mut blocks = BlockReader { input, buffer: Vec::new(), checksum: 0, block_offset: 0, offset: 0 };
+        let mut blocks = BlockReader { input, buffer: Vec::new(), checksum: 0, block_offset: 0, offset: 0, format: 0 };
         match blocks.read_header() {
             Err(ReadError::Io(error)) => Err(error.into()),
             _ if blocks.buffer.iter().zip(MAGIC).any(|(byte, expected)| *byte != expected) => Err(ReadError::NotABackup),
-            Ok((_, FORMAT)) => Ok(blocks),
+            Ok((_, format @ (FORMAT | FORMAT_ATTRIBUTES))) => Ok(BlockReader { format, ..blocks }),
             Ok((_, format)) => Err(ReadError::Newer(format)),
             Err(error) => Err(error),
         }

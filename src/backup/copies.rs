@@ -53,6 +53,11 @@ impl<D: Disk> Copies<D> {
         self.0[0].1.cluster()
     }
 
+    /// True if its values may have attributes.
+    pub(crate) fn allows_attributes(&self) -> bool {
+        self.0.iter().any(|(_, store)| store.allows_attributes())
+    }
+
     /// Its partitions.
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = PartitionId> + use<D> {
         (0..self.0[0].1.partitions()).map(PartitionId)
@@ -96,7 +101,7 @@ impl<D: Disk> Copies<D> {
     /// # Errors
     /// `Disk`.
     pub fn read_chunk(&mut self, object: &Manifest, offset: u64) -> Result<Option<Bytes>, CopiesError> {
-        let length = u64::from(object.chunk_bytes).min(object.length - offset);
+        let length = object.chunk_at(offset).bytes.end - offset;
         for replica in self.replicas(&object.chunk_key(offset)) {
             if let Some(chunk) = replica?.entry.versions().iter().find(|version| version.value.len() as u64 == length) {
                 return Ok(Some(chunk.value.clone()));

@@ -4,13 +4,11 @@ use super::block::BlockReader;
 use super::record::{CANCEL, DATA, END, KEY, START};
 use super::{Losses, Origin, ReadError, Totals};
 use crate::limits::{KEY_BYTES_MAX, RECORD_BYTES_MAX};
-use crate::message::{KeySnapshot, Manifest, is_internal_key};
+use crate::message::{KeySnapshot, Manifest, Verifier, is_internal_key};
 use crate::ring::ClusterId;
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
-use std::hash::Hasher;
 use std::io::Read;
-use twox_hash::XxHash3_64;
 
 /// A record after the first. Each has its own allocation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,9 +38,9 @@ pub struct Reader<R> {
     totals: Totals,
     /// The totals without the last key.
     before_last: Totals,
-    /// The last key's objects that lack data, each with only the remaining length.
+    /// The last key's objects that lack data, and the progress of the first.
     pending: VecDeque<Manifest>,
-    hasher: XxHash3_64,
+    verifier: Verifier,
 }
 
 impl<R: Read> Reader<R> {
@@ -59,12 +57,17 @@ impl<R: Read> Reader<R> {
             return Err(stream.blocks.damaged("its first record is invalid"));
         };
         let (origin, totals) = (Origin { cluster: ClusterId(cluster), started_ms, prefix: body }, Totals::default());
-        Ok(Reader { stream, origin, totals, before_last: totals, pending: VecDeque::new(), hasher: XxHash3_64::new() })
+        Ok(Reader { stream, origin, totals, before_last: totals, pending: VecDeque::new(), verifier: Verifier::starting_at(0) })
     }
 
     /// The backup's source.
     pub fn origin(&self) -> &Origin {
         &self.origin
+    }
+
+    /// Its format version.
+    pub(crate) fn format(&self) -> u32 {
+        self.stream.blocks.format
     }
 
     /// The next record. Do not call it after [`Record::End`] or an error.
@@ -77,7 +80,7 @@ impl<R: Read> Reader<R> {
             (KEY, true) => self.key(body),
             (DATA, false) => self.data(body),
             (CANCEL, false) if body.is_empty() => {
-                (self.totals, self.pending, self.hasher) = (self.before_last, VecDeque::new(), XxHash3_64::new());
+                (self.totals, self.pending, self.verifier) = (self.before_last, VecDeque::new(), Verifier::starting_at(0));
                 Ok(Record::Cancel)
             }
             (END, true) if self.stream.is_at_end()? => self.end(&body),
@@ -104,14 +107,15 @@ impl<R: Read> Reader<R> {
     }
 
     fn data(&mut self, piece: Bytes) -> Result<Record, String> {
-        let object = &mut self.pending[0];
-        let remaining = object.length.checked_sub(piece.len() as u64).filter(|_| !piece.is_empty());
-        object.length = remaining.ok_or("a large object has the wrong length")?;
-        self.hasher.write(&piece);
-        if let Some(complete) = self.pending.pop_front_if(|object| object.length == 0)
-            && std::mem::take(&mut self.hasher).finish() != complete.checksum
-        {
+        let object = &self.pending[0];
+        if !(1..=object.length - self.verifier.offset()).contains(&(piece.len() as u64)) {
+            return Err("a large object has the wrong length".into());
+        }
+        if !self.verifier.accepts(object, &piece) {
             return Err("a large object does not match its checksum".into());
+        }
+        if self.pending.pop_front_if(|object| object.length == self.verifier.offset()).is_some() {
+            self.verifier = Verifier::starting_at(0);
         }
         Ok(Record::Data(piece))
     }

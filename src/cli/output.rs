@@ -61,9 +61,10 @@ pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
 }
 
 /// Stands in for the bytes of a large object.
-pub(super) fn object_text(Manifest { length, content_type, checksum, .. }: &Manifest) -> String {
-    let separator = if content_type.is_empty() { "" } else { ", " };
-    format!("(large object: {length} bytes{separator}{content_type}, {})", checksum_text(*checksum))
+pub(super) fn object_text(manifest: &Manifest) -> String {
+    let details = [manifest.content_type.clone(), manifest.data_checksum().map(checksum_text).unwrap_or_default()];
+    let details: String = details.iter().filter(|detail| !detail.is_empty()).map(|detail| format!(", {detail}")).collect();
+    format!("(large object: {} bytes{details})", manifest.length)
 }
 
 /// Prints a value and a newline on standard output. Raw bytes get the newline only on a terminal.

@@ -174,7 +174,9 @@ fn verify(input: impl Read) -> Result<Summary, ReadError> {
                 snapshot.validate().map_err(|error| reader.damaged(format!("key {}: {error}", quoted(&key))))?
             }
             Record::Data(_) | Record::Cancel => {}
-            Record::End(totals, losses) => return Ok(Summary { origin: reader.origin().clone(), totals, losses }),
+            Record::End(totals, losses) => {
+                return Ok(Summary { format: reader.format(), origin: reader.origin().clone(), totals, losses });
+            }
         }
     }
 }

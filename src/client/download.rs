@@ -3,13 +3,11 @@
 use super::handle::{Client, Outcome};
 use super::routing::{Routed, Target};
 use super::stream::{OPEN_TIMEOUT, Received, STEP_TIMEOUT, Stream, unexpected_frame, within};
-use crate::message::{Failure, FailureKind, Manifest, Quorum};
+use crate::message::{Failure, FailureKind, Manifest, Quorum, Verifier};
 use crate::wire::{DownloadRequest, StreamReply, StreamRequest};
 use bytes::Bytes;
-use std::hash::Hasher;
 use std::ops::Range;
 use tokio::time::Instant;
-use twox_hash::XxHash3_64;
 
 /// A download, which connects when it is first read.
 pub(crate) struct Download {
@@ -23,8 +21,7 @@ pub(crate) struct Download {
 struct Progress {
     manifest: Manifest,
     remaining: Range<u64>,
-    /// Present if the range is the whole object.
-    hasher: Option<Box<XxHash3_64>>,
+    verifier: Verifier,
 }
 
 impl Download {
@@ -66,15 +63,12 @@ impl Download {
 
 impl Progress {
     fn new(manifest: Manifest, range: Range<u64>) -> Progress {
-        Progress { hasher: (range == (0..manifest.length)).then(Box::default), manifest, remaining: range }
+        Progress { verifier: Verifier::starting_at(range.start), manifest, remaining: range }
     }
 
     fn advance(&mut self, piece: &[u8]) -> Result<(), Failure> {
         self.remaining.start += piece.len() as u64;
-        self.hasher.iter_mut().for_each(|hasher| hasher.write(piece));
-        let is_corrupt =
-            self.remaining.is_empty() && self.hasher.as_ref().is_some_and(|hasher| hasher.finish() != self.manifest.checksum);
-        if is_corrupt || self.remaining.start > self.remaining.end {
+        if !self.verifier.accepts(&self.manifest, piece) || self.remaining.start > self.remaining.end {
             let message = "the data received does not match the value's checksum or length; discard it and read it again";
             return Err(Failure::new(FailureKind::Storage, message));
         }
@@ -119,11 +113,12 @@ async fn open(client: &Client, address: &str, request: &DownloadRequest) -> Resu
 mod tests {
     use super::*;
     use crate::message::ObjectId;
+    use twox_hash::XxHash3_64;
 
     #[test]
     fn corrupt_or_excess_data_fails_before_the_last_piece_is_returned() {
         let (id, checksum) = (ObjectId::new(b"k", 0), XxHash3_64::oneshot(b"abcd"));
-        let manifest = Manifest { id, length: 4, chunk_bytes: 2, stripe_chunks: 1, checksum, content_type: String::new() };
+        let manifest = Manifest { length: 4, checksum, content_type: String::new(), ..Manifest::empty(id, 2, 1) };
         for (range, first, last, is_valid) in
             [(0..4, "ab", "cd", true), (0..4, "xb", "cd", false), (1..3, "b", "c", true), (1..3, "b", "cd", false)]
         {

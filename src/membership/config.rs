@@ -71,6 +71,11 @@ impl Phase {
 }
 
 impl RingConfig {
+    /// True if values may have attributes, because no member can run a release without them.
+    pub(crate) fn allows_attributes(&self) -> bool {
+        self.protocol >= crate::vclock::PROTOCOL_ATTRIBUTES
+    }
+
     /// The configuration of epoch 0.
     pub fn initial(formed: &Change) -> RingConfig {
         let Change::Formed { founders, .. } = formed;

@@ -31,6 +31,10 @@ impl ETag {
         }
         ETag(hasher.finish128().as_u128())
     }
+
+    pub(crate) fn bits(self) -> u128 {
+        self.0
+    }
 }
 
 impl fmt::Display for ETag {

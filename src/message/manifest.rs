@@ -3,14 +3,16 @@
 //! ```text
 //! INTERNAL_PREFIX | 'r' | {tag} | id              control record, in the partition of the user's key
 //! INTERNAL_PREFIX | 'c' | {tag} | id | index u32  chunk
+//! INTERNAL_PREFIX | 't' | {tag} | id | index u8   page of a multipart upload's table, in the partition of the record
 //! ```
 //!
 //! The hash tag selects one of `PARTITIONS_MAX` *slots*, so the ring places these keys like any other, whatever its partition count.
 
+use super::extent::Extent;
 use super::{Body, Failure, FailureKind, Found, KeySnapshot, Typed, Value};
 use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
 use crate::ring::partition_of;
-use crate::vclock::{Kind, Version};
+use crate::vclock::Version;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -35,7 +37,7 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     tags.into_values().collect()
 });
 
-/// True for the key of a chunk or a control record.
+/// True for a key that only the object layer may use.
 #[inline]
 pub fn is_internal_key(key: &[u8]) -> bool {
     key.first_chunk() == Some(INTERNAL_PREFIX)
@@ -65,9 +67,7 @@ pub(crate) fn check_unreserved(key: &[u8], body: Option<&Body>) -> Result<(), Fa
 
 /// Fails if an encoded snapshot holds a manifest, which only an upload may write.
 pub(crate) fn check_no_manifest(packed: &Bytes) -> Result<(), Failure> {
-    let is_manifest = |version: &Version| {
-        version.kind == Kind::Typed && Typed::from_packed(version.value.clone()).is_ok_and(|typed| Manifest::is_reserved(&typed))
-    };
+    let is_manifest = |version: &Version| Typed::of_version(version).is_some_and(|typed| Manifest::is_reserved(&typed));
     // Values are encoded verbatim, so the search saves decoding all other snapshots.
     let has_manifest = memchr::memmem::find(packed, MANIFEST_TYPE.as_bytes()).is_some()
         && KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.versions().iter().any(is_manifest));
@@ -94,6 +94,8 @@ pub enum InternalKey {
     Record(ObjectId),
     /// One of its chunks, with its index.
     Chunk(ObjectId, u32),
+    /// A page of the table of its parts, while it is being assembled.
+    Table(ObjectId, u8),
 }
 
 impl ObjectId {
@@ -105,6 +107,19 @@ impl ObjectId {
     /// The key of its control record.
     pub fn record_key(self) -> Bytes {
         self.key(b'r', 0, &[])
+    }
+
+    pub(crate) fn table_key(self, page: u8) -> Bytes {
+        self.key(b't', 0, &[page])
+    }
+
+    pub(crate) fn bits(self) -> u128 {
+        self.0
+    }
+
+    /// The inverse of `Display`.
+    pub(crate) fn parse(digits: &str) -> Option<ObjectId> {
+        u128::from_str_radix(digits, 16).ok().map(ObjectId).filter(|id| id.to_string() == digits)
     }
 
     fn key(self, kind: u8, stripe: u32, suffix: &[u8]) -> Bytes {
@@ -129,12 +144,13 @@ impl InternalKey {
         match (kind, suffix) {
             (b'r', []) => Some(InternalKey::Record(id)),
             (b'c', index) => Some(InternalKey::Chunk(id, u32::from_be_bytes(index.try_into().ok()?))),
+            (b't', [page]) => Some(InternalKey::Table(id, *page)),
             _ => None,
         }
     }
 }
 
-/// The value stored under the key of a large object. Its size does not depend on the object's.
+/// The value stored under the key of a large object. Its size depends only on the number of parts that were uploaded.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest {
@@ -142,17 +158,29 @@ pub struct Manifest {
     pub id: ObjectId,
     /// The size of the object, in bytes.
     pub length: u64,
-    /// The size of every chunk but the last.
+    /// The size of every chunk but the last of a part.
     pub chunk_bytes: u32,
     /// The number of consecutive chunks that share a partition. The first stripe is in that of the user's key.
     pub stripe_chunks: u32,
-    /// The XXH3-64 hash of the object, as `xxhsum -H3` prints it.
+    /// The XXH3-64 hash of the object, as `xxhsum -H3` prints it. Of an object in several parts, it is a hash of their hashes.
     pub checksum: u64,
     /// Its content type; empty for none.
     pub content_type: String,
+    /// The parts of a multipart upload; otherwise empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) extents: Vec<Extent>,
+    /// Those of the typed value that holds the manifest.
+    #[serde(skip)]
+    pub(crate) attributes: Bytes,
 }
 
 impl Manifest {
+    /// The manifest of an object that has no data yet.
+    pub(crate) fn empty(id: ObjectId, chunk_bytes: u32, stripe_chunks: u32) -> Manifest {
+        let (content_type, extents, attributes) = Default::default();
+        Manifest { id, length: 0, chunk_bytes, stripe_chunks, checksum: 0, content_type, extents, attributes }
+    }
+
     /// The manifest that a value is, if any.
     pub fn of(value: &Value) -> Option<Manifest> {
         if let Value::Typed(typed) = value { Manifest::of_typed(typed) } else { None }
@@ -160,11 +188,12 @@ impl Manifest {
 
     /// The manifest that a stored version is, if any.
     pub fn of_version(version: &Version) -> Option<Manifest> {
-        Manifest::of_typed(&(version.kind == Kind::Typed).then(|| Typed::from_packed(version.value.clone()).ok())??)
+        Manifest::of_typed(&Typed::of_version(version)?)
     }
 
     fn of_typed(typed: &Typed) -> Option<Manifest> {
-        Manifest::is_reserved(typed).then(|| Manifest::decode(&typed.bytes()))?
+        let manifest = Manifest::is_reserved(typed).then(|| Manifest::decode(&typed.bytes()))??;
+        Some(Manifest { attributes: typed.attributes(), ..manifest })
     }
 
     /// True if a value has the content type of manifests.
@@ -179,17 +208,27 @@ impl Manifest {
                 && manifest.stripe_chunks > 0
                 && manifest.length <= OBJECT_BYTES_MAX.min(u64::from(manifest.chunk_bytes) * u64::from(u32::MAX))
                 && (manifest.content_type.is_empty() || Typed::new(&manifest.content_type, &[]).is_ok())
+                && manifest.has_valid_extents()
         })
+    }
+
+    /// The fields that every release has.
+    pub(crate) fn plain(self) -> Manifest {
+        Manifest { extents: Vec::new(), attributes: Bytes::new(), ..self }
     }
 
     /// The stored form.
     pub fn to_typed(&self) -> Typed {
-        Typed::new(MANIFEST_TYPE, &rmp_serde::to_vec(self).expect("a manifest is plain data")).expect("the type is valid")
+        let encoded = rmp_serde::to_vec(self).expect("a manifest is plain data");
+        Typed::new(MANIFEST_TYPE, &encoded).expect("the type is valid").with_attributes(&self.attributes)
     }
 
     /// The key of the chunk that holds the byte at `offset`.
     pub fn chunk_key(&self, offset: u64) -> Bytes {
-        let index = (offset / u64::from(self.chunk_bytes)) as u32;
+        self.key_of_chunk(self.chunk_at(offset).index)
+    }
+
+    pub(crate) fn key_of_chunk(&self, index: u32) -> Bytes {
         self.id.key(b'c', index / self.stripe_chunks, &index.to_be_bytes())
     }
 }
@@ -198,6 +237,18 @@ impl Found {
     /// The large objects among the value and its siblings.
     pub fn manifests(&self) -> impl Iterator<Item = Manifest> {
         self.value.iter().chain(self.conflicts.iter().flat_map(|conflict| &conflict.values)).filter_map(Manifest::of)
+    }
+
+    /// Removes attributes and extents, for a client that cannot decode them.
+    pub(crate) fn remove_attributes(&mut self) {
+        for value in self.value.iter_mut().chain(self.conflicts.iter_mut().flat_map(|conflict| &mut conflict.values)) {
+            if let Value::Typed(typed) = value
+                && typed.has_attributes()
+            {
+                *typed =
+                    Manifest::of_typed(typed).map_or_else(|| typed.with_attributes(&[]), |manifest| manifest.plain().to_typed());
+            }
+        }
     }
 }
 
@@ -212,8 +263,9 @@ mod tests {
         for _ in 0..500 {
             let key: Vec<u8> = (0..rng.random_range(1..12)).map(|_| b"ab{}\xff"[rng.random_range(0..5)]).collect();
             let id = ObjectId::new(&key, rng.random());
-            let manifest = Manifest { id, length: 99, chunk_bytes: 10, stripe_chunks: 4, checksum: 7, content_type: "a/b".into() };
-            assert_eq!([id.record_key(), manifest.chunk_key(39)].map(|key| slot_of(&key)), [slot_of(&key); 2]);
+            let manifest = Manifest { length: 99, checksum: 7, content_type: "a/b".into(), ..Manifest::empty(id, 10, 4) };
+            assert_eq!([id.record_key(), id.table_key(3), manifest.chunk_key(39)].map(|key| slot_of(&key)), [slot_of(&key); 3]);
+            assert_eq!(InternalKey::parse(&id.table_key(3)), Some(InternalKey::Table(id, 3)));
             assert_ne!(partition_of(&manifest.chunk_key(40), 8), partition_of(&key, 8));
             assert_eq!(InternalKey::parse(&id.record_key()), Some(InternalKey::Record(id)));
             assert_eq!(InternalKey::parse(&manifest.chunk_key(98)), Some(InternalKey::Chunk(id, 9)));

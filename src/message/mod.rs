@@ -6,6 +6,7 @@ mod cardinality;
 mod compat;
 mod etag;
 mod exchange;
+mod extent;
 mod fence;
 mod gossip;
 pub(crate) mod heartbeat;
@@ -19,6 +20,7 @@ mod transaction;
 pub(crate) mod values;
 mod why;
 
+pub(crate) use crate::vclock::PROTOCOL_ATTRIBUTES;
 #[doc(hidden)]
 pub use compat::*;
 pub use etag::{ETag, ParseETagError};
@@ -27,6 +29,7 @@ pub use exchange::{
     Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, Prefix, Step, Walk, Walked,
     dot_set_approx_bytes,
 };
+pub(crate) use extent::{Chunk, Extent, Verifier};
 #[doc(hidden)]
 pub use fence::{ActorAsk, ActorDenial, FenceAsk, FencePromise};
 #[doc(hidden)]

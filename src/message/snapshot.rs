@@ -1,6 +1,6 @@
 //! The lossless form of one key, which a backup reads from one cluster and restores into another.
 
-use super::{Found, Get, Manifest, Quorum, Reply};
+use super::{Found, Get, Manifest, Quorum, Reply, Value};
 use crate::vclock::{DotSet, Entry, Kind, PackError, Timestamp, Typed, Version, Versions, is_leaf_text, pack, unpack};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -127,6 +127,11 @@ impl KeySnapshot {
         self.versions().iter().filter_map(Manifest::of_version)
     }
 
+    /// True if a version has the attributes of an S3 object.
+    pub(crate) fn has_attributes(&self) -> bool {
+        self.versions().iter().filter_map(Typed::of_version).any(|typed| typed.has_attributes())
+    }
+
     /// The snapshot without one of its large objects.
     #[must_use]
     pub fn without_object(&self, object: &Manifest) -> KeySnapshot {
@@ -156,9 +161,10 @@ impl KeySnapshot {
             hasher.write(&(version.path.as_bytes().len() as u64).to_le_bytes());
             hasher.write(version.path.as_bytes());
             match Manifest::of_version(version) {
-                Some(Manifest { length, checksum, content_type, .. }) => {
+                Some(Manifest { length, checksum, content_type, attributes, .. }) => {
                     // No other typed value starts with a zero.
                     hasher.write(&[&[0][..], &length.to_le_bytes(), &checksum.to_le_bytes(), content_type.as_bytes()].concat());
+                    hasher.write(&attributes);
                 }
                 None => hasher.write(&version.value),
             }
@@ -224,6 +230,12 @@ impl Reply {
 }
 
 impl Found {
+    /// True for the reply to a snapshot read, the only one without dots, if the key has attributes.
+    pub(crate) fn is_snapshot_with_attributes(&self) -> bool {
+        let Some(Value::Bytes(packed)) = self.value.as_ref().filter(|_| self.dots.is_empty()) else { return false };
+        KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes())
+    }
+
     /// See [`Reply::reporting_clients`].
     pub(crate) fn reports_clients(&self) -> bool {
         self.hidden != 0
@@ -232,8 +244,7 @@ impl Found {
 
 /// Removes the line breaks that earlier releases accepted in content types.
 fn writable(version: &Version) -> Version {
-    let typed = (version.kind == Kind::Typed).then(|| Typed::from_packed(version.value.clone()).ok()).flatten();
-    match typed.filter(|typed| typed.check_writable().is_err()) {
+    match Typed::of_version(version).filter(|typed| typed.check_writable().is_err()) {
         Some(typed) => Version { value: typed.with_bytes(&typed.bytes()).into(), ..version.clone() },
         None => version.clone(),
     }

@@ -1,6 +1,6 @@
 //! Transactions: read keys of one partition, test them and write, as one linearizable operation.
 
-use super::{Body, ETag, Failure, Found, ObjectId, Receipt, RestoreMode, Value, is_record_key};
+use super::{Body, ETag, Failure, Found, KeySnapshot, ObjectId, Receipt, RestoreMode, Value, is_record_key};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -198,6 +198,14 @@ impl Transaction {
         self.operations.iter().any(KeyOperation::uses_snapshots)
     }
 
+    /// True if it writes a value that needs `PROTOCOL_ATTRIBUTES` at every member.
+    pub(crate) fn uses_attributes(&self) -> bool {
+        self.operations.iter().filter_map(|operation| operation.mutation.as_ref()).any(|mutation| match mutation {
+            Mutation::Restore(packed, _) => KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes()),
+            mutation => mutation.body().is_some_and(Body::has_attributes),
+        })
+    }
+
     /// True if it may need more space.
     pub(crate) fn adds_data(&self) -> bool {
         self.operations.iter().any(KeyOperation::adds_data)
@@ -304,6 +312,13 @@ impl TransactionOutcome {
     /// True if every condition held.
     pub fn succeeded(&self) -> bool {
         self.failed_condition.is_none()
+    }
+
+    /// Removes from the returned values what a client of this protocol version cannot decode.
+    pub(crate) fn adapt_to_protocol(&mut self, protocol: u16) {
+        if protocol < super::PROTOCOL_ATTRIBUTES {
+            self.results.iter_mut().filter_map(|result| result.previous.as_mut()).for_each(Found::remove_attributes);
+        }
     }
 
     /// Whether there is one result for each operation that ran, so that callers can index them.

@@ -1,6 +1,6 @@
 //! The interface between the object layer and its driver.
 
-use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS};
+use crate::limits::{OBJECT_CHUNK_BYTES, OBJECT_LEASE_MS, OBJECT_STRIPE_CHUNKS, OBJECT_WINDOW_CHUNKS, UPLOAD_LIFETIME_MS};
 use crate::message::{Get, Quorum, Reply, Request, Transaction, TransactionReply};
 use crate::ring::PartitionId;
 use bytes::Bytes;
@@ -50,6 +50,8 @@ pub struct Settings {
     pub window: usize,
     /// How long unreferenced chunks are kept after an upload or download last renewed its lease, in milliseconds.
     pub lease_ms: u64,
+    /// The time within which a multipart upload must be completed, in milliseconds.
+    pub upload_lifetime_ms: u64,
 }
 
 impl Default for Settings {
@@ -59,6 +61,7 @@ impl Default for Settings {
             stripe_chunks: OBJECT_STRIPE_CHUNKS,
             window: OBJECT_WINDOW_CHUNKS,
             lease_ms: OBJECT_LEASE_MS,
+            upload_lifetime_ms: UPLOAD_LIFETIME_MS,
         }
     }
 }

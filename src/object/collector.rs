@@ -4,74 +4,93 @@
 //! Any step may fail or run twice, also on two peers at once, and the next pass makes up for it.
 
 use super::Backend;
-use super::ObjectUsage;
 use super::backend::get;
-use super::record::Record;
+use super::record::{ASSEMBLING, Record};
+use super::{ObjectUsage, Settings};
 use crate::broken::mutant;
+use crate::concurrent::for_each_concurrent;
 use crate::message::{
-    Condition, Expiry, InternalKey, KeyOperation, Mutation, ObjectId, Quorum, Remove, Reply, Request, Transaction,
+    Condition, Expiry, Found, InternalKey, KeyOperation, Manifest, Mutation, ObjectId, Quorum, Remove, Reply, Request, Transaction,
+    Value,
 };
 use crate::ring::PartitionId;
 use bytes::Bytes;
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
 
 /// Passes per lease, if they are quick.
 const PASSES_PER_LEASE: u64 = 24;
 /// The pause after a pass grows by this much for each read that it made, which bounds the cost of objects that never change.
 const PAUSE_MS_PER_READ: u64 = 2;
-const DELETES_IN_FLIGHT_MAX: usize = 32;
+/// The longest pause, in halves of a lease. Garbage takes two passes, however many objects there are.
+const PAUSE_HALF_LEASES_MAX: u64 = 3;
+/// Their reads overlap, and their transactions share rounds.
+const OBJECTS_IN_FLIGHT_MAX: usize = 32;
+const DELETES_IN_FLIGHT_PER_OBJECT: usize = 16;
 /// The wait for an idle partition's index to load, and the number of such waits.
 const LOAD_WAIT: (u64, usize) = (50, 100);
 
 /// One peer's garbage collector.
 pub struct Collector<B> {
     backend: B,
-    usage: ObjectUsage,
-    reads: u64,
+    usage: RefCell<ObjectUsage>,
+    reads: Cell<u64>,
     passes: u64,
 }
+
+/// An internal key, and its approximate size.
+type Listed = (Bytes, u64);
 
 impl<B: Backend> Collector<B> {
     /// Collects until the future is dropped, and reports after each pass.
     pub async fn run(backend: B, mut report: impl FnMut(ObjectUsage)) {
-        let mut collector = Collector { backend, usage: ObjectUsage::default(), reads: 0, passes: 0 };
+        let mut collector = Collector { backend, usage: RefCell::default(), reads: Cell::new(0), passes: 0 };
         loop {
-            let pause_ms = std::mem::take(&mut collector.reads) * PAUSE_MS_PER_READ;
-            collector.backend.sleep(pause_ms.max(collector.backend.settings().lease_ms / PASSES_PER_LEASE)).await;
-            collector.usage = ObjectUsage { reclaimed_bytes: collector.usage.reclaimed_bytes, ..ObjectUsage::default() };
+            let (pause_ms, lease_ms) = (collector.reads.take() * PAUSE_MS_PER_READ, collector.backend.settings().lease_ms);
+            collector.backend.sleep(pause_ms.clamp(lease_ms / PASSES_PER_LEASE, lease_ms * PAUSE_HALF_LEASES_MAX / 2)).await;
+            collector.reset_usage(ObjectUsage::default());
             for (partition, is_first_owner) in collector.backend.partitions_to_collect().await {
                 if is_first_owner {
                     collector.sweep(partition).await;
                 } else if (collector.passes + u64::from(partition.0)).is_multiple_of(PASSES_PER_LEASE) {
                     // A first owner with a full disk misses chunks and overwrites, and so the garbage that they leave here.
                     mutant!(OnlyFirstCollects, continue);
-                    let counted = collector.usage;
+                    let counted = *collector.usage.get_mut();
                     collector.sweep(partition).await;
-                    collector.usage = ObjectUsage { reclaimed_bytes: collector.usage.reclaimed_bytes, ..counted };
+                    collector.reset_usage(counted);
                 }
             }
             collector.passes += 1;
-            report(collector.usage);
+            report(*collector.usage.get_mut());
         }
     }
 
-    async fn sweep(&mut self, partition: PartitionId) {
-        let object_of = |key: &[u8]| {
-            InternalKey::parse(key).map(|key| if let InternalKey::Chunk(id, _) = key { InternalKey::Chunk(id, 0) } else { key })
+    /// Keeps only the bytes reclaimed.
+    fn reset_usage(&mut self, to: ObjectUsage) {
+        let usage = self.usage.get_mut();
+        *usage = ObjectUsage { reclaimed_bytes: usage.reclaimed_bytes, ..to };
+    }
+
+    async fn sweep(&self, partition: PartitionId) {
+        let run_of = |(key, _): &Listed| match InternalKey::parse(key) {
+            Some(InternalKey::Chunk(id, _)) => Some(InternalKey::Chunk(id, 0)),
+            Some(InternalKey::Table(id, _)) => Some(InternalKey::Table(id, 0)),
+            other => other,
         };
         let mut page = self.list(partition, Bytes::new()).await;
         while let Some((last, _)) = page.last().cloned() {
-            for run in page.chunk_by(|a, b| object_of(&a.0) == object_of(&b.0)) {
-                match object_of(&run[0].0) {
-                    Some(InternalKey::Record(id)) => self.check_record(id).await,
-                    Some(InternalKey::Chunk(id, _)) => self.check_chunks(id, run).await,
-                    None => {}
-                }
-            }
+            let checks = page.chunk_by(|a, b| run_of(a) == run_of(b)).map(async |run| match run_of(&run[0]) {
+                Some(InternalKey::Record(id)) => self.check_record(id).await,
+                Some(InternalKey::Chunk(id, _)) => self.check_chunks(id, run).await,
+                Some(InternalKey::Table(id, _)) => self.check_table(id, run).await,
+                None => {}
+            });
+            for_each_concurrent(OBJECTS_IN_FLIGHT_MAX, checks, |_, ()| true).await;
             page = self.list(partition, last).await;
         }
     }
 
-    async fn list(&self, partition: PartitionId, after: Bytes) -> Vec<(Bytes, u64)> {
+    async fn list(&self, partition: PartitionId, after: Bytes) -> Vec<Listed> {
         for _ in 0..LOAD_WAIT.1 {
             match self.backend.list_internal(partition, after.clone()).await {
                 Some(page) => return page,
@@ -82,17 +101,16 @@ impl<B: Backend> Collector<B> {
     }
 
     /// Retires an object that no version of its key names. The transaction also makes that fact durable on a majority.
-    async fn check_record(&mut self, id: ObjectId) {
+    async fn check_record(&self, id: ObjectId) {
         let Reply::Found(found) = self.read(id.record_key()).await else { return };
-        let Some(Record::Published(key)) = Record::of(&found) else { return self.cap_lease(id).await };
-        let mut is_named =
-            matches!(self.read(key.clone()).await, Reply::Found(found) if found.manifests().any(|manifest| manifest.id == id));
+        let Some(Record::Published(key)) = Record::of(&found) else { return self.cap_lease(id, is_assembling(&found)).await };
+        let mut is_named = self.manifest(id, key.clone()).await.is_some();
         let mut unnamed = KeyOperation::new(key.clone()).when(Condition::LacksObject(id));
         mutant!(RetiredUnconfirmed, unnamed.conditions.clear());
         mutant!(SiblingObjectIgnored, is_named = false);
         mutant!(NeverRetired, is_named = true);
         if is_named {
-            self.usage.objects += 1;
+            self.usage.borrow_mut().objects += 1;
         } else {
             let retire =
                 Record::Published(key).expect(id).then(Record::Retired.write(Expiry::After(self.backend.settings().lease_ms)));
@@ -101,10 +119,12 @@ impl<B: Backend> Collector<B> {
     }
 
     /// Now and then, shortens a lease that a proposer granted while its clock was far ahead.
-    async fn cap_lease(&mut self, id: ObjectId) {
+    async fn cap_lease(&self, id: ObjectId, mut is_assembling: bool) {
+        mutant!(AssemblyCapped, is_assembling = false);
         mutant!(LeaseUncapped, return);
         if self.passes.is_multiple_of(PASSES_PER_LEASE) {
-            let lease_ms = self.backend.settings().lease_ms;
+            let Settings { lease_ms, upload_lifetime_ms, .. } = self.backend.settings();
+            let lease_ms = if is_assembling { upload_lifetime_ms } else { lease_ms };
             let too_long = KeyOperation::new(id.record_key())
                 .when(Condition::ExpiresBefore(Expiry::Never))
                 .when(Condition::ExpiresAfter(Expiry::After(2 * lease_ms)));
@@ -112,19 +132,46 @@ impl<B: Backend> Collector<B> {
         }
     }
 
-    async fn check_chunks(&mut self, id: ObjectId, chunks: &[(Bytes, u64)]) {
-        let bytes: u64 = chunks.iter().map(|(_, bytes)| bytes).sum();
+    async fn check_chunks(&self, id: ObjectId, chunks: &[Listed]) {
         let record = match self.read(id.record_key()).await {
+            Reply::Found(found) if is_assembling(&found) => Some(Record::Open),
             Reply::Found(found) => Record::of(&found),
             Reply::Missing(_) if self.confirm_absence(id).await => return self.delete(chunks).await,
             Reply::Missing(_) => Some(Record::Retired),
             _ => None,
         };
-        match record {
-            Some(Record::Open) => self.usage.uploading_bytes += bytes,
-            Some(Record::Retired) => self.usage.pending_bytes += bytes,
-            Some(Record::Published(_)) | None => self.usage.stored_bytes += bytes,
+        let mut unused = Vec::new();
+        if let Some(Record::Published(key)) = &record
+            && let Some(manifest) = self.manifest(id, key.clone()).await
+        {
+            unused = unused_chunks(&manifest, chunks);
+            mutant!(UnusedPartsKept, unused.clear());
+            self.delete(&unused).await;
         }
+        let (bytes, mut usage) = (bytes_of(chunks) - bytes_of(&unused), self.usage.borrow_mut());
+        match record {
+            Some(Record::Open) => usage.uploading_bytes += bytes,
+            Some(Record::Retired) => usage.pending_bytes += bytes,
+            Some(Record::Published(_)) | None => usage.stored_bytes += bytes,
+        }
+    }
+
+    /// Deletes the table of a multipart upload that has ended. A record never returns to the state *assembling*.
+    async fn check_table(&self, id: ObjectId, pages: &[Listed]) {
+        let has_ended = match self.read(id.record_key()).await {
+            Reply::Found(found) => Record::of(&found).is_some(),
+            Reply::Missing(_) => self.confirm_absence(id).await,
+            _ => false,
+        };
+        if has_ended {
+            self.delete(pages).await;
+        }
+    }
+
+    /// The object's manifest, if one replica of its key has it. All manifests with one id have the same extents.
+    async fn manifest(&self, id: ObjectId, key: Bytes) -> Option<Manifest> {
+        let Reply::Found(found) = self.read(key).await else { return None };
+        found.manifests().find(|manifest| manifest.id == id)
     }
 
     /// True if the record is absent for good. A read would not prove that: one replica may have reclaimed an expired record that a
@@ -137,7 +184,7 @@ impl<B: Backend> Collector<B> {
         self.backend.transact(transaction).await.is_ok_and(|outcome| outcome.succeeded())
     }
 
-    async fn delete(&mut self, chunks: &[(Bytes, u64)]) {
+    async fn delete(&self, chunks: &[Listed]) {
         let remove = |key| {
             Request::Remove(Remove {
                 key,
@@ -149,20 +196,38 @@ impl<B: Backend> Collector<B> {
                 strict: true,
             })
         };
-        for group in chunks.chunks(DELETES_IN_FLIGHT_MAX) {
+        for group in chunks.chunks(DELETES_IN_FLIGHT_PER_OBJECT) {
             let calls: Vec<(B::Call, u64)> =
                 group.iter().map(|(key, bytes)| (self.backend.call(remove(key.clone())), *bytes)).collect();
             for (call, bytes) in calls {
                 match call.await {
-                    Reply::Written(_) => self.usage.reclaimed_bytes += bytes,
-                    _ => self.usage.pending_bytes += bytes,
+                    Reply::Written(_) => self.usage.borrow_mut().reclaimed_bytes += bytes,
+                    _ => self.usage.borrow_mut().pending_bytes += bytes,
                 }
             }
         }
     }
 
-    fn read(&mut self, key: Bytes) -> B::Call {
-        self.reads += 1;
+    fn read(&self, key: Bytes) -> B::Call {
+        self.reads.update(|reads| reads + 1);
         self.backend.call(get(key, Quorum::Exactly(1)))
     }
+}
+
+fn is_assembling(record: &Found) -> bool {
+    matches!(&record.value, Some(Value::Bytes(bytes)) if bytes.first() == Some(&ASSEMBLING))
+}
+
+fn bytes_of(keys: &[Listed]) -> u64 {
+    keys.iter().map(|(_, bytes)| bytes).sum()
+}
+
+/// The chunks outside every extent, which belong to parts that were replaced, left out or never finished.
+fn unused_chunks(manifest: &Manifest, chunks: &[Listed]) -> Vec<Listed> {
+    let mut used: Vec<Range<u64>> = manifest.chunk_ranges().collect();
+    used.sort_unstable_by_key(|indexes| indexes.start);
+    let is_used =
+        |index: u64| used.get(used.partition_point(|indexes| indexes.end <= index)).is_some_and(|next| next.start <= index);
+    let is_unused = |key: &[u8]| matches!(InternalKey::parse(key), Some(InternalKey::Chunk(_, index)) if !is_used(index.into()));
+    chunks.iter().filter(|(key, _)| is_unused(key)).cloned().collect()
 }

@@ -5,12 +5,10 @@ use super::backend::get;
 use super::record::Lease;
 use super::retry::Retry;
 use crate::broken::mutant;
-use crate::message::{Failure, FailureKind, Found, Manifest, Quorum, Reply, Value};
+use crate::message::{Chunk, Failure, FailureKind, Found, Manifest, Quorum, Reply, Value, Verifier};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::hash::Hasher;
 use std::ops::Range;
-use twox_hash::XxHash3_64;
 
 /// A download in progress. While it advances, the object's chunks are kept even if its key is overwritten or deleted.
 pub struct Download<B: Backend> {
@@ -19,8 +17,7 @@ pub struct Download<B: Backend> {
     /// The bytes not yet returned.
     range: Range<u64>,
     lease: Lease,
-    /// Present if the range was the whole object.
-    hasher: Option<Box<XxHash3_64>>,
+    verifier: Verifier,
     /// Reads of the next chunks.
     prefetched: VecDeque<B::Call>,
 }
@@ -29,12 +26,12 @@ impl<B: Backend> Download<B> {
     /// Prepares to read a range of bytes, which is cut off at the end of the object.
     pub fn new(backend: B, manifest: Manifest, range: Range<u64>) -> Download<B> {
         let range = range.start..range.end.min(manifest.length);
-        let hasher = (range == (0..manifest.length)).then(Box::default);
-        Download { lease: Lease::new(&backend, manifest.id), backend, manifest, range, hasher, prefetched: VecDeque::new() }
+        let verifier = Verifier::starting_at(range.start);
+        Download { lease: Lease::new(&backend, manifest.id), backend, manifest, range, verifier, prefetched: VecDeque::new() }
     }
 
     /// The next piece, of at most one chunk, or `None` at the end. Up to `prefetch` further chunks are requested. The checksum of a
-    /// whole object is verified before its last piece is returned. After an error or a cancelled call, drop the download.
+    /// whole object or part is verified before its last piece is returned. After an error or a cancelled call, drop the download.
     ///
     /// # Errors
     /// If a chunk is unavailable, has been collected or is corrupt.
@@ -43,28 +40,24 @@ impl<B: Backend> Download<B> {
             return Ok(None);
         }
         self.renew();
-        let chunk_bytes = u64::from(self.manifest.chunk_bytes);
-        let start = self.range.start - self.range.start % chunk_bytes;
-        for offset in (start..self.range.end).step_by(chunk_bytes as usize).take(1 + prefetch).skip(self.prefetched.len()) {
+        let Chunk { bytes: Range { start, end }, .. } = self.manifest.chunk_at(self.range.start);
+        let next_start = |offset: &u64| Some(self.manifest.chunk_at(*offset).bytes.end).filter(|next| *next < self.range.end);
+        for offset in std::iter::successors(Some(start), next_start).take(1 + prefetch).skip(self.prefetched.len()) {
             self.prefetched.push_back(self.backend.call(get(self.manifest.chunk_key(offset), Quorum::Exactly(1))));
         }
         let chunk = match self.prefetched.pop_front().expect("the range is not empty").await {
             Reply::Found(Found { value: Some(Value::Bytes(chunk)), .. }) => chunk,
             _ => self.read_from_majority(start).await?,
         };
-        let end = (start + chunk_bytes).min(self.manifest.length);
-        self.hasher.iter_mut().for_each(|hasher| hasher.write(&chunk));
-        let has_wrong_checksum =
-            end == self.manifest.length && self.hasher.as_ref().is_some_and(|hasher| hasher.finish() != self.manifest.checksum);
-        if chunk.len() as u64 != end - start || has_wrong_checksum {
+        let wanted = (self.range.start - start) as usize..(end.min(self.range.end) - start) as usize;
+        if chunk.len() as u64 != end - start || !self.verifier.accepts(&self.manifest, &chunk[wanted.clone()]) {
             return Err(Failure::new(
                 FailureKind::Storage,
                 "the stored data does not match its checksum or length: upload the value again",
             ));
         }
-        let piece = chunk.slice((self.range.start - start) as usize..(end.min(self.range.end) - start) as usize);
         self.range.start = end;
-        Ok(Some(piece))
+        Ok(Some(chunk.slice(wanted)))
     }
 
     /// Frees the prefetched chunks, for a client that has fallen behind.

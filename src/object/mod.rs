@@ -8,6 +8,8 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+#[cfg(feature = "server")]
+pub(crate) mod assembly;
 mod backend;
 #[cfg(feature = "server")]
 mod collector;
@@ -16,6 +18,7 @@ mod record;
 mod retry;
 mod upload;
 mod usage;
+pub(crate) mod writer;
 
 pub use backend::{Backend, Settings};
 #[cfg(feature = "server")]

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! It changes only in transactions, and its lease is an ordinary TTL. It is created before the first chunk and never again, so the
-//! chunks of an object without a record are garbage for good.
+//! chunks of an object without a record are garbage for good. A multipart upload starts in the state *assembling* instead of `Open`
+//! (`assembly.rs`).
 
 use super::Backend;
 use crate::message::{Body, Condition, Expiry, Found, KeyOperation, Mutation, ObjectId, Transaction, Value};
@@ -14,6 +15,9 @@ use bytes::Bytes;
 
 /// A lease is renewed this many times during its term, which leaves room for failed renewals and clock skew.
 pub(crate) const RENEWALS_PER_LEASE: u64 = 6;
+
+/// The first byte of the record of a multipart upload, which the object's key follows. [`Record`] is released, and cannot grow.
+pub(super) const ASSEMBLING: u8 = b'a';
 
 /// The state of an object.
 #[derive(Clone, PartialEq, Eq, Debug)]

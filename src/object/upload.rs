@@ -4,16 +4,14 @@ use super::Backend;
 use super::backend::get_in_session;
 use super::record::{Lease, Record};
 use super::retry::Retry;
+use super::writer::{ChunkWriter, lease_ended};
 use crate::broken::mutant;
-use crate::limits::{KEY_BYTES_MAX, OBJECT_BYTES_MAX, TTL_MS_MAX};
+use crate::limits::{KEY_BYTES_MAX, OBJECT_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::message::{
-    Body, Condition, Expiry, Failure, FailureKind, KeyOperation, KeyResult, KeySnapshot, Manifest, Mutation, ObjectId, Put, Quorum,
-    Reply, Request, RestoreMode, Transaction, TransactionOutcome, Typed, check_unreserved,
+    Body, Condition, Expiry, Failure, FailureKind, KeyOperation, KeyResult, KeySnapshot, Manifest, Mutation, ObjectId, Quorum,
+    Reply, RestoreMode, Transaction, TransactionOutcome, Typed, check_unreserved,
 };
-use bytes::{Buf, Bytes};
-use std::collections::VecDeque;
-use std::hash::Hasher;
-use twox_hash::XxHash3_64;
+use bytes::Bytes;
 
 /// Where and how an object is stored.
 #[derive(Clone, Debug)]
@@ -44,12 +42,9 @@ pub struct Upload<B: Backend> {
     backend: B,
     publication: Publication,
     restore: Option<(KeySnapshot, RestoreMode)>,
-    /// Its length counts the chunks that have been sent.
+    /// It has no data until the end.
     manifest: Manifest,
-    lease: Lease,
-    hasher: Box<XxHash3_64>,
-    partial: Vec<u8>,
-    in_flight: VecDeque<(Request, B::Call)>,
+    writer: ChunkWriter<B>,
     is_published: bool,
 }
 
@@ -73,46 +68,28 @@ impl<B: Backend> Upload<B> {
                 Err(failure) => return Err(failure),
             }
         };
-        let (chunk_bytes, stripe_chunks, content_type) =
-            (settings.chunk_bytes, settings.stripe_chunks, publication.content_type.clone());
-        Ok(Ok(Upload {
-            manifest: Manifest { id, length: 0, chunk_bytes, stripe_chunks, checksum: 0, content_type },
-            lease: Lease::new(&backend, id),
-            backend,
-            publication,
-            restore,
-            hasher: Box::default(),
-            partial: Vec::new(),
-            in_flight: VecDeque::new(),
-            is_published: false,
-        }))
+        let layout = Manifest::empty(id, settings.chunk_bytes, settings.stripe_chunks);
+        let mut writer = ChunkWriter::new(backend.clone(), layout.clone(), 0, OBJECT_BYTES_MAX);
+        writer.lease = Some(Lease::new(&backend, id));
+        let mut manifest = Manifest { content_type: publication.content_type.clone(), ..layout };
+        if let Some(original) = restore.as_ref().and_then(|(snapshot, _)| snapshot.objects().next()) {
+            writer.cuts = original.extent_ranges().skip(1).map(|bytes| bytes.start).collect();
+            manifest.attributes = original.attributes;
+        }
+        Ok(Ok(Upload { backend, publication, restore, manifest, writer, is_published: false }))
+    }
+
+    /// Sets the attributes that the manifest is stored with.
+    pub(crate) fn set_attributes(&mut self, attributes: Bytes) {
+        self.manifest.attributes = attributes;
     }
 
     /// Appends data, and waits while the window is full. It must be called, if only without data, well within each lease.
     ///
     /// # Errors
     /// If the object is too large, its lease has ended, or a chunk cannot be stored.
-    pub async fn write(&mut self, mut data: Bytes) -> Result<(), Failure> {
-        Publication::check_length(self.manifest.length + (self.partial.len() + data.len()) as u64)?;
-        self.renew().await?;
-        self.hasher.write(&data);
-        let chunk_bytes = self.manifest.chunk_bytes as usize;
-        while self.partial.len() + data.len() >= chunk_bytes {
-            let missing = chunk_bytes - self.partial.len();
-            let chunk = if self.partial.is_empty() {
-                data.split_to(missing)
-            } else {
-                self.partial.extend_from_slice(&data[..missing]);
-                data.advance(missing);
-                std::mem::take(&mut self.partial).into()
-            };
-            self.send(chunk).await?;
-        }
-        if !data.is_empty() {
-            self.partial.reserve_exact(chunk_bytes - self.partial.len());
-            self.partial.extend_from_slice(&data);
-        }
-        Ok(())
+    pub async fn write(&mut self, data: Bytes) -> Result<(), Failure> {
+        self.writer.write(data).await
     }
 
     /// Waits for the chunks in flight. The upload then holds less than one chunk of memory.
@@ -120,8 +97,7 @@ impl<B: Backend> Upload<B> {
     /// # Errors
     /// As for [`Upload::write`].
     pub async fn drain(&mut self) -> Result<(), Failure> {
-        self.partial.shrink_to_fit();
-        self.shrink_window_to(0).await
+        self.writer.drain().await
     }
 
     /// Publishes the object, if it has the checksum that the client expects.
@@ -129,37 +105,18 @@ impl<B: Backend> Upload<B> {
     /// # Errors
     /// The key is unchanged unless the kind is `Unknown`.
     pub async fn finish(mut self, checksum: Option<u64>) -> Result<Published, Failure> {
-        self.manifest.checksum = self.hasher.finish();
-        Publication::check_checksum(checksum, self.manifest.checksum)?;
-        let last = std::mem::take(&mut self.partial);
-        if !last.is_empty() {
-            self.send(last.into()).await?;
-        }
-        mutant!(PublishedEarly, self.in_flight.clear());
-        self.drain().await?;
+        let extents = self.writer.finish().await?;
+        let expected = if let [whole] = extents[..] {
+            (self.manifest.length, self.manifest.checksum) = (whole.end, whole.checksum);
+            checksum
+        } else {
+            self.manifest.set_extents(extents);
+            self.restore.as_ref().and_then(|(snapshot, _)| Some(snapshot.objects().next()?.checksum))
+        };
+        Publication::check_checksum(expected, self.manifest.checksum)?;
         let outcome = self.publish().await?;
         self.is_published = outcome.succeeded();
         Ok(Published { manifest: self.manifest.clone(), outcome })
-    }
-
-    async fn send(&mut self, chunk: Bytes) -> Result<(), Failure> {
-        self.shrink_window_to(self.backend.settings().window - 1).await?;
-        let key = self.manifest.chunk_key(self.manifest.length);
-        self.manifest.length += chunk.len() as u64;
-        // Strict, because chunks would fill the fallback nodes' hint storage in seconds.
-        let put = Request::Put(Put {
-            key,
-            body: Body::Bytes(chunk),
-            context: Bytes::new(),
-            w: Quorum::Default,
-            deadline_ms: 0,
-            retry: None,
-            strict: true,
-            ttl_ms: 0,
-            wants_context: false,
-        });
-        self.in_flight.push_back((put.clone(), self.backend.call(put)));
-        Ok(())
     }
 
     /// Waits until at most this many chunks are in flight.
@@ -167,25 +124,7 @@ impl<B: Backend> Upload<B> {
     /// # Errors
     /// As for [`Upload::write`].
     pub async fn shrink_window_to(&mut self, chunks: usize) -> Result<(), Failure> {
-        while self.in_flight.len() > chunks
-            && let Some((put, mut call)) = self.in_flight.pop_front()
-        {
-            let mut retry = Retry::default();
-            while let Reply::Failed(failure) = call.await {
-                retry.after(&self.backend, failure).await?;
-                self.renew().await?;
-                call = self.backend.call(put.clone());
-            }
-        }
-        Ok(())
-    }
-
-    async fn renew(&mut self) -> Result<(), Failure> {
-        let Some(renewal) = self.lease.renewal(&self.backend) else { return Ok(()) };
-        match self.backend.transact(renewal).await {
-            Ok(outcome) if outcome.results[0].previous_etag.is_none() => Err(lease_ended()),
-            _ => Ok(()),
-        }
+        self.writer.shrink_window_to(chunks).await
     }
 
     async fn publish(&mut self) -> Result<TransactionOutcome, Failure> {
@@ -231,6 +170,12 @@ impl<B: Backend> Upload<B> {
     }
 }
 
+impl<B: Backend> AsMut<ChunkWriter<B>> for Upload<B> {
+    fn as_mut(&mut self) -> &mut ChunkWriter<B> {
+        &mut self.writer
+    }
+}
+
 /// If the abort is lost, the lease has the same effect later.
 impl<B: Backend> Drop for Upload<B> {
     fn drop(&mut self) {
@@ -268,9 +213,10 @@ impl Publication {
     /// Removes the mutation, and returns it if it is a restore.
     fn take_restore(&mut self) -> Result<Option<(KeySnapshot, RestoreMode)>, Failure> {
         let Some(Mutation::Restore(packed, mode)) = self.operation.mutation.take() else { return Ok(None) };
-        // The size is checked first, because the upload keeps the snapshot outside its memory budget.
-        let snapshot = (packed.len() <= KEY_BYTES_MAX).then(|| KeySnapshot::decode(&packed).ok()).flatten();
-        match snapshot.filter(|snapshot| snapshot.versions().len() == 1) {
+        // The upload keeps the snapshot outside its memory budget. Only attributes and extents make it large.
+        let snapshot = (packed.len() <= VALUE_BYTES_MAX / 2).then(|| KeySnapshot::decode(&packed).ok()).flatten();
+        let is_bounded = |snapshot: &KeySnapshot| packed.len() <= KEY_BYTES_MAX || snapshot.has_attributes();
+        match snapshot.filter(|snapshot| snapshot.versions().len() == 1 && is_bounded(snapshot)) {
             Some(snapshot) => Ok(Some((snapshot, mode))),
             None => Err(Failure::new(FailureKind::BadRequest, "the snapshot of an upload must hold only the object's version")),
         }
@@ -293,11 +239,4 @@ impl Publication {
             _ => Ok(()),
         }
     }
-}
-
-fn lease_ended() -> Failure {
-    Failure::new(
-        FailureKind::Unavailable,
-        "the upload made no progress for too long and was discarded; the key is unchanged, upload it again",
-    )
 }

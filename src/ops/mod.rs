@@ -1,4 +1,4 @@
-//! The operations that every frontend offers: reads, writes, scans, compare-and-swap and the Redis commands.
+//! The operations that every frontend offers: reads, writes, scans, compare-and-swap, and those of Redis and S3.
 //!
 //! Frontends parse their input into these, and print the results. This module alone turns them into requests and transactions, so
 //! it holds the data semantics, the retries and the paging. It is `async` but has no I/O, clock or randomness except through a
@@ -9,8 +9,6 @@
 
 mod attempts;
 mod backend;
-#[cfg(feature = "server")]
-mod concurrent;
 pub(crate) mod patch;
 mod read;
 #[cfg(feature = "server")]
@@ -29,8 +27,6 @@ mod write;
 
 pub use backend::{Backend, Runtime};
 pub(crate) use backend::{invalid, unexpected, unexpected_reply};
-#[cfg(feature = "server")]
-pub(crate) use concurrent::for_each_concurrent;
 pub(crate) use read::{Consistency, Part, check_no_object, explain};
 pub use read::{Lookup, Read};
 pub(crate) use retry::{Retry, is_transient};

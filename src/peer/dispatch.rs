@@ -21,7 +21,7 @@ impl Peer {
         if self.state != State::Running && !matches!(call, Call::Admin(_)) {
             return;
         }
-        if let Err(failure) = check_access(&self.env.cluster, from, call) {
+        if let Err(failure) = check_access(&self.env.cluster, from, call).and_then(|()| self.check_attributes(now, call)) {
             if matches!(call, Call::Transaction(_)) {
                 self.transactions.count_refusal();
             }

@@ -1,11 +1,14 @@
-//! The peer's support for large objects (`crate::object`): it lists internal keys for the collector, and keeps clients from them.
+//! The peer's support for large objects (`crate::object`): it lists internal keys for the collector, keeps clients from them, and keeps
+//! older releases from values that they would misread.
 
 use super::cluster::Cluster;
-use super::{Call, Origin, Peer};
+use super::{Call, Now, Origin, Peer};
+use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::{
-    Expire, Failure, FailureKind, Get, KeyOperation, Mutation, Remove, Request, Update, Why, check_no_manifest, check_unreserved,
+    Expire, Failure, FailureKind, Get, KeyOperation, Mutation, PROTOCOL_ATTRIBUTES, Remove, Request, Update, Why,
+    check_no_manifest, check_unreserved,
 };
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -35,6 +38,23 @@ impl Peer {
     pub fn list_internal(&mut self, partition: PartitionId, after: &[u8]) -> Option<Vec<(Bytes, u64)>> {
         let store = self.replica.store_mut();
         store.ensure_loaded(partition).then(|| store.list_internal(partition, after, SCAN_PAGE_KEYS_MAX))
+    }
+
+    /// Refuses to write attributes while an older release may still run a member. Its collector would not recognize their manifests,
+    /// and would delete the objects. The first such write starts the upgrade that rules this out.
+    #[inline]
+    pub(super) fn check_attributes(&mut self, now: Now, call: &Call) -> Result<(), Failure> {
+        mutant!(AttributesUngated, return Ok(()));
+        let uses_attributes = || match call {
+            Call::Transaction(transaction) => transaction.uses_attributes(),
+            _ => matches!(call.request(), Some(Request::Put(put)) if put.body.has_attributes()),
+        };
+        if self.topology().is_none_or(|topology| topology.config().allows_attributes()) || !uses_attributes() {
+            return Ok(());
+        }
+        let state = self.start_upgrade(now, PROTOCOL_ATTRIBUTES).err().unwrap_or_else(|| "its upgrade is in progress".into());
+        let message = format!("nothing was written: S3 objects need a cluster of protocol {PROTOCOL_ATTRIBUTES}, and {state}");
+        Err(Failure::new(FailureKind::Unavailable, message))
     }
 }
 

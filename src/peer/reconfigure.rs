@@ -38,6 +38,13 @@ impl Peer {
         }
     }
 
+    /// Proposes to raise the cluster's protocol, unless a proposal is in progress. The error is the obstacle.
+    pub(super) fn start_upgrade(&mut self, now: Now, protocol: u16) -> Result<(), String> {
+        let formed = self.check_ring_writable().and(self.replica.store().membership().first().ok_or("belongs to no cluster yet"));
+        let formed = formed.map_err(|reason| format!("{} {reason}: use another peer", self.env.cluster.config().name))?;
+        self.ring.start_upgrade(now, &self.env.cluster, formed, protocol)
+    }
+
     /// The cluster's formation and its newest known configuration.
     pub fn ring_snapshot(&self) -> Option<Snapshot> {
         Some(Snapshot { formed: self.formed()?.clone(), config: self.topology()?.config().clone() })

@@ -44,7 +44,8 @@ pub(super) async fn serve_client(driver: SharedDriver, established: Established,
             refuse(connection, reader, refused).await;
         }
         Ending::Stream(local, request, transfer) => {
-            let stream = Box::pin(serve_stream(&local, reader.into_stream_input(), connection.socket(), request, transfer));
+            let stream =
+                Box::pin(serve_stream(&local, reader.into_stream_input(), connection.socket(), request, protocol, transfer));
             let input = tokio::select! {
                 biased;
                 input = stream => input,

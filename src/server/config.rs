@@ -62,6 +62,8 @@ pub struct ServeOptions {
     /// How long the chunks of a replaced object or abandoned upload outlive their last use. Defaults to `limits::OBJECT_LEASE_MS`,
     /// and is clamped to `limits::OBJECT_LEASE_MS_MIN..=limits::OBJECT_LEASE_MS_MAX`.
     pub object_lease: Option<Duration>,
+    /// The time within which an S3 multipart upload must be completed, in milliseconds.
+    pub(crate) upload_lifetime_ms: Option<u64>,
     /// The `HOST:PORT` to which other peers redirect HTTP clients. By default it is derived from the HTTP listener.
     pub http_advertise: Option<String>,
     /// Encrypts links and the native, HTTP and RESP listeners. Peers then need a certificate, and native clients a token, the secret
@@ -104,7 +106,8 @@ impl ServeOptions {
 
     pub(super) fn object_settings(&self) -> Settings {
         let clamped = |lease: Duration| lease.as_millis().clamp(OBJECT_LEASE_MS_MIN.into(), OBJECT_LEASE_MS_MAX.into()) as u64;
-        Settings { lease_ms: self.object_lease.map_or(OBJECT_LEASE_MS, clamped), ..Settings::default() }
+        let upload_lifetime_ms = self.upload_lifetime_ms.unwrap_or(crate::limits::UPLOAD_LIFETIME_MS);
+        Settings { lease_ms: self.object_lease.map_or(OBJECT_LEASE_MS, clamped), upload_lifetime_ms, ..Settings::default() }
     }
 
     /// Makes [`Config::replace`] use a running peer's snapshot instead of [`Replacement::changes`], which lacks ring changes. Take

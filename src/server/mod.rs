@@ -3,7 +3,7 @@
 //! One thread owns the peer, its links and its native clients. Each socket has a reader task that parses frames in place and queues
 //! them for the peer. The first reader wakes a flusher task, which runs after all runnable readers: it runs the batch through the
 //! peer, submits one WAL write and writes once to each connection. Batches thus form naturally under load, and a lone request is
-//! not delayed. Disk jobs, streams and the HTTP and Redis frontends have other threads.
+//! not delayed. Disk jobs, streams and the other frontends have other threads.
 
 mod access;
 mod address;
@@ -50,6 +50,7 @@ pub use address::{check_dial_address, check_http_address};
 pub use compat::{Door, Seat};
 pub use config::{Config, Replacement, ServeError, ServeOptions};
 pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
+pub(crate) use objects::PeerBackend;
 pub use objects::{DownloadWatch, ObjectStream, Objects, Reservation, Source, Stored, UploadError, limit_unsent};
 pub use preflight::{check, check_with};
 pub use reader::{READ_BYTES_MIN, next_read_bytes};

@@ -3,7 +3,7 @@
 use super::stream_input::StreamInput;
 use super::{LocalClient, Source, Stored, Worker, limit_unsent};
 use crate::limits::STREAM_IDLE_MS;
-use crate::message::{Body, Failure, FailureKind, KeyOperation, Manifest, Mutation};
+use crate::message::{Body, Failure, FailureKind, KeyOperation, Manifest, Mutation, PROTOCOL_ATTRIBUTES};
 use crate::ops::{Guard, Lookup, Read, Scope, Upload, WriteOptions, Written, unexpected_reply};
 use crate::transport::{Reader, Writer};
 use crate::wire::{self, DownloadRequest, StreamReply, StreamRequest, UploadRequest};
@@ -26,6 +26,7 @@ pub(super) async fn serve_stream(
     mut input: StreamInput,
     socket: Arc<Writer>,
     id: u64,
+    protocol: u16,
     transfer: Transfer,
 ) -> Option<Reader> {
     let (index, _assignment) = Worker::assign(client.workers());
@@ -37,15 +38,14 @@ pub(super) async fn serve_stream(
         let sent = tokio::select! {
             biased;
             () = disconnected => None,
-            sent = run(&client, &mut input, &socket, id, transfer) => sent.ok(),
+            sent = run(&client, &mut input, Sender { socket: &socket, id, protocol }, transfer) => sent.ok(),
         };
         sent.map(|()| input.socket)
     };
     worker.run(task).await?
 }
 
-async fn run(client: &LocalClient, input: &mut StreamInput, socket: &Writer, id: u64, transfer: Transfer) -> io::Result<()> {
-    let sender = Sender { socket, id };
+async fn run(client: &LocalClient, input: &mut StreamInput, sender: Sender<'_>, transfer: Transfer) -> io::Result<()> {
     let last = match transfer {
         Transfer::Upload(request) => {
             let source = Frames { input, unready: Some(sender), checksum: None };
@@ -53,7 +53,7 @@ async fn run(client: &LocalClient, input: &mut StreamInput, socket: &Writer, id:
         }
         Transfer::Download(request) => download(client, *request, sender).await?,
     };
-    sender.reply(&last).await
+    sender.reply(last).await
 }
 
 async fn upload(client: &LocalClient, request: UploadRequest, source: Frames<'_>) -> Result<StreamReply, Failure> {
@@ -97,8 +97,13 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
         None => found.value.as_ref().and_then(Manifest::of),
     };
     let Some(manifest) = manifest else { return Ok(StreamReply::Found(found)) };
+    if sender.protocol < PROTOCOL_ATTRIBUTES && manifest.data_checksum().is_none() {
+        let message =
+            "the value is a multipart S3 object, which this client cannot verify; read it over HTTP, or upgrade the client";
+        return Ok(StreamReply::Failed(Failure::new(FailureKind::BadRequest, message)));
+    }
     let mut stream = client.objects().download(manifest.clone(), range);
-    sender.reply(&StreamReply::Sending(found, manifest)).await?;
+    sender.reply(StreamReply::Sending(found, manifest)).await?;
     limit_unsent(sender.socket.tcp());
     loop {
         let mut frame = BytesMut::new();
@@ -120,12 +125,24 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
 struct Sender<'a> {
     socket: &'a Writer,
     id: u64,
+    /// The client's version.
+    protocol: u16,
 }
 
 impl Sender<'_> {
-    async fn reply(self, reply: &StreamReply) -> io::Result<()> {
+    async fn reply(self, mut reply: StreamReply) -> io::Result<()> {
+        match &mut reply {
+            StreamReply::Transacted(outcome) => outcome.adapt_to_protocol(self.protocol),
+            _ if self.protocol >= PROTOCOL_ATTRIBUTES => {}
+            StreamReply::Found(found) => found.remove_attributes(),
+            StreamReply::Sending(found, manifest) => {
+                found.remove_attributes();
+                *manifest = manifest.clone().plain();
+            }
+            _ => {}
+        }
         let mut frame = BytesMut::new();
-        wire::encode_stream_reply(self.id, reply, &mut frame).map_err(io::Error::other)?;
+        wire::encode_stream_reply(self.id, &reply, &mut frame).map_err(io::Error::other)?;
         self.send(frame).await
     }
 
@@ -152,7 +169,7 @@ struct Frames<'a> {
 impl Source for Frames<'_> {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         if let Some(sender) = self.unready.take() {
-            sender.reply(&StreamReply::Ready).await?;
+            sender.reply(StreamReply::Ready).await?;
         }
         if let Some(piece) = self.input.data().await? {
             return Ok(Some(piece));

@@ -143,7 +143,8 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let (old, new) = (Location { segment: 6, offset: 512, class: 1 }, Location { segment: 9, offset: 2_048, class: 1 });
     let mut moves = BytesMut::new();
     Moves::push(&mut moves, (PartitionId(PARTITION), b"user7"), old, new);
-    let ring_state = RingState::new(RingConfig::initial(&change()), Some(ADA)).encode();
+    let state = RingState::new(RingConfig::initial(&change()), Some(ADA));
+    let ring_state = state.encode();
     let change = rmp_serde::to_vec(&change()).expect("a membership change always serializes");
     for (name, record) in [
         ("record-entry", plain),
@@ -164,7 +165,7 @@ fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
             Record::HintPaid { partition: PARTITION, epoch: 0, member: MEMBER.0, position: Lsn(41), key: b"user7" },
         ),
         ("record-membership", Record::Membership { index: 0, change: &change }),
-        ("record-ring-state", Record::ring_state(&ring_state)),
+        ("record-ring-state", Record::ring_state(&state, &ring_state)),
         ("record-register", Record::register(PartitionId(PARTITION), &register(&entry).encode())),
         ("record-partition-dropped", Record::PartitionDropped { partition: PARTITION, epoch: 0 }),
         ("record-mark", Record::Mark { durable: Lsn(41), start: GENERATION, clean: true }),

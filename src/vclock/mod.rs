@@ -17,7 +17,7 @@ mod path;
 mod selection;
 mod signed_context;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod time;
@@ -55,4 +55,5 @@ pub use signed_context::{ContextError, SignedContext, SigningKey, SigningKeys};
 pub use time::{HybridClock, Timestamp};
 pub use totals::Size;
 pub(crate) use totals::Totals;
+pub(crate) use typed::PROTOCOL_ATTRIBUTES;
 pub use typed::{CONTENT_TYPE_BYTES_MAX, Typed, TypedError};

@@ -1,10 +1,12 @@
 //! Values that carry the content type supplied by their writer.
 
+use super::{Kind, Version};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Bytes with a content type (RFC 9110, section 8.3), which is preserved verbatim. Held in the wire and storage format: the type's
-/// length (1 byte), the type, then the data.
+/// length (1 byte), the type, then the data. If the top bit of that byte is set, the *attributes* of an S3 object precede the data,
+/// after their length (2 bytes, big-endian).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Typed(Bytes);
@@ -23,8 +25,11 @@ pub enum TypedError {
     Truncated,
 }
 
-/// Maximum content type length in bytes. Registered types are under 100 bytes, and this leaves the length byte room to grow.
+/// Maximum content type length in bytes. Registered types are under 100 bytes.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 127;
+/// The first protocol version with attributes. An older peer would take a value that has them for opaque bytes.
+pub(crate) const PROTOCOL_ATTRIBUTES: u16 = 5;
+const HAS_ATTRIBUTES: u8 = 0x80;
 
 const LINE_BREAKS: [char; 3] = ['\r', '\n', '\x0c'];
 
@@ -41,7 +46,31 @@ impl Typed {
         Ok(Typed(packed.into()))
     }
 
-    /// Other bytes with the same content type, less any line breaks.
+    /// The same value with these attributes, which the core stores but never interprets. Empty means none.
+    ///
+    /// # Panics
+    /// If they have 64 KiB or more.
+    pub(crate) fn with_attributes(&self, attributes: &[u8]) -> Typed {
+        let content_type = self.content_type().as_bytes();
+        let (first, data) = (content_type.len() as u8, self.bytes());
+        if attributes.is_empty() {
+            return Typed([&[first], content_type, &data].concat().into());
+        }
+        let length = u16::try_from(attributes.len()).expect("the size of attributes is limited").to_be_bytes();
+        Typed([&[first | HAS_ATTRIBUTES], content_type, &length, attributes, &data].concat().into())
+    }
+
+    /// Empty if it has none.
+    pub(crate) fn attributes(&self) -> Bytes {
+        if self.has_attributes() { self.0.slice(self.type_end() + size_of::<u16>()..self.data_offset()) } else { Bytes::new() }
+    }
+
+    #[inline]
+    pub(crate) fn has_attributes(&self) -> bool {
+        self.0[0] & HAS_ATTRIBUTES != 0
+    }
+
+    /// Other bytes with the same content type, less any line breaks. The attributes described the old bytes, and are dropped.
     pub(crate) fn with_bytes(&self, bytes: &[u8]) -> Typed {
         Typed::new(&self.content_type().replace(LINE_BREAKS, ""), bytes).expect("line breaks can only precede the semicolon")
     }
@@ -53,12 +82,24 @@ impl Typed {
 
     /// Validates untrusted packed bytes. Line breaks before the semicolon are accepted, because earlier releases stored them.
     pub fn from_packed(packed: Bytes) -> Result<Typed, TypedError> {
-        let (length, rest) = packed.split_first().ok_or(TypedError::Truncated)?;
-        match usize::from(*length) {
-            length @ 1..=CONTENT_TYPE_BYTES_MAX => check(rest.get(..length).ok_or(TypedError::Truncated)?)?,
-            length => return Err(TypedError::Length(length)),
+        let (first, rest) = packed.split_first().ok_or(TypedError::Truncated)?;
+        let (content_type, rest) = match usize::from(first & !HAS_ATTRIBUTES) {
+            0 => return Err(TypedError::Length(usize::from(*first))),
+            length => rest.split_at_checked(length).ok_or(TypedError::Truncated)?,
+        };
+        check(content_type)?;
+        let has_whole_attributes = || {
+            rest.split_first_chunk().is_some_and(|(length, rest)| (1..=rest.len()).contains(&u16::from_be_bytes(*length).into()))
+        };
+        if first & HAS_ATTRIBUTES != 0 && !has_whole_attributes() {
+            return Err(TypedError::Truncated);
         }
         Ok(Typed(packed))
+    }
+
+    /// The typed value that a stored version is, if any.
+    pub(crate) fn of_version(version: &Version) -> Option<Typed> {
+        (version.kind == Kind::Typed).then(|| Typed::from_packed(version.value.clone()).ok())?
     }
 
     /// The packed form.
@@ -68,7 +109,7 @@ impl Typed {
 
     /// The content type: `type/subtype` and any parameters, in visible ASCII and whitespace.
     pub fn content_type(&self) -> &str {
-        std::str::from_utf8(&self.0[1..self.data_offset()]).expect("validated on construction")
+        std::str::from_utf8(&self.0[1..self.type_end()]).expect("validated on construction")
     }
 
     /// The bytes, as a slice of the packed form.
@@ -76,9 +117,16 @@ impl Typed {
         self.0.slice(self.data_offset()..)
     }
 
-    /// Offset of the data.
+    fn type_end(&self) -> usize {
+        1 + usize::from(self.0[0] & !HAS_ATTRIBUTES)
+    }
+
     fn data_offset(&self) -> usize {
-        1 + usize::from(self.0[0])
+        let end = self.type_end();
+        if !self.has_attributes() {
+            return end;
+        }
+        end + size_of::<u16>() + usize::from(u16::from_be_bytes([self.0[end], self.0[end + 1]]))
     }
 }
 
@@ -140,6 +188,21 @@ mod tests {
             prop_assert_eq!(decoded.as_packed().len(), 1 + content_type.len() + bytes.len());
             prop_assert_eq!(decoded, typed.clone());
             for end in 0..=content_type.len() {
+                prop_assert_eq!(Typed::from_packed(typed.as_packed().slice(..end)), Err(TypedError::Truncated));
+            }
+            Ok(())
+        });
+    }
+
+    #[test]
+    fn attributes_leave_the_type_and_data_alone() {
+        check("attributes", 1_000, (content_type(), any::<Vec<u8>>(), any::<Vec<u8>>()), |(content_type, attributes, bytes)| {
+            let plain = Typed::new(&content_type, &bytes).expect("a content type");
+            let typed = Typed::from_packed(plain.with_attributes(&attributes).into()).expect("a valid encoding");
+            prop_assert_eq!((typed.content_type(), typed.bytes()), (plain.content_type(), plain.bytes()));
+            prop_assert_eq!(typed.attributes(), attributes);
+            prop_assert_eq!([typed.with_attributes(&[]), typed.with_bytes(&bytes)], [plain.clone(), plain]);
+            for end in 0..typed.as_packed().len() - bytes.len() {
                 prop_assert_eq!(Typed::from_packed(typed.as_packed().slice(..end)), Err(TypedError::Truncated));
             }
             Ok(())

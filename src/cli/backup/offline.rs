@@ -5,14 +5,12 @@ use super::sink::Sink;
 use super::summary::{self, KEYS_LISTED, Summary, quoted};
 use crate::backup::{Copies, CopiesError, Coverage, Losses, Origin};
 use crate::cli::{Exit, output};
-use crate::message::{KeySnapshot, Manifest};
+use crate::message::{KeySnapshot, Manifest, Verifier};
 use crate::server::file_disk::FileDisk;
 use crate::storage::{StoppedStore, StoppedStoreError};
 use crate::system::wall_ms;
 use bytes::Bytes;
-use std::hash::Hasher;
 use std::path::{Path, PathBuf};
-use twox_hash::XxHash3_64;
 
 const PARTIAL_ADVICE: &str = "no backup was made: add the directories of the other peers, or accept the loss with --allow-partial";
 
@@ -30,7 +28,8 @@ pub(super) async fn run(args: &Args, prefix: Bytes) -> Result<(Summary, u64), Ex
         ));
     }
     let (progress, started_ms) = (summary::progress(Some(partitions as u64)), wall_ms());
-    let mut sink = Sink::create(&args.dest, Origin { cluster: copies.cluster(), started_ms, prefix: prefix.clone() }, &progress)?;
+    let origin = Origin { cluster: copies.cluster(), started_ms, prefix: prefix.clone() };
+    let mut sink = Sink::create(&args.dest, origin, copies.allows_attributes(), &progress)?;
     let mut losses = Losses { missing_partitions: missing, damaged_keys: 0 };
     for partition in copies.partitions() {
         for key in copies.keys(partition, &prefix) {
@@ -104,14 +103,10 @@ async fn write_key(copies: &mut Copies<FileDisk>, key: &[u8], mut snapshot: KeyS
 
 /// Returns false, before the last chunk is written, if a chunk is missing or the checksum is wrong.
 async fn write_object(copies: &mut Copies<FileDisk>, object: &Manifest, sink: &mut Sink) -> Result<bool, Exit> {
-    let (mut offset, mut hasher) = (0, XxHash3_64::new());
-    while offset < object.length {
-        let Some(chunk) = copies.read_chunk(object, offset)? else { return Ok(false) };
-        hasher.write(&chunk);
-        offset += chunk.len() as u64;
-        if offset == object.length && hasher.finish() != object.checksum {
-            return Ok(false);
-        }
+    let mut verifier = Verifier::starting_at(0);
+    while verifier.offset() < object.length {
+        let chunk = copies.read_chunk(object, verifier.offset())?;
+        let Some(chunk) = chunk.filter(|chunk| verifier.accepts(object, chunk)) else { return Ok(false) };
         sink.data(&chunk).await?;
     }
     Ok(true)

@@ -6,10 +6,11 @@ use super::sink::Sink;
 use super::summary::{self, Summary, quoted};
 use crate::backup::{Losses, Origin};
 use crate::cli::patience::Patience;
-use crate::cli::{Exit, GlobalArgs};
+use crate::cli::{Exit, GlobalArgs, token};
 use crate::client::Client;
 use crate::client::download::Download;
-use crate::message::{Failure, KeySnapshot, Quorum};
+use crate::membership::{AdminReply, AdminRequest};
+use crate::message::{Failure, KeySnapshot, PROTOCOL_ATTRIBUTES, Quorum};
 use crate::ops::snapshot::{self, SnapshotRead};
 use crate::ops::{Page, Scan};
 use crate::system::wall_ms;
@@ -44,7 +45,7 @@ pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Resu
     let ring = client.ring_table().await?;
     let origin = Origin { cluster: ring.cluster, started_ms: wall_ms(), prefix: prefix.clone() };
     let progress = summary::progress(None);
-    let mut sink = Sink::create(&args.dest, origin, &progress)?;
+    let mut sink = Sink::create(&args.dest, origin, allows_attributes(global).await.unwrap_or(true), &progress)?;
     let (patience, large_reads) = (Patience::new(args.patience, &progress), Arc::new(Semaphore::new(LARGE_READS_IN_FLIGHT)));
     let source = Arc::new(Source { client, r: args.r, patience, pace: Pace::new(ring.members.len()), large_reads });
     let list = |scan| tokio::spawn(source.clone().list(scan));
@@ -66,6 +67,16 @@ pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Resu
         source.write_next(&mut reads, &mut sink).await?;
     }
     sink.finish(Losses::default()).await
+}
+
+/// Whether the cluster's values may have attributes; `None` if no peer tells.
+async fn allows_attributes(global: &GlobalArgs) -> Option<bool> {
+    let admin = token::connect(&global.peer, &global.connector().ok()?).await.ok()?;
+    if admin.protocol() < PROTOCOL_ATTRIBUTES {
+        return Some(false);
+    }
+    let AdminReply::Report(report) = admin.request(AdminRequest::Inspect).await.ok()? else { return None };
+    Some(report.ring?.config.allows_attributes())
 }
 
 impl Source {

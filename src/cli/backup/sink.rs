@@ -1,7 +1,7 @@
 //! The destination of a backup. Another thread compresses and writes, so that a slow disk or pipe does not stall the connections.
 
 use super::summary::{Summary, is_milestone};
-use crate::backup::{BLOCK_BYTES, BlockWriter, Encoder, Losses, Origin};
+use crate::backup::{BLOCK_BYTES, BlockWriter, Encoder, FORMAT, FORMAT_ATTRIBUTES, Losses, Origin};
 use crate::cli::Exit;
 use crate::cli::layout::plural;
 use crate::cli::output::bytes_text;
@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 pub(super) struct Sink {
     path: PathBuf,
     origin: Origin,
+    format: u32,
     encoder: Encoder,
     progress: ProgressBar,
     /// Bytes of records passed to the thread.
@@ -27,15 +28,32 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    pub fn create(path: &Path, origin: Origin, progress: &ProgressBar) -> Result<Sink, Exit> {
+    /// Uses the oldest format that can hold the cluster's values, so that a backup can be restored after a rollback.
+    pub fn create(path: &Path, origin: Origin, allows_attributes: bool, progress: &ProgressBar) -> Result<Sink, Exit> {
+        let format = if allows_attributes { FORMAT_ATTRIBUTES } else { FORMAT };
         let output = OutputFile::create_private(path).map_err(|error| unwritable(path, &error))?;
         let (sender, receiver) = mpsc::channel(2);
-        let thread = tokio::task::spawn_blocking(|| write_blocks(output, receiver));
-        Ok(Sink { path: path.into(), encoder: Encoder::new(&origin), origin, progress: progress.clone(), sent: 0, sender, thread })
+        let thread = tokio::task::spawn_blocking(move || write_blocks(output, format, receiver));
+        Ok(Sink {
+            path: path.into(),
+            encoder: Encoder::new(&origin),
+            origin,
+            format,
+            progress: progress.clone(),
+            sent: 0,
+            sender,
+            thread,
+        })
     }
 
     /// See [`Encoder::key`].
     pub async fn key(&mut self, key: &[u8], snapshot: &KeySnapshot, packed: &[u8]) -> Result<(), Exit> {
+        if self.format < FORMAT_ATTRIBUTES && snapshot.has_attributes() {
+            return Err(Exit::new(
+                Exit::UNAVAILABLE,
+                "no backup was made: the cluster was upgraded for S3 meanwhile; run it again",
+            ));
+        }
         self.encoder.key(key, snapshot, packed);
         if is_milestone(self.encoder.totals().keys) {
             self.show_progress();
@@ -62,7 +80,7 @@ impl Sink {
         let _ = (self.sender.send(Some(rest)).await, self.sender.send(None).await);
         let bytes = self.join().await?;
         self.progress.finish_and_clear();
-        Ok((Summary { origin: self.origin, totals: self.encoder.totals(), losses }, bytes))
+        Ok((Summary { format: self.format, origin: self.origin, totals: self.encoder.totals(), losses }, bytes))
     }
 
     async fn send_whole_blocks(&mut self) -> Result<(), Exit> {
@@ -97,8 +115,8 @@ impl Sink {
     }
 }
 
-fn write_blocks(output: OutputFile, mut receiver: mpsc::Receiver<Option<Vec<u8>>>) -> Result<u64, CommitError> {
-    let mut blocks = BlockWriter::new(output.file())?;
+fn write_blocks(output: OutputFile, format: u32, mut receiver: mpsc::Receiver<Option<Vec<u8>>>) -> Result<u64, CommitError> {
+    let mut blocks = BlockWriter::with_format(output.file(), format)?;
     while let Some(records) = receiver.blocking_recv().ok_or(io::Error::from(io::ErrorKind::Interrupted))? {
         blocks.write(&records)?;
     }

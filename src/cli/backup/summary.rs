@@ -1,6 +1,6 @@
 //! Progress and summary output of `backup` and `restore`.
 
-use crate::backup::{FORMAT, Losses, Origin, Totals};
+use crate::backup::{Losses, Origin, Totals};
 use crate::cli::layout::plural;
 use crate::cli::output::{bytes_text, key_text};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -12,6 +12,7 @@ pub(in crate::cli) const KEYS_LISTED: usize = 20;
 
 /// A finished backup.
 pub(in crate::cli) struct Summary {
+    pub format: u32,
     pub origin: Origin,
     pub totals: Totals,
     pub losses: Losses,
@@ -45,9 +46,9 @@ impl Summary {
     }
 
     fn to_json(&self) -> Value {
-        let Summary { origin, totals, losses } = self;
+        let Summary { format, origin, totals, losses } = self;
         json!({
-            "format": FORMAT, "cluster": origin.cluster.to_string(), "started_ms": origin.started_ms,
+            "format": format, "cluster": origin.cluster.to_string(), "started_ms": origin.started_ms,
             "prefix": key_text(&origin.prefix), "keys": totals.keys, "objects": totals.objects, "object_bytes": totals.object_bytes,
             "missing_partitions": losses.missing_partitions, "damaged_keys": losses.damaged_keys,
         })

@@ -144,7 +144,9 @@ impl Batcher {
                 Record::Key { key, packed, .. } => self.add(key, packed)?,
                 Record::Data(piece) => self.send(Item::Data(piece))?,
                 Record::Cancel => self.send(Item::Cancel)?,
-                Record::End(totals, losses) => return Ok(Summary { origin: reader.origin().clone(), totals, losses }),
+                Record::End(totals, losses) => {
+                    return Ok(Summary { format: reader.format(), origin: reader.origin().clone(), totals, losses });
+                }
             }
         }
     }

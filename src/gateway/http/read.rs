@@ -154,7 +154,9 @@ impl ReadRequest<'_> {
     async fn object_response(&mut self, manifest: Manifest, range: Range<u64>) -> HandlerResult {
         let mut response = Response::new(Body::empty());
         response.headers_mut().insert(CONTENT_LENGTH, (range.end - range.start).into());
-        set_checksum_header(response.headers_mut(), manifest.checksum);
+        if let Some(checksum) = manifest.data_checksum() {
+            set_checksum_header(response.headers_mut(), checksum);
+        }
         if *self.method == Method::GET {
             let download = self.state.objects().download(manifest, range);
             response.extensions_mut().insert(Streamed(download.watch()));

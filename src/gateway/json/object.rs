@@ -10,9 +10,10 @@ pub(crate) fn checksum_text(checksum: u64) -> String {
 
 /// The description that takes the place of an object's data.
 pub(super) fn object_json(manifest: &Manifest) -> serde_json::Value {
-    let mut description = json!({
-        "object": { "id": manifest.id.to_string(), "length": manifest.length, "checksum": checksum_text(manifest.checksum) },
-    });
+    let mut description = json!({ "object": { "id": manifest.id.to_string(), "length": manifest.length } });
+    if let Some(checksum) = manifest.data_checksum() {
+        description["object"]["checksum"] = json!(checksum_text(checksum));
+    }
     if !manifest.content_type.is_empty() {
         description["content_type"] = json!(manifest.content_type);
     }

@@ -21,7 +21,7 @@ pub(crate) fn snapshot(versions: impl IntoIterator<Item = Version>) -> KeySnapsh
 
 fn object(data: &[u8], id: u128) -> Version {
     let (id, length, checksum) = (ObjectId::new(b"k", id << 12), data.len() as u64, twox_hash::XxHash3_64::oneshot(data));
-    let manifest = Manifest { id, length, chunk_bytes: 4, stripe_chunks: 2, checksum, content_type: String::new() };
+    let manifest = Manifest { length, checksum, content_type: String::new(), ..Manifest::empty(id, 4, 2) };
     version("", Kind::Typed, manifest.to_typed())
 }
 

@@ -8,16 +8,15 @@ use super::database::{Database, Mode, Outcome};
 use super::lock::Swaps;
 use super::response::{CommandResult, Response};
 use super::text::{TEXT_BYTES_MAX, Text};
-use crate::limits::VALUE_BYTES_MAX;
+use crate::limits::{S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::message::{
     Body, Condition, ETag, Expiry, Failure, FailureKind, Found, KeyOperation, KeyResult, Manifest, Mutation, Value,
 };
 use crate::object::Publication;
-use crate::vclock::CONTENT_TYPE_BYTES_MAX;
 use bytes::Bytes;
 
-/// No object is shorter. The content type counts towards the size of an ordinary value.
-const OBJECT_BYTES_MIN: usize = VALUE_BYTES_MAX - CONTENT_TYPE_BYTES_MAX;
+/// No object is shorter.
+const OBJECT_BYTES_MIN: usize = S3_INLINE_BYTES_MAX + 1;
 
 /// Like [`Database::apply`], for strings of any size. A comparison must be the last condition.
 pub(super) async fn execute(db: &Database<impl RedisBackend>, mut operation: KeyOperation) -> Result<Outcome, Response> {

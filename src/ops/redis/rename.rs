@@ -30,7 +30,9 @@ async fn move_value(db: &Database<impl RedisBackend>, from: &Bytes, to: &Bytes, 
         return Ok(false);
     }
     if Manifest::of(&value).is_some() {
-        return Err(Response::error(format!("ERR a string above {VALUE_BYTES_MAX} bytes cannot be renamed: SET it again")));
+        return Err(Response::error(format!(
+            "ERR a string above {VALUE_BYTES_MAX} bytes, or an S3 object in chunks, cannot be renamed: SET it again"
+        )));
     }
     let delete = |key: &Bytes| KeyOperation::new(key.clone()).then(Mutation::Delete(String::new()));
     let write = match value {

@@ -6,11 +6,11 @@ use super::glob::Pattern;
 use super::keys::{remove, type_name};
 use super::response::{CommandResult, Response, syntax_error};
 use super::strings::{Failures, parse_integer, response_too_large};
+use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{Failure, Reply, Request};
 use crate::ops::Backend;
-use crate::ops::for_each_concurrent;
 use crate::ops::{Page, Runtime, Scan, unexpected};
 use bytes::Bytes;
 

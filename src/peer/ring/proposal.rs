@@ -1,7 +1,7 @@
 //! Decides when to propose: for an operator's command, and to end a phase.
 
 use super::RingControl;
-use crate::membership::{AdminReply, Agent, Command, PROTOCOL_RING_CHANGES, Proposal, RingConfig};
+use crate::membership::{AdminReply, Agent, Command, Consent, PROTOCOL_RING_CHANGES, Proposal, RingConfig};
 use crate::peer::cluster::Cluster;
 use crate::peer::{Now, Origin};
 use crate::ring::Change;
@@ -12,10 +12,11 @@ const COMMAND_TIMEOUT_MS: u64 = 8_000;
 /// Voters take turns at this interval, so that they rarely preempt each other.
 const TURN_MS: u64 = 400;
 
-/// An operator's command that is being proposed.
+/// A command that is being proposed.
 #[derive(Debug)]
 pub(super) struct PendingCommand {
-    client: Origin,
+    /// `None` if this peer has issued it.
+    client: Option<Origin>,
     /// The epoch for which it was planned.
     epoch: u64,
     config: RingConfig,
@@ -26,23 +27,41 @@ pub(super) struct PendingCommand {
 impl RingControl {
     /// Validates a command and starts its proposal, or replies at once.
     pub fn on_proposal(&mut self, now: Now, cluster: &Cluster, formed: &Change, client: Origin, proposal: &Proposal) {
-        let (Some(agent), Some(topology)) = (&mut self.agent, cluster.topology()) else { return };
+        let Some(agent) = &self.agent else { return };
         if proposal.epoch != agent.config().epoch || self.command.is_some() {
             return self.reply(client, AdminReply::Conflict);
         }
-        let planned = topology.plan(formed, &proposal.command, proposal.consent).map_err(|error| error.to_string());
-        match planned
-            .and_then(|next| check_members(agent, cluster, &proposal.command, next.config()).map(|()| next.config().clone()))
-        {
-            Ok(config) => {
-                let (is_forced, deadline_ms) =
-                    (matches!(proposal.command, Command::Recover(_)), now.monotonic_ms + COMMAND_TIMEOUT_MS);
-                agent.propose(config.clone(), is_forced);
-                self.command = Some(PendingCommand { client, epoch: proposal.epoch, config, is_forced, deadline_ms });
-                self.poll_ms = Some(now.monotonic_ms);
-            }
-            Err(reason) => self.reply(client, AdminReply::Refused(reason)),
+        if let Err(reason) = self.start_command(now, cluster, formed, Some(client), proposal) {
+            self.reply(client, AdminReply::Refused(reason));
         }
+    }
+
+    /// See `Peer::start_upgrade`.
+    pub fn start_upgrade(&mut self, now: Now, cluster: &Cluster, formed: &Change, protocol: u16) -> Result<(), String> {
+        let epoch = cluster.topology().map_or(0, |topology| topology.config().epoch);
+        if self.command.is_some() || self.agent.as_ref().is_none_or(|agent| agent.config().epoch != epoch) {
+            return Ok(());
+        }
+        let proposal = Proposal { epoch, command: Command::Upgrade(protocol), consent: Consent::default() };
+        self.start_command(now, cluster, formed, None, &proposal)
+    }
+
+    fn start_command(
+        &mut self,
+        now: Now,
+        cluster: &Cluster,
+        formed: &Change,
+        client: Option<Origin>,
+        Proposal { epoch, command, consent }: &Proposal,
+    ) -> Result<(), String> {
+        let (Some(agent), Some(topology)) = (&mut self.agent, cluster.topology()) else { return Ok(()) };
+        let config = topology.plan(formed, command, *consent).map_err(|error| error.to_string())?.config().clone();
+        check_members(agent, cluster, command, &config)?;
+        let (is_forced, deadline_ms) = (matches!(command, Command::Recover(_)), now.monotonic_ms + COMMAND_TIMEOUT_MS);
+        agent.propose(config.clone(), is_forced);
+        self.command = Some(PendingCommand { client, epoch: *epoch, config, is_forced, deadline_ms });
+        self.poll_ms = Some(now.monotonic_ms);
+        Ok(())
     }
 
     /// Starts a round if one is needed and it is this peer's turn.
@@ -82,7 +101,9 @@ impl RingControl {
             ),
         };
         agent.withdraw();
-        self.reply(command.client, reply);
+        if let Some(client) = command.client {
+            self.reply(client, reply);
+        }
     }
 }
 
@@ -98,7 +119,8 @@ fn check_members(agent: &Agent, cluster: &Cluster, command: &Command, next: &Rin
         if is_live && matches!(command, Command::Remove(lost) | Command::Recover(lost) if lost.contains(&member)) {
             return Err(format!("{name} is up: use `henge cluster leave`, or stop it first"));
         }
-        if !is_live && needs_all && next.is_participant(member) {
+        let is_upgraded = matches!(command, Command::Upgrade(protocol) if cluster.last_protocol(member) >= Some(*protocol));
+        if !is_live && needs_all && !is_upgraded && next.is_participant(member) {
             return Err(format!("{name} is down, and this needs every remaining member: start it, or remove it"));
         }
         if is_live && cluster.protocol_of(member) < Some(next.protocol.max(PROTOCOL_RING_CHANGES)) {

@@ -7,7 +7,7 @@ use crate::message::{Apply, Fetch, FetchMode, Forward, Forwarded, Manifest, Obje
 fn chunks_repair_and_drain_notices_are_bulk_but_no_write_is_because_of_its_size() {
     let mut cluster = TestCluster::new(3);
     let (id, content_type) = (ObjectId::new(b"k", 0), String::new());
-    let chunk = Manifest { id, length: 1, chunk_bytes: 1, stripe_chunks: 1, checksum: 0, content_type }.chunk_key(0);
+    let chunk = Manifest { length: 1, checksum: 0, content_type, ..Manifest::empty(id, 1, 1) }.chunk_key(0);
     let (other, generation) = (cluster.id(1), cluster.peer(1).store().generation());
     let is_bulk = |cluster: &mut TestCluster, message: &Message| cluster.peer_mut(0).take_is_bulk(&[other], message);
     for (key, expected) in [(chunk, true), (bytes("k"), false)] {

@@ -1,6 +1,6 @@
 //! The admission of calls, whatever their kind and frontend, and the delivery of their responses.
 
-use super::objects::refuse_manifest;
+use super::objects::adapt_to_protocol;
 use super::ring::departure_failure;
 use super::{Driver, NATIVE, Phase, slot_key};
 use crate::auth::Action;
@@ -9,7 +9,7 @@ use crate::membership::AdminRequest;
 use crate::message::{Failure, FailureKind, Reply, Request, TransactionReply};
 use crate::peer::{Call, Event, Origin, Response};
 use crate::server::completions::Recipient;
-use crate::wire::{self, ExtensionKind, WireError};
+use crate::wire::{self, WireError};
 use bytes::BytesMut;
 
 impl Driver {
@@ -132,7 +132,12 @@ impl Driver {
         }
         match response {
             Response::Request(reply) => self.deliver_reply(to, reply),
-            Response::Transaction(reply) => self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out)),
+            Response::Transaction(reply) => {
+                if let (Ok(outcome), Some(state)) = (&mut *reply, self.clients.get(slot_key(to.client))) {
+                    outcome.adapt_to_protocol(state.protocol);
+                }
+                self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out));
+            }
             Response::Admin(reply) => self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out)),
             Response::Locked | Response::Values(_) => unreachable!("only frontends make such calls"),
         }
@@ -142,8 +147,7 @@ impl Driver {
         let Some(state) = self.clients.get(slot_key(to.client)) else { return };
         state.principal.redact(reply);
         if let Reply::Found(found) = reply
-            && !ExtensionKind::StreamRequest.is_in(state.protocol)
-            && let Some(failure) = refuse_manifest(found)
+            && let Err(failure) = adapt_to_protocol(found, state.protocol)
         {
             *reply = Reply::Failed(failure);
         }

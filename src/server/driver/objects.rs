@@ -1,7 +1,7 @@
 //! The driver's part in large objects: the collector's listings, native streams, and the peers' HTTP addresses.
 
 use super::{Driver, NATIVE, slot_key};
-use crate::message::{Failure, FailureKind, Found};
+use crate::message::{Failure, FailureKind, Found, PROTOCOL_ATTRIBUTES};
 use crate::peer::Event;
 use crate::ring::{MemberId, PartitionId};
 use crate::server::LocalClient;
@@ -55,11 +55,23 @@ impl Driver {
     }
 }
 
-/// The failure that replaces a large object for a client without streams, which would take the manifest for the value.
-pub(super) fn refuse_manifest(found: &Found) -> Option<Failure> {
-    let length = found.manifests().next()?.length;
+/// Adapts the result of a read to a client of an older protocol, or fails if that client would misread it.
+#[inline]
+pub(super) fn adapt_to_protocol(found: &mut Found, protocol: u16) -> Result<(), Failure> {
+    if protocol >= PROTOCOL_ATTRIBUTES {
+        return Ok(());
+    }
+    if found.is_snapshot_with_attributes() {
+        return Err(Failure::new(
+            FailureKind::BadRequest,
+            "the key holds an S3 object, which this client cannot back up; upgrade it",
+        ));
+    }
+    found.remove_attributes();
+    let Some(manifest) = found.manifests().next().filter(|_| !ExtensionKind::StreamRequest.is_in(protocol)) else { return Ok(()) };
     let message = format!(
-        "the value has {length} bytes, which this client cannot stream; read it over HTTP, or upgrade and use `henge get -o FILE`"
+        "the value has {} bytes, which this client cannot stream; read it over HTTP, or upgrade and use `henge get -o FILE`",
+        manifest.length
     );
-    Some(Failure::new(FailureKind::TooLarge, message))
+    Err(Failure::new(FailureKind::TooLarge, message))
 }

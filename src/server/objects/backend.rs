@@ -17,15 +17,15 @@ use tokio::time::Instant;
 
 /// The privileged client of the local peer.
 #[derive(Clone, Debug)]
-pub(super) struct PeerBackend {
-    pub port: Arc<Port>,
+pub struct PeerBackend {
+    pub(super) port: Arc<Port>,
     settings: Settings,
     started: Instant,
 }
 
 /// A request of the object layer. Dropping it cancels a chunk that is still waiting for its window.
 #[derive(Debug)]
-pub(super) struct ObjectCall {
+pub struct ObjectCall {
     ticket: Ticket<Arc<Port>>,
     is_write: bool,
 }
@@ -39,12 +39,12 @@ impl Future for ObjectCall {
 }
 
 impl PeerBackend {
-    pub fn new(port: Arc<Port>, settings: Settings) -> PeerBackend {
+    pub(super) fn new(port: Arc<Port>, settings: Settings) -> PeerBackend {
         PeerBackend { port, settings, started: Instant::now() }
     }
 
     /// Fails if the peer takes no new work.
-    pub async fn check_admission(&self) -> Result<(), Failure> {
+    pub(super) async fn check_admission(&self) -> Result<(), Failure> {
         self.port.query(Query::Admission).await.ok_or_else(|| Completion::Rejected.failure(false))?
     }
 }

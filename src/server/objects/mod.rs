@@ -13,6 +13,7 @@ pub use download::{DownloadWatch, ObjectStream, limit_unsent};
 pub use source::Source;
 pub use upload::{Stored, UploadError};
 
+pub(crate) use backend::PeerBackend;
 pub(super) use backend::collect_garbage;
 
 use super::access::Principal;
@@ -20,8 +21,8 @@ use super::lifecycle::LifecycleWatch;
 use super::port::{Port, Query};
 use crate::auth::Action;
 use crate::message::{Failure, FailureKind, Manifest, ObjectId};
+use crate::object::writer::ChunkWriter;
 use crate::object::{Backend, Download, ObjectUsage, Publication, RENEWALS_PER_LEASE, Settings, lease_renewal};
-use backend::PeerBackend;
 use budget::Budget;
 use bytes::Bytes;
 use source::ObjectSource;
@@ -69,15 +70,30 @@ impl Objects {
         upload::run(self, publication, declared_length, source).await
     }
 
+    /// Passes exactly `length` bytes to a writer that the caller has begun, within the memory budget.
+    pub(crate) async fn receive(
+        &self,
+        writer: &mut ChunkWriter<PeerBackend>,
+        length: u64,
+        source: impl Source,
+    ) -> Result<(), UploadError> {
+        upload::receive(self, writer, length, source).await
+    }
+
+    /// The object layer's access to the peer. It bypasses authorization.
+    pub(super) fn backend(&self) -> &PeerBackend {
+        &self.backend
+    }
+
     /// Streams a range of an object, cut off at its end. The manifest must come from a read of its key, never from a client.
     pub fn download(&self, manifest: Manifest, range: Range<u64>) -> ObjectStream {
         download::start(self, manifest, range)
     }
 
-    /// An object as the source of an upload. Unlike a download, it is covered by that upload's reservation.
-    pub(crate) fn source(&self, manifest: Manifest) -> impl Source + use<> {
+    /// A range of an object as the source of an upload. Unlike a download, it is covered by that upload's reservation.
+    pub(crate) fn source(&self, manifest: Manifest, range: Range<u64>) -> impl Source + use<> {
         let chunk_bytes = manifest.chunk_bytes as usize;
-        ObjectSource { download: Download::new(self.backend.clone(), manifest, 0..u64::MAX), chunk_bytes }
+        ObjectSource { download: Download::new(self.backend.clone(), manifest, range), chunk_bytes }
     }
 
     /// Keeps an object whose download has yet to start, if called at every [`Objects::renewal_interval`].

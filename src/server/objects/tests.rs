@@ -45,7 +45,7 @@ fn service(lifecycle: &Lifecycle, object: Bytes) -> (Objects, Manifest) {
             }
         }
     });
-    (objects, Manifest { id, length, chunk_bytes: OBJECT_CHUNK_BYTES, stripe_chunks: 2, checksum, content_type: String::new() })
+    (objects, Manifest { length, checksum, content_type: String::new(), ..Manifest::empty(id, OBJECT_CHUNK_BYTES, 2) })
 }
 
 async fn read_all(mut stream: ObjectStream) -> Vec<u8> {
@@ -102,7 +102,7 @@ async fn an_upload_is_not_read_until_another_has_left_its_memory_but_waits_for_n
 async fn an_upload_from_an_object_needs_one_admission() {
     let (lifecycle, object) = (Lifecycle::default(), data(CHUNK_BYTES + 9));
     let (objects, manifest) = service(&lifecycle, object.clone());
-    let stored = objects.upload(publication(), None, objects.source(manifest)).await;
+    let stored = objects.upload(publication(), None, objects.source(manifest, 0..u64::MAX)).await;
     assert!(matches!(stored, Ok(Stored::Small(copy, _)) if copy == object));
 }
 

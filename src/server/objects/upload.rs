@@ -4,8 +4,9 @@ use super::backend::PeerBackend;
 use super::budget::Reservation;
 use super::ledger::Direction;
 use super::{Objects, Source, UPKEEP_INTERVAL};
-use crate::limits::{OBJECT_CHUNK_BYTES, VALUE_BYTES_MAX};
-use crate::message::{Body, Failure, FailureKind, TransactionOutcome};
+use crate::limits::{OBJECT_CHUNK_BYTES, S3_INLINE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::message::{Body, Failure, FailureKind, Mutation, TransactionOutcome};
+use crate::object::writer::ChunkWriter;
 use crate::object::{Publication, Published, Upload};
 use bytes::Bytes;
 use std::pin::pin;
@@ -63,12 +64,14 @@ pub(super) async fn run(
     source: impl Source,
 ) -> Result<Stored, UploadError> {
     declared_length.map(Publication::check_length).transpose()?;
-    let may_be_small = declared_length.is_none_or(|length| length <= Body::verbatim_bytes_max(&publication.content_type) as u64);
+    // A restored object stays one, and S3 makes the smallest.
+    let is_restore = matches!(publication.operation.mutation, Some(Mutation::Restore(..)));
+    let small_bytes_max = if is_restore { S3_INLINE_BYTES_MAX } else { Body::verbatim_bytes_max(&publication.content_type) };
+    let may_be_small = declared_length.is_none_or(|length| length <= small_bytes_max as u64);
     let buffer_bytes = if may_be_small { VALUE_BYTES_MAX } else { CHUNK_BYTES };
     let reservation =
         objects.unless_interrupted(objects.budget.reserve(Direction::Upload, buffer_bytes + source.piece_bytes_max())).await?;
-    let writer = Writer { reservation: &reservation, upload: None, upkeep_at: Instant::now() + UPKEEP_INTERVAL };
-    let mut receiver = Receiver { source, declared_length, length: 0, piece: Bytes::new(), buffer: Vec::new(), writer };
+    let mut receiver = Receiver::new(source, declared_length, &reservation, None);
     if let Some(outcome) = objects.unless_interrupted(receiver.receive(&objects.backend, publication, may_be_small)).await? {
         return Ok(Stored::ConditionFailed(outcome));
     }
@@ -83,8 +86,27 @@ pub(super) async fn run(
     Ok(if published.outcome.succeeded() { Stored::Object(published) } else { Stored::ConditionFailed(published.outcome) })
 }
 
-/// The client's side of an upload.
-struct Receiver<'a, S> {
+/// See [`Objects::receive`].
+pub(super) async fn receive(
+    objects: &Objects,
+    writer: &mut ChunkWriter<PeerBackend>,
+    length: u64,
+    source: impl Source,
+) -> Result<(), UploadError> {
+    let receive = async {
+        objects.backend.check_admission().await?;
+        let reservation = objects.budget.reserve(Direction::Upload, CHUNK_BYTES + source.piece_bytes_max()).await?;
+        let mut receiver = Receiver::new(source, Some(length), &reservation, Some(&mut *writer));
+        receiver.stream().await?;
+        let rest = receiver.buffer;
+        writer.write(rest.into_boxed_slice().into()).await?;
+        Ok(writer.drain().await?)
+    };
+    objects.unless_interrupted(receive).await
+}
+
+/// The client's side of an upload. `W` holds the writer of its chunks.
+struct Receiver<'a, S, W> {
     source: S,
     declared_length: Option<u64>,
     /// Bytes read from the source.
@@ -92,10 +114,10 @@ struct Receiver<'a, S> {
     /// Data that has been read and is not yet in `buffer`.
     piece: Bytes,
     buffer: Vec<u8>,
-    writer: Writer<'a>,
+    writer: Writer<'a, W>,
 }
 
-impl<S: Source> Receiver<'_, S> {
+impl<S: Source> Receiver<'_, S, Upload<PeerBackend>> {
     /// Reads all data and leaves its last part in the buffer, unless a condition is false.
     async fn receive(
         &mut self,
@@ -103,7 +125,7 @@ impl<S: Source> Receiver<'_, S> {
         publication: Publication,
         may_be_small: bool,
     ) -> Result<Option<TransactionOutcome>, UploadError> {
-        let mut has_more = !may_be_small || self.fill(VALUE_BYTES_MAX).await?;
+        let has_more = !may_be_small || self.fill(VALUE_BYTES_MAX).await?;
         if !has_more && self.buffer.len() <= Body::verbatim_bytes_max(&publication.content_type) {
             return Ok(None);
         }
@@ -116,11 +138,25 @@ impl<S: Source> Receiver<'_, S> {
             self.flush().await?;
             self.writer.reservation.release(VALUE_BYTES_MAX - CHUNK_BYTES);
         }
-        while has_more {
-            self.flush().await?;
-            has_more = self.fill(CHUNK_BYTES).await?;
+        if has_more {
+            self.stream().await?;
         }
         Ok(None)
+    }
+}
+
+impl<'a, S: Source, W: AsMut<ChunkWriter<PeerBackend>>> Receiver<'a, S, W> {
+    fn new(source: S, declared_length: Option<u64>, reservation: &'a Reservation, upload: Option<W>) -> Self {
+        let writer = Writer { reservation, upload, upkeep_at: Instant::now() + UPKEEP_INTERVAL };
+        Receiver { source, declared_length, length: 0, piece: Bytes::new(), buffer: Vec::new(), writer }
+    }
+
+    /// Reads and sends the remaining data, and leaves its last part in the buffer.
+    async fn stream(&mut self) -> Result<(), UploadError> {
+        while self.fill(CHUNK_BYTES).await? {
+            self.flush().await?;
+        }
+        Ok(())
     }
 
     /// Sends the whole chunks in the buffer.
@@ -160,7 +196,8 @@ impl<S: Source> Receiver<'_, S> {
         self.length += bytes as u64;
         match self.declared_length {
             Some(declared) if self.length > declared || (piece.is_none() && self.length < declared) => {
-                Err(std::io::Error::other(format!("got {} bytes instead of the declared {declared}", self.length)).into())
+                let message = format!("got {} bytes instead of the declared {declared}", self.length);
+                Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message).into())
             }
             _ => Ok(piece),
         }
@@ -168,17 +205,17 @@ impl<S: Source> Receiver<'_, S> {
 }
 
 /// The cluster's side of an upload.
-struct Writer<'a> {
+struct Writer<'a, W> {
     reservation: &'a Reservation,
     /// Absent until the value is known to be large.
-    upload: Option<Upload<PeerBackend>>,
+    upload: Option<W>,
     upkeep_at: Instant,
 }
 
-impl Writer<'_> {
+impl<W: AsMut<ChunkWriter<PeerBackend>>> Writer<'_, W> {
     /// Sends whole chunks, and waits until they are stored or the window covers them.
     async fn write(&mut self, chunks: Vec<u8>) -> Result<(), Failure> {
-        let Some(upload) = self.upload.as_mut().filter(|_| !chunks.is_empty()) else { return Ok(()) };
+        let Some(upload) = self.upload.as_mut().map(W::as_mut).filter(|_| !chunks.is_empty()) else { return Ok(()) };
         upload.write(chunks.into()).await?;
         upload.shrink_window_to(self.reservation.open_window()).await?;
         // Lets the peer start on the chunk, and serve other requests, before a fast client fills the window.
@@ -190,7 +227,7 @@ impl Writer<'_> {
     /// Runs `wait` until upkeep is due. Upkeep closes the window and renews the lease.
     async fn until_upkeep<T>(&mut self, wait: impl Future<Output = T>) -> Result<Option<T>, Failure> {
         if Instant::now() >= self.upkeep_at {
-            if let Some(upload) = &mut self.upload {
+            if let Some(upload) = self.upload.as_mut().map(W::as_mut) {
                 upload.drain().await?;
                 self.reservation.close_window();
                 upload.write(Bytes::new()).await?;

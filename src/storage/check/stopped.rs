@@ -94,6 +94,11 @@ impl<D: Disk> StoppedStore<D> {
         self.cluster
     }
 
+    /// True if its cluster's values may have attributes.
+    pub(crate) fn allows_attributes(&self) -> bool {
+        self.topology.config().allows_attributes()
+    }
+
     /// The cluster's partition count.
     pub fn partitions(&self) -> u16 {
         self.index.partitions().len() as u16

@@ -6,7 +6,7 @@
 //! ```
 
 use super::dedup::DedupLog;
-use super::file::{BadFile, Header, VERSION, VERSION_REGISTERS, VERSION_RING_STATE, Writer, block, corrupt};
+use super::file::{BadFile, Header, VERSION, VERSION_ATTRIBUTES, VERSION_REGISTERS, VERSION_RING_STATE, Writer, block, corrupt};
 use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::Change;
@@ -34,7 +34,9 @@ pub(in crate::storage) struct GlobalState<'a> {
 impl GlobalState<'_> {
     /// The oldest format that can hold this state.
     fn version(&self) -> u32 {
-        if !self.registers.is_empty() {
+        if self.ring_state.is_some_and(|state| state.config().allows_attributes()) {
+            VERSION_ATTRIBUTES
+        } else if !self.registers.is_empty() {
             VERSION_REGISTERS
         } else if self.ring_state.is_some() {
             VERSION_RING_STATE
@@ -89,7 +91,8 @@ fn encode_tables(header: &Header, global: &GlobalState<'_>) -> Writer {
         let change = rmp_serde::to_vec(change).expect("a membership change always serializes");
         Batch::push(out, &Record::Membership { index: index as u32, change: &change });
     });
-    writer.rows(block::RECORDS, global.ring_state.iter(), |out, state| Batch::push(out, &Record::ring_state(&state.encode())));
+    writer
+        .rows(block::RECORDS, global.ring_state.iter(), |out, state| Batch::push(out, &Record::ring_state(state, &state.encode())));
     writer.rows(block::RECORDS, global.registers.iter(), |out, (partition, register)| {
         Batch::push(out, &Record::register(partition, &register.encode()));
     });

@@ -5,6 +5,7 @@
 use super::corrupt_range::CorruptRange;
 use super::frame::FRAME_BYTES;
 use super::moves::Moves;
+use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::io::varint::{Reader, StackBuffer, put_slice, put_varint};
@@ -37,10 +38,14 @@ pub(in crate::storage) mod kind {
     pub const DELTA: u8 = 18;
     /// Since format 5.
     pub const HINT_DELTA: u8 = 19;
+    /// Since format 6.
+    pub const UPGRADED_RING_STATE: u8 = 20;
 }
 
 /// The index of the [`Record::Membership`] that holds the ring state.
 pub(in crate::storage) const RING_STATE_INDEX: u32 = 1;
+/// The same for a cluster whose values may have attributes. Older releases would misread those, and refuse this record instead.
+pub(in crate::storage) const UPGRADED_RING_STATE_INDEX: u32 = 2;
 /// The index of the [`Record::Membership`] that holds the register of partition 0. The other partitions follow.
 pub(in crate::storage) const FIRST_REGISTER_INDEX: u32 = 1 << 16;
 pub(in crate::storage) const LAST_REGISTER_INDEX: u32 = FIRST_REGISTER_INDEX + u16::MAX as u32;
@@ -308,8 +313,9 @@ pub(in crate::storage) const ENDED_BYTES: usize = 12;
 
 impl<'a> Record<'a> {
     /// The record for an encoded ring state.
-    pub(in crate::storage) fn ring_state(encoded: &'a [u8]) -> Record<'a> {
-        Record::Membership { index: RING_STATE_INDEX, change: encoded }
+    pub(in crate::storage) fn ring_state(state: &RingState, encoded: &'a [u8]) -> Record<'a> {
+        let index = if state.config().allows_attributes() { UPGRADED_RING_STATE_INDEX } else { RING_STATE_INDEX };
+        Record::Membership { index, change: encoded }
     }
 
     /// The record for a partition's encoded register.
@@ -327,6 +333,7 @@ impl<'a> Record<'a> {
             Record::Hint { .. } => kind::HINT,
             Record::HintPaid { .. } => kind::HINT_DELIVERED,
             Record::Membership { index: RING_STATE_INDEX, .. } => kind::RING_STATE,
+            Record::Membership { index: UPGRADED_RING_STATE_INDEX, .. } => kind::UPGRADED_RING_STATE,
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => kind::REGISTER,
             Record::Membership { .. } => kind::MEMBERSHIP,
             Record::PartitionDropped { .. } => kind::PARTITION_DROPPED,
@@ -373,7 +380,7 @@ impl<'a> Record<'a> {
                 put_varint(out, position.0);
                 out.put_slice(key);
             }
-            Record::Membership { index: RING_STATE_INDEX, change } => out.put_slice(change),
+            Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => out.put_slice(change),
             Record::Membership { index: index @ FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, change } => {
                 put_varint(out, register_partition(index).0.into());
                 out.put_slice(change);
@@ -429,6 +436,7 @@ impl<'a> Record<'a> {
             kind::HINT_DELIVERED => decode_hint_delivered(&mut reader),
             kind::MEMBERSHIP => reader.varint_u32().map(|index| Record::Membership { index, change: reader.rest() }),
             kind::RING_STATE => Some(Record::Membership { index: RING_STATE_INDEX, change: body }),
+            kind::UPGRADED_RING_STATE => Some(Record::Membership { index: UPGRADED_RING_STATE_INDEX, change: body }),
             kind::REGISTER => reader.varint_u16().map(|partition| Record::register(PartitionId(partition), reader.rest())),
             kind::PARTITION_DROPPED => reader
                 .partition_and_epoch()

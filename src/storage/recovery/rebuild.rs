@@ -227,7 +227,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
         let Change::Formed { partitions, .. } = formed;
         let mut batch = BytesMut::new();
         Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
-        Batch::push(&mut batch, &Record::ring_state(&ring_state.encode()));
+        Batch::push(&mut batch, &Record::ring_state(ring_state, &ring_state.encode()));
         for (actor, (member, below)) in fences {
             Batch::push(&mut batch, &Record::Fence { actor: *actor, member: *member, below: *below });
         }

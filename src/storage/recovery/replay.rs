@@ -23,7 +23,8 @@ use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{
-    Batch, DedupRecord, FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, RING_STATE_INDEX, Record, register_partition,
+    Batch, DedupRecord, FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, RING_STATE_INDEX, Record,
+    UPGRADED_RING_STATE_INDEX, register_partition,
 };
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::ReplicaCompleteness;
@@ -311,7 +312,7 @@ impl Replay {
             return Ok(());
         }
         match record {
-            Record::Membership { index: RING_STATE_INDEX, change } => {
+            Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => {
                 let state = RingState::decode(change).ok_or("its ring state cannot be decoded")?;
                 self.index.as_mut().ok_or("it comes before the membership list")?.set_ring_state(state);
                 Ok(())

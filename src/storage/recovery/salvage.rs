@@ -19,7 +19,7 @@ use crate::storage::log::error::RecoveryError;
 use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
 use crate::storage::log::record::{
-    FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, Malformed, RING_STATE_INDEX, Record,
+    FIRST_REGISTER_INDEX, HINT_DELTA_EPOCH, LAST_REGISTER_INDEX, Malformed, RING_STATE_INDEX, Record, UPGRADED_RING_STATE_INDEX,
 };
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
@@ -99,7 +99,9 @@ impl Salvaged {
     /// Merges metadata from the checkpoint that may be missing from the log.
     fn apply_from_checkpoint(&mut self, position: Lsn, record: &Record<'_>) {
         match record {
-            Record::Membership { index: RING_STATE_INDEX, change } => self.offer_ring_state(position, change),
+            Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => {
+                self.offer_ring_state(position, change)
+            }
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
             Record::Membership { index, change } => drop(self.changes.entry(*index).or_insert_with(|| change.to_vec())),
             Record::Fence { actor, member, below } => {
@@ -152,7 +154,9 @@ impl Salvaged {
 
     fn apply(&mut self, record: &Record<'_>, location: (SegmentInfo, u64), position: Lsn) {
         match record {
-            Record::Membership { index: RING_STATE_INDEX, change } => self.offer_ring_state(position, change),
+            Record::Membership { index: RING_STATE_INDEX | UPGRADED_RING_STATE_INDEX, change } => {
+                self.offer_ring_state(position, change)
+            }
             Record::Membership { index: FIRST_REGISTER_INDEX..=LAST_REGISTER_INDEX, .. } => {}
             Record::Membership { index, change } => drop(self.changes.insert(*index, change.to_vec())),
             Record::Entry { partition, key, entry, gone, .. } => {

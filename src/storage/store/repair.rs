@@ -1,7 +1,6 @@
 //! Rewrites unreadable records and logs repaired ranges.
 
 use super::Store;
-use crate::membership::RingState;
 use crate::message::Lsn;
 use crate::ring::PartitionId;
 use crate::storage::log::corrupt_range::ScanSegment;
@@ -132,8 +131,8 @@ impl Store {
 
     /// Logs the current ring state, registers, clocks, completeness states, fences and member records.
     fn append_metadata(&mut self) {
-        if let Some(encoded) = self.ring_state().map(RingState::encode) {
-            self.append(&Record::ring_state(&encoded));
+        if let Some(state) = self.ring_state().cloned() {
+            self.append(&Record::ring_state(&state, &state.encode()));
         }
         let registers: Vec<PartitionId> = self.index.registers().iter().map(|(partition, _)| partition).collect();
         for partition in registers {

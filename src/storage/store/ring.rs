@@ -28,7 +28,7 @@ impl Store {
         let incomplete = if is_founder { 0 } else { *partitions };
         let mut batch = BytesMut::new();
         Batch::push(&mut batch, &Record::Membership { index: 0, change: &encode_change(formed) });
-        Batch::push(&mut batch, &Record::ring_state(&state.encode()));
+        Batch::push(&mut batch, &Record::ring_state(state, &state.encode()));
         for partition in 0..incomplete {
             Batch::push(&mut batch, &Record::Standing { partition, epoch: 0, incomplete: true, compared: &[] });
         }
@@ -60,7 +60,7 @@ impl Store {
     /// the store is not formed.
     pub fn set_ring_state(&mut self, state: &RingState) -> Lsn {
         assert!(!self.index.membership().is_empty(), "a ring state follows the formation");
-        let (position, _) = self.append(&Record::ring_state(&state.encode()));
+        let (position, _) = self.append(&Record::ring_state(state, &state.encode()));
         self.want_sync(position);
         self.index.set_ring_state(state.clone());
         position

@@ -18,8 +18,7 @@ fn id() -> ObjectId {
 }
 
 fn chunk(index: u64) -> Bytes {
-    Manifest { id: id(), length: 0, chunk_bytes: 1, stripe_chunks: u32::MAX, checksum: 0, content_type: String::new() }
-        .chunk_key(index)
+    Manifest { length: 0, checksum: 0, content_type: String::new(), ..Manifest::empty(id(), 1, u32::MAX) }.chunk_key(index)
 }
 
 fn put(harness: &mut Harness, key: &Bytes, bytes: usize, expiry_ms: u64) -> Dot {

@@ -1,4 +1,4 @@
-//! The concurrency of an operation on several keys.
+//! Bounded concurrency within one task, for an operation on several keys.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,0 +1,38 @@
+//! Limits of the S3 frontend. Those without a reason are Amazon's, which clients rely on.
+
+/// Length of an object's name, in bytes.
+pub const NAME_BYTES_MAX: usize = 1_024;
+/// Size of one PUT, copy or part, in bytes.
+pub const PUT_BYTES_MAX: u64 = 5 << 30;
+/// Size of every part of an upload but the last, in bytes.
+pub const PART_BYTES_MIN: u64 = 5 << 20;
+/// Entries in a page of a listing, and objects in a batch delete.
+pub const PAGE_ENTRIES_MAX: usize = 1_000;
+/// Total size of the names and values of an object's `x-amz-meta-` headers, in bytes.
+pub const METADATA_BYTES_MAX: usize = 2 << 10;
+/// Total size of all headers that are stored with an object, in bytes.
+pub const STORED_HEADERS_BYTES_MAX: usize = 8 << 10;
+/// Size of a bucket's CORS rules or policy, in bytes.
+pub const CONFIGURATION_BYTES_MAX: usize = 64 << 10;
+/// CORS rules of a bucket.
+pub const CORS_RULES_MAX: usize = 100;
+/// Size of an XML body, in bytes. Fits the largest list of parts with their checksums.
+pub const XML_BYTES_MAX: usize = 4 << 20;
+/// Elements in an XML body. Fits the same list.
+pub const XML_ELEMENTS_MAX: usize = 60_000;
+/// Nesting of an XML body. No supported document has more than four levels.
+pub const XML_DEPTH_MAX: usize = 8;
+/// Difference between the time of a signature and the peer's clock, in milliseconds.
+pub const CLOCK_SKEW_MS_MAX: u64 = 15 * 60_000;
+/// Lifetime of a presigned URL of signature version 4, in seconds.
+pub const PRESIGNED_SECONDS_MAX: u64 = 7 * 86_400;
+/// How long a bucket's configuration is cached, in milliseconds. Changing it takes as long, so no request sees the old one later.
+pub const BUCKET_CACHE_MS: u64 = 250;
+/// How long a step that had no effect is retried, in milliseconds. Long enough to detect an impaired peer, or to upgrade a cluster.
+pub const RETRY_MS: u64 = 3_000;
+/// Time after which a page of a listing ends early, in milliseconds. Far below the timeouts of clients.
+pub const PAGE_MS_MAX: u64 = 5_000;
+/// Keys that one listing or batch delete reads or deletes at a time. A value from another frontend may have 1 MiB.
+pub const KEYS_IN_FLIGHT_MAX: usize = 32;
+/// Interval between the spaces that keep a connection open during a long copy, in milliseconds.
+pub const KEEP_ALIVE_MS: u64 = 5_000;

@@ -1,0 +1,193 @@
+//! Multipart uploads: an object whose parts are written in any order, at any peers, and then joined without copying.
+//!
+//! The record stays *assembling* for a fixed lifetime. Every step is a transaction that requires this state, so none can follow a
+//! completion or an abort. The *table* is a few internal keys beside the record. The collector deletes it afterwards, together with
+//! the chunks of parts that were replaced or not used.
+//!
+//! | Page | Contents |
+//! |---|---|
+//! | 0 | The chunk size and stripe length, with the future object's attributes |
+//! | 1 | The next free chunk index. Each attempt at a part reserves its own chunks, so that they stay immutable |
+//! | 2 to 11 | A document with a field for each of up to 1,000 parts |
+
+use super::Backend;
+use super::record::{ASSEMBLING, Record};
+use super::retry::Retry;
+use super::writer::ChunkWriter;
+use crate::broken::mutant;
+use crate::limits::OBJECT_PARTS_MAX;
+use crate::message::{
+    Body, Condition, Expiry, Extent, Failure, FailureKind, KeyOperation, KeyResult, Manifest, Mutation, ObjectId, Transaction,
+    Typed, Value,
+};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+
+const HEADER_PAGE: u8 = 0;
+const COUNTER_PAGE: u8 = 1;
+const FIRST_PARTS_PAGE: u8 = 2;
+/// Entering a part reads its whole page, and a page must fit a document.
+const PARTS_PER_PAGE: u16 = 1_000;
+
+/// One multipart upload. Its methods return `None` or false if it has been completed or aborted, has expired or never existed.
+pub(crate) struct Assembly<B> {
+    backend: B,
+    id: ObjectId,
+    key: Bytes,
+}
+
+/// The state of an upload. `T` is the caller's description of a part.
+pub(crate) struct Table<T> {
+    /// A manifest without data, with the attributes that the upload began with.
+    pub layout: Manifest,
+    /// By part number. Each extent ends at the length of its part.
+    pub parts: BTreeMap<u16, (Extent, T)>,
+}
+
+impl<B: Backend> Assembly<B> {
+    /// Starts an upload to `key`. The backend is privileged, so the caller must have checked the key and the user's rights.
+    pub async fn begin(backend: B, key: Bytes, attributes: &[u8]) -> Result<Assembly<B>, Failure> {
+        let (settings, mut retry) = (backend.settings(), Retry::default());
+        let sizes = rmp_serde::to_vec(&(settings.chunk_bytes, settings.stripe_chunks)).expect("numbers serialize");
+        let header = Typed::new("application/msgpack", &sizes).expect("the type is valid").with_attributes(attributes);
+        loop {
+            // Each attempt has its own id. A delayed one could otherwise create the record again after it was collected.
+            let assembly = Assembly { id: ObjectId::new(&key, backend.random()), backend: backend.clone(), key: key.clone() };
+            let record = Mutation::Put(Body::Bytes(assembly.record()), Expiry::After(settings.upload_lifetime_ms));
+            let transaction = Transaction::new([
+                KeyOperation::new(assembly.id.record_key()).then(record),
+                assembly.page(HEADER_PAGE).then(Mutation::Put(Body::Typed(header.clone()), Expiry::Never)),
+            ]);
+            match backend.transact(transaction).await {
+                Ok(_) => return Ok(assembly),
+                Err(failure) => retry.after(&backend, failure).await?,
+            }
+        }
+    }
+
+    /// The upload with this id, which is found only if it is one to `key`.
+    pub fn of(backend: B, key: Bytes, id: ObjectId) -> Assembly<B> {
+        Assembly { backend, id, key }
+    }
+
+    pub fn id(&self) -> ObjectId {
+        self.id
+    }
+
+    pub async fn exists(&self) -> Result<bool, Failure> {
+        Ok(self.run([]).await?.is_some())
+    }
+
+    /// Reserves the chunks for a part of `length` bytes. Also returns the upload's attributes.
+    pub async fn begin_part(&self, length: u64) -> Result<Option<(ChunkWriter<B>, Bytes)>, Failure> {
+        // The upload's chunk size may not be this peer's.
+        let mut chunks = length.div_ceil(self.backend.settings().chunk_bytes.into());
+        loop {
+            let reserve = self.page(COUNTER_PAGE).then(Mutation::Add(chunks as i64));
+            let Some(results) = self.run([self.page(HEADER_PAGE).returning_value(), reserve]).await? else { return Ok(None) };
+            let layout = self.layout(&results[0])?;
+            let needed = length.div_ceil(layout.chunk_bytes.into());
+            if needed > chunks {
+                chunks = needed;
+                continue;
+            }
+            let end = results[1].number.and_then(|end| u32::try_from(end).ok());
+            let mut first = end.and_then(|end| end.checked_sub(chunks as u32)).ok_or_else(|| {
+                Failure::new(FailureKind::TooLarge, "too much data has been sent for this upload; abort it and start another")
+            })?;
+            mutant!(PartsShareChunks, first = 0);
+            let attributes = layout.attributes.clone();
+            return Ok(Some((ChunkWriter::new(self.backend.clone(), layout, first, length), attributes)));
+        }
+    }
+
+    /// Stores the rest of a part, and enters it in the table in place of any earlier one of its number.
+    pub async fn end_part(&self, number: u16, mut writer: ChunkWriter<B>, description: &impl Serialize) -> Result<bool, Failure> {
+        let entry = serde_json::to_vec(&(writer.finish().await?[0], description)).expect("a part is plain data");
+        // As a string, the entry is one leaf of the document whatever its shape.
+        let entry = serde_json::to_vec(&String::from_utf8_lossy(&entry)).expect("a string serializes");
+        let set = Mutation::Set(format!("part{number}"), entry.into(), Expiry::Never);
+        Ok(self.run([self.page_of_part(number).then(set)]).await?.is_some())
+    }
+
+    pub async fn read<T: DeserializeOwned>(&self) -> Result<Option<Table<T>>, Failure> {
+        let pages = (1..=OBJECT_PARTS_MAX).step_by(PARTS_PER_PAGE.into()).map(|number| self.page_of_part(number));
+        let reads = std::iter::once(self.page(HEADER_PAGE)).chain(pages).map(KeyOperation::returning_value);
+        let Some(results) = self.run(reads).await? else { return Ok(None) };
+        let mut table = Table { layout: self.layout(&results[0])?, parts: BTreeMap::new() };
+        for found in results[1..].iter().filter_map(|result| result.previous.as_ref()) {
+            let Some(Value::Json(page)) = &found.value else { return Err(corrupt()) };
+            for (field, entry) in serde_json::from_slice::<BTreeMap<String, String>>(page).map_err(|_| corrupt())? {
+                let number = field.strip_prefix("part").and_then(|digits| digits.parse().ok()).ok_or_else(corrupt)?;
+                table.parts.insert(number, serde_json::from_str(&entry).map_err(|_| corrupt())?);
+            }
+        }
+        Ok(Some(table))
+    }
+
+    /// Ends the upload and writes `value` under its key, if the conditions of `operation` on that key hold. Returns whether they
+    /// did. The chunks are kept only if the value is their manifest.
+    ///
+    /// # Errors
+    /// The upload and the key are unchanged unless the kind is `Unknown`.
+    pub async fn complete(&self, operation: KeyOperation, value: Typed) -> Result<Option<bool>, Failure> {
+        let mut record = self.expect().then(match Manifest::of(&Value::Typed(value.clone())) {
+            Some(_) => Record::Published(self.key.clone()).write(Expiry::Never),
+            None => Mutation::Delete(String::new()),
+        });
+        mutant!(CompletedAfterAbort, record.conditions.clear());
+        let put = operation.then(Mutation::Put(Body::Typed(value), Expiry::Never));
+        let outcome = self.backend.transact(Transaction::new([record, put])).await?;
+        Ok((outcome.results.len() == 2).then(|| outcome.succeeded()))
+    }
+
+    /// # Errors
+    /// After `Unknown`, the upload may have been aborted.
+    pub async fn abort(&self) -> Result<bool, Failure> {
+        let abort = Transaction::new([self.expect().then(Mutation::Delete(String::new()))]);
+        Ok(self.backend.transact(abort).await?.succeeded())
+    }
+
+    /// Runs operations on the table, which must be safe to repeat, and returns their results.
+    async fn run(&self, operations: impl IntoIterator<Item = KeyOperation>) -> Result<Option<Vec<KeyResult>>, Failure> {
+        let (transaction, mut retry) = (Transaction::new(std::iter::once(self.expect()).chain(operations)), Retry::default());
+        loop {
+            match self.backend.transact(transaction.clone()).await {
+                Ok(mut outcome) => return Ok(outcome.succeeded().then(|| outcome.results.split_off(1))),
+                Err(failure) => retry.after(&self.backend, failure).await?,
+            }
+        }
+    }
+
+    fn record(&self) -> Bytes {
+        [&[ASSEMBLING], &self.key[..]].concat().into()
+    }
+
+    fn expect(&self) -> KeyOperation {
+        KeyOperation::new(self.id.record_key()).when(Condition::Equals(self.record()))
+    }
+
+    fn page(&self, page: u8) -> KeyOperation {
+        KeyOperation::new(self.id.table_key(page))
+    }
+
+    fn page_of_part(&self, number: u16) -> KeyOperation {
+        self.page(FIRST_PARTS_PAGE + ((number - 1) / PARTS_PER_PAGE) as u8)
+    }
+
+    fn layout(&self, header: &KeyResult) -> Result<Manifest, Failure> {
+        let Some(Value::Typed(header)) = header.previous.as_ref().and_then(|found| found.value.as_ref()) else {
+            return Err(corrupt());
+        };
+        let (chunk_bytes @ 1.., stripe_chunks @ 1..) = rmp_serde::from_slice(&header.bytes()).unwrap_or_default() else {
+            return Err(corrupt());
+        };
+        Ok(Manifest { attributes: header.attributes(), ..Manifest::empty(self.id, chunk_bytes, stripe_chunks) })
+    }
+}
+
+fn corrupt() -> Failure {
+    Failure::new(FailureKind::Storage, "the table of this upload's parts is damaged; abort the upload and start another")
+}
