@@ -37,6 +37,8 @@ pub enum Action<'a> {
     Read(&'a [u8]),
     /// Listing the keys that have this prefix.
     Scan(&'a [u8]),
+    /// Learning of a prefix, such as a bucket, under which some keys may be read.
+    Locate(&'a [u8]),
     /// Writing or deleting a key.
     Write(&'a [u8]),
     /// Changing the membership, or listing or changing tokens.
@@ -72,6 +74,7 @@ impl Grant {
         match action {
             Action::Status => true,
             Action::Read(key) | Action::Scan(key) => covers(key),
+            Action::Locate(start) => covers(start) || self.prefixes.iter().any(|prefix| prefix.starts_with(start)),
             Action::Write(key) => self.rights >= Rights::Write && covers(key),
             Action::Admin => self.rights == Rights::Admin,
             Action::Peer => false,
@@ -138,6 +141,7 @@ impl fmt::Display for Action<'_> {
             Action::Read(key) => write!(f, "read {}", Quoted(key)),
             Action::Scan([]) => f.write_str("list all keys; scan one of its prefixes"),
             Action::Scan(prefix) => write!(f, "list the keys that start with {}", Quoted(prefix)),
+            Action::Locate(prefix) => write!(f, "read any key that starts with {}", Quoted(prefix)),
             Action::Write(key) => write!(f, "write {}", Quoted(key)),
             Action::Admin => f.write_str("manage members or tokens; use an admin token"),
             Action::Peer => f.write_str("act as a peer; use a peer's --tls-cert, --tls-key and --secret-file, without a token"),

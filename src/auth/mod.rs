@@ -14,7 +14,7 @@ mod token;
 pub use grant::{Action, Grant, Rights};
 pub use request::{AccessReply, AccessRequest, SecurityReport, TlsReport, Validity};
 pub use table::{TokenRecord, TokenSync, TokenTable};
-pub use token::{Token, TokenError, TokenHash};
+pub use token::{S3Secret, Token, TokenError, TokenHash};
 
 /// The protocol version that introduced TLS, tokens and HMAC proofs.
 pub const PROTOCOL_ACCESS: u16 = 4;

@@ -1,6 +1,6 @@
 //! Requests that manage tokens or inspect a peer's security settings, and their replies. They need protocol 4.
 
-use super::{Action, TokenRecord};
+use super::{Action, S3Secret, TokenRecord};
 use serde::{Deserialize, Serialize};
 
 /// A request from an operator's tool.
@@ -15,6 +15,10 @@ pub enum AccessRequest {
     Create(TokenRecord),
     /// Revokes the token of this name. Returns [`AccessReply::Changed`] or [`AccessReply::NotFound`].
     Revoke(String),
+    /// Like `Create`, for a token that can also sign S3 requests. It needs protocol 5.
+    CreateWithSecret(TokenRecord, S3Secret),
+    /// Returns [`AccessReply::Names`] of the tokens that have an S3 secret. It needs protocol 5.
+    ListWithSecrets,
 }
 
 /// The reply to an [`AccessRequest`].
@@ -36,6 +40,8 @@ pub enum AccessReply {
     NotFound,
     /// The request had no effect, for this reason.
     Refused(String),
+    /// The names of some tokens.
+    Names(Vec<String>),
 }
 
 /// One peer's security settings.
@@ -81,6 +87,7 @@ impl AccessRequest {
         match self {
             AccessRequest::Report => Action::Status,
             AccessRequest::List | AccessRequest::Create(_) | AccessRequest::Revoke(_) => Action::Admin,
+            AccessRequest::CreateWithSecret(..) | AccessRequest::ListWithSecrets => Action::Admin,
         }
     }
 }

@@ -2,8 +2,11 @@
 //!
 //! It is an observed-remove set without tombstones, by the rule that keys follow too: each token has a dot, the table has a clock of
 //! the dots that it has seen, and a token that is seen and not held was revoked. A stale copy therefore cannot bring a token back.
+//!
+//! A token's S3 secret is a second entry of the same name under the next dot, with the secret in place of the hash. Older releases
+//! thus store, replicate and revoke it, and no client can present it to them, since that would take a preimage.
 
-use super::{Grant, TokenHash};
+use super::{Grant, S3Secret, TokenHash};
 use crate::broken::mutant;
 use crate::limits::{TOKEN_NAME_BYTES_MAX, TOKENS_MAX};
 use serde::{Deserialize, Serialize};
@@ -63,7 +66,16 @@ impl TokenRecord {
 impl TokenTable {
     /// The live tokens.
     pub fn records(&self) -> impl Iterator<Item = &TokenRecord> {
-        self.tokens.values()
+        self.with_secrets().map(|(record, _)| record)
+    }
+
+    /// The live tokens, each with its S3 secret if it has one.
+    pub(crate) fn with_secrets(&self) -> impl Iterator<Item = (&TokenRecord, Option<S3Secret>)> {
+        self.tokens.iter().filter_map(|(&(actor, counter), record)| {
+            let namesake = |counter: Option<u64>| self.tokens.get(&(actor, counter?)).filter(|other| other.name == record.name);
+            let secret = namesake(counter.checked_add(1)).map(|entry| S3Secret(entry.hash));
+            namesake(counter.checked_sub(1)).is_none().then_some((record, secret))
+        })
     }
 
     /// Adds a token. Repeating the call has no effect. `actor` must be drawn at random for each process, so that no crash or restored
@@ -72,18 +84,26 @@ impl TokenTable {
     /// # Errors
     /// A message for the operator, if the record is invalid, its name or hash is taken, or the table is full.
     pub fn create(&mut self, actor: u64, record: TokenRecord) -> Result<(), String> {
+        self.create_with_secret(actor, record, None)
+    }
+
+    /// Like [`TokenTable::create`]. A secret counts as a token of its own towards the limit.
+    pub(crate) fn create_with_secret(&mut self, actor: u64, record: TokenRecord, secret: Option<S3Secret>) -> Result<(), String> {
         record.validate()?;
-        match self.records().find(|known| known.name == record.name || known.hash == record.hash) {
-            Some(known) if *known == record => return Ok(()),
-            Some(known) => return Err(format!("token {} exists already; revoke it, or choose another name", known.name)),
-            None if self.tokens.len() >= TOKENS_MAX => {
+        match self.with_secrets().find(|(known, _)| known.name == record.name || known.hash == record.hash) {
+            Some(known) if known == (&record, secret) => return Ok(()),
+            Some((known, _)) => return Err(format!("token {} exists already; revoke it, or choose another name", known.name)),
+            None if self.tokens.len() + usize::from(secret.is_some()) >= TOKENS_MAX => {
                 return Err(format!("a cluster has at most {TOKENS_MAX} tokens; revoke one"));
             }
             None => {}
         }
-        let counter = self.clock.entry(actor).or_default();
-        *counter = counter.saturating_add(1);
-        self.tokens.insert((actor, *counter), record);
+        let secret = secret.map(|S3Secret(hash)| TokenRecord { hash, ..record.clone() });
+        for entry in std::iter::once(record).chain(secret) {
+            let counter = self.clock.entry(actor).or_default();
+            *counter = counter.saturating_add(1);
+            self.tokens.insert((actor, *counter), entry);
+        }
         Ok(())
     }
 

@@ -22,6 +22,10 @@ pub struct Token(Bytes);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct TokenHash(u128, u128);
 
+/// The key with which S3 clients sign requests. Peers must store it as it is. `Debug` does not show it.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct S3Secret(pub(super) TokenHash);
+
 /// A token file has invalid contents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
@@ -77,6 +81,25 @@ impl Token {
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token(not shown)")
+    }
+}
+
+impl S3Secret {
+    /// Makes a secret from the output of a cryptographic generator.
+    pub fn generate(random: [u128; 2]) -> S3Secret {
+        S3Secret(TokenHash(random[0], random[1]))
+    }
+
+    /// The text that clients use.
+    pub fn expose(&self) -> String {
+        let S3Secret(TokenHash(high, low)) = self;
+        format!("{high:032x}{low:032x}")
+    }
+}
+
+impl fmt::Debug for S3Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("S3Secret(not shown)")
     }
 }
 

@@ -3,9 +3,10 @@
 use super::layout::{self, plural};
 use super::private_file::NewFile;
 use super::{Exit, GlobalArgs, output};
-use crate::auth::{AccessReply, AccessRequest, Grant, Rights, Token, TokenRecord};
+use crate::auth::{AccessReply, AccessRequest, Grant, Rights, S3Secret, Token, TokenRecord};
 use crate::client::{Admin, ClientError, Connector};
 use crate::gateway::json::KeyJson;
+use crate::message::PROTOCOL_ATTRIBUTES;
 use crate::system::wall_ms;
 use bytes::Bytes;
 use serde_json::json;
@@ -35,6 +36,9 @@ enum Command {
         /// Write the token to this new file, readable only by you, instead of printing it
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
+        /// Print or write credentials for S3 clients instead, as shell variables; --json shows the token as well
+        #[arg(long)]
+        s3: bool,
     },
     /// List the tokens
     List,
@@ -43,6 +47,13 @@ enum Command {
         /// Its name
         name: String,
     },
+}
+
+/// A token with its credentials, which only this process knows.
+pub(super) struct NewToken {
+    token: Token,
+    record: TokenRecord,
+    s3_secret: Option<S3Secret>,
 }
 
 /// The members that have stored a change, and those that have yet to.
@@ -55,11 +66,11 @@ pub(super) struct Spread {
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let admin = connect(&global.peer, &global.connector()?).await?;
     match args.command {
-        Command::Create { name, rights, prefixes, output } => {
+        Command::Create { name, rights, prefixes, output, s3 } => {
             let grant = Grant { rights, prefixes: prefixes.into_iter().map(|prefix| Bytes::from(prefix.into_vec())).collect() };
-            let (token, record, spread) = create(&admin, name, grant, output.as_deref()).await?;
+            let (created, spread) = NewToken::generate(name, grant, s3)?.create(&admin, output.as_deref()).await?;
             warn_of_open_listeners(&admin).await;
-            show_created(output.is_none().then_some(&token), &record, &spread, global.json)
+            show_created(&created, output.is_none(), &spread, global.json)
         }
         Command::List => list(&admin, global.json).await,
         Command::Revoke { name } => revoke(&admin, &name, global.json).await,
@@ -79,38 +90,72 @@ pub(super) async fn connect(peers: &[String], connector: &Connector) -> Result<A
     Err(last_error)
 }
 
-/// Generates a token, sends its hash, and writes it to `file` if there is one.
-pub(super) async fn create(
-    admin: &Admin,
-    name: String,
-    grant: Grant,
-    file: Option<&Path>,
-) -> Result<(Token, TokenRecord, Spread), Exit> {
-    let token = Token::generate(rand::random());
-    let record = TokenRecord { name, hash: token.hash(), grant, created_ms: wall_ms() };
-    record.validate().map_err(|reason| Exit::new(Exit::USAGE, reason))?;
-    // Written first: a token that cannot be saved must not be created.
-    let file = file.map(|path| NewFile::private(path, &[token.expose(), b"\n"].concat())).transpose()?;
-    let reply = admin.access(AccessRequest::Create(record.clone())).await.map_err(|error| match error {
-        ClientError::Lost { .. } => {
-            Exit::new(Exit::UNAVAILABLE, format!("{error}; revoke {} if it is listed, and try again", record.name))
+impl NewToken {
+    pub(super) fn generate(name: String, grant: Grant, for_s3: bool) -> Result<NewToken, Exit> {
+        let token = Token::generate(rand::random());
+        let record = TokenRecord { name, hash: token.hash(), grant, created_ms: wall_ms() };
+        record.validate().map_err(|reason| Exit::new(Exit::USAGE, reason))?;
+        Ok(NewToken { token, record, s3_secret: for_s3.then(|| S3Secret::generate(rand::random())) })
+    }
+
+    /// The token, or the variables of an S3 client. No value needs quotes.
+    pub(super) fn credentials(&self) -> String {
+        match self.s3_secret {
+            Some(secret) => format!("AWS_ACCESS_KEY_ID={}\nAWS_SECRET_ACCESS_KEY={}", self.record.name, secret.expose()),
+            None => String::from_utf8_lossy(self.token.expose()).into_owned(),
         }
-        error => error.into(),
-    })?;
-    let spread = spread(reply)?;
-    file.into_iter().for_each(NewFile::keep);
-    Ok((token, record, spread))
+    }
+
+    /// Sends the token's hash and S3 secret, and writes its credentials to `file` if there is one.
+    pub(super) async fn create(self, admin: &Admin, file: Option<&Path>) -> Result<(NewToken, Spread), Exit> {
+        let request = match self.s3_secret {
+            Some(_) if admin.protocol() < PROTOCOL_ATTRIBUTES => {
+                return Err(Exit::new(Exit::REFUSED, "this peer runs a release without S3; upgrade it, or use another --peer"));
+            }
+            Some(secret) => AccessRequest::CreateWithSecret(self.record.clone(), secret),
+            None => AccessRequest::Create(self.record.clone()),
+        };
+        // Written first: a token that cannot be saved must not be created.
+        let file = file.map(|path| NewFile::private(path, format!("{}\n", self.credentials()).as_bytes())).transpose()?;
+        let reply = admin.access(request).await.map_err(|error| match error {
+            ClientError::Lost { .. } => {
+                Exit::new(Exit::UNAVAILABLE, format!("{error}; revoke {} if it is listed, and try again", self.record.name))
+            }
+            error => error.into(),
+        })?;
+        let spread = spread(reply)?;
+        file.into_iter().for_each(NewFile::keep);
+        Ok((self, spread))
+    }
 }
 
-/// Only the token goes to standard output, so that a script can capture it.
-fn show_created(token: Option<&Token>, record: &TokenRecord, spread: &Spread, json: bool) -> Result<(), Exit> {
-    let text = token.map(|token| String::from_utf8_lossy(token.expose()));
+/// The names of the tokens that have an S3 secret.
+pub(super) async fn s3_access_keys(admin: &Admin) -> Result<Vec<String>, Exit> {
+    if admin.protocol() < PROTOCOL_ATTRIBUTES {
+        return Ok(Vec::new());
+    }
+    match admin.access(AccessRequest::ListWithSecrets).await? {
+        AccessReply::Names(names) => Ok(names),
+        other => Err(unexpected(other)),
+    }
+}
+
+/// Only the credentials go to standard output, so that a script can capture them.
+fn show_created(created: &NewToken, shows_credentials: bool, spread: &Spread, json: bool) -> Result<(), Exit> {
+    let NewToken { token, record, s3_secret } = created;
     if json {
-        let mut line = record_json(record);
-        (line["token"], line["stored"], line["pending"]) = (json!(text), json!(spread.stored), json!(spread.pending));
+        let (mut line, text) = (record_json(record, s3_secret.is_some()), String::from_utf8_lossy(token.expose()));
+        line["token"] = json!(shows_credentials.then_some(text));
+        (line["stored"], line["pending"]) = (json!(spread.stored), json!(spread.pending));
+        if let Some(secret) = s3_secret {
+            line["access_key_id"] = json!(record.name);
+            line["secret_access_key"] = json!(shows_credentials.then(|| secret.expose()));
+        }
         output::print_line(line)?;
     } else {
-        text.map(output::print_line).transpose()?;
+        if shows_credentials {
+            output::print_line(created.credentials())?;
+        }
         output::eprint_line(format!("token {} has {}", record.name, record.grant));
     }
     spread.report("accept it")
@@ -122,15 +167,17 @@ async fn list(admin: &Admin, json: bool) -> Result<(), Exit> {
         other => return Err(unexpected(other)),
     };
     records.sort_by(|a, b| a.name.cmp(&b.name));
+    let s3 = s3_access_keys(admin).await?;
     if json {
-        return records.iter().try_for_each(|record| output::print_line(record_json(record)));
+        return records.iter().try_for_each(|record| output::print_line(record_json(record, s3.contains(&record.name))));
     }
     let mut table = layout::table();
-    table.set_header(["name", "rights", "prefixes", "age"]);
+    table.set_header(["name", "rights", "prefixes", "age", "s3"]);
     for TokenRecord { name, grant, created_ms, .. } in records {
         let prefixes: Vec<String> = grant.prefixes.iter().map(|prefix| format!("\"{}\"", prefix.escape_ascii())).collect();
         let prefixes = if prefixes.is_empty() { "all keys".to_string() } else { prefixes.join(" ") };
-        table.add_row([name, grant.rights.to_string(), prefixes, output::duration_text(wall_ms().saturating_sub(created_ms))]);
+        let (age, s3) = (output::duration_text(wall_ms().saturating_sub(created_ms)), if s3.contains(&name) { "yes" } else { "" });
+        table.add_row([name, grant.rights.to_string(), prefixes, age, s3.to_string()]);
     }
     output::print_line(table)
 }
@@ -185,9 +232,9 @@ async fn warn_of_open_listeners(admin: &Admin) {
     }
 }
 
-fn record_json(TokenRecord { name, grant, created_ms, .. }: &TokenRecord) -> serde_json::Value {
+fn record_json(TokenRecord { name, grant, created_ms, .. }: &TokenRecord, has_s3_secret: bool) -> serde_json::Value {
     let prefixes: Vec<_> = grant.prefixes.iter().map(|prefix| KeyJson::new(prefix)).collect();
-    json!({ "name": name, "rights": grant.rights.to_string(), "prefixes": prefixes, "created_ms": created_ms })
+    json!({ "name": name, "rights": grant.rights.to_string(), "prefixes": prefixes, "created_ms": created_ms, "s3": has_s3_secret })
 }
 
 fn unexpected(reply: AccessReply) -> Exit {

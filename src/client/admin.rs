@@ -76,7 +76,7 @@ impl Admin {
     pub async fn access(&self, request: AccessRequest) -> Result<AccessReply, ClientError> {
         let mut out = BytesMut::new();
         encode_access_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
-        let is_change = !matches!(request, AccessRequest::Report | AccessRequest::List);
+        let is_change = !matches!(request, AccessRequest::Report | AccessRequest::List | AccessRequest::ListWithSecrets);
         self.exchange((ExtensionKind::AccessRequest, "tokens"), &out, is_change, decode_access_reply).await
     }
 

@@ -1,10 +1,11 @@
 //! `henge up --tls`: the certificates and the admin token of a local cluster.
 
-use crate::auth::{AccessReply, AccessRequest, Grant, Rights};
+use crate::auth::{AccessReply, AccessRequest, Grant, Rights, TokenRecord};
 use crate::cli::global::{client_tls, read_token};
 use crate::cli::tls::authority::{Authority, PEER_DAYS, Subject};
+use crate::cli::token::NewToken;
 use crate::cli::{Exit, output, token};
-use crate::client::{ClientTls, Connector};
+use crate::client::{Admin, ClientTls, Connector};
 use crate::server::TlsFiles;
 use std::path::{Path, PathBuf};
 
@@ -38,20 +39,26 @@ impl SecurityFiles {
     /// Creates the admin token, unless the file holds a live one.
     pub(super) async fn ensure_admin_token(&self, peers: &[String], connector: &Connector) -> Result<(), Exit> {
         let admin = token::connect(peers, connector).await?;
-        let records = match admin.access(AccessRequest::List).await? {
-            AccessReply::Tokens(records) => records,
-            _ => Vec::new(),
-        };
+        let records = list_tokens(&admin).await?;
         if let Ok(known) = read_token(&self.admin_token) {
             if records.iter().any(|record| record.hash == known.hash()) {
                 return Ok(());
             }
             output::eprint_line(format!("the token in {} is no longer valid; writing a new one", self.admin_token.display()));
         }
-        // Someone may still use a token whose file was moved away.
-        let names = std::iter::once("admin".to_string()).chain((2..).map(|number| format!("admin-{number}")));
-        let name = names.take(records.len() + 1).find(|name| records.iter().all(|record| record.name != *name)).unwrap_or_default();
         let _ = std::fs::remove_file(&self.admin_token);
-        token::create(&admin, name, Grant::of(Rights::Admin), Some(&self.admin_token)).await.map(drop)
+        let token = NewToken::generate(unused_name("admin", &records), Grant::of(Rights::Admin), false)?;
+        token.create(&admin, Some(&self.admin_token)).await.map(drop)
     }
+}
+
+/// The live tokens.
+pub(super) async fn list_tokens(admin: &Admin) -> Result<Vec<TokenRecord>, Exit> {
+    Ok(if let AccessReply::Tokens(records) = admin.access(AccessRequest::List).await? { records } else { Vec::new() })
+}
+
+/// A name for a new token. Someone may still use an older one whose file was moved away.
+pub(super) fn unused_name(stem: &str, records: &[TokenRecord]) -> String {
+    let mut names = std::iter::once(stem.to_string()).chain((2..=records.len() + 1).map(|number| format!("{stem}-{number}")));
+    names.find(|name| records.iter().all(|record| record.name != *name)).unwrap_or_default()
 }

@@ -11,7 +11,7 @@ pub(super) use replica::{TokenReplica, store_tokens};
 pub(super) use requests::serve_access_request;
 
 use super::{Config, ServeOptions};
-use crate::auth::{Grant, Rights, SecurityReport, Token, TokenHash, TokenTable};
+use crate::auth::{Grant, Rights, S3Secret, SecurityReport, Token, TokenHash, TokenTable};
 use crate::transport::{FrontendCertificate, FrontendTls, ServerTls};
 use crate::wire::{Refused, Secret};
 use principal::Authority;
@@ -43,6 +43,8 @@ pub(crate) struct Access {
     client_token_holder: Principal,
     guest: Principal,
     tokens: Mutex<HashMap<TokenHash, Principal>>,
+    /// By the name of their token. Both sides of a network partition may have created one.
+    s3_secrets: Mutex<HashMap<String, Vec<(S3Secret, Principal)>>>,
     open_listeners: Mutex<Vec<String>>,
     pub(super) failures: Arc<Failures>,
 }
@@ -81,6 +83,7 @@ impl Access {
             client_token_holder: principal("(client token file)", Authority::Granted(Grant::of(Rights::Write))),
             guest: principal("(unverified)", Authority::Guest),
             tokens: Mutex::default(),
+            s3_secrets: Mutex::default(),
             open_listeners: Mutex::default(),
             failures,
         }
@@ -117,6 +120,17 @@ impl Access {
                 Err(UNKNOWN_TOKEN)
             }
         }
+    }
+
+    /// The secrets with which an S3 client may sign as this access key, each with its principal.
+    pub(crate) fn s3_secrets(&self, access_key: &str) -> Vec<(S3Secret, Principal)> {
+        lock(&self.s3_secrets).get(access_key).cloned().unwrap_or_default()
+    }
+
+    /// The principal of an S3 request without credentials: it may read the keys with this prefix, or nothing.
+    pub(crate) fn anonymous(&self, readable: Option<bytes::Bytes>) -> Principal {
+        let granted = |prefix| Authority::Granted(Grant { rights: Rights::Read, prefixes: vec![prefix] });
+        Principal::new("(anonymous)", readable.map_or(Authority::Anonymous, granted), self.failures.clone())
     }
 
     /// Authenticates a native connection. A peer needs every credential that is configured, and a token overrides them all.
@@ -170,13 +184,18 @@ impl Access {
     fn install(&self, table: &TokenTable) {
         let mut tokens = lock(&self.tokens);
         let mut previous = std::mem::take(&mut *tokens);
-        for record in table.records() {
+        let mut s3_secrets: HashMap<String, Vec<_>> = HashMap::new();
+        for (record, secret) in table.with_secrets() {
             let authority = Authority::Granted(record.grant.clone());
-            tokens.entry(record.hash).or_insert_with(|| match previous.get(&record.hash) {
+            let principal = tokens.entry(record.hash).or_insert_with(|| match previous.get(&record.hash) {
                 Some(known) if known.is(&record.name, &authority) => previous.remove(&record.hash).expect("it was just found"),
                 _ => Principal::new(&record.name, authority, self.failures.clone()),
             });
+            if let Some(secret) = secret {
+                s3_secrets.entry(record.name.clone()).or_default().push((secret, principal.clone()));
+            }
         }
+        *lock(&self.s3_secrets) = s3_secrets;
         previous.values().for_each(Principal::revoke);
     }
 

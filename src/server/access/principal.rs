@@ -30,6 +30,8 @@ pub(super) enum Authority {
     Granted(Grant),
     /// Only the status.
     Guest,
+    /// Nothing.
+    Anonymous,
 }
 
 impl Principal {
@@ -61,6 +63,7 @@ impl Principal {
             Authority::Peer => true,
             Authority::Granted(grant) => !self.is_revoked() && grant.allows(action),
             Authority::Guest => !self.is_revoked() && action == Action::Status,
+            Authority::Anonymous => false,
         }
     }
 
@@ -123,6 +126,7 @@ impl Principal {
         Failure::permission_denied(match authority {
             Authority::Granted(_) if self.is_revoked() => format!("token {name} has been revoked"),
             Authority::Granted(grant) => format!("token {name} has {grant} and may not {action}"),
+            Authority::Anonymous => format!("a request without credentials may not {action}"),
             _ if action == Action::Peer => format!("a token may not {action}"),
             _ => "this peer was in no cluster when you connected, so it could not verify your token; form or join one".to_string(),
         })

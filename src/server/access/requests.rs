@@ -36,11 +36,16 @@ fn apply(driver: &SharedDriver, principal: &Principal, address: &str, request: A
         (AccessRequest::Report, _) => return Some(AccessReply::Report(driver.access.report())),
         (_, Some(reason)) => return Some(AccessReply::Refused(reason)),
         (AccessRequest::List, _) => return Some(AccessReply::Tokens(driver.tokens.table().records().cloned().collect())),
-        (AccessRequest::Create(record), _) => {
-            if let Err(reason) = driver.tokens.update(|table, actor| table.create(actor, record.clone())) {
+        (AccessRequest::ListWithSecrets, _) => {
+            let tokens = driver.tokens.table().with_secrets().filter(|(_, secret)| secret.is_some());
+            return Some(AccessReply::Names(tokens.map(|(record, _)| record.name.clone()).collect()));
+        }
+        (ref request @ (AccessRequest::Create(ref record) | AccessRequest::CreateWithSecret(ref record, _)), _) => {
+            let secret = if let AccessRequest::CreateWithSecret(_, secret) = request { Some(*secret) } else { None };
+            if let Err(reason) = driver.tokens.update(|table, actor| table.create_with_secret(actor, record.clone(), secret)) {
                 return Some(AccessReply::Refused(reason));
             }
-            tracing::info!(token = %record.name, grant = %record.grant, %by, %address, "token created");
+            tracing::info!(token = %record.name, grant = %record.grant, s3 = secret.is_some(), %by, %address, "token created");
         }
         (AccessRequest::Revoke(name), _) => {
             if !driver.tokens.update(|table, _| table.revoke(&name)) {
