@@ -8,3 +8,10 @@ pub use crate::ops::{
     Backend, Change, Guard, Lookup, Page, Read, Runtime, Scan, ScanError, Swap, Verdict, Write, WriteOptions, Written, redis,
 };
 pub use crate::peer::interface::{Call, Effect, Event, PeerMessage, Response};
+
+/// The S3 operations, and the parsers of their frontend.
+pub mod s3 {
+    pub use crate::gateway::s3::parsers::*;
+    pub use crate::object::writer::ChunkWriter;
+    pub use crate::ops::s3::*;
+}

@@ -74,37 +74,44 @@ pub struct PeerOptions {
     #[serde(serialize_with = "serialize_lease", deserialize_with = "deserialize_lease")]
     pub object_lease: Option<u64>,
     /// Address of the HTTP listener
-    #[arg(long, env = "HENGE_HTTP", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
+    #[arg(long, env = "HENGE_HTTP", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub http: Option<String>,
     /// Address to which other peers redirect HTTP clients [default: --http, with the advertised host for a wildcard]
-    #[arg(long, env = "HENGE_HTTP_ADVERTISE", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
+    #[arg(long, env = "HENGE_HTTP_ADVERTISE", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub http_advertise: Option<String>,
     /// Host names that the HTTP listener accepts besides its own, localhost and IP addresses, such as a proxy's; * accepts any
     #[arg(long, env = "HENGE_HTTP_ALLOWED_HOSTS", value_name = "NAME,...", value_delimiter = ',')]
-    #[arg(help_heading = "HTTP and Redis frontends")]
+    #[arg(help_heading = "Frontends")]
     pub http_allowed_hosts: Option<Vec<String>>,
     /// Address of the Redis (RESP) listener
-    #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
+    #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub resp: Option<String>,
     /// Optional Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL), scripts (Lua)
     #[arg(long, env = "HENGE_RESP_ALLOW", value_name = "FEATURE,...", value_delimiter = ',')]
-    #[arg(help_heading = "HTTP and Redis frontends")]
+    #[arg(help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_list")]
     pub resp_allow: Option<Vec<String>>,
     /// Makes Redis commands on keys with this prefix linearizable also under faults; they then need a majority. Repeatable; "" for all
-    #[arg(long, env = "HENGE_RESP_LINEARIZABLE", value_name = "PREFIX", help_heading = "HTTP and Redis frontends")]
+    #[arg(long, env = "HENGE_RESP_LINEARIZABLE", value_name = "PREFIX", help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_repeated")]
     pub resp_linearizable: Option<Vec<String>>,
-    /// Threads for HTTP and Redis clients and for streams; 0 serves them on the peer's own thread [default: two fewer than the
+    /// Address of the S3 listener; its clients need credentials from `henge token create --s3`
+    #[arg(long, env = "HENGE_S3", value_name = "HOST:PORT", help_heading = "Frontends")]
+    pub s3: Option<String>,
+    /// Time after which an unfinished multipart upload is discarded; use the same on all peers [default: 7d]
+    #[arg(long, env = "HENGE_S3_UPLOAD_LIFETIME", value_name = "DURATION", value_parser = parse_lifetime, help_heading = "Frontends")]
+    #[serde(serialize_with = "serialize_lease", deserialize_with = "deserialize_lifetime")]
+    pub s3_upload_lifetime: Option<u64>,
+    /// Threads for HTTP, Redis and S3 clients and for streams; 0 serves them on the peer's own thread [default: two fewer than the
     /// usable cores, at most 4 and one per 256MiB of --memory]
     #[arg(long, env = "HENGE_FRONTEND_THREADS", value_name = "COUNT", value_parser = frontend_threads_parser())]
-    #[arg(help_heading = "HTTP and Redis frontends")]
+    #[arg(help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_frontend_threads")]
     pub frontend_threads: Option<u8>,
     /// File containing a token with write rights; HTTP and Redis clients must then present it or one from `henge token create`
-    #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE", help_heading = "HTTP and Redis frontends")]
+    #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE", help_heading = "Frontends")]
     pub client_token_file: Option<PathBuf>,
-    /// PEM certificate chain for the HTTP and Redis listeners, from any CA; they then require TLS [default: --tls-cert]
+    /// PEM certificate chain for the HTTP, Redis and S3 listeners, from any CA; they then require TLS [default: --tls-cert]
     #[arg(long, env = "HENGE_FRONTEND_TLS_CERT", value_name = "FILE", help_heading = "Security")]
     pub frontend_tls_cert: Option<PathBuf>,
     /// The PEM private key of --frontend-tls-cert
@@ -119,9 +126,9 @@ pub struct PeerOptions {
     /// The secret that --secret-file replaces; both are accepted until this option is removed
     #[arg(long, env = "HENGE_OLD_SECRET_FILE", value_name = "FILE", help_heading = "Security")]
     pub old_secret_file: Option<PathBuf>,
-    /// Allow HTTP and RESP listeners on non-loopback addresses without TLS and tokens
+    /// Allow HTTP, RESP and S3 listeners on non-loopback addresses without TLS and tokens
     #[arg(long, env = "HENGE_INSECURE", num_args = 0..=1, default_missing_value = "true")]
-    #[arg(help_heading = "HTTP and Redis frontends")]
+    #[arg(help_heading = "Frontends")]
     pub insecure: Option<bool>,
     /// Disable hedged reads, to measure their effect
     #[arg(long, env = "HENGE_NO_HEDGE", num_args = 0..=1, default_missing_value = "true", help_heading = "Network")]
@@ -195,6 +202,7 @@ impl PeerOptions {
             memory: Some(cgroup::default_memory(cgroup::memory_limit(), 1)),
             unload_after: Some((limits::UNLOAD_AFTER_MS / 1_000) as u32),
             object_lease: Some(limits::OBJECT_LEASE_MS),
+            s3_upload_lifetime: Some(limits::UPLOAD_LIFETIME_MS),
             tls_optional: Some(false),
             insecure: Some(false),
             no_hedge: Some(false),
@@ -368,6 +376,15 @@ enum List {
 pub(super) fn parse_lease(text: &str) -> Result<u64, String> {
     let lease_ms = parse_ttl(text).ok().filter(|ms| (limits::OBJECT_LEASE_MS_MIN..=limits::OBJECT_LEASE_MS_MAX).contains(ms));
     lease_ms.ok_or_else(|| "expected a duration from 1s to 1d, such as 2m (units: ms, s, m, h, d)".to_string())
+}
+
+fn parse_lifetime(text: &str) -> Result<u64, String> {
+    let lifetime_ms = parse_ttl(text).ok().filter(|ms| (limits::OBJECT_LEASE_MS_MIN..=limits::UPLOAD_LIFETIME_MS_MAX).contains(ms));
+    lifetime_ms.ok_or_else(|| "expected a duration from 1s to 90d, such as 12h (units: ms, s, m, h, d)".to_string())
+}
+
+fn deserialize_lifetime<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    Option::<String>::deserialize(deserializer)?.map(|text| parse_lifetime(&text).map_err(D::Error::custom)).transpose()
 }
 
 pub(super) fn format_lease(ms: u64) -> String {

@@ -7,7 +7,7 @@ use super::reexec::{Reexec, is_restart};
 use super::signals::{StartupGuard, ignored, on_reload_signals};
 use super::{Exit, GlobalArgs, cgroup, replace};
 use crate::client::{Connector, Options};
-use crate::gateway::{Token, http, resp};
+use crate::gateway::{Token, http, resp, s3};
 use crate::limits;
 use crate::server::{
     Config, FrontendTls, Gateway, ServeError, ServeOptions, ServerTls, TlsFiles, check_dial_address, check_http_address, serve_with,
@@ -134,6 +134,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         client_token: client_token.clone(),
         seeds: addresses("--seeds", &options.seeds)?,
         object_lease: options.object_lease.map(Duration::from_millis),
+        upload_lifetime_ms: options.s3_upload_lifetime,
         http_advertise: http_advertise.transpose()?,
         frontend_threads: options.frontend_threads,
         ..ServeOptions::default()
@@ -225,7 +226,7 @@ fn notify_ready() {
     }
 }
 
-/// The configured HTTP and RESP frontends.
+/// The configured frontends.
 fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>, Exit> {
     let insecure = options.insecure.unwrap_or_default();
     let host = |host: &str| host.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --http-allowed-hosts: {error}")));
@@ -239,7 +240,8 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let linearizable = options.resp_linearizable.iter().flatten().map(|prefix| prefix.clone().into()).collect();
     let policy = resp::Policy { allowed, linearizable };
     let resp = options.resp.clone().map(|listen| resp::gateway_with_policy(listen, insecure, resp::Options { token }, policy));
-    Ok(http.into_iter().chain(resp).collect())
+    let s3 = options.s3.clone().map(|listen| s3::gateway(listen, insecure));
+    Ok(http.into_iter().chain(resp).chain(s3).collect())
 }
 
 /// Maps a server error to an exit code. A peer that halts itself exits with 1 so that its supervisor sees a failure; invalid

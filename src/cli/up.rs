@@ -1,6 +1,7 @@
 //! `henge up`: runs a local cluster.
 
 mod roster;
+mod s3;
 mod security;
 
 use super::form::parse_partitions;
@@ -33,7 +34,7 @@ pub struct Args {
     /// Number of peers; a higher number grows an existing cluster [default: those in --dir, or 5]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(PEERS_MAX)), help_heading = "Cluster")]
     peers: Option<u16>,
-    /// Peer i listens on 127.0.0.1 at this port + i, for HTTP at this port + 100 + i, and for Redis clients at this port + 200 + i
+    /// Peer i listens on 127.0.0.1 at this port + i, and 100, 200 and 300 ports above that for HTTP, Redis and S3 clients
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
     base_port: u16,
     /// Parent of the peers' data directories
@@ -58,7 +59,7 @@ pub struct Args {
     /// Use TLS and require tokens; writes DIR/tls/ca.pem and DIR/admin.token, and stays on for this --dir
     #[arg(long, help_heading = "Network")]
     tls: bool,
-    /// Threads per peer for HTTP and Redis clients and for streams [default: from each peer's share of the cores]
+    /// Threads per peer for HTTP, Redis and S3 clients and for streams [default: from each peer's share of the cores]
     #[arg(long, value_name = "COUNT", value_parser = frontend_threads_parser(), help_heading = "Network")]
     frontend_threads: Option<u8>,
     /// Disable hedged reads
@@ -148,6 +149,8 @@ struct PeerSpec {
     address: String,
     http: String,
     resp: String,
+    /// `None` if another process has the port.
+    s3: Option<String>,
     log: PathBuf,
     /// Where the output of this run begins in the log file.
     log_start: usize,
@@ -166,13 +169,19 @@ struct PeerProcess {
 impl PeerSpec {
     fn new(args: &Args, global: &GlobalArgs, program: &Path, number: u16) -> PeerSpec {
         let name = peer_name(number);
-        let [address, http, resp] = [0, 100, 200].map(|offset| format!("127.0.0.1:{}", args.base_port + offset + number));
+        let [address, http, resp, s3] = [0, 100, 200, 300].map(|offset| format!("127.0.0.1:{}", args.base_port + offset + number));
         // An absolute path makes the printed restart command work from any directory.
         let dir = std::path::absolute(args.dir.join(&name)).unwrap_or_else(|_| args.dir.join(&name));
         let mut arguments = vec!["serve".to_string(), "--dir".to_string(), dir.display().to_string()];
         for (flag, at) in [("--listen", &address), ("--http", &http), ("--resp", &resp)] {
             arguments.extend([flag.to_string(), at.clone()]);
         }
+        // Earlier releases left this port to others, so a conflict must not keep the cluster from starting.
+        let is_free = TcpListener::bind(&s3).inspect_err(|error| {
+            output::eprint_line(format!("warning: {name} serves no S3, because it cannot listen on {s3}: {error}"));
+        });
+        let s3 = is_free.is_ok().then_some(s3);
+        arguments.extend(s3.iter().flat_map(|at| ["--s3".to_string(), at.clone()]));
         if args.sync != SyncMode::Always {
             arguments.extend(["--sync".to_string(), format_sync(args.sync)]);
         }
@@ -200,7 +209,7 @@ impl PeerSpec {
             }
         }
         let log = args.dir.join(format!("{name}.log"));
-        PeerSpec { name, address, http, resp, log, log_start: 0, program: program.to_path_buf(), arguments }
+        PeerSpec { name, address, http, resp, s3, log, log_start: 0, program: program.to_path_buf(), arguments }
     }
 
     /// Spawns the peer. It stops when its standard input pipe closes, so it does not outlive this process, even after a crash.
@@ -269,13 +278,26 @@ async fn start(args: &Args, peers: &mut [PeerProcess], connector: Connector, jso
     if let Some(files) = args.security() {
         files.ensure_admin_token(&members, &connector).await?;
     }
-    let shown = if json { show_json(&statuses, peers) } else { show(args, &statuses, is_new) };
+    let has_s3 = offer_s3(args, peers, &members, &connector).await;
+    let shown = if json { show_json(&statuses, peers) } else { show(args, &statuses, is_new, has_s3) };
     // The cluster is useful without its banner.
     if let Err(Exit { message: Some(message), .. }) = shown {
         output::eprint_line(message);
     }
     watch(peers).await;
     Ok(())
+}
+
+/// Writes the variables for S3 clients, and returns whether it could. The cluster is useful without them.
+async fn offer_s3(args: &Args, peers: &[PeerProcess], members: &[String], connector: &Connector) -> bool {
+    let mut running = peers.iter().filter(|peer| peer.child.is_some() && members.contains(&peer.spec.address));
+    let Some(address) = running.find_map(|peer| peer.spec.s3.as_deref()) else { return false };
+    let ca = args.security().map(|files| files.ca);
+    let written = s3::write_env(&args.dir, address, ca.as_deref(), members, connector).await;
+    if let Err(Exit { message: Some(message), .. }) = &written {
+        output::eprint_line(format!("warning: no credentials for S3 clients were written: {message}"));
+    }
+    written.is_ok()
 }
 
 /// Waits until a peer has replayed its WAL and responds. If it exits instead, the error includes its last log line.
@@ -447,7 +469,7 @@ fn quoted(word: &str) -> String {
     if !word.is_empty() && word.bytes().all(plain) { word.to_string() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
-fn show(args: &Args, statuses: &[Status], new: bool) -> Result<(), Exit> {
+fn show(args: &Args, statuses: &[Status], new: bool, has_s3: bool) -> Result<(), Exit> {
     let mut table = Table::new();
     table.load_preset(UTF8_FULL_CONDENSED).set_header([
         "peer",
@@ -493,6 +515,11 @@ fn show(args: &Args, statuses: &[Status], new: bool) -> Result<(), Exit> {
     }
     output::print_line(format!("  {redis} -p {} get ada", port + 200))?;
     output::print_line(format!("  {curl}://127.0.0.1:{}/doc/ada/name", port + 100))?;
+    if has_s3 {
+        let path = s3::path(&args.dir);
+        let path = quoted(&std::path::absolute(&path).unwrap_or(path).display().to_string());
+        output::print_line(format!("  set -a; . {path}; set +a; aws s3 mb s3://files"))?;
+    }
     output::print_line("\nCtrl-C stops all peers; the same command starts them again with their data.")
 }
 
@@ -503,7 +530,7 @@ fn show_json(statuses: &[Status], peers: &[PeerProcess]) -> Result<(), Exit> {
         };
         let up = links.iter().filter(|link| link.up).count();
         let line = serde_json::json!({
-            "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp,
+            "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp, "s3": spec.s3,
             "member": member.member.to_string(),
             "start": member.start.0, "partitions": member.partitions, "keys": member.keys, "links_up": up,
         });

@@ -1,4 +1,4 @@
-//! The HTTP and Redis (RESP) frontends.
+//! The HTTP, Redis (RESP) and S3 frontends.
 //!
 //! A frontend only translates between its protocol and the `message` requests that native clients use, which it submits through
 //! [`LocalClient::call`](crate::server::LocalClient::call). All protocols therefore have the same guarantees (docs/consistency.md).
@@ -11,6 +11,7 @@ pub(crate) mod health;
 pub mod http;
 pub mod json;
 pub mod resp;
+pub(crate) mod s3;
 pub(crate) mod text;
 
 pub use crate::auth::{Token, TokenError};

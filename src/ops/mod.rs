@@ -15,6 +15,8 @@ mod read;
 pub mod redis;
 pub(crate) mod replace;
 mod retry;
+#[cfg(feature = "server")]
+pub mod s3;
 mod scan;
 pub(crate) mod snapshot;
 mod swap;

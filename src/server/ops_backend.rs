@@ -1,8 +1,10 @@
 //! Runs operations on the local peer.
 
-use super::LocalClient;
-use crate::message::{Reply, Request, Transaction, TransactionReply};
+use super::{LocalClient, PeerBackend};
+use crate::auth::Action;
+use crate::message::{Failure, Reply, Request, Transaction, TransactionReply};
 use crate::ops::Backend;
+use crate::ops::s3::S3Backend;
 use crate::system::SystemRuntime;
 
 impl Backend for LocalClient {
@@ -19,5 +21,25 @@ impl Backend for LocalClient {
 
     fn runtime(&self) -> &SystemRuntime {
         &SystemRuntime
+    }
+}
+
+impl S3Backend for LocalClient {
+    type Objects = PeerBackend;
+
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
+        self.principal().authorize(action)
+    }
+
+    fn may(&self, action: Action<'_>) -> bool {
+        self.principal().may(action)
+    }
+
+    fn unrestricted(&self) -> LocalClient {
+        self.acting_as(self.access().unrestricted().clone())
+    }
+
+    fn object_layer(&self) -> PeerBackend {
+        self.objects().backend().clone()
     }
 }

@@ -139,7 +139,7 @@ pub(super) fn reject_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// The result of evaluating a `Range` header.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum RangeSelection {
+pub(crate) enum RangeSelection {
     /// The whole value.
     Whole,
     /// A byte range.
@@ -158,7 +158,8 @@ pub(super) fn select_range(headers: &HeaderMap, etag: ETag, length: u64) -> Rang
     range.to_str().ok().and_then(|text| parse_range(text, length)).unwrap_or(RangeSelection::Whole)
 }
 
-fn parse_range(text: &str, length: u64) -> Option<RangeSelection> {
+/// `None` unless `text` is one well-formed range of bytes.
+pub(crate) fn parse_range(text: &str, length: u64) -> Option<RangeSelection> {
     let (unit, range) = text.split_once('=')?;
     if !unit.trim().eq_ignore_ascii_case("bytes") {
         return None;

@@ -20,11 +20,11 @@ use tokio::time::timeout;
 
 /// Marks a response that streams an object. Its reader may pause for longer, since only the write buffer waits for it.
 #[derive(Clone)]
-pub(super) struct Streamed(pub(super) DownloadWatch);
+pub(crate) struct Streamed(pub(crate) DownloadWatch);
 
 /// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Timeouts {
+pub(crate) struct Timeouts {
     /// Timeout for the next complete request head, including idle time before its first byte.
     head: Duration,
     /// Timeout for a response write that makes no progress.
@@ -38,7 +38,7 @@ impl Default for Timeouts {
 }
 
 /// Serves a connection until it closes, or until `stopping` completes and the in-flight request has finished.
-pub(super) async fn serve_connection<S, F>(
+pub(crate) async fn serve_connection<S, F>(
     socket: S,
     handler: impl Fn(Request<Incoming>) -> F,
     stopping: impl Future<Output = ()>,

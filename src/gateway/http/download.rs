@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 /// Waits for the first piece, so that an unreadable object gets an error status. A later failure closes the connection short of
 /// its `Content-Length`.
-pub(super) async fn start_body(mut rest: ObjectStream) -> Result<Body, Failure> {
+pub(crate) async fn start_body(mut rest: ObjectStream) -> Result<Body, Failure> {
     let first = rest.next().await.transpose()?;
     Ok(Body::new(ObjectBody { first, rest }))
 }

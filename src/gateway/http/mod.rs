@@ -7,13 +7,13 @@ mod batch;
 mod batch_body;
 mod body;
 mod checksum;
-mod conditional;
-mod connection;
+pub(super) mod conditional;
+pub(super) mod connection;
 mod console;
 mod context;
 mod diagnostics;
 mod doc;
-mod download;
+pub(super) mod download;
 mod health;
 mod host;
 mod key_path;
@@ -45,7 +45,7 @@ use connection::{Timeouts, serve_connection};
 use routes::{App, Transport};
 use std::rc::Rc;
 
-const REFUSALS: Refusals = Refusals {
+pub(super) const REFUSALS: Refusals = Refusals {
     busy: b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
     plaintext: b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 37\r\nConnection: close\r\n\r\n\
         this port requires TLS: use https://\n",

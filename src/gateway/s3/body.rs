@@ -1,0 +1,133 @@
+//! The body of a request: its encoding, and the digests that the client has declared for it.
+
+use super::chunked::ChunkDecoder;
+use super::headers::{checksum_header, take_algorithm, take_checksum};
+use super::request::{Request, invalid, unsupported};
+use super::signature::{SignatureChain, UNSIGNED_PAYLOAD, hex};
+use crate::limits::HTTP_HEAD_BYTES_MAX;
+use crate::ops::s3::{Algorithm, Checksum, Code, Digests, Error};
+use crate::server::Source;
+use aws_lc_rs::digest::{Context, SHA256};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use std::io;
+
+/// A body that yields its data, and fails at its end if that does not match the signature.
+pub(super) struct RequestBody<'a> {
+    incoming: &'a mut Incoming,
+    /// That of the data.
+    pub length: u64,
+    /// That of the checksum, which may come in a trailer.
+    pub algorithm: Option<Algorithm>,
+    decoder: Option<Box<ChunkDecoder>>,
+    undecoded: Bytes,
+    /// The signed hash of the whole body, in hex.
+    sha256: Option<(String, Box<Context>)>,
+    md5: Option<u128>,
+    checksum: Option<Checksum>,
+    needs_trailer: bool,
+}
+
+impl<'a> RequestBody<'a> {
+    /// Takes the headers that describe the body. `content_hash` and `chain` are the results of authentication.
+    pub fn new(
+        request: &mut Request,
+        incoming: &'a mut Incoming,
+        content_hash: &str,
+        chain: Option<Box<SignatureChain>>,
+    ) -> Result<RequestBody<'a>, Error> {
+        let (decoder, sha256) = match (content_hash, chain) {
+            (UNSIGNED_PAYLOAD, _) => (None, None),
+            ("STREAMING-UNSIGNED-PAYLOAD-TRAILER", _) => (Some(ChunkDecoder::default()), None),
+            ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD" | "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER", Some(chain)) => {
+                (Some(ChunkDecoder::signed(chain)), None)
+            }
+            (hash, _) if hash.len() == 64 && hash.bytes().all(|digit| digit.is_ascii_hexdigit()) => {
+                (None, Some((hash.to_ascii_lowercase(), Box::new(Context::new(&SHA256)))))
+            }
+            (other, _) => return Err(invalid("x-amz-content-sha256", other)),
+        };
+        // hyper decodes only `chunked`, and would pass on the result of any other coding as if it were the content.
+        if request.take_header("transfer-encoding").is_some_and(|codings| !codings.eq_ignore_ascii_case("chunked")) {
+            return Err(unsupported("a Transfer-Encoding other than chunked"));
+        }
+        let decoded_length = request.take_header("x-amz-decoded-content-length").and_then(|digits| digits.parse().ok());
+        let length = if decoder.is_some() { decoded_length } else { incoming.size_hint().exact().or(decoded_length) };
+        let length = length.ok_or_else(|| Code::MissingContentLength.because("the length of the data must be declared"))?;
+        let md5 = request.take_header("content-md5").map(|text| {
+            let digest = STANDARD.decode(text).ok().and_then(|digest| digest.try_into().ok());
+            digest.map(u128::from_be_bytes).ok_or_else(|| Code::InvalidDigest.because("Content-MD5 must be 16 bytes in base64"))
+        });
+        let trailer = request.take_header("x-amz-trailer").map(|name| {
+            let algorithm = Algorithm::ALL.into_iter().find(|algorithm| checksum_header(*algorithm).eq_ignore_ascii_case(&name));
+            algorithm.filter(|_| decoder.is_some()).ok_or_else(|| unsupported(format_args!("the trailer {name}")))
+        });
+        let (trailer, checksum) = (trailer.transpose()?, take_checksum(request)?);
+        let named = [trailer, checksum.as_ref().map(|checksum| checksum.algorithm), take_algorithm(request)?];
+        let algorithm = named.into_iter().flatten().next();
+        if named.into_iter().flatten().any(|other| Some(other) != algorithm) || (trailer.is_some() && checksum.is_some()) {
+            return Err(Code::InvalidRequest.because("a request may have only one checksum"));
+        }
+        let (decoder, md5, needs_trailer) = (decoder.map(Box::new), md5.transpose()?, trailer.is_some());
+        Ok(RequestBody { incoming, length, algorithm, decoder, undecoded: Bytes::new(), sha256, md5, checksum, needs_trailer })
+    }
+
+    /// Compares the digests of all data with those that the client has declared.
+    pub fn verify(&self, actual: &Digests) -> Result<(), Error> {
+        let name = match &self.checksum {
+            _ if self.md5.is_some_and(|md5| md5 != actual.md5) => "Content-MD5",
+            Some(declared) if Some(declared) != actual.checksum.as_ref() => declared.algorithm.name(),
+            _ => return Ok(()),
+        };
+        Err(Code::BadDigest.because(format!("the data does not match its {name}; nothing was written")))
+    }
+
+    async fn read(&mut self) -> Result<Option<Bytes>, Error> {
+        loop {
+            let piece = match &mut self.decoder {
+                Some(decoder) => decoder.decode(&mut self.undecoded)?,
+                None => Some(std::mem::take(&mut self.undecoded)).filter(|piece| !piece.is_empty()),
+            };
+            if piece.is_some() {
+                return Ok(piece);
+            }
+            let Some(frame) = self.incoming.frame().await else { return self.end().map(|()| None) };
+            let frame = frame.map_err(|error| Code::IncompleteBody.because(format!("the body is truncated: {error}")))?;
+            self.undecoded = frame.into_data().map_err(|_| unsupported("an HTTP trailer"))?;
+            if let Some((_, hasher)) = &mut self.sha256 {
+                hasher.update(&self.undecoded);
+            }
+        }
+    }
+
+    fn end(&mut self) -> Result<(), Error> {
+        if self.sha256.take().is_some_and(|(signed, hasher)| hex(hasher.finish()) != signed) {
+            return Err(
+                Code::XAmzContentSHA256Mismatch.because("the body does not match x-amz-content-sha256; nothing was written")
+            );
+        }
+        let Some(decoder) = self.decoder.take() else { return Ok(()) };
+        match (&decoder.finish()?[..], self.algorithm.filter(|_| self.needs_trailer)) {
+            ([], None) => Ok(()),
+            ([(name, value)], Some(algorithm)) if *name == checksum_header(algorithm) => {
+                self.checksum = Some(Checksum::parse(algorithm, value).ok_or_else(|| invalid(name, value))?);
+                Ok(())
+            }
+            _ => Err(Code::InvalidRequest.because("the trailers are not those that x-amz-trailer announces")),
+        }
+    }
+}
+
+impl Source for RequestBody<'_> {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        self.read().await.map_err(io::Error::other)
+    }
+
+    /// The size of hyper's read buffer.
+    fn piece_bytes_max(&self) -> usize {
+        HTTP_HEAD_BYTES_MAX
+    }
+}

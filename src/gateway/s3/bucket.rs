@@ -1,0 +1,93 @@
+//! Creates, lists, describes and deletes buckets.
+
+use super::access::take_public_acl;
+use super::list::take_limit;
+use super::response::{Answer, document, empty, iso_time, no_content, owner, set_header};
+use super::routes::Call;
+use super::xml::{Element, Xml};
+use crate::auth::Action;
+use crate::limits::s3::CONFIGURATION_BYTES_MAX;
+use crate::ops::s3::{Code, Configuration, ListQuery};
+
+pub(super) async fn list(call: &mut Call<'_>) -> Answer {
+    call.client.principal().authorize(Action::Status)?;
+    let request = &mut call.request;
+    // Without a limit, clients expect all buckets at once.
+    let is_paged = request.parameter("max-buckets").is_some();
+    let (prefix, after) = (request.take_parameter("prefix"), request.take_parameter("continuation-token").unwrap_or_default());
+    let limit = take_limit(request, "max-buckets")?;
+    // Every bucket is in every region.
+    request.take_parameter("bucket-region");
+    request.finish()?;
+    let mut query =
+        ListQuery { prefix: prefix.clone().unwrap_or_default().into(), after: after.into(), limit, ..ListQuery::default() };
+    let mut buckets = Vec::new();
+    let next = loop {
+        let page = call.app.buckets.list(&call.client, &query).await?;
+        buckets.extend(page.entries);
+        match page.next {
+            // The marker of a page must not be the name of a bucket that the caller may not see.
+            Some(next) if !is_paged || buckets.is_empty() => query.after = next,
+            next => break next.and(buckets.last()).map(|(name, _)| String::from_utf8_lossy(name)),
+        }
+    };
+    let mut xml = Xml::new("ListAllMyBucketsResult");
+    xml.group("Owner", owner).group("Buckets", |xml| {
+        buckets.iter().fold(xml, |xml, (name, created_ms)| {
+            xml.group("Bucket", |xml| xml.field("Name", String::from_utf8_lossy(name)).field("CreationDate", iso_time(*created_ms)))
+        })
+    });
+    xml.optional("ContinuationToken", next).optional("Prefix", prefix);
+    Ok(document(xml))
+}
+
+pub(super) async fn create(call: &mut Call<'_>) -> Answer {
+    let is_public = take_public_acl(&mut call.request)?;
+    let body = call.document(CONFIGURATION_BYTES_MAX).await?;
+    if !body.is_empty() {
+        let mut configuration = Element::parse(&body, "CreateBucketConfiguration")?;
+        configuration.take("LocationConstraint")?;
+        configuration.finish()?;
+    }
+    call.app.buckets.create(&call.client, &call.request.bucket, is_public.unwrap_or(false)).await?;
+    let mut response = empty();
+    set_header(&mut response, "location", format!("/{}", call.request.bucket));
+    Ok(response)
+}
+
+pub(super) async fn head(call: &mut Call<'_>) -> Answer {
+    call.request.finish()?;
+    if !call.bucket().await?.configuration().is_publicly_listable() {
+        call.known_bucket().await?;
+    }
+    let mut response = empty();
+    set_header(&mut response, "x-amz-bucket-region", "us-east-1");
+    Ok(response)
+}
+
+pub(super) async fn delete(call: &mut Call<'_>) -> Answer {
+    call.request.finish()?;
+    call.bucket().await?.delete().await.map(|()| no_content())
+}
+
+/// Changes a bucket's configuration, for a request without a body.
+pub(super) async fn configure(call: &mut Call<'_>, change: impl Fn(&mut Configuration)) -> Answer {
+    call.request.finish()?;
+    call.bucket().await?.configure(change).await.map(|()| no_content())
+}
+
+/// Reads a setting that is the same for all buckets, because it cannot be changed.
+pub(super) async fn get_fixed(call: &mut Call<'_>, subresource: &str) -> Answer {
+    call.request.finish()?;
+    call.known_bucket().await?;
+    let absent = match subresource {
+        // An empty one means us-east-1. Signatures may name any region.
+        "location" => return Ok(document(Xml::new("LocationConstraint"))),
+        "versioning" => return Ok(document(Xml::new("VersioningConfiguration"))),
+        "tagging" => Code::NoSuchTagSet,
+        "lifecycle" => Code::NoSuchLifecycleConfiguration,
+        "object-lock" => Code::ObjectLockConfigurationNotFoundError,
+        _ => Code::ServerSideEncryptionConfigurationNotFoundError,
+    };
+    Err(absent.because(format!("no bucket has a configuration for {subresource}")))
+}

@@ -1,0 +1,113 @@
+//! The data of a write, from a request's body or from another object.
+
+use super::body::RequestBody;
+use crate::limits::{HTTP_BODY_DEADLINE_MS, STREAM_PIECE_BYTES};
+use crate::object::writer::ChunkWriter;
+use crate::ops::s3::{Algorithm, Code, Digester, Digests, Error, Payload};
+use crate::server::{LocalClient, Objects, PeerBackend, Source, UploadError};
+use bytes::{Bytes, BytesMut};
+use std::io;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A source whose digests are computed as it is read.
+pub(super) struct Data<S> {
+    objects: Objects,
+    source: S,
+    length: u64,
+    digester: Digester,
+    /// Bytes hashed since other tasks last had a turn.
+    unyielded: usize,
+    verify: fn(&S, &Digests) -> Result<(), Error>,
+}
+
+impl<'a> Data<RequestBody<'a>> {
+    pub fn of_body(objects: Objects, body: RequestBody<'a>) -> Self {
+        let (length, algorithm) = (body.length, body.algorithm);
+        Data { verify: RequestBody::verify, ..Data::new(objects, body, length, algorithm) }
+    }
+}
+
+impl<S: Source> Data<S> {
+    pub fn new(objects: Objects, source: S, length: u64, algorithm: Option<Algorithm>) -> Data<S> {
+        Data { objects, source, length, digester: Digester::new(algorithm), unyielded: 0, verify: |_, _| Ok(()) }
+    }
+
+    async fn gather(&mut self) -> Result<Bytes, Error> {
+        let mut bytes = BytesMut::with_capacity(self.length as usize);
+        loop {
+            match self.next().await.map_err(source_error)? {
+                Some(piece) if (bytes.len() + piece.len()) as u64 <= self.length => bytes.extend_from_slice(&piece),
+                None if bytes.len() as u64 == self.length => return Ok(bytes.freeze()),
+                _ => return Err(Code::IncompleteBody.because(format!("the data does not have the declared {} bytes", self.length))),
+            }
+        }
+    }
+
+    fn finish(self) -> Result<Digests, Error> {
+        let digests = self.digester.finish();
+        (self.verify)(&self.source, &digests).map(|()| digests)
+    }
+}
+
+impl<S: Source> Source for Data<S> {
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        // Hashing is slow enough to delay the other requests of this thread, which may be the peer's own.
+        if self.unyielded > 2 * STREAM_PIECE_BYTES {
+            self.unyielded = 0;
+            tokio::task::yield_now().await;
+        }
+        let piece = self.source.next().await?;
+        if let Some(piece) = &piece {
+            self.digester.update(piece);
+            self.unyielded += piece.len();
+        }
+        Ok(piece)
+    }
+
+    fn piece_bytes_max(&self) -> usize {
+        self.source.piece_bytes_max()
+    }
+}
+
+impl<S: Source> Payload<LocalClient> for Data<S> {
+    fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn require(&mut self, algorithm: Algorithm) -> Result<(), Error> {
+        if self.digester.algorithm().is_some_and(|declared| declared != algorithm) {
+            return Err(
+                Code::InvalidRequest.because(format!("the parts of this upload have checksums of type {}", algorithm.name()))
+            );
+        }
+        self.digester = Digester::new(Some(algorithm));
+        Ok(())
+    }
+
+    async fn read_all(mut self) -> Result<(Bytes, Digests), Error> {
+        let bytes = timeout(Duration::from_millis(HTTP_BODY_DEADLINE_MS), self.gather()).await.map_err(|_| stalled())??;
+        Ok((bytes, self.finish()?))
+    }
+
+    async fn write_to(mut self, writer: &mut ChunkWriter<PeerBackend>) -> Result<Digests, Error> {
+        match self.objects.clone().receive(writer, self.length, &mut self).await {
+            Ok(()) => self.finish(),
+            Err(UploadError::Source(error)) => Err(source_error(error)),
+            Err(UploadError::Stalled) => Err(stalled()),
+            Err(UploadError::Failed(failure)) => Err(failure.into()),
+        }
+    }
+}
+
+/// Any error but that of a body or a wrong length comes from the source of a copy.
+fn source_error(error: io::Error) -> Error {
+    error.downcast().unwrap_or_else(|error| {
+        let code = if error.kind() == io::ErrorKind::InvalidData { Code::IncompleteBody } else { Code::ServiceUnavailable };
+        code.because(format!("{error}; nothing was written"))
+    })
+}
+
+fn stalled() -> Error {
+    Code::RequestTimeout.because("the data arrived too slowly; nothing was written")
+}

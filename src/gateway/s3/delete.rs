@@ -1,0 +1,80 @@
+//! Deletes objects, one at a time or in batches.
+
+use super::request::check_version;
+use super::response::{Answer, document, no_content};
+use super::routes::Call;
+use super::xml::{Element, Xml, malformed};
+use crate::concurrent::for_each_concurrent;
+use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, PAGE_ENTRIES_MAX, XML_BYTES_MAX};
+use crate::ops::s3::{Error, Expected};
+
+/// A batch delete.
+#[derive(Debug)]
+pub struct Deletion {
+    objects: Vec<Target>,
+    /// Only failures are reported.
+    is_quiet: bool,
+}
+
+#[derive(Debug)]
+struct Target {
+    name: String,
+    version: Option<String>,
+    expected: Expected,
+}
+
+pub(super) async fn one(call: &mut Call<'_>) -> Answer {
+    let expected = call.request.take_header("if-match").map_or(Expected::Anything, Expected::Matching);
+    // No object is under a retention that this could bypass.
+    call.request.take_header("x-amz-bypass-governance-retention");
+    call.request.take_version()?;
+    call.request.finish()?;
+    call.bucket().await?.delete_object(&call.request.name, &expected).await.map(|()| no_content())
+}
+
+pub(super) async fn many(call: &mut Call<'_>) -> Answer {
+    let bucket = call.bucket().await?;
+    call.request.take_header("x-amz-bypass-governance-retention");
+    let Deletion { objects, is_quiet } = parse_deletion(&call.document(XML_BYTES_MAX).await?)?;
+    let deletes = objects.iter().map(async |Target { name, version, expected }| {
+        check_version(version.as_deref())?;
+        bucket.delete_object(name.as_bytes(), expected).await
+    });
+    let mut errors: Vec<Option<Error>> = vec![None; objects.len()];
+    let on_result = |index: usize, result: Result<(), Error>| {
+        errors[index] = result.err();
+        true
+    };
+    for_each_concurrent(KEYS_IN_FLIGHT_MAX, deletes, on_result).await;
+    let mut xml = Xml::new("DeleteResult");
+    for (Target { name, version, .. }, error) in objects.iter().zip(errors).filter(|(_, error)| error.is_some() || !is_quiet) {
+        xml.group(if error.is_some() { "Error" } else { "Deleted" }, |xml| {
+            let (code, message) = error.map(|error| (format!("{:?}", error.code), error.message)).unzip();
+            xml.field("Key", name).optional("VersionId", version.as_ref()).optional("Code", code).optional("Message", message)
+        });
+    }
+    Ok(document(xml))
+}
+
+/// Parses the body of a batch delete.
+///
+/// # Errors
+/// `MalformedXML`.
+pub fn parse_deletion(body: &[u8]) -> Result<Deletion, Error> {
+    let mut root = Element::parse(body, "Delete")?;
+    let (objects, is_quiet) =
+        (root.take_all("Object"), root.take("Quiet")?.is_some_and(|text| text.trim().eq_ignore_ascii_case("true")));
+    root.finish()?;
+    if !(1..=PAGE_ENTRIES_MAX).contains(&objects.len()) {
+        return Err(malformed(format!("it must list 1 to {PAGE_ENTRIES_MAX} objects")));
+    }
+    let parse = |mut object: Element| {
+        let (name, version) = (object.require("Key")?, object.take("VersionId")?.filter(|version| !version.is_empty()));
+        let expected = object.take("ETag")?.map_or(Expected::Anything, Expected::Matching);
+        if name.is_empty() {
+            return Err(malformed("a Key is empty"));
+        }
+        object.finish().map(|()| Target { name, version, expected })
+    };
+    Ok(Deletion { objects: objects.into_iter().map(parse).collect::<Result<_, _>>()?, is_quiet })
+}

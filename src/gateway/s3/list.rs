@@ -1,0 +1,154 @@
+//! Lists the objects, versions and uploads of a bucket.
+
+use super::request::{IN_PATH, Request, invalid};
+use super::response::{Answer, document, iso_time, owner};
+use super::routes::Call;
+use super::xml::Xml;
+use crate::limits::s3::PAGE_ENTRIES_MAX;
+use crate::ops::s3::{Error, ListQuery, Listing, Summary, UploadId};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use percent_encoding::percent_encode;
+use std::borrow::Cow;
+
+/// The parameters that all listings have.
+struct Page {
+    query: ListQuery,
+    /// `encoding-type=url`, without which XML cannot carry every name.
+    is_encoded: bool,
+}
+
+pub(super) async fn objects(call: &mut Call<'_>) -> Answer {
+    match call.request.take_parameter("list-type").as_deref() {
+        None => objects_v1(call).await,
+        Some("2") => objects_v2(call).await,
+        Some(other) => Err(invalid("list-type", other)),
+    }
+}
+
+async fn objects_v1(call: &mut Call<'_>) -> Answer {
+    let marker = call.request.take_parameter("marker").unwrap_or_default();
+    let page = Page::take(&mut call.request, "max-keys", marker.into())?;
+    let listing = page.list(call).await?;
+    let mut xml = page.start("ListBucketResult", ["Name", "MaxKeys"], &call.request, &listing);
+    xml.field("Marker", page.text(&page.query.after)).optional("NextMarker", listing.next.as_ref().map(|next| page.text(next)));
+    for (name, summary) in &listing.entries {
+        xml.group("Contents", |xml| page.describe(xml, name, summary).group("Owner", owner));
+    }
+    Ok(document(page.end(xml, &listing)))
+}
+
+async fn objects_v2(call: &mut Call<'_>) -> Answer {
+    let [token, start, wants_owner] =
+        ["continuation-token", "start-after", "fetch-owner"].map(|name| call.request.take_parameter(name));
+    let after = match token.as_deref() {
+        None | Some("") => start.clone().unwrap_or_default().into(),
+        Some(token) => URL_SAFE_NO_PAD.decode(token).map_err(|_| invalid("continuation-token", token))?.into(),
+    };
+    let page = Page::take(&mut call.request, "max-keys", after)?;
+    let listing = page.list(call).await?;
+    let mut xml = page.start("ListBucketResult", ["Name", "MaxKeys"], &call.request, &listing);
+    xml.field("KeyCount", listing.entries.len() + listing.prefixes.len()).optional("ContinuationToken", token);
+    xml.optional("StartAfter", start.as_ref().map(|start| page.text(start.as_bytes())));
+    xml.optional("NextContinuationToken", listing.next.as_ref().map(|next| URL_SAFE_NO_PAD.encode(next)));
+    for (name, summary) in &listing.entries {
+        xml.group("Contents", |xml| {
+            page.describe(xml, name, summary);
+            if wants_owner.as_deref() == Some("true") { xml.group("Owner", owner) } else { xml }
+        });
+    }
+    Ok(document(page.end(xml, &listing)))
+}
+
+/// Each object has one version, `null`.
+pub(super) async fn versions(call: &mut Call<'_>) -> Answer {
+    let [marker, version] = ["key-marker", "version-id-marker"].map(|name| call.request.take_parameter(name).unwrap_or_default());
+    let page = Page::take(&mut call.request, "max-keys", marker.into())?;
+    let listing = page.list(call).await?;
+    let mut xml = page.start("ListVersionsResult", ["Name", "MaxKeys"], &call.request, &listing);
+    xml.field("KeyMarker", page.text(&page.query.after)).field("VersionIdMarker", version);
+    if let Some(next) = &listing.next {
+        xml.field("NextKeyMarker", page.text(next)).field("NextVersionIdMarker", "null");
+    }
+    for (name, summary) in &listing.entries {
+        xml.group("Version", |xml| {
+            page.describe(xml, name, summary).field("VersionId", "null").field("IsLatest", true).group("Owner", owner)
+        });
+    }
+    Ok(document(page.end(xml, &listing)))
+}
+
+pub(super) async fn uploads(call: &mut Call<'_>) -> Answer {
+    let [marker, id] = ["key-marker", "upload-id-marker"].map(|name| call.request.take_parameter(name).unwrap_or_default());
+    let after = match (&marker[..], &id[..]) {
+        ("", _) => Bytes::new(),
+        (name, "") => UploadId::marker(name.as_bytes(), None),
+        (name, id) => UploadId::marker(name.as_bytes(), Some(UploadId::parse(id).map_err(|_| invalid("upload-id-marker", id))?)),
+    };
+    let page = Page::take(&mut call.request, "max-uploads", after)?;
+    let listing = call.bucket().await?.list_uploads(&page.query).await?;
+    let mut xml = page.start("ListMultipartUploadsResult", ["Bucket", "MaxUploads"], &call.request, &listing);
+    xml.field("KeyMarker", page.text(marker.as_bytes())).field("UploadIdMarker", id);
+    if let Some(next) = &listing.next {
+        let (name, id) = UploadId::split(next).map_or((next.clone(), String::new()), |(name, id)| (name, id.to_string()));
+        xml.field("NextKeyMarker", page.text(&name)).field("NextUploadIdMarker", id);
+    }
+    for (name, id) in listing.entries.iter().filter_map(|(entry, ())| UploadId::split(entry)) {
+        xml.group("Upload", |xml| {
+            xml.field("Key", page.text(&name)).field("UploadId", id).field("Initiated", iso_time(id.initiated_ms));
+            xml.group("Initiator", owner).group("Owner", owner).field("StorageClass", "STANDARD")
+        });
+    }
+    Ok(document(page.end(xml, &listing)))
+}
+
+/// Takes the size of a page. A larger one than allowed is reduced.
+pub(super) fn take_limit(request: &mut Request, name: &str) -> Result<usize, Error> {
+    Ok(request.take_number::<usize>(name)?.unwrap_or(usize::MAX).min(PAGE_ENTRIES_MAX))
+}
+
+impl Page {
+    /// Ends the parsing of a request.
+    fn take(request: &mut Request, limit: &str, after: Bytes) -> Result<Page, Error> {
+        let [prefix, delimiter] = ["prefix", "delimiter"].map(|name| request.take_parameter(name).unwrap_or_default().into());
+        let is_encoded = match request.take_parameter("encoding-type").as_deref() {
+            None => false,
+            Some("url") => true,
+            Some(other) => return Err(invalid("encoding-type", other)),
+        };
+        let query = ListQuery { prefix, delimiter, after, limit: take_limit(request, limit)? };
+        request.finish().map(|()| Page { query, is_encoded })
+    }
+
+    async fn list(&self, call: &Call<'_>) -> Result<Listing<Summary>, Error> {
+        let bucket = call.bucket().await?;
+        let is_public = bucket.configuration().is_publicly_listable();
+        call.with_public_rights(bucket, b"", is_public).list(&self.query).await
+    }
+
+    fn text<'a>(&self, name: &'a [u8]) -> Cow<'a, str> {
+        if self.is_encoded { percent_encode(name, IN_PATH).into() } else { String::from_utf8_lossy(name) }
+    }
+
+    /// `names` are those of the fields for the bucket and the limit.
+    fn start<T>(&self, root: &'static str, names: [&str; 2], request: &Request, listing: &Listing<T>) -> Xml {
+        let (mut xml, ListQuery { prefix, delimiter, limit, .. }) = (Xml::new(root), &self.query);
+        xml.field(names[0], &request.bucket).field("Prefix", self.text(prefix)).field(names[1], limit);
+        xml.optional("Delimiter", (!delimiter.is_empty()).then(|| self.text(delimiter)));
+        xml.optional("EncodingType", self.is_encoded.then_some("url")).field("IsTruncated", listing.next.is_some());
+        xml
+    }
+
+    fn describe<'a>(&self, xml: &'a mut Xml, name: &[u8], Summary { length, etag, modified_ms }: &Summary) -> &'a mut Xml {
+        xml.field("Key", self.text(name)).field("LastModified", iso_time(*modified_ms)).field("ETag", etag);
+        xml.field("Size", length).field("StorageClass", "STANDARD")
+    }
+
+    fn end<T>(&self, mut xml: Xml, listing: &Listing<T>) -> Xml {
+        for prefix in &listing.prefixes {
+            xml.group("CommonPrefixes", |xml| xml.field("Prefix", self.text(prefix)));
+        }
+        xml
+    }
+}

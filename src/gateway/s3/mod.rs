@@ -1,0 +1,69 @@
+//! The S3 frontend. The API is documented in docs/s3.md, and its semantics are those of `ops::s3`.
+//!
+//! A handler takes the parameters and headers that it understands out of the `Request`, and calls `Request::finish` before it acts.
+//! Whatever is left and could change the result then gets an error, so nothing is ignored by omission.
+
+mod access;
+mod body;
+mod bucket;
+mod chunked;
+mod copy;
+mod cors;
+mod data;
+mod delete;
+mod headers;
+mod list;
+mod multipart;
+mod object;
+mod request;
+mod response;
+mod routes;
+mod signature;
+mod signature_v2;
+mod xml;
+
+/// Everything that reads a client's input, for the fuzzer.
+pub(crate) mod parsers {
+    pub use super::access::parse_policy;
+    pub use super::chunked::ChunkDecoder;
+    pub use super::cors::parse_cors;
+    pub use super::delete::parse_deletion;
+    pub use super::multipart::parse_parts;
+    pub use super::signature::check_request_head;
+    pub use super::xml::{Element, Xml};
+}
+
+use super::accept::serve_listener;
+use super::http::REFUSALS;
+use super::http::connection::{Timeouts, serve_connection};
+use crate::limits::HTTP_BODIES_BYTES_MAX;
+use crate::limits::s3::XML_BYTES_MAX;
+use crate::server::{Gateway, LocalClient, limit_unsent};
+use crate::transport::Socket;
+use routes::App;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+
+/// Creates an S3 frontend for the address `listen`. It serves only public buckets without credentials, whatever the other listeners do.
+pub(crate) fn gateway(listen: String, insecure: bool) -> Gateway {
+    let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
+        let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
+        client.access().declare_listener(client.name(), &address, true);
+        // A parsed document takes several times the memory of its text.
+        let document_budget = Arc::new(Semaphore::new((HTTP_BODIES_BYTES_MAX.min(client.bytes_max()) / 4).max(XML_BYTES_MAX)));
+        let start_thread = move |client| {
+            let app = Rc::new(App { client, buckets: Rc::default(), document_budget: document_budget.clone() });
+            move |socket, _| serve_socket(app.clone(), socket)
+        };
+        Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _
+    };
+    Gateway { name: "s3", listen, insecure, serve: Box::new(serve) }
+}
+
+async fn serve_socket(app: Rc<App>, socket: Socket) {
+    limit_unsent(socket.tcp());
+    let socket = tokio::io::join(socket.reader, socket.writer);
+    serve_connection(socket, |request| app.handle(request), app.client.stopping(), Timeouts::default()).await;
+}

@@ -1,0 +1,159 @@
+//! Gets and puts objects.
+
+use super::headers::{set_checksum, take_checksum_kind, take_expected, take_preconditions, take_stored};
+use super::request::invalid;
+use super::response::{self, Answer, document, empty, http_time, set_header};
+use super::routes::Call;
+use super::xml::Xml;
+use crate::gateway::http::conditional::{RangeSelection, parse_range};
+use crate::gateway::http::connection::Streamed;
+use crate::gateway::http::download::start_body;
+use crate::ops::s3::{Attributes, Bucket, ChecksumKind, Code, Content, Error, Headers, Object, Preconditions, Unmet};
+use crate::server::LocalClient;
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::response::Response;
+
+/// A GET or HEAD.
+struct Get {
+    is_head: bool,
+    preconditions: Preconditions,
+    range: Option<String>,
+    if_range: Option<String>,
+    part: Option<u16>,
+    wants_checksum: bool,
+    /// The headers that `response-` parameters replace.
+    overrides: Vec<(&'static str, HeaderValue)>,
+}
+
+pub(super) async fn put(call: &mut Call<'_>) -> Answer {
+    let bucket = call.bucket().await?;
+    let (name, expected) = (call.request.name.clone(), take_expected(&mut call.request)?);
+    let headers = take_stored(&mut call.request, bucket.configuration())?;
+    if take_checksum_kind(&mut call.request)? == Some(ChecksumKind::Composite) {
+        return Err(Code::InvalidRequest.because("only a multipart upload has a composite checksum"));
+    }
+    let attributes = bucket.put(&name, headers, &expected, call.data()?).await?;
+    let mut response = empty();
+    set_header(&mut response, "etag", attributes.etag.to_string());
+    set_checksum(&mut response, attributes.checksum.as_ref());
+    Ok(response)
+}
+
+pub(super) async fn get(call: &mut Call<'_>) -> Answer {
+    let (get, bucket) = (Get::take(call)?, call.bucket().await?);
+    let name = &call.request.name;
+    let is_public = bucket.configuration().is_publicly_readable(name);
+    let bucket = call.with_public_rights(bucket, name, is_public);
+    match get.respond(&bucket, bucket.get(name).await?).await {
+        // The object may have been replaced and collected while this request waited for memory.
+        Err(error) if error.code == Code::ServiceUnavailable => Box::pin(get.respond(&bucket, bucket.get(name).await?)).await,
+        answer => answer,
+    }
+}
+
+/// No object has tags. The AWS CLI asks for them before it copies one.
+pub(super) async fn get_tags(call: &mut Call<'_>) -> Answer {
+    call.request.take_version()?;
+    call.request.finish()?;
+    call.bucket().await?.get(&call.request.name).await?;
+    let mut xml = Xml::new("Tagging");
+    xml.field("TagSet", "");
+    Ok(document(xml))
+}
+
+impl Get {
+    fn take(call: &mut Call<'_>) -> Result<Get, Error> {
+        let (request, mut overrides) = (&mut call.request, Vec::new());
+        for name in Headers::STANDARD {
+            if let Some(text) = request.take_parameter(&format!("response-{name}")) {
+                overrides.push((name, HeaderValue::from_bytes(text.as_bytes()).map_err(|_| invalid(name, &text))?));
+            }
+        }
+        // Otherwise any link could have a public object served as HTML.
+        if call.is_anonymous && !overrides.is_empty() {
+            return Err(Code::InvalidRequest.because("only a signed request may override the headers of its response"));
+        }
+        let get = Get {
+            is_head: request.method == Method::HEAD,
+            preconditions: take_preconditions(request, "")?,
+            range: request.take_header("range"),
+            if_range: request.take_header("if-range"),
+            part: request.take_number("partNumber")?,
+            wants_checksum: request.take_header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")),
+            overrides,
+        };
+        if get.range.is_some() && get.part.is_some() {
+            return Err(Code::InvalidRequest.because("a request may have a range or a part number, but not both"));
+        }
+        request.take_version()?;
+        request.finish().map(|()| get)
+    }
+
+    async fn respond(&self, bucket: &Bucket<LocalClient>, object: Object) -> Answer {
+        let (mut response, length) = (empty(), object.length());
+        self.describe(&mut response, &object.attributes);
+        match self.preconditions.check(&object.attributes) {
+            Err(Unmet::Modified) => return Err(Code::PreconditionFailed.because("the object has been modified")),
+            Err(Unmet::NotModified) => {
+                *response.status_mut() = StatusCode::NOT_MODIFIED;
+                return Ok(response);
+            }
+            Ok(()) => {}
+        }
+        let range = match self.select(&object)? {
+            RangeSelection::Part(range) if !range.is_empty() => {
+                *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+                set_header(&mut response, "content-range", format!("bytes {}-{}/{length}", range.start, range.end - 1));
+                range
+            }
+            RangeSelection::Part(empty) => empty,
+            RangeSelection::Whole => {
+                set_checksum(&mut response, object.attributes.checksum.as_ref().filter(|_| self.wants_checksum));
+                0..length
+            }
+            RangeSelection::Unsatisfiable => {
+                let mut response = response::error(&Code::InvalidRange.because(format!("the object has {length} bytes")));
+                set_header(&mut response, "content-range", format!("bytes */{length}"));
+                return Ok(response);
+            }
+        };
+        set_header(&mut response, "content-length", (range.end - range.start).to_string());
+        match object.content {
+            _ if self.is_head => {}
+            Content::Inline(bytes) => *response.body_mut() = bytes.slice(range.start as usize..range.end as usize).into(),
+            Content::Chunked(manifest) => {
+                let download = bucket.backend().objects().download(manifest, range);
+                response.extensions_mut().insert(Streamed(download.watch()));
+                *response.body_mut() = start_body(download).await?;
+            }
+        }
+        Ok(response)
+    }
+
+    fn select(&self, object: &Object) -> Result<RangeSelection, Error> {
+        if let Some(number) = self.part {
+            let missing = || Code::InvalidPartNumber.because(format!("the object has no part {number}"));
+            return object.part(number).map(RangeSelection::Part).ok_or_else(missing);
+        }
+        let Attributes { etag, modified_ms, .. } = object.attributes;
+        let is_current = self.if_range.as_ref().is_none_or(|validator| etag.is(validator) || *validator == http_time(modified_ms));
+        Ok(self
+            .range
+            .as_ref()
+            .filter(|_| is_current)
+            .and_then(|text| parse_range(text, object.length()))
+            .unwrap_or(RangeSelection::Whole))
+    }
+
+    fn describe(&self, response: &mut Response, Attributes { etag, modified_ms, headers, .. }: &Attributes) {
+        set_header(response, "etag", etag.to_string());
+        set_header(response, "last-modified", http_time(*modified_ms));
+        set_header(response, "accept-ranges", "bytes");
+        set_header(response, "content-type", "application/octet-stream");
+        headers.iter().for_each(|(name, value)| set_header(response, name, value));
+        self.overrides.iter().for_each(|(name, value)| set_header(response, name, value));
+        if self.part.is_some() && etag.parts > 0 {
+            set_header(response, "x-amz-mp-parts-count", etag.parts.to_string());
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Authenticates a request, and passes it to the handler of its operation.
+
+use super::body::RequestBody;
+use super::data::Data;
+use super::request::{Request, unsupported};
+use super::response::{self, Answer, set_header};
+use super::signature::{SignatureChain, authenticate};
+use super::{access, bucket, copy, cors, delete, list, multipart, object};
+use crate::auth::Action;
+use crate::limits::{HTTP_BODY_BYTES_STEP, LINGER_BYTES_MAX, LINGER_MS};
+use crate::ops::s3::{Bucket, Buckets, Code, Error, Payload};
+use crate::server::LocalClient;
+use crate::system::wall_ms;
+use axum::http::Method;
+use axum::http::header::{EXPECT, ORIGIN};
+use axum::response::Response;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+/// The state of one thread.
+pub(super) struct App {
+    /// It has all rights.
+    pub client: LocalClient,
+    pub buckets: Rc<Buckets>,
+    /// In bytes, for the large documents of all threads.
+    pub document_budget: Arc<Semaphore>,
+}
+
+/// A request that has been authenticated.
+pub(super) struct Call<'a> {
+    pub app: &'a App,
+    pub request: Request,
+    /// It has the caller's rights.
+    pub client: LocalClient,
+    pub is_anonymous: bool,
+    incoming: &'a mut Incoming,
+    content_hash: String,
+    chain: Option<Box<SignatureChain>>,
+    /// Held while the request's document is in memory.
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl App {
+    pub async fn handle(&self, request: axum::http::Request<Incoming>) -> Response {
+        let (parts, mut incoming) = request.into_parts();
+        let awaits_continue = parts.headers.contains_key(EXPECT);
+        let mut response = match Request::parse(parts) {
+            Ok(request) if request.method == Method::OPTIONS => cors::preflight(self, request).await,
+            Ok(request) => Ok(self.serve(request, &mut incoming).await),
+            Err(error) => Err(error),
+        }
+        .unwrap_or_else(|error| response::error(&error));
+        if !response.status().is_success() && !awaits_continue {
+            discard(&mut incoming).await;
+        }
+        set_header(&mut response, "x-amz-request-id", format!("{:016X}", rand::random::<u64>()));
+        response
+    }
+
+    async fn serve(&self, request: Request, incoming: &mut Incoming) -> Response {
+        let origin = request.headers.get(ORIGIN).cloned();
+        let (bucket, method) = (request.bucket.clone(), request.method.clone());
+        let answer = match self.authenticate(request, incoming) {
+            Ok(mut call) => call.route().await,
+            Err(error) => Err(error),
+        };
+        let mut response = answer.unwrap_or_else(|error| {
+            tracing::debug!(%method, ?bucket, %error, "an S3 request failed");
+            response::error(&error)
+        });
+        if (origin.is_some() || response.status().is_success())
+            && let Ok(bucket) = self.buckets.open(self.client.clone(), &bucket).await
+        {
+            cors::add_headers(&mut response, &bucket.configuration().cors, origin.as_ref(), &method);
+        }
+        response
+    }
+
+    fn authenticate<'a>(&'a self, mut request: Request, incoming: &'a mut Incoming) -> Result<Call<'a>, Error> {
+        let access = self.client.access();
+        let secrets =
+            |key: &str| access.s3_secrets(key).into_iter().map(|(secret, principal)| (secret.expose(), principal)).collect();
+        let found = authenticate(&mut request, wall_ms(), secrets).inspect_err(|_| access.count_failed_authentication())?;
+        let is_anonymous = found.identity.is_none();
+        let client = self.client.acting_as(found.identity.unwrap_or_else(|| access.anonymous(None)));
+        let (content_hash, chain) = (found.content_hash, found.chain);
+        Ok(Call { app: self, request, client, is_anonymous, incoming, content_hash, chain, permit: None })
+    }
+}
+
+impl Call<'_> {
+    async fn route(&mut self) -> Answer {
+        let (subresource, value) = self.request.take_subresource();
+        let (method, is_copy) = (self.request.method.clone(), self.request.headers.contains_key("x-amz-copy-source"));
+        if ![Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE].contains(&method) {
+            return Err(Code::MethodNotAllowed.because("S3 has no such method"));
+        }
+        let operation = (method.as_str(), subresource.as_str());
+        let unknown = || unsupported(format_args!("{method}{}{subresource}", if subresource.is_empty() { "" } else { " with ?" }));
+        // The handlers are boxed, so that the future of a small request is not as large as that of the largest.
+        if self.request.bucket.is_empty() {
+            return if operation == ("GET", "") { Box::pin(bucket::list(self)).await } else { Err(unknown()) };
+        }
+        if self.request.name.is_empty() {
+            return Box::pin(self.route_bucket(operation)).await.unwrap_or_else(|| Err(unknown()));
+        }
+        match operation {
+            ("GET" | "HEAD", "") => Box::pin(object::get(self)).await,
+            ("PUT", "") if is_copy => Box::pin(copy::object(self)).await,
+            ("PUT", "") => Box::pin(object::put(self)).await,
+            ("DELETE", "") => Box::pin(delete::one(self)).await,
+            ("GET", "acl") => Box::pin(access::get_acl(self)).await,
+            ("GET", "tagging") => Box::pin(object::get_tags(self)).await,
+            ("POST", "uploads") => Box::pin(multipart::create(self)).await,
+            ("PUT", "uploadId") if is_copy => Box::pin(copy::part(self, &value)).await,
+            ("PUT", "uploadId") => Box::pin(multipart::upload_part(self, &value)).await,
+            ("GET", "uploadId") => Box::pin(multipart::list_parts(self, &value)).await,
+            ("POST", "uploadId") => Box::pin(multipart::complete(self, &value)).await,
+            ("DELETE", "uploadId") => Box::pin(multipart::abort(self, &value)).await,
+            _ => Err(unknown()),
+        }
+    }
+
+    async fn route_bucket(&mut self, operation: (&str, &str)) -> Option<Answer> {
+        Some(match operation {
+            ("GET", "") => list::objects(self).await,
+            ("GET", "versions") => list::versions(self).await,
+            ("GET", "uploads") => list::uploads(self).await,
+            ("HEAD", "") => bucket::head(self).await,
+            ("PUT", "") => bucket::create(self).await,
+            ("DELETE", "") => bucket::delete(self).await,
+            ("POST", "delete") => delete::many(self).await,
+            ("GET", name @ ("location" | "versioning" | "tagging" | "lifecycle" | "object-lock" | "encryption")) => {
+                bucket::get_fixed(self, name).await
+            }
+            ("GET", "acl") => access::get_acl(self).await,
+            ("PUT", "acl") => access::put_acl(self).await,
+            ("GET", "policy") => access::get_policy(self).await,
+            ("PUT", "policy") => access::put_policy(self).await,
+            ("DELETE", "policy") => bucket::configure(self, |configuration| configuration.policy = None).await,
+            ("GET", "cors") => cors::get(self).await,
+            ("PUT", "cors") => cors::put(self).await,
+            ("DELETE", "cors") => bucket::configure(self, |configuration| configuration.cors.clear()).await,
+            _ => return None,
+        })
+    }
+
+    /// The request's bucket, with the caller's rights. They have not been checked.
+    pub async fn bucket(&self) -> Result<Bucket<LocalClient>, Error> {
+        self.app.buckets.open(self.client.clone(), &self.request.bucket).await
+    }
+
+    /// The request's bucket, if the caller has any rights in it.
+    pub async fn known_bucket(&self) -> Result<Bucket<LocalClient>, Error> {
+        let bucket = self.bucket().await?;
+        self.client.principal().authorize(Action::Locate(&bucket.key(b"")))?;
+        Ok(bucket)
+    }
+
+    /// The bucket with the right to read the names that start with `name`, if that is public. Otherwise it has the caller's rights.
+    pub fn with_public_rights(&self, bucket: Bucket<LocalClient>, name: &[u8], is_public: bool) -> Bucket<LocalClient> {
+        if !is_public {
+            return bucket;
+        }
+        let anyone = self.client.acting_as(self.client.access().anonymous(Some(bucket.key(name))));
+        bucket.with_backend(anyone)
+    }
+
+    /// Ends the parsing of a request that has a body.
+    pub fn data(&mut self) -> Result<Data<RequestBody<'_>>, Error> {
+        let body = RequestBody::new(&mut self.request, self.incoming, &self.content_hash, self.chain.take())?;
+        self.request.finish()?;
+        Ok(Data::of_body(self.client.objects(), body))
+    }
+
+    /// Like [`Call::data`], and reads a document. Only a caller with rights in the bucket may occupy that much memory.
+    pub async fn document(&mut self, bytes_max: usize) -> Result<Bytes, Error> {
+        self.client.principal().authorize(Action::Locate(format!("{}/", self.request.bucket).as_bytes()))?;
+        let (budget, data) = (self.app.document_budget.clone(), self.data()?);
+        let length = data.length();
+        if length > bytes_max as u64 {
+            return Err(Code::MaxMessageLengthExceeded.because(format!("this body may have {bytes_max} bytes, got {length}")));
+        }
+        let permit = budget.try_acquire_many_owned((length as u32).saturating_sub(HTTP_BODY_BYTES_STEP as u32));
+        let permit = permit.map_err(|_| Code::SlowDown.because("too many large documents are in flight at this peer"))?;
+        let (document, _) = data.read_all().await?;
+        self.permit = Some(permit);
+        Ok(document)
+    }
+}
+
+/// Reads the body of a refused request, within limits. A client that is still sending would see a reset instead of the response.
+async fn discard(incoming: &mut Incoming) {
+    let read = async {
+        let mut bytes = 0;
+        while let Some(Ok(frame)) = incoming.frame().await
+            && bytes < LINGER_BYTES_MAX
+        {
+            bytes += frame.data_ref().map_or(0, Bytes::len);
+        }
+    };
+    let _ = timeout(Duration::from_millis(LINGER_MS), read).await;
+}

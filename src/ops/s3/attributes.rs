@@ -1,0 +1,120 @@
+//! What S3 stores with an object, beside its bytes. `docs/storage-format.md` has the encoding.
+
+use super::{Checksum, Code, Digests, Error};
+use crate::limits::s3::{METADATA_BYTES_MAX, STORED_HEADERS_BYTES_MAX};
+use crate::message::{Body, Typed, check_unreserved};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The type of an object that has none.
+pub(super) const OPAQUE: &str = "application/octet-stream";
+
+/// The attributes of an object. A native client can write any, so they are not trusted.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Attributes {
+    /// Identifies the write, so that its author can recognize it after a lost reply.
+    pub(super) write_id: u128,
+    pub etag: EntityTag,
+    /// Unix milliseconds.
+    pub modified_ms: u64,
+    pub headers: Headers,
+    pub checksum: Option<Checksum>,
+}
+
+/// The ETag of an object or part.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct EntityTag {
+    /// The MD5 of the bytes or, with parts, that of the parts' MD5s.
+    pub digest: u128,
+    /// 0 unless the object was uploaded in parts.
+    pub parts: u16,
+}
+
+/// The headers that a read returns, by their lowercase names.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Headers(BTreeMap<String, Bytes>);
+
+impl Attributes {
+    pub(super) fn new(write_id: u128, modified_ms: u64, headers: Headers, digests: Digests) -> Attributes {
+        Attributes { write_id, etag: EntityTag::of_md5(digests.md5), modified_ms, headers, checksum: digests.checksum }
+    }
+
+    pub fn decode(encoded: &[u8]) -> Option<Attributes> {
+        rmp_serde::from_slice(encoded).ok()
+    }
+
+    pub fn encode(&self) -> Bytes {
+        rmp_serde::to_vec(self).expect("attributes are plain data").into()
+    }
+
+    /// The value of an object that is stored inline.
+    pub(super) fn with_data(&self, data: &[u8]) -> Typed {
+        Typed::new(self.headers.content_type(), data).expect("the type is valid").with_attributes(&self.encode())
+    }
+}
+
+impl EntityTag {
+    pub fn of_md5(digest: u128) -> EntityTag {
+        EntityTag { digest, parts: 0 }
+    }
+
+    /// True if `text` is this tag, with or without quotes.
+    pub fn is(&self, text: &str) -> bool {
+        text.trim().trim_matches('"') == self.to_string().trim_matches('"')
+    }
+
+    /// True if the value of a header such as `If-Match` is `*`, or lists this tag.
+    pub(super) fn is_in(&self, list: &str) -> bool {
+        list.trim() == "*" || list.split(',').any(|text| self.is(text))
+    }
+}
+
+/// With quotes.
+impl fmt::Display for EntityTag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.parts == 0 { write!(f, "\"{:032x}\"", self.digest) } else { write!(f, "\"{:032x}-{}\"", self.digest, self.parts) }
+    }
+}
+
+impl Headers {
+    /// Starts the names of user metadata.
+    pub const METADATA_PREFIX: &str = "x-amz-meta-";
+    /// The other headers that are stored.
+    pub const STANDARD: [&str; 6] =
+        ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
+
+    /// # Errors
+    /// `MetadataTooLarge`.
+    pub fn new(headers: BTreeMap<String, Bytes>) -> Result<Headers, Error> {
+        let metadata =
+            headers.iter().filter_map(|(name, value)| Some(name.strip_prefix(Headers::METADATA_PREFIX)?.len() + value.len()));
+        let all = headers.iter().map(|(name, value)| name.len() + value.len());
+        if metadata.sum::<usize>() > METADATA_BYTES_MAX || all.sum::<usize>() > STORED_HEADERS_BYTES_MAX {
+            let limits =
+                format!("{METADATA_BYTES_MAX} bytes of user metadata, and {STORED_HEADERS_BYTES_MAX} with its other headers");
+            return Err(Code::MetadataTooLarge.because(format!("an object may have {limits}")));
+        }
+        Ok(Headers(headers))
+    }
+
+    pub(super) fn of_type(content_type: &str) -> Headers {
+        Headers([("content-type".to_string(), Bytes::copy_from_slice(content_type.as_bytes()))].into())
+    }
+
+    pub fn is_stored(name: &str) -> bool {
+        name.starts_with(Headers::METADATA_PREFIX) || Headers::STANDARD.contains(&name)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Bytes)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value)).filter(|(name, _)| Headers::is_stored(name))
+    }
+
+    /// The type that other frontends see. S3 accepts any text as a type, and they do not.
+    pub(super) fn content_type(&self) -> &str {
+        let is_valid =
+            |text: &&str| Typed::new(text, &[]).is_ok_and(|typed| check_unreserved(b"", Some(&Body::Typed(typed))).is_ok());
+        self.0.get("content-type").and_then(|value| str::from_utf8(value).ok()).filter(is_valid).unwrap_or(OPAQUE)
+    }
+}

@@ -1,0 +1,284 @@
+//! Buckets. Each is the key `.buckets/NAME`, which requests read through a short-lived cache.
+//!
+//! A bucket and its objects are in different partitions, so no transaction can delete it on the condition that it is empty. Instead:
+//!
+//! * A deletion marks the bucket, waits until every cache has expired, checks that it is empty, and deletes it if the mark is intact.
+//! * A write looks at the bucket *after* its commit. If that shows no mark, any deletion will find the object. If it shows one, the
+//!   write removes it. If the bucket is gone, the write is undone.
+
+use super::backend::{retry_read, retry_write};
+use super::list::Walk;
+use super::{Code, Configuration, Error, ListQuery, S3Backend, Sizes};
+use crate::auth::Action;
+use crate::broken::mutant;
+use crate::limits::s3::{BUCKET_CACHE_MS, NAME_BYTES_MAX};
+use crate::message::{Body, Condition, ETag, Found, Typed, Value};
+use crate::object::Backend as _;
+use crate::ops::attempts::{Attempts, Backoff};
+use crate::ops::{Change, Consistency, Guard, Read, Runtime, Verdict, Write, WriteOptions};
+use bytes::Bytes;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::time::Duration;
+
+const ROOT: &str = ".buckets/";
+const CACHE_TIME: Duration = Duration::from_millis(BUCKET_CACHE_MS);
+/// Allows for clocks that run at different rates.
+const CACHE_WAIT: Duration = Duration::from_millis(BUCKET_CACHE_MS * 6 / 5);
+const UPDATE_ATTEMPTS: u32 = 20;
+
+/// The buckets, as one thread sees them.
+#[derive(Default, Debug)]
+pub struct Buckets {
+    sizes: Sizes,
+    /// Each with the time at which its read began.
+    cache: RefCell<BTreeMap<String, (Duration, Rc<Configuration>)>>,
+}
+
+/// A bucket that existed a moment ago, with the rights of one user.
+#[derive(Clone)]
+pub struct Bucket<B> {
+    pub(super) backend: B,
+    buckets: Rc<Buckets>,
+    name: String,
+    configuration: Rc<Configuration>,
+}
+
+impl Buckets {
+    pub fn with_sizes(sizes: Sizes) -> Buckets {
+        Buckets { sizes, ..Buckets::default() }
+    }
+
+    /// Checks no rights.
+    pub async fn open<B: S3Backend>(self: &Rc<Self>, backend: B, name: &str) -> Result<Bucket<B>, Error> {
+        let configuration = self.cached(&backend, name).await?.ok_or_else(|| no_such_bucket(name))?;
+        Ok(Bucket { backend, buckets: self.clone(), name: name.to_string(), configuration })
+    }
+
+    pub async fn create(&self, backend: &impl S3Backend, name: &str, is_public: bool) -> Result<(), Error> {
+        if !is_valid_name(name) {
+            let rule =
+                "3 to 63 lowercase letters, digits, dots and hyphens, with a letter or digit at each end and around each dot";
+            return Err(Code::InvalidBucketName.because(format!("a bucket's name has {rule}, and is not an IP address")));
+        }
+        let exists = || Code::BucketAlreadyOwnedByYou.because(format!("the bucket {name} exists already"));
+        let root = format!("{name}/");
+        // Some clients create their bucket before every upload, whatever their rights.
+        if backend.may(Action::Locate(root.as_bytes())) && self.cached(backend, name).await?.is_some() {
+            return Err(exists());
+        }
+        backend.authorize(Action::Write(root.as_bytes()))?;
+        let (created_ms, creation_id) = (backend.runtime().wall_ms(), backend.object_layer().random() as u32);
+        let new = Configuration { created_ms, creation_id, is_public, ..Configuration::default() };
+        match swap(backend, name, Condition::Absent, Some(&new)).await {
+            Ok(Verdict::Applied { .. }) => Ok(()),
+            Ok(Verdict::ConditionFailed { .. }) => Err(exists()),
+            Err(error) if error.code == Code::InternalError => match read(backend, name, Consistency::Linearizable).await {
+                Ok(Some((stored, _))) if stored == new => Ok(()),
+                _ => Err(error),
+            },
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The buckets in which the user has any rights, with their creation times, and the marker of the next page.
+    pub async fn list(&self, backend: &impl S3Backend, query: &ListQuery) -> Result<super::Listing<u64>, Error> {
+        let describe = async |name: &Bytes| {
+            let name = String::from_utf8_lossy(name);
+            if !backend.may(Action::Locate(format!("{name}/").as_bytes())) {
+                return Ok(None);
+            }
+            Ok(self.cached(backend, &name).await?.map(|configuration| configuration.created_ms))
+        };
+        Walk { root: ROOT.as_bytes(), suffix_bytes: 0, query }.run(&backend.unrestricted(), describe).await
+    }
+
+    async fn cached(&self, backend: &impl S3Backend, name: &str) -> Result<Option<Rc<Configuration>>, Error> {
+        let now = backend.runtime().monotonic();
+        let is_fresh = |read_at: Duration| now < read_at + CACHE_TIME;
+        if let Some((_, configuration)) = self.cache.borrow().get(name).filter(|(read_at, _)| is_fresh(*read_at)) {
+            return Ok(Some(configuration.clone()));
+        }
+        // Unlike a transaction, a quorum read does not wait for an impaired owner.
+        let Some((configuration, _)) = read(backend, name, Consistency::Strict).await? else { return Ok(None) };
+        let (configuration, mut cache) = (Rc::new(configuration), self.cache.borrow_mut());
+        cache.retain(|_, (read_at, _)| is_fresh(*read_at));
+        cache.insert(name.to_string(), (now, configuration.clone()));
+        Ok(Some(configuration))
+    }
+}
+
+impl<B: S3Backend> Bucket<B> {
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn configuration(&self) -> &Configuration {
+        &self.configuration
+    }
+
+    pub fn backend(&self) -> &B {
+        &self.backend
+    }
+
+    /// The same bucket, with the rights of another user.
+    pub fn with_backend(self, backend: B) -> Bucket<B> {
+        Bucket { backend, ..self }
+    }
+
+    /// The key of an object, or the prefix of such keys.
+    pub fn key(&self, name: &[u8]) -> Bytes {
+        [self.name.as_bytes(), b"/", name].concat().into()
+    }
+
+    /// Changes the configuration. No request that starts afterwards sees the old one.
+    pub async fn configure(&self, change: impl Fn(&mut Configuration)) -> Result<(), Error> {
+        self.backend.authorize(Action::Write(&self.key(b"")))?;
+        self.update(change).await?;
+        self.backend.runtime().sleep(CACHE_WAIT).await;
+        Ok(())
+    }
+
+    /// Deletes the bucket if it has no objects, and aborts its uploads.
+    pub async fn delete(&self) -> Result<(), Error> {
+        self.backend.authorize(Action::Write(&self.key(b"")))?;
+        self.check_empty().await?;
+        let marked = self.update(|configuration| configuration.is_deleting = true).await?;
+        let mut wait = CACHE_WAIT;
+        mutant!(BucketDeletedEarly, wait = Duration::ZERO);
+        self.backend.runtime().sleep(wait).await;
+        self.check_empty().await?;
+        if let Verdict::ConditionFailed { .. } = swap(&self.backend, &self.name, unchanged(marked), None).await? {
+            read(&self.backend, &self.name, Consistency::Linearizable).await?.ok_or_else(|| no_such_bucket(&self.name))?;
+            return Err(Code::BucketNotEmpty.because(format!("the bucket {} was written to during its deletion", self.name)));
+        }
+        self.abort_uploads().await;
+        self.backend.runtime().sleep(wait).await;
+        Ok(())
+    }
+
+    pub(super) fn sizes(&self) -> Sizes {
+        self.buckets.sizes
+    }
+
+    /// The key of an object that the user may create.
+    pub(super) fn writable_key(&self, name: &[u8]) -> Result<Bytes, Error> {
+        let key = self.key(name);
+        self.backend.authorize(Action::Write(&key))?;
+        if name.len() > NAME_BYTES_MAX {
+            return Err(Code::KeyTooLongError.because(format!("a key has at most {NAME_BYTES_MAX} bytes, got {}", name.len())));
+        }
+        str::from_utf8(name).map_err(|_| Code::InvalidURI.because("a key must be UTF-8"))?;
+        Ok(key)
+    }
+
+    /// Makes sure that no deletion overlooks the writes that have been committed so far. Fails if it is too late for that.
+    pub(super) async fn confirm(&self) -> Result<(), Error> {
+        mutant!(BucketUnconfirmed, return Ok(()));
+        let configuration = self.buckets.cached(&self.backend, &self.name).await?.ok_or_else(|| no_such_bucket(&self.name))?;
+        if configuration.is_deleting {
+            self.buckets.cache.borrow_mut().remove(&self.name);
+            self.update(|configuration| configuration.is_deleting = false).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_empty(&self) -> Result<(), Error> {
+        let query = ListQuery { limit: 1, ..ListQuery::default() };
+        let listing =
+            Walk { root: &self.key(b""), suffix_bytes: 0, query: &query }.run(&self.backend, async |_| Ok(Some(()))).await?;
+        listing.entries.first().map_or(Ok(()), |(name, ())| {
+            Err(Code::BucketNotEmpty.because(format!("the bucket {} still has {:?}", self.name, String::from_utf8_lossy(name))))
+        })
+    }
+
+    /// Applies a change that is safe to repeat. Returns the version that it wrote, if any.
+    async fn update(&self, change: impl Fn(&mut Configuration)) -> Result<Option<ETag>, Error> {
+        let mut attempts = Attempts::new(UPDATE_ATTEMPTS, Backoff::ProportionalUpTo(CACHE_TIME));
+        let mut error = Code::SlowDown.because(format!("other requests keep changing the bucket {}; try again", self.name));
+        while attempts.next(self.backend.runtime()).await {
+            let stored = read(&self.backend, &self.name, Consistency::Linearizable).await?;
+            let (stored, version) = stored.ok_or_else(|| no_such_bucket(&self.name))?;
+            let mut changed = stored.clone();
+            change(&mut changed);
+            // A deletion needs a mark of its own.
+            if changed == stored && !changed.is_deleting {
+                return Ok(None);
+            }
+            match swap(&self.backend, &self.name, unchanged(Some(version)), Some(&changed)).await {
+                Ok(Verdict::Applied { etag, .. }) => return Ok(etag),
+                Ok(Verdict::ConditionFailed { .. }) => {}
+                Err(unknown) if unknown.code == Code::InternalError => error = unknown,
+                Err(error) => return Err(error),
+            }
+        }
+        Err(error)
+    }
+}
+
+fn no_such_bucket(name: &str) -> Error {
+    Code::NoSuchBucket.because(format!("there is no bucket {name:?}"))
+}
+
+/// No valid name starts with a dot, so no object's key is that of a bucket or an upload.
+fn is_valid_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        !label.is_empty() && !label.starts_with('-') && !label.ends_with('-') && label.bytes().all(is_allowed)
+    };
+    (3..=63).contains(&name.len()) && name.split('.').all(is_label) && name.parse::<Ipv4Addr>().is_err()
+}
+
+fn unchanged(version: Option<ETag>) -> Condition {
+    Condition::Matches(version.into_iter().collect())
+}
+
+/// A bucket's configuration, and the version of its key.
+async fn read(backend: &impl S3Backend, name: &str, consistency: Consistency) -> Result<Option<(Configuration, ETag)>, Error> {
+    if !is_valid_name(name) {
+        return Ok(None);
+    }
+    let (backend, key) = (backend.unrestricted(), format!("{ROOT}{name}"));
+    let read = Read { consistency, last_writer_wins: true, ..Read::of(key.clone().into()) };
+    let Some(Found { value, dots, .. }) = retry_read(&backend, || read.send(&backend)).await?.into_found() else { return Ok(None) };
+    let json = match value {
+        Some(Value::Typed(typed)) => typed.bytes(),
+        Some(Value::Json(json) | Value::Bytes(json)) => json,
+        _ => Bytes::new(),
+    };
+    match serde_json::from_slice(&json) {
+        Ok(configuration) => Ok(Some((configuration, ETag::of(&dots, true)))),
+        Err(error) => {
+            Err(Code::InvalidRequest.because(format!("the key {key} is not a bucket's configuration ({error}); delete it")))
+        }
+    }
+}
+
+/// Writes or deletes a bucket's key.
+async fn swap(backend: &impl S3Backend, name: &str, condition: Condition, new: Option<&Configuration>) -> Result<Verdict, Error> {
+    let change = new.map_or(Change::DELETE_KEY, |configuration| {
+        let json = serde_json::to_vec(configuration).expect("a configuration is plain data");
+        // With attributes, the first bucket upgrades the cluster. Otherwise the first object would, perhaps after a long upload.
+        Change::Put(Body::Typed(Typed::new("application/json", &json).expect("the type is valid").with_attributes(b"bucket")))
+    });
+    let options = WriteOptions { guard: Guard::of([condition]), ..WriteOptions::default() };
+    let (backend, write) = (backend.unrestricted(), Write { key: format!("{ROOT}{name}").into(), change, options });
+    retry_write(&backend, || async { write.clone().send(&backend).await?.into_verdict() }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_valid_name;
+
+    #[test]
+    fn bucket_names_follow_the_rules_of_dns() {
+        for valid in ["abc", "a-b.c1", "1.2.3", &"a".repeat(63)] {
+            assert!(is_valid_name(valid), "{valid}");
+        }
+        for invalid in ["ab", "Abc", "a_b", ".buckets", "a..b", "a-.b", "-ab", "ab-", "a/b", "{ab}", "10.0.0.1", &"a".repeat(64)] {
+            assert!(!is_valid_name(invalid), "{invalid}");
+        }
+    }
+}

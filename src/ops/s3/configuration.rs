@@ -1,0 +1,51 @@
+//! The configuration of a bucket, which is stored as JSON.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Configuration {
+    /// Unix milliseconds.
+    pub created_ms: u64,
+    /// Identifies the request that created the bucket, so that it can recognize it after a lost reply.
+    pub(super) creation_id: u32,
+    /// A deletion has begun. Any write of an object cancels it.
+    pub(super) is_deleting: bool,
+    /// The canned ACL `public-read`: anyone may read and list all objects.
+    pub is_public: bool,
+    pub policy: Option<Policy>,
+    pub cors: Vec<CorsRule>,
+}
+
+/// A bucket policy, which can only allow anyone to read.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Policy {
+    /// As it was written.
+    pub text: String,
+    /// The prefixes of the names that anyone may read.
+    pub readable: Vec<String>,
+    /// Whether anyone may list all names.
+    pub is_listable: bool,
+}
+
+/// Origins and headers may have one `*`.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct CorsRule {
+    pub id: Option<String>,
+    pub origins: Vec<String>,
+    pub methods: Vec<String>,
+    pub headers: Vec<String>,
+    pub exposed_headers: Vec<String>,
+    pub max_age_seconds: Option<u32>,
+}
+
+impl Configuration {
+    /// True if anyone may read the object of this name.
+    pub fn is_publicly_readable(&self, name: &[u8]) -> bool {
+        self.is_public || self.policy.iter().flat_map(|policy| &policy.readable).any(|prefix| name.starts_with(prefix.as_bytes()))
+    }
+
+    pub fn is_publicly_listable(&self) -> bool {
+        self.is_public || self.policy.as_ref().is_some_and(|policy| policy.is_listable)
+    }
+}

@@ -1,0 +1,149 @@
+//! Listings with delimiters, on top of scans.
+//!
+//! A scan that ends inside a common prefix continues behind it. A page thus takes at most one scan per entry, however many keys each
+//! prefix has. Folding at the replicas would save round trips, but a stale key there could hide or invent a prefix.
+
+use super::backend::retry_read;
+use super::{Bucket, EntityTag, Error, S3Backend};
+use crate::auth::Action;
+use crate::concurrent::for_each_concurrent;
+use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, PAGE_MS_MAX};
+use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::ops::{Backend, Consistency, Runtime, Scan};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// The size of a scan that may end inside a common prefix. It doubles while the scans find other entries.
+const PROBE_KEYS: usize = 32;
+
+#[derive(Clone, Default, Debug)]
+pub struct ListQuery {
+    pub prefix: Bytes,
+    /// Empty for none.
+    pub delimiter: Bytes,
+    /// Exclusive. A common prefix that is not greater is left out.
+    pub after: Bytes,
+    /// Entries and common prefixes together.
+    pub limit: usize,
+}
+
+/// A page. It includes every write that was acknowledged before it began, but is not a snapshot.
+#[derive(Debug)]
+pub struct Listing<T> {
+    pub entries: Vec<(Bytes, T)>,
+    pub prefixes: Vec<Bytes>,
+    /// The `after` of the next page, if there is one.
+    pub next: Option<Bytes>,
+}
+
+/// An object in a listing.
+#[derive(Clone, Copy, Debug)]
+pub struct Summary {
+    pub length: u64,
+    pub etag: EntityTag,
+    pub modified_ms: u64,
+}
+
+/// Lists the keys below `root`, by the rest of their names.
+pub(super) struct Walk<'a> {
+    pub root: &'a [u8],
+    /// The length of a suffix of each name, and of `after`, in which delimiters do not count.
+    pub suffix_bytes: usize,
+    pub query: &'a ListQuery,
+}
+
+/// A name, or a common prefix.
+struct Entry {
+    name: Bytes,
+    is_prefix: bool,
+}
+
+impl<B: S3Backend> Bucket<B> {
+    pub async fn list(&self, query: &ListQuery) -> Result<Listing<Summary>, Error> {
+        self.backend.authorize(Action::Scan(&self.key(&query.prefix)))?;
+        let describe = async |name: &Bytes| {
+            let Some(object) = self.read(&self.key(name), Consistency::Strict).await? else { return Ok(None) };
+            Ok(Some(Summary { length: object.length(), etag: object.attributes.etag, modified_ms: object.attributes.modified_ms }))
+        };
+        Walk { root: &self.key(b""), suffix_bytes: 0, query }.run(&self.backend, describe).await
+    }
+}
+
+impl Walk<'_> {
+    /// Lists a page. A name for which `describe` gives `None` is left out.
+    pub async fn run<T>(
+        &self,
+        backend: &impl Backend,
+        describe: impl AsyncFn(&Bytes) -> Result<Option<T>, Error>,
+    ) -> Result<Listing<T>, Error> {
+        let (entries, is_truncated) = self.entries(backend).await?;
+        let next = entries.last().filter(|_| is_truncated).map(|last| last.name.clone());
+        let (prefixes, names): (Vec<Entry>, Vec<Entry>) = entries.into_iter().partition(|entry| entry.is_prefix);
+        let (mut descriptions, mut failed) = (Vec::from_iter(names.iter().map(|_| None)), None);
+        let on_result = |index: usize, result| {
+            match result {
+                Ok(description) => descriptions[index] = description,
+                Err(error) => failed = Some(error),
+            }
+            failed.is_none()
+        };
+        for_each_concurrent(KEYS_IN_FLIGHT_MAX, names.iter().map(|entry| describe(&entry.name)), on_result).await;
+        let entries = names.into_iter().zip(descriptions).filter_map(|(entry, description)| Some((entry.name, description?)));
+        let prefixes = prefixes.into_iter().map(|entry| entry.name).collect();
+        failed.map_or_else(|| Ok(Listing { entries: entries.collect(), prefixes, next }), Err)
+    }
+
+    /// The entries of a page, and whether more may follow.
+    async fn entries(&self, backend: &impl Backend) -> Result<(Vec<Entry>, bool), Error> {
+        let ListQuery { prefix, delimiter, after, limit } = self.query;
+        let mut scan = Scan::of([self.root, prefix].concat().into());
+        if *limit == 0 || scan.prefix.len() > KEY_BYTES_MAX {
+            return Ok((Vec::new(), false));
+        }
+        let deadline = backend.runtime().monotonic() + Duration::from_millis(PAGE_MS_MAX);
+        let (start, mut entries) = (self.entry_of(after.clone()), Vec::<Entry>::new());
+        let mut page_keys = if delimiter.is_empty() { SCAN_PAGE_KEYS_MAX } else { PROBE_KEYS };
+        scan.after = self.cursor_behind(&start);
+        loop {
+            // One more than the limit shows whether the page is the last.
+            scan.page_keys = page_keys.min(limit + 1 - entries.len()) as u32;
+            let page = retry_read(backend, || async { Ok(scan.page(backend).await?) }).await?;
+            let before = entries.len();
+            for entry in page.keys.iter().map(|key| self.entry_of(key.slice(self.root.len()..))) {
+                if entry.name > entries.last().unwrap_or(&start).name {
+                    entries.push(entry);
+                }
+            }
+            if entries.len() > *limit {
+                entries.truncate(*limit);
+                return Ok((entries, true));
+            }
+            let Some(next) = page.next else { return Ok((entries, false)) };
+            if !entries.is_empty() && backend.runtime().monotonic() >= deadline {
+                return Ok((entries, true));
+            }
+            scan.after = next.after.max(self.cursor_behind(entries.last().unwrap_or(&start)));
+            let is_productive = 2 * (entries.len() - before) >= page.keys.len();
+            page_keys = if is_productive { 2 * page_keys } else { page_keys / 2 }.clamp(PROBE_KEYS, SCAN_PAGE_KEYS_MAX);
+        }
+    }
+
+    fn entry_of(&self, name: Bytes) -> Entry {
+        let ListQuery { prefix, delimiter, .. } = self.query;
+        let rest = name[..name.len().saturating_sub(self.suffix_bytes)].strip_prefix(&prefix[..]).filter(|_| !delimiter.is_empty());
+        match rest.and_then(|rest| memchr::memmem::find(rest, delimiter)) {
+            Some(at) => Entry { name: name.slice(..prefix.len() + at + delimiter.len()), is_prefix: true },
+            None => Entry { name, is_prefix: false },
+        }
+    }
+
+    /// The cursor of a scan that skips an entry. UTF-8 never has the byte 0xff, and other keys that do are merely seen again.
+    fn cursor_behind(&self, entry: &Entry) -> Bytes {
+        let mut cursor = [self.root, &entry.name, if entry.is_prefix { b"\xff" } else { b"" }].concat();
+        cursor.truncate(KEY_BYTES_MAX);
+        cursor.into()
+    }
+}
+
+#[cfg(test)]
+mod tests;

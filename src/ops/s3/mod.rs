@@ -1,0 +1,28 @@
+//! Buckets and objects with the semantics of S3. See `docs/s3.md`.
+//!
+//! An object is the key `BUCKET/NAME`, whose value has [`Attributes`]. Every write is a transaction and every read of one object is
+//! linearizable, because a key is linearizable only if all of its writes are conditional.
+
+mod attributes;
+mod backend;
+mod bucket;
+mod checksum;
+mod completion;
+mod configuration;
+mod error;
+mod list;
+mod multipart;
+mod read;
+mod write;
+
+pub use attributes::{Attributes, EntityTag, Headers};
+pub use backend::{Payload, S3Backend, Sizes};
+pub use bucket::{Bucket, Buckets};
+pub use checksum::{Algorithm, Checksum, ChecksumKind, Digester, Digests};
+pub use completion::{Completion, PartClaim};
+pub use configuration::{Configuration, CorsRule, Policy};
+pub use error::{Code, Error};
+pub use list::{ListQuery, Listing, Summary};
+pub use multipart::{Part, UploadId};
+pub use read::{Content, Object, Preconditions, Unmet};
+pub use write::Expected;

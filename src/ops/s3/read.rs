@@ -1,0 +1,144 @@
+//! Reads of one object. A value from any other frontend is an object too.
+
+use super::attributes::OPAQUE;
+use super::backend::retry_read;
+use super::{Attributes, Bucket, Code, EntityTag, Error, Headers, S3Backend};
+use crate::broken::mutant;
+use crate::message::{ETag, Manifest, Members, Quorum, Value};
+use crate::ops::snapshot::{self, SnapshotRead};
+use crate::ops::{Consistency, Read};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::json;
+use std::ops::Range;
+
+/// One version of an object.
+#[derive(Clone, Debug)]
+pub struct Object {
+    pub content: Content,
+    pub attributes: Attributes,
+    /// Unlike the ETag, it changes with every write.
+    pub(super) version: ETag,
+    /// It was written through another frontend, so its attributes are derived.
+    pub(super) is_foreign: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum Content {
+    Inline(Bytes),
+    Chunked(Manifest),
+}
+
+/// The conditions of a read, or of the source of a copy. Times are in Unix seconds.
+#[derive(Clone, Default, Debug)]
+pub struct Preconditions {
+    pub if_match: Option<String>,
+    pub if_none_match: Option<String>,
+    pub if_modified_since: Option<u64>,
+    pub if_unmodified_since: Option<u64>,
+}
+
+/// Why [`Preconditions`] do not hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unmet {
+    Modified,
+    NotModified,
+}
+
+impl Object {
+    pub fn length(&self) -> u64 {
+        match &self.content {
+            Content::Inline(bytes) => bytes.len() as u64,
+            Content::Chunked(manifest) => manifest.length,
+        }
+    }
+
+    /// The bytes of a part, by its position from 1. An object that was not uploaded in parts has one.
+    pub fn part(&self, position: u16) -> Option<Range<u64>> {
+        let end = self.length();
+        let range = match &self.content {
+            Content::Inline(_) => (position == 1).then_some(0..end),
+            Content::Chunked(manifest) => manifest.extent_ranges().nth(usize::from(position).checked_sub(1)?),
+        };
+        // An empty last part has no extent.
+        range.or((position == self.attributes.etag.parts).then_some(end..end))
+    }
+}
+
+impl Preconditions {
+    /// As in RFC 9110, section 13.2.2, a condition on the ETag overrides the corresponding one on the time.
+    pub fn check(&self, attributes: &Attributes) -> Result<(), Unmet> {
+        let (etag, modified) = (attributes.etag, attributes.modified_ms / 1_000);
+        let is_expected = match (&self.if_match, self.if_unmodified_since) {
+            (Some(tags), _) => etag.is_in(tags),
+            (None, time) => time.is_none_or(|time| modified <= time),
+        };
+        let is_known = match (&self.if_none_match, self.if_modified_since) {
+            // The comparison is weak, and proxies weaken the tags of what they compress.
+            (Some(tags), _) => etag.is_in(&tags.replace("W/", "")),
+            (None, time) => time.is_some_and(|time| modified <= time),
+        };
+        match (is_expected, is_known) {
+            (false, _) => Err(Unmet::Modified),
+            (true, true) => Err(Unmet::NotModified),
+            (true, false) => Ok(()),
+        }
+    }
+}
+
+impl<B: S3Backend> Bucket<B> {
+    /// The current version of an object, or the last writer's among siblings.
+    pub async fn get(&self, name: &[u8]) -> Result<Object, Error> {
+        let mut consistency = Consistency::Linearizable;
+        mutant!(ObjectReadPlain, consistency = Consistency::Strict);
+        self.read(&self.key(name), consistency).await?.ok_or_else(no_such_key)
+    }
+
+    pub(super) async fn read(&self, key: &Bytes, consistency: Consistency) -> Result<Option<Object>, Error> {
+        let read = Read { consistency, last_writer_wins: true, ..Read::of(key.clone()) };
+        let Some(found) = retry_read(&self.backend, || read.send(&self.backend)).await?.into_found() else { return Ok(None) };
+        let (version, Some(value)) = (ETag::of(&found.dots, true), found.value) else { return Ok(None) };
+        let stored = if let Value::Typed(typed) = &value { Attributes::decode(&typed.attributes()) } else { None };
+        let (content, content_type) = content_of(value);
+        if let Some(attributes) = stored {
+            return Ok(Some(Object { content, attributes, version, is_foreign: false }));
+        }
+        // Clients take a tag of 32 digits for the MD5 of the data, unless it has a number of parts.
+        let etag = EntityTag { digest: version.bits(), parts: 1 };
+        let (headers, modified_ms) = (Headers::of_type(&content_type), Box::pin(self.written_ms(key)).await?);
+        let attributes = Attributes { write_id: 0, etag, modified_ms, headers, checksum: None };
+        Ok(Some(Object { content, attributes, version, is_foreign: true }))
+    }
+
+    /// The time of a key's newest version, which only a snapshot shows. 0 if the key has just been deleted.
+    async fn written_ms(&self, key: &Bytes) -> Result<u64, Error> {
+        let read = || snapshot::read(&self.backend, key.clone(), Quorum::Default, u32::MAX);
+        let (SnapshotRead::Found(snapshot, _), _) = retry_read(&self.backend, read).await? else { return Ok(0) };
+        Ok(snapshot.versions().iter().map(|version| version.time.wall_ms()).max().unwrap_or(0))
+    }
+}
+
+pub(super) fn no_such_key() -> Error {
+    Code::NoSuchKey.because("the key does not exist")
+}
+
+/// A value's bytes and their type.
+fn content_of(value: Value) -> (Content, String) {
+    if let Some(manifest) = Manifest::of(&value) {
+        let content_type = if manifest.content_type.is_empty() { OPAQUE.to_string() } else { manifest.content_type.clone() };
+        return (Content::Chunked(manifest), content_type);
+    }
+    match value {
+        Value::Typed(typed) => (Content::Inline(typed.bytes()), typed.content_type().to_string()),
+        Value::Bytes(bytes) => (Content::Inline(bytes), OPAQUE.to_string()),
+        Value::Json(json) | Value::Counter(json) => (Content::Inline(json), "application/json".to_string()),
+        Value::Set(members) => (Content::Inline(set_json(&members)), "application/json".to_string()),
+    }
+}
+
+fn set_json(members: &Members) -> Bytes {
+    let member =
+        |bytes: Bytes| str::from_utf8(&bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(&bytes) }), |text| json!(text));
+    members.iter().map(member).collect::<serde_json::Value>().to_string().into()
+}

@@ -1,0 +1,200 @@
+//! Writes and deletes of one object.
+//!
+//! The core cannot compare an ETag. `If-Match` therefore reads the object, and commits on the version that it read.
+
+use super::backend::retry_write;
+use super::read::no_such_key;
+use super::{Attributes, Bucket, Code, Content, Error, Headers, Object, Payload, S3Backend};
+use crate::auth::Action;
+use crate::broken::mutant;
+use crate::limits::s3::PUT_BYTES_MAX;
+use crate::message::{Body, Condition, Expiry, KeyOperation, Manifest, Mutation, Transaction};
+use crate::object::{Backend as _, Publication, Upload};
+use crate::ops::{Consistency, Runtime};
+use bytes::Bytes;
+
+/// A further attempt is needed only if another write has left the ETag unchanged.
+const COMMIT_ATTEMPTS: usize = 5;
+
+/// The condition of a write.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub enum Expected {
+    #[default]
+    Anything,
+    /// `If-None-Match: *`
+    Absent,
+    /// The value of `If-Match`.
+    Matching(String),
+}
+
+impl<B: S3Backend> Bucket<B> {
+    /// Stores an object. A false condition fails before the data of a chunked one is read, if it can.
+    pub async fn put(
+        &self,
+        name: &[u8],
+        headers: Headers,
+        expected: &Expected,
+        data: impl Payload<B>,
+    ) -> Result<Attributes, Error> {
+        let (key, write_id) = (self.writable_key(name)?, self.backend.object_layer().random());
+        check_length(data.length())?;
+        let written = if data.length() <= self.sizes().inline_bytes_max {
+            let (bytes, digests) = data.read_all().await?;
+            let attributes = Attributes::new(write_id, self.backend.runtime().wall_ms(), headers, digests);
+            let put = Mutation::Put(Body::Typed(attributes.with_data(&bytes)), Expiry::Never);
+            self.commit(&key, expected, async |guard| self.transact(guard.then(put.clone())).await).await.map(|()| attributes)
+        } else {
+            Box::pin(self.upload(&key, write_id, headers, expected, data)).await
+        };
+        self.settle(&key, write_id, written).await
+    }
+
+    /// Copies an object that was read from this key onto itself, with other headers and without moving its data. Returns `None` if
+    /// the data must be copied after all.
+    pub async fn replace_headers(
+        &self,
+        name: &[u8],
+        object: &Object,
+        headers: &Headers,
+        expected: &Expected,
+    ) -> Result<Option<Attributes>, Error> {
+        let (key, objects) = (self.writable_key(name)?, self.backend.object_layer());
+        if object.is_foreign || *expected != Expected::Anything {
+            return Ok(None);
+        }
+        let (write_id, modified_ms) = (objects.random(), self.backend.runtime().wall_ms());
+        let attributes = Attributes { write_id, modified_ms, headers: headers.clone(), ..object.attributes.clone() };
+        let value = match &object.content {
+            Content::Inline(bytes) => attributes.with_data(bytes),
+            Content::Chunked(manifest) => {
+                let content_type = headers.content_type().to_string();
+                Manifest { content_type, attributes: attributes.encode(), ..manifest.clone() }.to_typed()
+            }
+        };
+        // While this version exists, the collector cannot have retired its chunks.
+        let unchanged = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
+        let transaction = Transaction::new([unchanged.then(Mutation::Put(Body::Typed(value), Expiry::Keep))]);
+        match retry_write(&self.backend, || objects.transact(transaction.clone())).await {
+            Ok(outcome) if !outcome.succeeded() => Err(conflict()),
+            written => self.settle(&key, write_id, written.map(|_| attributes)).await.map(Some),
+        }
+    }
+
+    /// Deletes an object. Without a condition, it need not exist.
+    pub async fn delete_object(&self, name: &[u8], expected: &Expected) -> Result<(), Error> {
+        let key = self.key(name);
+        self.backend.authorize(Action::Write(&key))?;
+        self.commit(&key, expected, async |guard| self.transact(guard.then(Mutation::Delete(String::new()))).await).await
+    }
+
+    /// Runs `write` with an operation that tests the condition, until that held. `write` returns whether it did.
+    pub(super) async fn commit(
+        &self,
+        key: &Bytes,
+        expected: &Expected,
+        write: impl AsyncFn(KeyOperation) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        for _ in 0..COMMIT_ATTEMPTS {
+            if write(self.guard(key, expected).await?).await? {
+                return Ok(());
+            }
+            if *expected == Expected::Absent {
+                return Err(exists());
+            }
+        }
+        Err(conflict())
+    }
+
+    /// Ends a write: resolves an unknown outcome if it can, and makes sure that the bucket still exists.
+    pub(super) async fn settle(
+        &self,
+        key: &Bytes,
+        write_id: u128,
+        written: Result<Attributes, Error>,
+    ) -> Result<Attributes, Error> {
+        let attributes = match written {
+            // If the key does not show the write, it may have been replaced already, or may still be on its way.
+            Err(error) if error.code == Code::InternalError => self.written_by(key, write_id).await.ok_or(error)?.attributes,
+            written => written?,
+        };
+        let Err(error) = self.confirm().await else { return Ok(attributes) };
+        if error.code == Code::NoSuchBucket {
+            let Some(object) = self.written_by(key, write_id).await else { return Err(error) };
+            let undo = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
+            if self.transact(undo.then(Mutation::Delete(String::new()))).await.is_ok() {
+                return Err(error);
+            }
+        }
+        Err(Code::InternalError.because(format!("the object was written, but its bucket may not exist: {}", error.message)))
+    }
+
+    /// The object, if it can be read and is the result of this write.
+    pub(super) async fn written_by(&self, key: &Bytes, write_id: u128) -> Option<Object> {
+        let object = Box::pin(self.read(key, Consistency::Linearizable)).await.ok()?;
+        object.filter(|object| !object.is_foreign && object.attributes.write_id == write_id)
+    }
+
+    async fn upload(
+        &self,
+        key: &Bytes,
+        write_id: u128,
+        headers: Headers,
+        expected: &Expected,
+        data: impl Payload<B>,
+    ) -> Result<Attributes, Error> {
+        let (operation, content_type) = (self.guard(key, expected).await?, headers.content_type().to_string());
+        let publication = Publication { operation, content_type, expiry: Expiry::Never, context: Bytes::new() };
+        if let Ok(mut upload) =
+            retry_write(&self.backend, || Upload::begin(self.backend.object_layer(), publication.clone())).await?
+        {
+            let digests = data.write_to(upload.as_mut()).await?;
+            let attributes = Attributes::new(write_id, self.backend.runtime().wall_ms(), headers, digests);
+            upload.set_attributes(attributes.encode());
+            if upload.finish(None).await?.outcome.succeeded() {
+                return Ok(attributes);
+            }
+        }
+        if *expected == Expected::Absent {
+            return Err(exists());
+        }
+        self.guard(key, expected).await.and(Err(conflict()))
+    }
+
+    /// The operation that tests a condition. Fails if the ETag is already different.
+    async fn guard(&self, key: &Bytes, expected: &Expected) -> Result<KeyOperation, Error> {
+        let operation = KeyOperation::new(key.clone());
+        match expected {
+            Expected::Anything => Ok(operation),
+            Expected::Absent => Ok(operation.when(Condition::Absent)),
+            Expected::Matching(tags) => {
+                let object = Box::pin(self.read(key, Consistency::Linearizable)).await?.ok_or_else(no_such_key)?;
+                if !object.attributes.etag.is_in(tags) {
+                    return Err(Code::PreconditionFailed.because(format!("If-Match: the ETag is {}", object.attributes.etag)));
+                }
+                mutant!(MatchUnguarded, return Ok(operation));
+                Ok(operation.when(if tags.trim() == "*" { Condition::Present } else { Condition::Matches(vec![object.version]) }))
+            }
+        }
+    }
+
+    /// Returns whether the operation's conditions held.
+    async fn transact(&self, operation: KeyOperation) -> Result<bool, Error> {
+        let transaction = Transaction::new([operation]);
+        Ok(retry_write(&self.backend, || self.backend.transact(transaction.clone())).await?.succeeded())
+    }
+}
+
+pub(super) fn check_length(length: u64) -> Result<(), Error> {
+    if length <= PUT_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Code::EntityTooLarge.because(format!("one request may write {PUT_BYTES_MAX} bytes, got {length}; use a multipart upload")))
+}
+
+fn exists() -> Error {
+    Code::PreconditionFailed.because("If-None-Match: the key exists")
+}
+
+fn conflict() -> Error {
+    Code::ConditionalRequestConflict.because("another request wrote the key meanwhile; nothing was written, try again")
+}
