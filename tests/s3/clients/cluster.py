@@ -1,0 +1,115 @@
+"""A cluster of `henge up` on loopback, and helpers for its clients."""
+
+import json
+import os
+import random
+import shlex
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import boto3
+import pytest
+import requests
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+PEERS = 3
+TIMEOUT_SECONDS = 120
+KIB, MIB = 1 << 10, 1 << 20
+# Enough for several chunks. Objects of up to 64 KiB have none.
+CHUNKED_BYTES = MIB + 1234
+# Just above the size at which boto3 and the AWS CLI switch to multipart uploads and ranged downloads.
+MULTIPART_BYTES = 8 * MIB + 1234
+
+
+class Cluster:
+    def __init__(self, program: str, directory: Path, base_port: int, scheme: str) -> None:
+        self.program, self.directory, self.scheme = program, directory, scheme
+        # The peers must stop even if this process is killed.
+        command = ["setpriv", "--pdeathsig", "TERM", program, "up", "--json", "--peers", str(PEERS), "--sync", "never"]
+        command += ["--dir", str(directory), "--base-port", str(base_port), *(["--tls"] if scheme == "https" else [])]
+        log = directory / "up.log"
+        with log.open("w") as stderr:
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr)
+        lines = [self.process.stdout.readline() for _ in range(PEERS)]
+        assert all(lines), log.read_text()
+        self.peers = [json.loads(line) for line in lines]
+        assert all(peer["s3"] for peer in self.peers), log.read_text()
+        self.endpoints = [f"{scheme}://{peer['s3']}" for peer in self.peers]
+        self.variables = parse_variables((directory / "s3.env").read_text())
+        # A client without an endpoint would go to Amazon.
+        assert self.variables["AWS_ENDPOINT_URL"] == self.endpoints[0] == f"{scheme}://127.0.0.1:{base_port + 301}"
+        self.access_key, self.secret_key = self.variables["AWS_ACCESS_KEY_ID"], self.variables["AWS_SECRET_ACCESS_KEY"]
+        self.region, self.ca = self.variables["AWS_REGION"], self.variables.get("AWS_CA_BUNDLE")
+        self.session = boto3.Session(self.access_key, self.secret_key, region_name=self.region)
+
+    def stop(self) -> None:
+        """Stops the peers, and fails if one has crashed."""
+        self.process.terminate()
+        self.process.communicate(timeout=TIMEOUT_SECONDS)
+        for log in self.directory.glob("*.log"):
+            text = log.read_text()
+            assert "panicked" not in text and " exited (" not in text, text
+
+    def client(self, peer: int = 0, config: Config | None = None, **credentials: str) -> Any:
+        return self.session.client("s3", endpoint_url=self.endpoints[peer], verify=self.ca, config=config, **credentials)
+
+    def client_with_token(self, name: str, *options: str) -> Any:
+        """A client with the credentials from `henge token create NAME --s3 OPTIONS...`."""
+        command = [self.program, "token", "create", name, "--s3", "--peer", self.peers[0]["address"], *options]
+        if self.ca:
+            command += ["--tls-ca", self.ca, "--token-file", self.directory / "admin.token"]
+        return self.client(**{name.lower(): value for name, value in parse_variables(run(*command)).items()})
+
+    def request(self, method: str, url: str, **options: Any) -> requests.Response:
+        """Sends a request without signing it. A `url` that is only a path goes to the first peer."""
+        url = self.endpoints[0] + url if url.startswith("/") else url
+        assert url.startswith(f"{self.scheme}://127.0.0.1:")
+        return requests.request(method, url, verify=self.ca or True, allow_redirects=False, timeout=TIMEOUT_SECONDS, **options)
+
+
+def parse_variables(text: str) -> dict[str, str]:
+    return dict(word.split("=", 1) for word in shlex.split(text))
+
+
+def run(*command: str | Path, variables: dict[str, str] | None = None, succeeds: bool = True) -> str:
+    """Returns the command's standard output, or its standard error if it is expected to fail."""
+    environment = os.environ | (variables or {})
+    result = subprocess.run(
+        command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False
+    )
+    assert (result.returncode == 0) == succeeds, f"{command} exited with {result.returncode}:\n{result.stdout}{result.stderr}"
+    return result.stdout if succeeds else result.stderr
+
+
+@contextmanager
+def fails(status: int, code: str | None = None) -> Iterator[None]:
+    """Expects an S3 error. Responses without a body have no code."""
+    with pytest.raises(ClientError) as caught:
+        yield
+    response = caught.value.response
+    assert (response["ResponseMetadata"]["HTTPStatusCode"], response["Error"]["Code"]) == (status, code or str(status)), response
+
+
+def data(size: int, seed: int = 0) -> bytes:
+    return random.Random(f"{size} {seed}").randbytes(size)
+
+
+def read(s3: Any, bucket: str, key: str, **options: Any) -> bytes:
+    return s3.get_object(Bucket=bucket, Key=key, **options)["Body"].read()
+
+
+def keys(s3: Any, bucket: str) -> list[str]:
+    pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
+    return [entry["Key"] for page in pages for entry in page.get("Contents", [])]
+
+
+def read_tree(directory: Path) -> dict[str, bytes]:
+    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def read_bucket(s3: Any, bucket: str) -> dict[str, bytes]:
+    return {key: read(s3, bucket, key) for key in keys(s3, bucket)}
