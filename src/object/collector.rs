@@ -16,7 +16,9 @@ use crate::message::{
 use crate::ring::PartitionId;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::rc::Rc;
 
 /// Passes per lease, if they are quick.
 const PASSES_PER_LEASE: u64 = 24;
@@ -36,7 +38,12 @@ pub struct Collector<B> {
     usage: RefCell<ObjectUsage>,
     reads: Cell<u64>,
     passes: u64,
+    /// The chunks of the multipart objects seen in this pass. Each stripe of one would otherwise read its long manifest again.
+    layouts: RefCell<BTreeMap<ObjectId, UsedChunks>>,
 }
+
+/// The indexes of an object's chunks, sorted.
+type UsedChunks = Rc<[Range<u64>]>;
 
 /// An internal key, and its approximate size.
 type Listed = (Bytes, u64);
@@ -44,7 +51,8 @@ type Listed = (Bytes, u64);
 impl<B: Backend> Collector<B> {
     /// Collects until the future is dropped, and reports after each pass.
     pub async fn run(backend: B, mut report: impl FnMut(ObjectUsage)) {
-        let mut collector = Collector { backend, usage: RefCell::default(), reads: Cell::new(0), passes: 0 };
+        let (usage, reads, passes, layouts) = Default::default();
+        let mut collector = Collector { backend, usage, reads, passes, layouts };
         loop {
             let (pause_ms, lease_ms) = (collector.reads.take() * PAUSE_MS_PER_READ, collector.backend.settings().lease_ms);
             collector.backend.sleep(pause_ms.clamp(lease_ms / PASSES_PER_LEASE, lease_ms * PAUSE_HALF_LEASES_MAX / 2)).await;
@@ -60,6 +68,7 @@ impl<B: Backend> Collector<B> {
                     collector.reset_usage(counted);
                 }
             }
+            collector.layouts.get_mut().clear();
             collector.passes += 1;
             report(*collector.usage.get_mut());
         }
@@ -142,9 +151,9 @@ impl<B: Backend> Collector<B> {
         };
         let mut unused = Vec::new();
         if let Some(Record::Published(key)) = &record
-            && let Some(manifest) = self.manifest(id, key.clone()).await
+            && let Some(used) = self.used_chunks(id, key).await
         {
-            unused = unused_chunks(&manifest, chunks);
+            unused = unused_chunks(&used, chunks);
             mutant!(UnusedPartsKept, unused.clear());
             self.delete(&unused).await;
         }
@@ -166,6 +175,19 @@ impl<B: Backend> Collector<B> {
         if has_ended {
             self.delete(pages).await;
         }
+    }
+
+    async fn used_chunks(&self, id: ObjectId, key: &Bytes) -> Option<UsedChunks> {
+        if let Some(used) = self.layouts.borrow().get(&id) {
+            return Some(used.clone());
+        }
+        let mut used: Vec<Range<u64>> = self.manifest(id, key.clone()).await?.chunk_ranges().collect();
+        used.sort_unstable_by_key(|indexes| indexes.start);
+        let used = UsedChunks::from(used);
+        if used.len() > 1 {
+            self.layouts.borrow_mut().insert(id, used.clone());
+        }
+        Some(used)
     }
 
     /// The object's manifest, if one replica of its key has it. All manifests with one id have the same extents.
@@ -223,9 +245,7 @@ fn bytes_of(keys: &[Listed]) -> u64 {
 }
 
 /// The chunks outside every extent, which belong to parts that were replaced, left out or never finished.
-fn unused_chunks(manifest: &Manifest, chunks: &[Listed]) -> Vec<Listed> {
-    let mut used: Vec<Range<u64>> = manifest.chunk_ranges().collect();
-    used.sort_unstable_by_key(|indexes| indexes.start);
+fn unused_chunks(used: &[Range<u64>], chunks: &[Listed]) -> Vec<Listed> {
     let is_used =
         |index: u64| used.get(used.partition_point(|indexes| indexes.end <= index)).is_some_and(|next| next.start <= index);
     let is_unused = |key: &[u8]| matches!(InternalKey::parse(key), Some(InternalKey::Chunk(_, index)) if !is_used(index.into()));
