@@ -5,6 +5,7 @@ use super::response::set_header;
 use super::signature::unix_ms;
 use super::xml::Xml;
 use crate::ops::s3::{Algorithm, Checksum, ChecksumKind, Code, Configuration, Error, Expected, Headers, Preconditions};
+use axum::http::HeaderValue;
 use axum::response::Response;
 use std::collections::BTreeMap;
 
@@ -12,8 +13,11 @@ const KINDS: [(&str, ChecksumKind); 2] = [("FULL_OBJECT", ChecksumKind::FullObje
 
 /// Takes the headers that are stored with a new object, and a canned ACL that agrees with the bucket.
 pub(super) fn take_stored(request: &mut Request, bucket: &Configuration) -> Result<Headers, Error> {
-    if request.headers.get("x-amz-acl").is_some_and(|acl| acl == "public-read") && bucket.is_publicly_readable(&request.name) {
-        request.headers.remove("x-amz-acl");
+    match request.headers.get("x-amz-acl").map(HeaderValue::as_bytes) {
+        Some(b"public-read") if bucket.is_publicly_readable(&request.name) => drop(request.headers.remove("x-amz-acl")),
+        // A policy overrides an object's ACL on Amazon S3 too, but a bucket's ACL does not.
+        Some(b"private") if bucket.is_public => return Err(unsupported("a private object in a bucket with the ACL public-read")),
+        _ => {}
     }
     let names: Vec<String> = request.headers.keys().map(|name| name.to_string()).filter(|name| Headers::is_stored(name)).collect();
     let mut stored = BTreeMap::new();

@@ -82,6 +82,11 @@ pub(super) fn authenticate<T>(
         None if presigned[1] => (Some(signature_v2::verify(request, now_ms, secrets)?), None),
         None => (None, None),
     };
+    // The SDK for JavaScript presigns the checksum of the empty body that it has at that time, whatever is uploaded later.
+    if request.parameter("x-amz-checksum-crc32") == Some("AAAAAA==") {
+        request.take_parameter("x-amz-checksum-crc32");
+        request.take_parameter("x-amz-sdk-checksum-algorithm");
+    }
     request.hoist(|name| name.starts_with("x-amz-"))?;
     for name in SIGNATURE_HEADERS.into_iter().chain([CONTENT_HASH]) {
         request.headers.remove(name);

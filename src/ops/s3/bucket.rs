@@ -197,9 +197,10 @@ impl<B: S3Backend> Bucket<B> {
     /// Applies a change that is safe to repeat. Returns the version that it wrote, if any.
     async fn update(&self, change: impl Fn(&mut Configuration)) -> Result<Option<ETag>, Error> {
         let mut attempts = Attempts::new(UPDATE_ATTEMPTS, Backoff::ProportionalUpTo(CACHE_TIME));
-        let mut error = Code::SlowDown.because(format!("other requests keep changing the bucket {}; try again", self.name));
+        let mut unknown = None;
         while attempts.next(self.backend.runtime()).await {
-            let stored = read(&self.backend, &self.name, Consistency::Linearizable).await?;
+            let stored = read(&self.backend, &self.name, Consistency::Linearizable).await;
+            let stored = stored.map_err(|error| unknown.take().unwrap_or(error))?;
             let (stored, version) = stored.ok_or_else(|| no_such_bucket(&self.name))?;
             let mut changed = stored.clone();
             change(&mut changed);
@@ -210,11 +211,11 @@ impl<B: S3Backend> Bucket<B> {
             match swap(&self.backend, &self.name, unchanged(Some(version)), Some(&changed)).await {
                 Ok(Verdict::Applied { etag, .. }) => return Ok(etag),
                 Ok(Verdict::ConditionFailed { .. }) => {}
-                Err(unknown) if unknown.code == Code::InternalError => error = unknown,
-                Err(error) => return Err(error),
+                Err(error) if error.code == Code::InternalError => unknown = Some(error),
+                Err(error) => return Err(unknown.unwrap_or(error)),
             }
         }
-        Err(error)
+        Err(unknown.unwrap_or_else(|| Code::SlowDown.because("other requests keep changing the bucket; try again")))
     }
 }
 
