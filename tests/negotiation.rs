@@ -8,7 +8,7 @@ use henge::membership::{AdminReply, AdminRequest, Command, Consent, Proposal, Ri
 use henge::message::{FailureKind, Forward, KeyOperation, Message, OperationId, Reply, Request, Transaction};
 use henge::wire::{self, Hello, RefusalCode, Role, Versions, WireError};
 
-fn frame(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> BytesMut {
+pub fn frame(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> BytesMut {
     let mut out = BytesMut::new();
     encode(&mut out).unwrap();
     out
@@ -21,14 +21,14 @@ async fn dial(peer: &Peer, hello: &Hello, max: u16) -> RawConnection {
 }
 
 /// A client connection of the given version, and the peer's hello.
-async fn client(peer: &Peer, protocol: u16) -> (RawConnection, Hello) {
+pub async fn client(peer: &Peer, protocol: u16) -> (RawConnection, Hello) {
     let mut raw =
         dial(peer, &Hello { versions: Versions::OURS, has_secret: false, nonce: [7; 16], role: Role::Client }, protocol).await;
     let hello = wire::decode_hello(&raw.frame().await.unwrap()).unwrap();
     (raw, hello)
 }
 
-async fn call(raw: &mut RawConnection, frame: &[u8]) -> Reply {
+pub async fn call(raw: &mut RawConnection, frame: &[u8]) -> Reply {
     raw.send(frame).await;
     wire::decode_reply(&raw.frame().await.expect("a response")).unwrap()
 }

@@ -11,7 +11,7 @@ const SECURITY: &str = include_str!("../docs/security.md");
 fn has_required_tool(step: &Step) -> bool {
     step.command
         .split(' ')
-        .filter(|word| ["curl", "redis-cli"].contains(word))
+        .filter(|word| ["aws", "curl", "redis-cli"].contains(word))
         .all(|program| tools::available(program, &["--version"]))
 }
 
@@ -74,7 +74,9 @@ async fn run_tour(name: &str, page: &str, flags: &[&str]) {
     let skipped: BTreeSet<usize> = steps.iter().filter(|step| !has_required_tool(step)).map(|step| step.block).collect();
     steps.retain(|step| !skipped.contains(&step.block));
     steps.iter_mut().for_each(|step| step.command = with_test_ports(&step.command, base_port));
-    let results = console::run(&format!("export HENGE_PEER=127.0.0.1:{}", base_port + 1), &steps, folder.path()).await;
+    let aws = "AWS_EC2_METADATA_DISABLED=true AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null";
+    let setup = format!("unset AWS_PROFILE AWS_SESSION_TOKEN; export {aws} HENGE_PEER=127.0.0.1:{}", base_port + 1);
+    let results = console::run(&setup, &steps, folder.path()).await;
     for (expected, actual) in steps.iter().zip(results) {
         // The output of `why` is too long to show in full.
         if !expected.command.starts_with("henge why") {

@@ -128,3 +128,23 @@ fn renewal_is_due_a_month_ahead_or_in_the_last_fifth() {
         [false, true, false, true, true]
     );
 }
+
+#[test]
+fn an_s3_secret_travels_with_its_token_and_is_no_token_itself() {
+    let (mut table, secret) = (TokenTable::default(), S3Secret::generate([1, 2]));
+    table.create(1, record("before", "1")).unwrap();
+    for _ in 0..2 {
+        table.create_with_secret(1, record("app", "2"), Some(secret)).unwrap();
+    }
+    assert!(table.create(1, record("app", "2")).is_err());
+    // The other side of a network partition has created the same name.
+    let mut other = TokenTable::default();
+    other.create(2, record("app", "3")).unwrap();
+    let mut table = TokenTable::decode(&merged(&table, &other).encode()).unwrap().unwrap();
+    let listed: Vec<_> = table.with_secrets().map(|(record, secret)| (record.clone(), secret)).collect();
+    assert_eq!(listed, [(record("before", "1"), None), (record("app", "2"), Some(secret)), (record("app", "3"), None)]);
+
+    table.revoke("app");
+    table.create(1, record("app", "4")).unwrap();
+    assert_eq!(table.with_secrets().map(|(_, secret)| secret).collect::<Vec<_>>(), [None, None]);
+}

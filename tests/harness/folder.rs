@@ -63,7 +63,7 @@ pub fn free_ports(count: u16) -> u16 {
     panic!("no {count} consecutive free ports between {PORT_RANGE_START} and {PORT_RANGE_END}");
 }
 
-/// A base port for `henge up`. Also reserves the HTTP and RESP ports, which another test could take while a peer is down.
+/// A base port for `henge up`. Also reserves the ports of the frontends, which another test could take while a peer is down.
 pub fn free_base_port(peers: u16) -> u16 {
-    free_ports(201 + peers)
+    free_ports(301 + peers)
 }

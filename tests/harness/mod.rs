@@ -9,6 +9,7 @@ pub mod fixture;
 pub mod folder;
 pub mod peer;
 pub mod process;
+pub mod s3;
 pub mod tools;
 pub mod values;
 

@@ -1,7 +1,8 @@
-//! A blocking TLS client for all three protocols. It uses rustls directly, and so can present what henge's own client would not.
+//! A blocking TLS client for all protocols. It uses rustls directly, and so can present what henge's own client would not.
 
 use super::Site;
 use crate::harness::TIMEOUT;
+use crate::harness::s3::{Credentials, Request};
 use crate::resp_client::encoded;
 use bytes::BytesMut;
 use henge::auth::{AccessReply, Token};
@@ -23,6 +24,7 @@ pub enum Frontend {
     Native,
     Http,
     Resp,
+    S3,
 }
 
 /// How a request was refused, with the explanation.
@@ -43,6 +45,7 @@ impl From<io::Error> for Refusal {
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub token: Option<String>,
+    pub s3: Option<Credentials>,
     /// Without `.pem` or `.key`.
     pub certificate: Option<&'static str>,
     pub ca: &'static str,
@@ -55,6 +58,7 @@ impl Default for Identity {
     fn default() -> Identity {
         Identity {
             token: None,
+            s3: None,
             certificate: None,
             ca: "tls/ca.pem",
             host: "localhost",
@@ -79,7 +83,7 @@ impl TimeProvider for Identity {
 pub struct Connection {
     pub stream: BufReader<StreamOwned<ClientConnection, TcpStream>>,
     frontend: Frontend,
-    token: Option<String>,
+    identity: Identity,
 }
 
 pub fn frame(encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Vec<u8> {
@@ -108,12 +112,13 @@ impl Connection {
             Frontend::Native => site.peers[index].address.clone(),
             Frontend::Http => site.frontend(index, "--http"),
             Frontend::Resp => site.frontend(index, "--resp"),
+            Frontend::S3 => site.frontend(index, "--s3"),
         });
         let socket = socket.unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).and(socket.set_nodelay(true)).unwrap();
         let tls = ClientConnection::new(Arc::new(config), ServerName::try_from(identity.host).unwrap()).unwrap();
         let mut connection =
-            Connection { stream: BufReader::new(StreamOwned::new(tls, socket)), frontend, token: identity.token.clone() };
+            Connection { stream: BufReader::new(StreamOwned::new(tls, socket)), frontend, identity: identity.clone() };
         match (frontend, &identity.token) {
             (Frontend::Native, token) => {
                 let hello =
@@ -130,7 +135,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends a request and returns the response: a whole frame, an HTTP body, or a RESP reply. HTTP requests get the token.
+    /// Sends a request and returns the response: a whole frame, an HTTP body, or a RESP reply. HTTP requests get the token, and
+    /// S3 requests, which are written as `METHOD TARGET[ HEADER:VALUE]` and a body on the next line, get a signature.
     pub fn call(&mut self, request: &[u8]) -> Result<Vec<u8>, Refusal> {
         self.send(request)?;
         self.receive(request)
@@ -139,16 +145,24 @@ impl Connection {
     pub fn receive(&mut self, request: &[u8]) -> Result<Vec<u8>, Refusal> {
         match self.frontend {
             Frontend::Native => self.native_response(),
-            Frontend::Http => self.http_response(request.starts_with(b"HEAD")),
+            Frontend::Http | Frontend::S3 => self.http_response(request.starts_with(b"HEAD")),
             Frontend::Resp => self.resp_response(),
         }
     }
 
     pub fn send(&mut self, request: &[u8]) -> io::Result<()> {
         let mut request = request.to_vec();
-        if let (Frontend::Http, Some(token)) = (self.frontend, &self.token) {
+        if let (Frontend::Http, Some(token)) = (self.frontend, &self.identity.token) {
             let line_end = request.iter().position(|byte| *byte == b'\n').unwrap() + 1;
             request.splice(line_end..line_end, format!("Authorization: Bearer {token}\r\n").bytes());
+        }
+        if self.frontend == Frontend::S3 {
+            let (head, body) = str::from_utf8(&request).unwrap().split_once('\n').unwrap();
+            let words: Vec<&str> = head.split(' ').collect();
+            let headers = words[2..].iter().map(|header| header.split_once(':').unwrap());
+            let unsigned =
+                headers.fold(Request::new(&words[..2].join(" ")).body(body), |request, (name, value)| request.header(name, value));
+            request = self.identity.s3.iter().fold(unsigned, Request::signed).encode();
         }
         self.stream.get_mut().write_all(&request)
     }
@@ -176,6 +190,9 @@ impl Connection {
         let explanation = if is_head { "token (HEAD has no body)".into() } else { String::from_utf8_lossy(&body).into_owned() };
         match &head[9..12] {
             "401" => Err(Refusal::Unauthenticated(explanation)),
+            "403" if self.frontend == Frontend::S3 && !explanation.contains("may not") => {
+                Err(Refusal::Unauthenticated(explanation))
+            }
             "403" => Err(Refusal::Denied(explanation)),
             _ => Ok(body),
         }

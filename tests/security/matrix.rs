@@ -4,6 +4,7 @@ use super::connection::{Connection, Frontend, Identity, Refusal, frame, parse};
 use super::operations::{self, Need, Operation};
 use super::{Site, expire_at, succeeds};
 use crate::harness::assert_contains;
+use crate::harness::s3::Credentials;
 use crate::resp_client::encoded;
 use henge::membership::{AdminReply, AdminRequest};
 use henge::message::{Reply, Request};
@@ -12,7 +13,10 @@ use henge::wire::{self, Role};
 use std::time::{Duration, SystemTime};
 
 fn attempt(site: &Site, operation: &Operation, identity: &Identity) -> Result<Vec<u8>, Refusal> {
-    Connection::open(site, 1, operation.frontend, identity)?.call(&operation.request)
+    let response = Connection::open(site, 1, operation.frontend, identity)?.call(&operation.request)?;
+    // A batch delete reports on each key.
+    let text = String::from_utf8_lossy(&response).into_owned();
+    if text.contains("<Code>AccessDenied<") { Err(Refusal::Denied(text)) } else { Ok(response) }
 }
 
 #[track_caller]
@@ -21,6 +25,7 @@ fn assert_refused(result: Result<Vec<u8>, Refusal>, expected: &Refusal, operatio
         (Err(Refusal::Tls(text)), Refusal::Tls(part))
         | (Err(Refusal::Unauthenticated(text)), Refusal::Unauthenticated(part))
         | (Err(Refusal::Denied(text)), Refusal::Denied(part)) => text.to_lowercase().contains(part) || text.contains("HEAD"),
+        (Err(Refusal::Unauthenticated(text)), Refusal::Denied(_)) => operation.frontend == Frontend::S3 && text.contains("HEAD"),
         _ => false,
     };
     let (request, result) = (operation.request.escape_ascii(), result.map(|reply| reply.escape_ascii().to_string()));
@@ -55,15 +60,22 @@ async fn every_operation_is_refused_with_every_bad_credential_and_allowed_with_t
     }
     site.token("spare", "--rights read").await;
     // Each token, and the needs that it meets.
+    let (both, own) = ("--prefix both: --prefix both/", "--prefix a: --prefix aaa/ --prefix new/");
     let tokens = [
-        (site.token("elsewhere", "--rights write --prefix both: --prefix a:k:").await, vec![Need::AnyToken]),
-        (site.token("reader", "--rights read --prefix both: --prefix a:").await, vec![Need::AnyToken, Need::Read]),
-        (site.token("auditor", "--rights read").await, vec![Need::AnyToken, Need::Read, Need::ReadAll]),
-        (site.token("writer", "--rights write --prefix both: --prefix a:").await, vec![Need::AnyToken, Need::Read, Need::Write]),
-        (site.token("app", "--rights write").await, vec![Need::AnyToken, Need::Read, Need::ReadAll, Need::Write]),
-        (admin.token.clone().unwrap(), vec![Need::AnyToken, Need::Read, Need::ReadAll, Need::Write, Need::Admin]),
+        (site.identity("elsewhere", &format!("--rights write {both} --prefix a:k: --prefix aaaa/")).await, vec![Need::AnyToken]),
+        (site.identity("reader", &format!("--rights read {both} {own}")).await, vec![Need::AnyToken, Need::Read]),
+        (site.identity("auditor", "--rights read").await, vec![Need::AnyToken, Need::Read, Need::ReadAll]),
+        (site.identity("writer", &format!("--rights write {both} {own}")).await, vec![Need::AnyToken, Need::Read, Need::Write]),
+        (site.identity("app", "--rights write").await, vec![Need::AnyToken, Need::Read, Need::ReadAll, Need::Write]),
+        (admin.clone(), vec![Need::AnyToken, Need::Read, Need::ReadAll, Need::Write, Need::Admin]),
     ];
-    let revoked = Identity::of(&site.token("revoked", "--rights admin").await);
+    let mut s3 = Connection::open(&site, 1, Frontend::S3, &tokens[4].0).unwrap();
+    for request in ["PUT /aaa\n", "PUT /both\n", "PUT /aaa/k\n5", "PUT /both/k\n5"] {
+        assert_eq!(s3.call(request.as_bytes()), Ok(Vec::new()), "{request}");
+    }
+    let stolen = Connection::open(&site, 1, Frontend::S3, &tokens[0].0).unwrap().call(b"PUT /both/k x-amz-copy-source:aaa/k\n");
+    assert!(matches!(&stolen, Err(Refusal::Denied(text)) if text.contains("may not read")), "{stolen:?}");
+    let revoked = site.identity("revoked", "--rights admin").await;
     succeeds(site.as_token("admin", 0, "token revoke revoked").await);
     std::fs::write(site.path("wrong.token"), format!("henge_{}", "5".repeat(64))).unwrap();
     site.issue("expired", "localhost", expire_at(SystemTime::now() - Duration::from_secs(60)));
@@ -83,11 +95,23 @@ async fn every_operation_is_refused_with_every_bad_credential_and_allowed_with_t
             refusals.push((Identity { certificate: Some("other-tls/peer"), ..Identity::default() }, tls("unknownca")));
         }
         if operation.need > Need::Nothing {
-            refusals.push((Identity::default(), missing));
-            refusals.push((Identity::of(&site.read("wrong.token")), unauthenticated("revoked")));
+            if operation.frontend == Frontend::S3 {
+                let signing = |access_key: &str, secret| Identity {
+                    s3: Some(Credentials { access_key: access_key.into(), secret }),
+                    ..admin.clone()
+                };
+                refusals.push((Identity::default(), Refusal::Denied("without credentials".into())));
+                refusals.push((signing("app", site.read("reader.secret")), unauthenticated("signature is wrong")));
+                refusals.push((signing("app", site.read("app.token")), unauthenticated("signature is wrong")));
+                refusals.push((signing("admin", site.read("admin.token")), unauthenticated("unknown")));
+            } else {
+                refusals.push((Identity::default(), missing));
+                refusals.push((Identity::of(&site.read("wrong.token")), unauthenticated("revoked")));
+                refusals.push((Identity::of(&site.read("app.secret")), unauthenticated("revoked")));
+            }
             refusals.push((revoked.clone(), unauthenticated("revoked")));
             let narrow = tokens.iter().filter(|(_, needs)| !needs.contains(&operation.need));
-            refusals.extend(narrow.map(|(token, _)| (Identity::of(token), Refusal::Denied("may not".into()))));
+            refusals.extend(narrow.map(|(identity, _)| (identity.clone(), Refusal::Denied("may not".into()))));
         }
         for (identity, expected) in refusals {
             assert_refused(attempt(&site, operation, &identity), &expected, operation);
@@ -98,7 +122,7 @@ async fn every_operation_is_refused_with_every_bad_credential_and_allowed_with_t
     for operation in &table {
         let identity = match (operation.need, tokens.iter().find(|(_, needs)| needs.contains(&operation.need))) {
             (Need::Nothing, _) => Identity::default(),
-            (_, Some((token, _))) => Identity::of(token),
+            (_, Some((identity, _))) => identity.clone(),
             (_, None) => Identity { certificate: Some("tls/peer"), ..Identity::default() },
         };
         if let Err(refusal) = attempt(&site, operation, &identity) {
@@ -119,7 +143,7 @@ async fn revocation_denies_every_operation_on_open_connections_and_then_closes_t
     let site = Site::formed("security-revocation", 2).await;
     std::fs::write(site.path("large"), vec![7; 32 << 20]).unwrap();
     succeeds(site.as_token("admin", 0, &format!("put a:large -f {}", site.path("large"))).await);
-    let identity = Identity::of(&site.token("doomed", "--rights admin").await);
+    let identity = site.identity("doomed", "--rights admin").await;
     let open = |frontend| Connection::open(&site, 1, frontend, &identity).unwrap();
     let table: Vec<_> =
         operations::all().into_iter().filter(|operation| operation.need > Need::Nothing && operation.name != "hello").collect();
@@ -133,7 +157,8 @@ async fn revocation_denies_every_operation_on_open_connections_and_then_closes_t
     // Sent before any is read, since the connections close after a few seconds.
     table.iter().zip(&mut connections).for_each(|(operation, connection)| connection.send(&operation.request).unwrap());
     for (operation, connection) in table.iter().zip(&mut connections) {
-        let refusal = if operation.frontend == Frontend::Http { Refusal::Unauthenticated } else { Refusal::Denied };
+        let refusal =
+            if matches!(operation.frontend, Frontend::Http | Frontend::S3) { Refusal::Unauthenticated } else { Refusal::Denied };
         assert_refused(connection.receive(&operation.request), &refusal("revoked".into()), operation);
     }
     assert!(download.drain() < 32 << 20);

@@ -10,7 +10,9 @@ mod rollout;
 mod tokens;
 
 use crate::harness::process::CommandOutput;
+use crate::harness::s3::Credentials;
 use crate::harness::{Folder, Peer, free_ports, henge, until};
+use connection::Identity;
 use rcgen::{CertificateParams, Issuer, KeyPair};
 use serde_json::Value;
 use std::path::Path;
@@ -24,7 +26,7 @@ struct Site {
 }
 
 impl Site {
-    /// Unstarted peers that require TLS, with both frontends.
+    /// Unstarted peers that require TLS, with all frontends.
     async fn new(name: &str, count: usize) -> Site {
         let mut site = Site { peers: Vec::new(), folder: Folder::new(name) };
         for dir in ["tls", "other-tls"] {
@@ -32,8 +34,10 @@ impl Site {
         }
         for number in 0..count {
             let mut peer = Peer::new(site.folder.path(), &format!("peer-{number}"));
-            peer.arguments =
-                ["--http", "--resp"].iter().flat_map(|flag| [flag.to_string(), format!("127.0.0.1:{}", free_ports(1))]).collect();
+            peer.arguments = ["--http", "--resp", "--s3"]
+                .iter()
+                .flat_map(|flag| [flag.to_string(), format!("127.0.0.1:{}", free_ports(1))])
+                .collect();
             peer.arguments.extend(site.peer_flags());
             site.peers.push(peer);
         }
@@ -87,7 +91,7 @@ impl Site {
         std::fs::read_to_string(self.path(name)).unwrap()
     }
 
-    /// The address of a peer's `--http` or `--resp`.
+    /// The address of a peer's `--http`, `--resp` or `--s3`.
     fn frontend(&self, index: usize, flag: &str) -> String {
         self.peers[index].arguments.iter().skip_while(|argument| *argument != flag).nth(1).unwrap().clone()
     }
@@ -117,6 +121,16 @@ impl Site {
         let file = format!("{name}.token");
         succeeds(self.as_token("admin", 0, &format!("token create {name} {flags} -o {}", self.path(&file))).await);
         self.read(&file).trim().to_string()
+    }
+
+    /// Like `token`, for one that also has an S3 secret.
+    async fn identity(&self, name: &str, flags: &str) -> Identity {
+        let created = succeeds(self.as_token("admin", 0, &format!("token create {name} {flags} --s3 --json")).await);
+        let [token, access_key, secret] = ["token", "access_key_id", "secret_access_key"]
+            .map(|field| json_lines(&created.stdout)[0][field].as_str().unwrap().to_string());
+        std::fs::write(self.path(&format!("{name}.token")), &token).unwrap();
+        std::fs::write(self.path(&format!("{name}.secret")), &secret).unwrap();
+        Identity { s3: Some(Credentials { access_key, secret }), ..Identity::of(&token) }
     }
 
     /// Writes `tls/NAME.pem` and `tls/NAME.key`: a certificate from the cluster's CA, as `change` leaves it.

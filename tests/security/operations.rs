@@ -1,10 +1,11 @@
-//! Every operation of every frontend, with the rights that it needs. Data operations touch only keys that start with `a:`.
+//! Every operation of every frontend, with the rights that it needs. Data operations touch only keys that start with `a:`,
+//! or that are in the buckets `aaa` and `new`.
 
 use super::connection::{Frontend, frame, parse};
 use crate::harness::values::{bytes, get, put};
 use crate::resp_client::encoded;
 use bytes::Bytes;
-use henge::auth::{AccessRequest, Grant, Rights, TokenHash, TokenRecord};
+use henge::auth::{AccessRequest, Grant, Rights, S3Secret, TokenHash, TokenRecord};
 use henge::membership::{AdminRequest, Command, Consent, Proposal};
 use henge::message::{Body, Expire, Expiry, Form, KeyOperation, List, Mutation, Quorum, Remove, Request, Transaction, Update, Why};
 use henge::ring::{Change, ClusterId};
@@ -99,6 +100,49 @@ const RESP: &[(Need, &str)] = &[
     (Need::Write, "getdel a:k, delex a:k, delifeq a:k 1, del both:k a:k, unlink both:k a:k"),
 ];
 
+/// The method and subresource, and the request. `UPLOAD` stands for an id. The bucket `both` is open to every token.
+const S3: &[(Need, &str, &str)] = &[
+    (Need::AnyToken, "GET ", "GET /\n"),
+    (Need::Read, "GET ", "GET /aaa\n"),
+    (Need::Read, "GET ", "GET /aaa?list-type=2\n"),
+    (Need::Read, "GET ", "GET /aaa/k\n"),
+    (Need::Read, "HEAD ", "HEAD /aaa\n"),
+    (Need::Read, "HEAD ", "HEAD /aaa/k\n"),
+    (Need::Read, "GET versions", "GET /aaa?versions=\n"),
+    (Need::Read, "GET uploads", "GET /aaa?uploads=\n"),
+    (Need::Read, "GET location", "GET /aaa?location=\n"),
+    (Need::Read, "GET acl", "GET /aaa?acl=\n"),
+    (Need::Read, "GET acl", "GET /aaa/k?acl=\n"),
+    (Need::Read, "GET tagging", "GET /aaa/k?tagging=\n"),
+    (Need::Read, "GET policy", "GET /aaa?policy=\n"),
+    (Need::Read, "GET cors", "GET /aaa?cors=\n"),
+    (Need::Write, "PUT ", "PUT /aaa/copy x-amz-copy-source:both/k\n"),
+    (Need::Write, "PUT ", "PUT /aaa/k x-amz-copy-source:aaa/k x-amz-metadata-directive:REPLACE\n"),
+    (Need::Write, "PUT ", "PUT /aaa/k\nx"),
+    (Need::Write, "PUT ", "PUT /aaa/k if-match:*\nx"),
+    (Need::Write, "PUT ", "PUT /aaa/large expect:100-continue content-length:9000000\n"),
+    (Need::Write, "POST uploads", "POST /aaa/k?uploads=\n"),
+    (Need::Write, "PUT uploadId", "PUT /aaa/k?uploadId=UPLOAD&partNumber=1\nx"),
+    (Need::Write, "PUT uploadId", "PUT /aaa/k?uploadId=UPLOAD&partNumber=1 x-amz-copy-source:both/k\n"),
+    (Need::Write, "GET uploadId", "GET /aaa/k?uploadId=UPLOAD\n"),
+    (Need::Write, "POST uploadId", "POST /aaa/k?uploadId=UPLOAD\n<CompleteMultipartUpload/>"),
+    (Need::Write, "DELETE uploadId", "DELETE /aaa/k?uploadId=UPLOAD\n"),
+    (Need::Write, "POST delete", "POST /aaa?delete=\n<Delete><Object><Key>k</Key></Object></Delete>"),
+    (Need::Write, "DELETE ", "DELETE /aaa/k\n"),
+    (Need::Write, "PUT acl", "PUT /aaa?acl= x-amz-acl:public-read\n"),
+    (Need::Write, "PUT policy", "PUT /aaa?policy=\n{\"Statement\":[]}"),
+    (Need::Write, "DELETE policy", "DELETE /aaa?policy=\n"),
+    (
+        Need::Write,
+        "PUT cors",
+        "PUT /aaa?cors=\n<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>\
+         </CORSConfiguration>",
+    ),
+    (Need::Write, "DELETE cors", "DELETE /aaa?cors=\n"),
+    (Need::Write, "PUT ", "PUT /new\n"),
+    (Need::Write, "DELETE ", "DELETE /aaa\n"),
+];
+
 /// Messages that are not operations: they authenticate, answer, continue a stream, or travel between peers.
 const NOT_OPERATIONS: &str = "auth, Hello, Proof, Refused, Authenticate, Authenticated, AccessReply, AdminReply, TransactionReply, \
     StreamReply, StreamData, StreamRequest End, Control, Consensus, HttpAddress, TokenSync, PartialFetch, Lock, Heartbeat, \
@@ -123,6 +167,10 @@ pub fn all() -> Vec<Operation> {
         for words in commands.split(", ").map(|command| command.split(' ').collect::<Vec<_>>()) {
             all.push(Operation { frontend: Frontend::Resp, name: words[0].into(), need: *need, request: encoded(&words) });
         }
+    }
+    for (need, name, request) in S3 {
+        let request = request.replace("UPLOAD", &"0".repeat(44)).into();
+        all.push(Operation { frontend: Frontend::S3, name: format!("S3 {name}"), need: *need, request });
     }
     all
 }
@@ -192,7 +240,9 @@ fn native() -> Vec<Operation> {
         admin(Need::Peer, AdminRequest::Exchange(None)),
         access(Need::AnyToken, AccessRequest::Report),
         access(Need::Admin, AccessRequest::List),
-        access(Need::Admin, AccessRequest::Create(record)),
+        access(Need::Admin, AccessRequest::ListWithSecrets),
+        access(Need::Admin, AccessRequest::Create(record.clone())),
+        access(Need::Admin, AccessRequest::CreateWithSecret(record, S3Secret::generate([1, 2]))),
         access(Need::Admin, AccessRequest::Revoke("spare".into())),
     ]
 }
@@ -219,6 +269,9 @@ pub fn missing(table: &[Operation], openapi: &Value, commands: &str) -> Vec<Stri
     let routes = routes.map(|rest| rest.split(['"', '{']).next().unwrap());
     known.extend(routes.filter(|route| paths.keys().all(|path| path.split('{').next() != Some(route))).map(String::from));
     known.extend(commands.lines().filter(|line| !line.starts_with(['*', '$'])).map(String::from));
+    let arms = include_str!("../../src/gateway/s3/routes.rs").lines().filter_map(|line| line.trim().strip_prefix("(\""));
+    let arms = arms.map(|arm| arm.split('"').collect::<Vec<_>>());
+    known.extend(arms.filter(|words| words[1] == ", ").map(|words| format!("S3 {} {}", words[0], words[2])));
     let listed: BTreeSet<&str> = table.iter().map(|operation| operation.name.as_str()).chain(NOT_OPERATIONS.split(", ")).collect();
     known.retain(|name| !listed.contains(name.as_str()));
     known

@@ -1,7 +1,7 @@
-//! Golden bytes of protocol 4.
+//! Golden bytes of protocol 4, and of the requests that 5 adds.
 
 use super::*;
-use crate::auth::{Grant, Rights, SecurityReport, TlsReport, Token, TokenHash, TokenRecord, TokenTable, Validity};
+use crate::auth::{Grant, Rights, S3Secret, SecurityReport, TlsReport, Token, TokenHash, TokenRecord, TokenTable, Validity};
 use crate::wire::extension::tests::assert_golden;
 use crate::wire::{Authenticate, decode_authenticate, decode_authenticated, encode_authenticate, encode_authenticated};
 
@@ -27,6 +27,8 @@ fn access_requests_and_replies_match_the_golden_file() {
         AccessRequest::List,
         AccessRequest::Create(record(Rights::Read)),
         AccessRequest::Revoke("n".into()),
+        AccessRequest::CreateWithSecret(record(Rights::Read), S3Secret::generate([1, 2])),
+        AccessRequest::ListWithSecrets,
     ];
     assert_golden(
         ExtensionKind::AccessRequest,
@@ -50,6 +52,7 @@ fn access_requests_and_replies_match_the_golden_file() {
         AccessReply::Changed { stored: vec!["a".into()], pending: vec!["b".into()] },
         AccessReply::NotFound,
         AccessReply::Refused("no".into()),
+        AccessReply::Names(vec!["n".into()]),
     ];
     assert_golden(ExtensionKind::AccessReply, &replies, |reply, out| encode_access_reply(7, reply, out), decode_access_reply);
 }

@@ -1,0 +1,8 @@
+//! The S3 frontend, on real peers. Stock clients cover ordinary use; the other modules use a raw client.
+
+mod clients;
+mod conditions;
+pub mod contents;
+mod frontends;
+mod refusals;
+mod space;

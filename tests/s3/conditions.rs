@@ -1,0 +1,70 @@
+//! Conditional writes that race at different peers.
+
+use crate::harness::s3::{Request, Response, S3, completion, pattern};
+
+const RACERS: usize = 12;
+
+/// Sends one request from each racer at the same time. Returns the number of the only one that succeeds, and its response.
+fn race(clients: &[S3], request: impl Fn(usize, &S3) -> Request + Sync) -> (usize, Response) {
+    let (start, request) = (&std::sync::Barrier::new(RACERS), &request);
+    let responses: Vec<Response> = std::thread::scope(|scope| {
+        let run = |(racer, s3): (usize, &S3)| {
+            let (request, s3) = (request(racer, s3), s3.clone());
+            scope.spawn(move || (start.wait(), s3.send(request)).1)
+        };
+        let racers: Vec<_> = clients.iter().cycle().take(RACERS).enumerate().map(run).collect();
+        racers.into_iter().map(|racer| racer.join().unwrap()).collect()
+    });
+    let mut outcomes: Vec<String> = responses.iter().map(Response::outcome).collect();
+    outcomes.sort();
+    assert_eq!(outcomes, [vec!["200"], vec!["412 PreconditionFailed"; RACERS - 1]].concat());
+    responses.into_iter().enumerate().find(|(_, response)| response.status == 200).unwrap()
+}
+
+#[tokio::test]
+async fn a_conditional_write_of_any_kind_has_one_winner() {
+    let (cluster, clients) = S3::cluster("s3-races", 3, &[]).await;
+    clients[0].call("PUT /races").ok();
+    for (name, length) in [("inline", 10), ("chunked", 70_000), ("parts", 70_000)] {
+        let (path, mut condition) = (format!("/races/{name}"), ("if-none-match", "*".to_string()));
+        for round in 0..2 {
+            let data = |racer: usize| pattern(length, (round * RACERS + racer) as u8);
+            let (winner, _) = race(&clients, |racer, s3| {
+                let request = if name == "parts" {
+                    let upload = s3.begin_upload(&path, &[]);
+                    completion(&upload, &[s3.upload_part(&upload, 1, &data(racer))])
+                } else {
+                    Request::new(&format!("PUT {path}")).body(data(racer))
+                };
+                request.header(condition.0, &condition.1)
+            });
+            for s3 in &clients {
+                let response = s3.call(&format!("GET {path}"));
+                assert!(response.body == data(winner), "{name}");
+                condition = ("if-match", response.headers["etag"].clone());
+            }
+        }
+        let delete = |etag: &str| clients[1].send(Request::new(&format!("DELETE {path}")).header("if-match", etag)).outcome();
+        assert_eq!(["\"0\"", &condition.1, &condition.1].map(delete), ["412 PreconditionFailed", "204", "404 NoSuchKey"]);
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_write_that_races_with_the_deletion_of_its_bucket_is_kept_or_refused() {
+    let (_cluster, clients) = S3::cluster("s3-bucket-race", 2, &[]).await;
+    for delay_ms in [0, 20, 150, 280, 330] {
+        let bucket = format!("/bucket-{delay_ms}");
+        clients[0].call(&format!("PUT {bucket}")).ok();
+        clients[1].call(&format!("HEAD {bucket}")).ok();
+        let (deleted, written) = std::thread::scope(|scope| {
+            let deletion = scope.spawn(|| clients[0].call(&format!("DELETE {bucket}")));
+            std::thread::sleep(std::time::Duration::from_millis(delay_ms));
+            let written = clients[1].call(&format!("PUT {bucket}/key")).outcome();
+            (deletion.join().unwrap().outcome(), written)
+        });
+        let outcomes = [deleted, written, clients[0].call(&format!("GET {bucket}/key")).outcome()];
+        let allowed = [["409 BucketNotEmpty", "200", "200"], ["204", "404 NoSuchBucket", "404 NoSuchBucket"]];
+        assert!(allowed.iter().any(|allowed| outcomes == *allowed), "{outcomes:?}");
+    }
+}

@@ -1,0 +1,125 @@
+//! S3 objects through the other frontends and through backups, and their values through S3.
+
+use super::contents;
+use crate::harness::s3::{Request, S3, pattern, send};
+use crate::harness::{Cluster, assert_contains, get, henge, until};
+use crate::negotiation;
+use henge::message::{Get, Manifest, Reply, Typed, Value};
+use henge::wire;
+use serde_json::Value as Json;
+use tokio::io::AsyncReadExt;
+
+const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-2/backup.henge");
+
+async fn run(cluster: &Cluster, arguments: &[&str]) -> String {
+    let output = henge(&[&["--peer", &cluster.peers[0].address], arguments].concat()).await;
+    assert_eq!(output.code, Some(0), "{output:?}");
+    output.stdout
+}
+
+async fn run_json(cluster: &Cluster, arguments: &[&str]) -> Json {
+    serde_json::from_str(&run(cluster, &[arguments, &["--json"]].concat()).await).unwrap()
+}
+
+#[tokio::test]
+async fn objects_are_ordinary_values_for_http_and_the_rust_client() {
+    let (cluster, clients) = S3::cluster("s3-visible", 3, &[]).await;
+    contents::write(&clients[0]);
+    let db = henge::connect(&cluster.peers[2].address).await.unwrap();
+    for (name, data, _) in contents::objects() {
+        let response = send(&cluster.peers[1].arguments[3], Request::new(&format!("GET /kv/kept/{name}"))).ok();
+        assert!(response.body == data && response.headers["content-type"] == "text/csv", "{name}");
+        assert_eq!(response.headers.contains_key("henge-checksum"), name == "chunked");
+        let mut read = Vec::new();
+        db.get_stream(format!("kept/{name}")).await.unwrap().unwrap().read_to_end(&mut read).await.unwrap();
+        assert!(read == data, "{name}");
+    }
+    assert_eq!(db.get("kept/inline").await.unwrap().unwrap(), "123456789");
+
+    // A TTL keeps the attributes, and then removes the object.
+    run(&cluster, &["expire", "kept/inline", "1h"]).await;
+    run(&cluster, &["expire", "kept/parts", "1h"]).await;
+    contents::assert(&clients[1]);
+    run(&cluster, &["expire", "kept/parts", "1ms"]).await;
+    until("the expiry", async || (clients[2].call("GET /kept").fields("Key") == ["chunked", "empty", "inline"]).then_some(()))
+        .await;
+}
+
+#[tokio::test]
+async fn values_of_other_frontends_are_objects() {
+    let (cluster, clients) = S3::cluster("s3-foreign", 1, &[]).await;
+    let (s3, http) = (&clients[0], &cluster.peers[0].arguments[3]);
+    s3.call("PUT /mixed").ok();
+    let started = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
+    let large = pattern(2 << 20, 4);
+    send(http, Request::new("PUT /kv/mixed/large").header("content-type", "image/png").body(&large[..])).ok();
+    run(&cluster, &["put", "mixed/siblings", r#"{"v":0}"#]).await;
+    let context = run(&cluster, &["get", "mixed/siblings", "--print-context"]).await;
+    for value in [r#"{"v":1}"#, r#"{"v":2}"#] {
+        run(&cluster, &["put", "mixed/siblings", value, "--context", context.lines().last().unwrap()]).await;
+    }
+    let listing = s3.call("GET /mixed");
+    assert_eq!(listing.fields("Size"), ["2097152", "7"]);
+    assert!(listing.fields("LastModified").iter().all(|time| *time >= started), "{listing:?}");
+    let response = s3.call("GET /mixed/large");
+    assert!(response.body == large && response.headers["content-type"] == "image/png");
+    let response = s3.call("GET /mixed/siblings");
+    assert_eq!((&response.body[..], &response.headers["etag"]), (&br#"{"v":2}"#[..], &listing.fields("ETag")[1]));
+    assert!(response.headers["etag"].ends_with("-1\""), "clients would take it for an MD5");
+
+    s3.send(Request::new("PUT /mixed/siblings").header("if-match", &response.headers["etag"]).body("resolved")).ok();
+    assert_eq!(run(&cluster, &["get", "mixed/siblings"]).await, "resolved");
+}
+
+#[tokio::test]
+async fn a_client_of_protocol_4_sees_no_attributes_and_cannot_back_them_up() {
+    let (cluster, clients) = S3::cluster("s3-older-client", 1, &[]).await;
+    contents::write(&clients[0]);
+    let (mut raw, _) = negotiation::client(&cluster.peers[0], 4).await;
+    let mut read = async |get: Get| {
+        negotiation::call(&mut raw, &negotiation::frame(|out| wire::encode_request(1, &henge::message::Request::Get(get), out)))
+            .await
+    };
+    let Reply::Found(inline) = read(get("kept/inline")).await else { panic!("not found") };
+    assert_eq!(inline.value, Some(Value::Typed(Typed::new("text/csv", b"123456789").unwrap())));
+    let Reply::Found(parts) = read(get("kept/parts")).await else { panic!("not found") };
+    let Some(value @ Value::Typed(typed)) = &parts.value else { panic!("{parts:?}") };
+    // An array of the six fields that 0.2.0 knows.
+    assert_eq!((Manifest::of(value).is_some(), typed.as_packed()[0] < 0x80, typed.bytes()[0]), (true, true, 0x96));
+    let refused = read(Get { path: "\\snapshot:9999".into(), ..get("kept/parts") }).await;
+    assert_contains(&format!("{refused:?}"), &["cannot back up"]);
+}
+
+#[tokio::test]
+async fn online_and_offline_backups_keep_objects_with_their_metadata() {
+    let (mut source, clients) = S3::cluster("s3-backup-source", 1, &[]).await;
+    let [online, offline] = ["online", "offline"].map(|name| source.folder.path().join(name).display().to_string());
+    assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 1);
+    std::fs::remove_file(&online).unwrap();
+    contents::write(&clients[0]);
+    let listing = clients[0].call("GET /kept").body;
+    assert_eq!(run_json(&source, &["backup", &online]).await["backup"]["format"], 2);
+    source.peers[0].stop().await;
+    run(&source, &["backup", &offline, "--from-dir", &source.peers[0].dir.display().to_string()]).await;
+
+    let (target, clients) = S3::cluster("s3-backup-target", 3, &[]).await;
+    assert_eq!(run_json(&target, &["restore", &offline]).await["created"], 5);
+    contents::assert(&clients[1]);
+    assert_eq!(clients[2].call("GET /kept").body, listing);
+    assert_eq!(run_json(&target, &["restore", &online]).await["unchanged"], 5);
+}
+
+#[tokio::test]
+async fn the_backup_fixture_restores() {
+    let (cluster, clients) = S3::cluster("s3-backup-fixture", 1, &[]).await;
+    run(&cluster, &["restore", BACKUP]).await;
+    contents::assert(&clients[0]);
+}
+
+#[tokio::test]
+#[ignore = "overwrites the fixture"]
+async fn generate_fixture() {
+    let (cluster, clients) = S3::cluster("s3-backup-generate", 1, &[]).await;
+    contents::write(&clients[0]);
+    run(&cluster, &["backup", BACKUP]).await;
+}

@@ -1,0 +1,133 @@
+//! Requests that must fail, and change nothing.
+
+use crate::harness::Cluster;
+use crate::harness::s3::{Request, S3, completion, pattern, send, sha256};
+use std::time::{Duration, SystemTime};
+
+async fn bucket_with_one_object(name: &str) -> (Cluster, S3) {
+    let (cluster, mut clients) = S3::cluster(name, 1, &[]).await;
+    clients[0].call("PUT /bucket").ok();
+    clients[0].send(Request::new("PUT /bucket/key").body("old")).ok();
+    (cluster, clients.remove(0))
+}
+
+#[track_caller]
+fn assert_unchanged(s3: &S3) {
+    assert_eq!((s3.call("GET /bucket").fields("Key"), s3.call("GET /bucket/key").body), (vec!["key".to_string()], "old".into()));
+}
+
+#[tokio::test]
+async fn data_that_fails_any_check_is_not_stored() {
+    let (cluster, s3) = bucket_with_one_object("s3-digests").await;
+    for (length, crc32) in [(9, "AwAupQ=="), (600_000, "CVK+Fg==")] {
+        let put = || Request::new("PUT /bucket/key").body(pattern(length, 3));
+        let signed = |name: &str, value: &str| put().header(name, value).signed(&s3.credentials);
+        let chunked = |crc32: &str| put().signed_in_chunks(&s3.credentials, length / 3, &format!("x-amz-checksum-crc32:{crc32}"));
+        let tampered = |find: &[u8], offset: usize| {
+            let mut request = chunked(crc32);
+            let at = request.body.windows(find.len()).position(|window| window == find).unwrap() + offset;
+            request.body[at] = if request.body[at] == b'0' { b'1' } else { b'0' };
+            request
+        };
+        let mut truncated = chunked(crc32);
+        truncated.body.truncate(truncated.body.len() - 250);
+        for (request, expected) in [
+            (signed("content-md5", "AAAAAAAAAAAAAAAAAAAAAA=="), "400 BadDigest"),
+            (signed("content-md5", "AAAA"), "400 InvalidDigest"),
+            (signed("x-amz-checksum-crc32", "AAAAAA=="), "400 BadDigest"),
+            (signed("x-amz-checksum-xxhash3", "AAAAAAAAAAA="), "501 NotImplemented"),
+            (signed("x-amz-content-sha256", &sha256(b"other")), "400 XAmzContentSHA256Mismatch"),
+            (signed("content-length", &(length + 1).to_string()), "400 IncompleteBody"),
+            (signed("content-length", "6000000000"), "400 EntityTooLarge"),
+            (chunked("AAAAAA=="), "400 BadDigest"),
+            (tampered(b"\r\n", 2), "403 SignatureDoesNotMatch"),
+            (tampered(b"crc32:", 6), "403 SignatureDoesNotMatch"),
+            (truncated, "400 IncompleteBody"),
+        ] {
+            let headers = request.headers.clone();
+            assert_eq!(send(&s3.address, request).outcome(), expected, "{length} bytes with {headers:?}");
+            assert_unchanged(&s3);
+        }
+        let with_parameter = |crc32: &str| Request { target: format!("/bucket/key?x-amz-checksum-crc32={crc32}%3D%3D"), ..put() };
+        assert_eq!(["BBBBBA", "AAAAAA"].map(|crc32| s3.send(with_parameter(crc32)).outcome()), ["400 BadDigest", "200"]);
+        send(&s3.address, chunked(crc32)).ok();
+        assert!(s3.call("GET /bucket/key").body == pattern(length, 3));
+        s3.send(Request::new("PUT /bucket/key").body("old")).ok();
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_signature_covers_the_whole_request_and_expires() {
+    let (_cluster, s3) = bucket_with_one_object("s3-signatures").await;
+    let signed = || Request::new("PUT /bucket/key").header("x-amz-meta-a", "1").signed(&s3.credentials);
+    let at = |time| Request { time, ..Request::new("PUT /bucket/key") }.signed(&s3.credentials);
+    for (request, expected) in [
+        (Request { method: "DELETE".into(), ..signed() }, "403 SignatureDoesNotMatch"),
+        (Request { target: "/bucket/other".into(), ..signed() }, "403 SignatureDoesNotMatch"),
+        (Request { target: "/bucket/key?acl=".into(), ..signed() }, "403 SignatureDoesNotMatch"),
+        (signed().header("x-amz-meta-a", "2"), "403 SignatureDoesNotMatch"),
+        (signed().header("host", "other"), "403 SignatureDoesNotMatch"),
+        (signed().header("x-amz-copy-source", "bucket/secret"), "403 AccessDenied"),
+        (signed().header("authorization", "AWS4-HMAC-SHA256 Credential=app"), "400 AuthorizationHeaderMalformed"),
+        (signed().header("authorization", format!("Bearer {}", s3.credentials.secret)), "400 InvalidRequest"),
+        (at(SystemTime::now() - Duration::from_secs(1_000)), "403 RequestTimeTooSkewed"),
+        (at(SystemTime::now() + Duration::from_secs(1_000)), "403 RequestTimeTooSkewed"),
+    ] {
+        assert_eq!(send(&s3.address, request.clone()).outcome(), expected, "{request:?}");
+    }
+    assert_unchanged(&s3);
+}
+
+#[tokio::test]
+async fn nothing_that_would_change_the_result_is_ignored() {
+    let (_cluster, s3) = bucket_with_one_object("s3-unsupported").await;
+    let upload = s3.begin_upload("/bucket/key", &[]);
+    let part = [s3.upload_part(&upload, 1, b"new")];
+    let writes = [
+        Request::new("PUT /bucket/key").body("new"),
+        Request::new("PUT /bucket/copy").header("x-amz-copy-source", "bucket/key"),
+        Request::new("DELETE /bucket/key"),
+        Request::new("POST /bucket?delete=").body("<Delete><Object><Key>key</Key></Object></Delete>"),
+        Request::new("POST /bucket/key?uploads="),
+        Request::new(&format!("PUT {upload}&partNumber=1")),
+        Request::new(&format!("DELETE {upload}")),
+        completion(&upload, &part),
+    ];
+    for request in writes {
+        for (name, value) in [
+            ("x-amz-server-side-encryption", "AES256"),
+            ("x-amz-object-lock-mode", "COMPLIANCE"),
+            ("x-amz-tagging", "a=b"),
+            ("x-amz-acl", "public-read"),
+            ("x-amz-write-offset-bytes", "3"),
+            ("x-amz-expected-bucket-owner", "1"),
+            ("x-amz-not-invented-yet", "1"),
+            ("if-unmodified-since", "Thu, 01 Jan 1970 00:00:00 GMT"),
+            ("if-none-match", "\"0\""),
+            ("content-range", "bytes 0-2/9"),
+        ] {
+            assert_eq!(s3.send(request.clone().header(name, value)).outcome(), "501 NotImplemented", "{name} in {request:?}");
+        }
+        for parameter in ["retention=", "unknown=1", "versionId=1"] {
+            let target = format!("{}{}{parameter}", request.target, if request.target.contains('?') { '&' } else { '?' });
+            assert!([400, 501].contains(&s3.send(Request { target, ..request.clone() }).status), "{parameter} in {request:?}");
+        }
+    }
+    for (object, expected) in
+        [("<Key>key</Key><Size>9</Size>", "400 MalformedXML"), ("<Key>key</Key><ETag>0</ETag>", "200 PreconditionFailed")]
+    {
+        let request = Request::new("POST /bucket?delete=").body(format!("<Delete><Object>{object}</Object></Delete>"));
+        assert_eq!(s3.send(request).outcome(), expected);
+    }
+    let announced = Request::new("POST /bucket?delete=").header("content-length", 5 << 20).header("expect", "100-continue");
+    assert_eq!(s3.send(announced).outcome(), "400 MaxMessageLengthExceeded");
+    assert_eq!(s3.call("GET /bucket/key?response-content-type=a%0D%0Ab%3A%20c").outcome(), "400 InvalidArgument");
+    assert_unchanged(&s3);
+    s3.send(Request::new("PUT /public").header("x-amz-acl", "public-read")).ok();
+    let with_acl = |acl| s3.send(Request::new("PUT /public/key").header("x-amz-acl", acl)).outcome();
+    assert_eq!(["private", "public-read"].map(with_acl), ["501 NotImplemented", "200"]);
+    // An upload belongs to its key.
+    assert_eq!(s3.send(completion(&upload.replace("/key", "/other"), &part)).outcome(), "404 NoSuchUpload");
+    s3.send(completion(&upload, &part)).ok();
+}
