@@ -81,9 +81,7 @@ def create_bucket(node: Node) -> Endpoint:
     node.run("key", "import", "--yes", key, secret)
     node.run("bucket", "create", BUCKET)
     node.run("bucket", "allow", "--read", "--write", "--key", key, BUCKET)
-    # An unsigned payload spares both sides a SHA-256 of the data.
-    flags = ["--aws-sigv4", "aws:amz:garage:s3", "--user", f"{key}:{secret}", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
-    return Endpoint(f"http://{node.s3}/{BUCKET}", flags)
+    return Endpoint.of_bucket(f"http://{node.s3}/{BUCKET}", "garage", key, secret)
 
 
 @contextmanager

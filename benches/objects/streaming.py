@@ -1,10 +1,12 @@
-"""Measures large objects on three peers with --sync always and --memory 256MiB, using curl and random data.
+"""Measures objects on three peers with --sync always and --memory 256MiB, using curl as the S3 client and random data.
 
   speed    upload and download, taking turns with three Garage nodes that also keep three replicas and sync
-  memory   peak resident memory while one much larger object goes in and out
+  small    PUT and GET of 4 KiB objects from 64 clients, likewise
+  memory   peak resident memory while one much larger object goes in as a multipart upload, and comes out
   latency  p99 of small requests, alone and during an upload at half speed
+  scale    the time of a page of a listing, and of garbage collection, as a bucket grows (with the default --memory)
 
-Garage gets one PUT with an unsigned payload, and is tuned for large files. Downloads follow their upload, so both stores may serve
+Payloads are unsigned, and Garage is tuned for large files. Downloads follow their upload, so both stores may serve
 them from the page cache. Binaries are built, unless HENGE and RING_LOAD name them; GARAGE overrides the garage on PATH. Data goes
 under TMPDIR, which should be a disk with 25 GiB free. Exits with 1 if a target is missed.
 """
@@ -16,8 +18,10 @@ import shutil
 import subprocess
 import sys
 import time
+from contextlib import AbstractContextManager
 from statistics import median
 
+import s3
 from garage import garage_cluster
 from peers import Cluster, build, from_environment, require, temporary_cluster
 from traffic import Traffic, p99_ms
@@ -26,6 +30,10 @@ from transfer import MIB, Endpoint, RandomFile
 MEMBERS = 3
 MEMORY_MIB = 256
 SPEED_RATIO_MIN = 1.2
+SMALL_RATIO_MIN = 1.5
+PAGE_RATIO_MAX = 2
+COLLECTION_S_MAX = 600
+FEW_OBJECTS = 10_000
 P99_RATIO_MAX = 3
 SMALL_KEYS = 10_000
 SMALL_VALUE_BYTES = 100
@@ -38,17 +46,21 @@ def judge(is_met: bool, result: str) -> bool:
     return is_met
 
 
-def compare_speeds(title: str, speeds: dict[str, list[float]]) -> bool:
-    figures = ", ".join(f"{store} {median(runs):.0f} MiB/s ({min(runs):.0f} to {max(runs):.0f})" for store, runs in speeds.items())
+def compare_speeds(title: str, speeds: dict[str, list[float]], unit: str = "MiB/s", target: float = SPEED_RATIO_MIN) -> bool:
+    figures = ", ".join(f"{store} {median(runs):.0f} {unit} ({min(runs):.0f} to {max(runs):.0f})" for store, runs in speeds.items())
     ratio = median(speeds["henge"]) / median(speeds["Garage"])
-    return judge(ratio >= SPEED_RATIO_MIN, f"{title}: {figures}: {ratio:.2f} x; the target is {SPEED_RATIO_MIN} x")
+    return judge(ratio >= target, f"{title}: {figures}: {ratio:.2f} x; the target is {target} x")
+
+
+def start_garage(cluster: Cluster, runs: int) -> AbstractContextManager[Endpoint]:
+    program = str(from_environment("GARAGE") or "garage")
+    require(shutil.which(program), "garage is not on PATH; install it (conda-forge: garage) or set GARAGE")
+    print(f"{subprocess.check_output([program, '--version'], text=True).strip()}; medians of {runs} runs", flush=True)
+    return garage_cluster(program, MEMBERS, cluster.directory, cluster.ports)
 
 
 def speed(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) -> bool:
-    program = str(from_environment("GARAGE") or "garage")
-    require(shutil.which(program), "garage is not on PATH; install it (conda-forge: garage) or set GARAGE")
-    print(f"{subprocess.check_output([program, '--version'], text=True).strip()}; medians of {arguments.runs} runs", flush=True)
-    with garage_cluster(program, MEMBERS, cluster.directory, cluster.ports) as garage:
+    with start_garage(cluster, arguments.runs) as garage:
         stores = {"henge": henge, "Garage": garage}
         uploads: dict[str, list[float]] = {store: [] for store in stores}
         downloads: dict[str, list[float]] = {store: [] for store in stores}
@@ -66,9 +78,45 @@ def speed(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) -> b
     return compare_speeds(f"{arguments.mib} MiB up", uploads) & compare_speeds(f"{arguments.mib} MiB down", downloads)
 
 
+def small(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) -> bool:
+    with start_garage(cluster, arguments.runs) as garage:
+        stores = {"henge": henge, "Garage": garage}
+        puts: dict[str, list[float]] = {store: [] for store in stores}
+        gets: dict[str, list[float]] = {store: [] for store in stores}
+        for run in range(arguments.runs):
+            files = s3.small_files(cluster.directory / f"run-{run}", arguments.small_objects)
+            for store in sorted(stores, reverse=run % 2 == 1):
+                os.sync()
+                puts[store].append(s3.put_distinct(stores[store], files, arguments.small_objects))
+                gets[store].append(s3.get_distinct(stores[store], files, arguments.small_objects))
+    results = [
+        compare_speeds(f"4 KiB {name}", rates, "a second", SMALL_RATIO_MIN) for name, rates in [("PUT", puts), ("GET", gets)]
+    ]
+    return all(results)
+
+
+def scale(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) -> bool:
+    file = cluster.directory / "object"
+    file.write_bytes(os.urandom(arguments.object_bytes))
+    s3.fill(henge, file, 1, FEW_OBJECTS)
+    few_ms = s3.page_ms(henge, FEW_OBJECTS)
+    s3.fill(henge, file, FEW_OBJECTS + 1, arguments.objects)
+    many_ms = s3.page_ms(henge, arguments.objects)
+    is_flat = judge(
+        many_ms <= PAGE_RATIO_MAX * few_ms,
+        f"a page takes {few_ms:.1f} ms with {FEW_OBJECTS} objects of {arguments.object_bytes} bytes and {many_ms:.1f} ms with "
+        f"{arguments.objects}: {many_ms / few_ms:.2f} x; the limit is {PAGE_RATIO_MAX} x",
+    )
+    seconds = s3.collection_seconds(cluster, henge, RandomFile(cluster.directory / "garbage", 128))
+    return (
+        judge(seconds <= COLLECTION_S_MAX, f"garbage is collected after {seconds:.0f} s; the limit is {COLLECTION_S_MAX}") & is_flat
+    )
+
+
 def memory(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) -> bool:
-    file = RandomFile(cluster.directory / "large", arguments.large_mib)
-    upload = henge.upload(file)
+    part = RandomFile(cluster.directory / "part", s3.PART_MIB)
+    file = part.repeated(arguments.large_mib // part.mib)
+    upload = s3.upload_in_parts(henge, file.path.name, part, file.mib // part.mib)
     henge.verify(file)
     peaks = [peer.peak_memory() / MIB for peer in cluster.members]
     require(all(peaks), "a peer has exited")
@@ -106,7 +154,7 @@ def latency(cluster: Cluster, henge: Endpoint, arguments: argparse.Namespace) ->
     )
 
 
-PARTS = {"speed": speed, "memory": memory, "latency": latency}
+PARTS = {"speed": speed, "small": small, "memory": memory, "latency": latency, "scale": scale}
 
 
 def main() -> None:
@@ -116,17 +164,23 @@ def main() -> None:
     parser.add_argument("--large-mib", type=int, default=5120, help="object size for memory (default: %(default)s)")
     parser.add_argument("--runs", type=int, default=2, help="speed runs on each store (default: %(default)s)")
     parser.add_argument("--rate", type=int, default=2000, help="small requests per second, half puts (default: %(default)s)")
+    parser.add_argument("--small-objects", type=int, default=10_000, help="objects per run of small (default: %(default)s)")
+    parser.add_argument("--objects", type=int, default=1_000_000, help="objects for scale (default: %(default)s)")
+    parser.add_argument("--object-bytes", type=int, default=100, help="their size; chunked above 65536 (default: %(default)s)")
     arguments = parser.parse_args()
-    if min(arguments.mib, arguments.large_mib, arguments.runs, arguments.rate) <= 0:
+    if arguments.objects <= FEW_OBJECTS or arguments.large_mib < s3.PART_MIB:
+        parser.error(f"--objects must exceed {FEW_OBJECTS}, and --large-mib must be at least {s3.PART_MIB}")
+    if min(arguments.mib, arguments.large_mib, arguments.runs, arguments.rate, arguments.small_objects) <= 0:
         parser.error("sizes, --runs and --rate must be positive")
     require(shutil.which("curl"), "curl is not on PATH")
     program = from_environment("HENGE") or build("--bin", "henge")
 
     results = []
     for part in arguments.parts:
-        with temporary_cluster(program, ["--sync", "always", "--memory", f"{MEMORY_MIB}MiB"], serves_http=True) as cluster:
+        flags = ["--sync", "always", *([] if part == "scale" else ["--memory", f"{MEMORY_MIB}MiB"])]
+        with temporary_cluster(program, flags, serves_s3=True) as cluster:
             cluster.form(MEMBERS)
-            results.append(PARTS[part](cluster, Endpoint(f"http://{cluster.http_addresses[0]}/kv"), arguments))
+            results.append(PARTS[part](cluster, s3.create_bucket(cluster), arguments))
     sys.exit(0 if all(results) else 1)
 
 

@@ -1,5 +1,6 @@
 """Random files, and their transfer with curl."""
 
+import copy
 import os
 import subprocess
 import time
@@ -27,6 +28,14 @@ class RandomFile:
                 file.write(block)
             os.fsync(file)
 
+    def repeated(self, count: int) -> "RandomFile":
+        """Describes `count` copies of the data, for a download to be verified against. The file still holds one."""
+        whole, data = copy.copy(self), self.path.read_bytes()
+        whole.mib, whole.checksum = count * self.mib, 0
+        for _ in range(count):
+            whole.checksum = zlib.crc32(data, whole.checksum)
+        return whole
+
 
 @dataclass
 class Endpoint:
@@ -35,9 +44,18 @@ class Endpoint:
     url: str
     flags: Sequence[str] = ()
 
-    def command(self, file: RandomFile) -> list[str]:
+    @staticmethod
+    def of_bucket(url: str, region: str, key: str, secret: str) -> "Endpoint":
+        # An unsigned payload spares both sides a SHA-256 of the data.
+        payload = "x-amz-content-sha256: UNSIGNED-PAYLOAD"
+        return Endpoint(url, ["--aws-sigv4", f"aws:amz:{region}:s3", "--user", f"{key}:{secret}", "--header", payload])
+
+    def curl(self, path: str, *flags: str) -> list[str]:
         common = ["--disable", "--silent", "--show-error", "--fail", "--noproxy", "*", "--max-time", str(TIMEOUT_S)]
-        return ["curl", *common, *self.flags, f"{self.url}/{file.path.name}"]
+        return ["curl", *common, *self.flags, *flags, self.url + path]
+
+    def command(self, file: RandomFile) -> list[str]:
+        return self.curl(f"/{file.path.name}")
 
     def speed_of(self, file: RandomFile, *flags: str) -> float:
         start = time.monotonic()

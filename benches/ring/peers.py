@@ -111,12 +111,14 @@ class Peer:
 
 
 class Cluster:
-    def __init__(self, program: Path, directory: Path, flags: Sequence[str], serves_http: bool) -> None:
+    def __init__(self, program: Path, directory: Path, flags: Sequence[str], serves_http: bool, serves_s3: bool = False) -> None:
         self.program = program
         self.directory = directory
         self.flags = flags
         self.serves_http = serves_http
         self.http_addresses: list[str] = []
+        self.serves_s3 = serves_s3
+        self.s3_addresses: list[str] = []
         self.ports = free_ports()
         self.started: list[Peer] = []
         self.members: list[Peer] = []
@@ -128,6 +130,9 @@ class Cluster:
             if self.serves_http:
                 self.http_addresses.append(f"127.0.0.1:{next(self.ports)}")
                 flags += ["--http", self.http_addresses[-1]]
+            if self.serves_s3:
+                self.s3_addresses.append(f"127.0.0.1:{next(self.ports)}")
+                flags += ["--s3", self.s3_addresses[-1]]
             self.started.append(Peer(self.directory / f"peer-{len(self.started) + 1}", next(self.ports), flags))
             self.started[-1].start(program or self.program)
         return self.started[-count:]
@@ -170,9 +175,11 @@ class Cluster:
 
 
 @contextmanager
-def temporary_cluster(program: Path, flags: Sequence[str] = (), *, serves_http: bool = False) -> Iterator[Cluster]:
+def temporary_cluster(
+    program: Path, flags: Sequence[str] = (), *, serves_http: bool = False, serves_s3: bool = False
+) -> Iterator[Cluster]:
     """An empty cluster under $TMPDIR. Its processes always end; its files are kept after an error."""
-    cluster = Cluster(program, Path(tempfile.mkdtemp(prefix="henge-ring-")), flags, serves_http)
+    cluster = Cluster(program, Path(tempfile.mkdtemp(prefix="henge-ring-")), flags, serves_http, serves_s3)
     try:
         yield cluster
     except BaseException:
