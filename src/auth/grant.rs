@@ -141,6 +141,7 @@ impl fmt::Display for Action<'_> {
             Action::Read(key) => write!(f, "read {}", Quoted(key)),
             Action::Scan([]) => f.write_str("list all keys; scan one of its prefixes"),
             Action::Scan(prefix) => write!(f, "list the keys that start with {}", Quoted(prefix)),
+            Action::Locate([]) => f.write_str("read any key"),
             Action::Locate(prefix) => write!(f, "read any key that starts with {}", Quoted(prefix)),
             Action::Write(key) => write!(f, "write {}", Quoted(key)),
             Action::Admin => f.write_str("manage members or tokens; use an admin token"),

@@ -10,7 +10,7 @@ use crate::limits::s3::CONFIGURATION_BYTES_MAX;
 use crate::ops::s3::{Code, Configuration, ListQuery};
 
 pub(super) async fn list(call: &mut Call<'_>) -> Answer {
-    call.client.principal().authorize(Action::Status)?;
+    call.client.principal().authorize(Action::Locate(b""))?;
     let request = &mut call.request;
     // Without a limit, clients expect all buckets at once.
     let is_paged = request.parameter("max-buckets").is_some();
