@@ -57,6 +57,8 @@ impl Element {
                 }
                 Event::Text(text) => current.text += &text.xml10_content(),
                 Event::CData(text) => current.text += &text.xml10_content(),
+                // A key may contain NUL, which the reader refuses, unlike the other control characters.
+                Event::GeneralRef(reference) if matches!(&*reference, "#0" | "#x0") => current.text.push('\0'),
                 Event::GeneralRef(reference) => match reference.resolve_char_ref().map_err(malformed)? {
                     Some(character) => current.text.push(character),
                     None => current.text += resolve_xml_entity(&reference).ok_or_else(|| malformed("it has an unknown entity"))?,
@@ -171,7 +173,7 @@ mod tests {
 
     #[test]
     fn any_text_stays_text() {
-        check("XML text", 2_000, "([\x01-~]|]]>|&amp;|<a>|\r\n|\\PC){0,20}", |text| {
+        check("XML text", 2_000, "([\x00-~]|]]>|&amp;|<a>|\r\n|\\PC){0,20}", |text| {
             let mut xml = Xml::new("Root");
             xml.field("Key", &text);
             let mut root = Element::parse(xml.finish().as_bytes(), "Root").unwrap();
