@@ -5,7 +5,9 @@
 
 use super::Manifest;
 use crate::limits::OBJECT_PARTS_MAX;
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::fmt;
 use std::hash::Hasher;
 use std::ops::Range;
 use twox_hash::XxHash3_64;
@@ -17,6 +19,25 @@ pub struct Extent {
     pub(crate) end: u64,
     /// The XXH3-64 hash of its bytes.
     pub(crate) checksum: u64,
+}
+
+/// Unlike `Vec`, it reserves no memory for the length that the input claims.
+pub(super) fn deserialize_extents<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Extent>, D::Error> {
+    struct Extents;
+
+    impl<'de> Visitor<'de> for Extents {
+        type Value = Vec<Extent>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a list of extents")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<Extent>, A::Error> {
+            std::iter::from_fn(|| elements.next_element().transpose()).collect()
+        }
+    }
+
+    deserializer.deserialize_seq(Extents)
 }
 
 /// The place of one chunk.

@@ -8,7 +8,7 @@
 //!
 //! The hash tag selects one of `PARTITIONS_MAX` *slots*, so the ring places these keys like any other, whatever its partition count.
 
-use super::extent::Extent;
+use super::extent::{Extent, deserialize_extents};
 use super::{Body, Failure, FailureKind, Found, KeySnapshot, Typed, Value};
 use crate::limits::{OBJECT_BYTES_MAX, PARTITIONS_MAX, VALUE_BYTES_MAX};
 use crate::ring::partition_of;
@@ -167,7 +167,7 @@ pub struct Manifest {
     /// Its content type; empty for none.
     pub content_type: String,
     /// The parts of a multipart upload; otherwise empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "deserialize_extents")]
     pub(crate) extents: Vec<Extent>,
     /// Those of the typed value that holds the manifest.
     #[serde(skip)]
