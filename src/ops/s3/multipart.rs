@@ -59,7 +59,7 @@ impl UploadId {
             let (time, object) = text.split_at_checked(ID_DIGITS[0])?;
             Some(UploadId { initiated_ms: u64::from_str_radix(time, 16).ok()?, object: ObjectId::parse(object)? })
         };
-        parse().ok_or_else(no_such_upload)
+        parse().filter(|id| id.to_string() == text).ok_or_else(no_such_upload)
     }
 
     /// Separates the name and the id in an entry of [`Bucket::list_uploads`]. `None` for a common prefix.
