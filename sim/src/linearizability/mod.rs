@@ -6,6 +6,7 @@
 //! Linearizability is local, so each group of keys that transactions connect is checked alone. The search is exponential in the
 //! concurrency within a group: use a few clients, and move to new keys after some dozens of transactions, as [`Workload`] does.
 
+pub mod register;
 pub(crate) mod search;
 mod spec;
 #[cfg(test)]
