@@ -177,8 +177,9 @@ impl<B: S3Backend> Bucket<B> {
     /// Makes sure that no deletion overlooks the writes that have been committed so far. Fails if it is too late for that.
     pub(super) async fn confirm(&self) -> Result<(), Error> {
         mutant!(BucketUnconfirmed, return Ok(()));
-        let configuration = self.buckets.cached(&self.backend, &self.name).await?.ok_or_else(|| no_such_bucket(&self.name))?;
-        if configuration.is_deleting {
+        let is_deleting = self.buckets.cached(&self.backend, &self.name).await?.map(|configuration| configuration.is_deleting);
+        // A quorum can miss a bucket whose creation is still being applied. The update decides that with a linearizable read.
+        if is_deleting != Some(false) {
             self.buckets.cache.borrow_mut().remove(&self.name);
             self.update(|configuration| configuration.is_deleting = false).await?;
         }
