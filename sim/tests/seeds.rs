@@ -13,6 +13,7 @@ fn fifty_seeds_pass() {
     let transactions = summary.stats.transactions;
     assert!(transactions.succeeded > 0 && transactions.condition_failed > 0 && transactions.unknown > 0, "{transactions:?}");
     assert!(summary.stats.uploads > 0 && summary.stats.downloads > 0, "no large object was streamed");
+    assert!(summary.stats.s3_writes > 0 && summary.stats.s3_reads > 0, "no S3 object was written and read");
     assert!(summary.stats.redis_replies > 0, "no Redis command ran");
     assert!(summary.stats.ordered_histories > 0 && summary.stats.linearizable_histories > 0, "no Redis race was checked");
     assert!(summary.stats.swaps_and_patches > 0 && summary.stats.scans > 0, "no swap, patch or scan succeeded");

@@ -8,6 +8,7 @@ pub mod disk_faults;
 pub mod objects;
 pub mod redis;
 pub mod ring;
+pub mod s3;
 pub mod schedule;
 pub mod transactions;
 pub mod tuning;
@@ -19,6 +20,7 @@ use henge::message::SyncMode;
 use objects::ObjectPlan;
 use redis::RedisPlan;
 use ring::RingPlan;
+use s3::S3Plan;
 use schedule::{Kind, Selection};
 use transactions::TransactionPlan;
 use tuning::Tuning;
@@ -117,6 +119,8 @@ pub struct Plan {
     pub objects: Option<ObjectPlan>,
     /// The Redis workload, if enabled.
     pub redis: Option<RedisPlan>,
+    /// The S3 workload, if enabled.
+    pub s3: Option<S3Plan>,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -343,19 +347,22 @@ impl Plan {
         Plan::draw_selected(seed, env_bug, &Selection::default())
     }
 
-    /// The plan of a seed, without ring changes, transactions, objects or Redis clients if `selection` denies them.
+    /// The plan of a seed, without ring changes, transactions, objects, Redis or S3 clients if `selection` denies them.
     pub fn draw_selected(seed: u64, env_bug: EnvBug, selection: &Selection) -> Plan {
         let allows = |kind| env_bug == EnvBug::None && !selection.denies(kind);
         let plan = Plan::with_fixed_ring(seed, env_bug);
         let plan = if allows(Kind::RingChange) && ring::changes_ring(seed) { plan.with_ring_changes() } else { plan };
         let plan = if allows(Kind::Transactions) && transactions::has_transactions(seed) { plan.with_transactions() } else { plan };
+        if allows(Kind::S3) && s3::has_s3(seed) {
+            return plan.with_s3();
+        }
         if objects::has_objects(seed) {
             return if allows(Kind::Objects) { plan.with_objects() } else { plan };
         }
         if allows(Kind::Redis) && redis::has_redis(seed) { plan.with_redis() } else { plan }
     }
 
-    /// The plan of a seed, without ring changes, transactions, objects or Redis clients.
+    /// The plan of a seed, without ring changes, transactions, objects, Redis or S3 clients.
     pub fn with_fixed_ring(seed: u64, env_bug: EnvBug) -> Plan {
         let rng = &mut SimRng::new(seed, 0);
         let peers = rng.between(3, 7) as usize;
@@ -434,6 +441,7 @@ impl Plan {
             transactions: None,
             objects: None,
             redis: None,
+            s3: None,
         }
     }
 

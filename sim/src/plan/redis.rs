@@ -98,6 +98,6 @@ impl Plan {
 
     /// Whether values may expire and be purged, which their owners do at slightly different times.
     pub fn has_expiries(&self) -> bool {
-        self.expiry.is_some() || self.redis.is_some()
+        self.expiry.is_some() || self.redis.is_some() || self.s3.is_some()
     }
 }

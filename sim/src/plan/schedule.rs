@@ -71,11 +71,13 @@ pub enum Kind {
     Objects,
     /// The Redis workload, likewise.
     Redis,
+    /// The S3 workload, likewise.
+    S3,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 30] = [
+    pub const ALL: [(&'static str, Kind); 31] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -106,6 +108,7 @@ impl Kind {
         ("transactions", Kind::Transactions),
         ("objects", Kind::Objects),
         ("redis", Kind::Redis),
+        ("s3", Kind::S3),
     ];
 
     /// The command-line name.

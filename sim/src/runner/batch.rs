@@ -205,6 +205,8 @@ impl Summary {
             format!("{succeeded} succeeded, {condition_failed} with a false condition, {unknown} unknown, {refused} refused"),
         );
         row("large objects", format!("{} uploaded, {} downloaded", stats.uploads, stats.downloads));
+        let Stats { s3_writes, s3_completions, s3_reads, s3_listings, .. } = stats;
+        row("S3", format!("{s3_writes} writes ({s3_completions} completions), {s3_reads} downloads, {s3_listings} listings"));
         row("collections", format!("{} reads checked, {} expiry changes", stats.collection_reads, stats.expiry_changes));
         row("Redis commands and blocks", format!("{} ended, {} ran", stats.redis_requests, stats.redis_replies));
         row(
@@ -251,6 +253,10 @@ impl Stats {
         self.swaps_and_patches += other.swaps_and_patches;
         self.scans += other.scans;
         self.uploads += other.uploads;
+        self.s3_writes += other.s3_writes;
+        self.s3_completions += other.s3_completions;
+        self.s3_reads += other.s3_reads;
+        self.s3_listings += other.s3_listings;
         self.downloads += other.downloads;
         self.retried += other.retried;
         self.fallback_writes += other.fallback_writes;

@@ -118,10 +118,10 @@ impl Search<'_> {
         Some(happened)
     }
 
-    /// Keeps `--without ring-change,transactions,objects,redis`, which selects the plan.
+    /// Keeps `--without ring-change,transactions,objects,redis,s3`, which selects the plan.
     fn selection_of(&self, names: &[OccurrenceId]) -> Selection {
         let mut selection = selection_of(names);
-        let denied = [Kind::RingChange, Kind::Transactions, Kind::Objects, Kind::Redis]
+        let denied = [Kind::RingChange, Kind::Transactions, Kind::Objects, Kind::Redis, Kind::S3]
             .into_iter()
             .filter(|kind| self.case.selection.denies(*kind));
         selection.without.extend(denied.map(|kind| (kind, Numbers::All)));

@@ -24,6 +24,7 @@ mod phases;
 pub(crate) mod redis;
 mod restarts;
 mod ring;
+pub(crate) mod s3;
 mod stats;
 mod streams;
 pub(crate) mod tasks;
@@ -39,6 +40,7 @@ use objects::Objects;
 pub use phases::Report;
 use redis::Redis;
 use ring::{Ring, RingEvent};
+use s3::S3;
 pub use stats::{Stats, TransactionCounts};
 use streams::{LinkRngs, Stream};
 use tasks::Tasks;
@@ -177,6 +179,7 @@ pub struct World {
     transactions: Transactions,
     objects: Objects,
     redis: Redis,
+    s3: S3,
     collections: Vec<CollectionClient>,
     pub(crate) stats: Stats,
     /// The bootstrap membership change (change 0).
@@ -257,6 +260,7 @@ impl World {
             transactions: Transactions::default(),
             objects: Objects::default(),
             redis: Redis::default(),
+            s3: S3::default(),
             collections: Vec::new(),
             stats: Stats::default(),
             change: None,

@@ -59,10 +59,10 @@ pub struct Report {
 
 impl Report {
     /// Fraction of requests that succeeded during the fault phase or, in a run without any, of transactions that were evaluated.
-    /// A run with only large objects counts as answered if one was stored.
+    /// A run with only large or S3 objects counts as answered if one was stored.
     pub fn answered_fraction(&self) -> f64 {
         let (answered, sent) = match self.stats.requests {
-            0 if self.stats.transactions.sent() == 0 => (self.stats.uploads.min(1), 1),
+            0 if self.stats.transactions.sent() == 0 => ((self.stats.uploads + self.stats.s3_writes).min(1), 1),
             0 => (self.stats.transactions.evaluated(), self.stats.transactions.sent()),
             requests => (self.stats.answered, requests),
         };
@@ -99,6 +99,7 @@ impl World {
             self.run_to(self.time + 500_000);
         }
         if !self.faults_active {
+            self.create_bucket();
             self.start_faults();
         }
         self.start_clients();
@@ -146,6 +147,7 @@ impl World {
         self.limit_clients(self.plan.clients.healed_requests);
         self.wait_until("every request is answered after healing", |world| world.clients_are_done());
         self.finish_transactions();
+        self.finish_s3();
         self.finish_objects();
         self.finish_collections();
         self.finish_redis_clients();

@@ -46,6 +46,14 @@ pub struct Stats {
     pub uploads: u64,
     /// Downloads that completed.
     pub downloads: u64,
+    /// Acknowledged S3 writes, deletes, completions and aborts.
+    pub s3_writes: u64,
+    /// The completions among them.
+    pub s3_completions: u64,
+    /// S3 downloads that were compared with the written bytes.
+    pub s3_reads: u64,
+    /// S3 listings that were recorded.
+    pub s3_listings: u64,
     /// Redis commands and blocks that ended.
     pub redis_requests: u64,
     /// Those that were neither refused nor unknown.

@@ -124,6 +124,7 @@ impl World {
         self.start_object_clients();
         self.start_collection_clients();
         self.start_redis_clients();
+        self.start_s3_clients();
     }
 
     /// Starts the counter and set clients.

@@ -7,9 +7,10 @@ use crate::world::World;
 use crate::world::tasks::Task;
 use bytes::Bytes;
 use henge::limits::EXPIRY_GRACE_MS;
-use henge::message::{Failure, FetchMode, KeyOperation, Mutation, Quorum, Reply, Request, Transaction, is_internal_key};
+use henge::message::{Failure, FetchMode, KeyOperation, Manifest, Mutation, Quorum, Reply, Request, Transaction, is_internal_key};
 use henge::ring::PartitionId;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 
 /// The time for each step (microseconds). An expired record without chunks is purged only after the grace period.
 const TIMEOUT: u64 = 2_000 * EXPIRY_GRACE_MS;
@@ -36,14 +37,18 @@ impl World {
             for key in keys() {
                 task.transact_as(USER, Transaction::new([KeyOperation::new(key).then(Mutation::Delete(String::new()))])).await?;
             }
-            Ok(task.query(|world| world.internal_keys() == 0).await)
+            Ok::<_, Failure>(task.query(|world| world.internal_keys() == 0).await)
         });
         self.objects.is_collecting = false;
         self.tasks.kill_all();
     }
 
     /// Repeats a check, at one member after the other, until it returns true.
-    fn audit(&mut self, what: &str, check: impl AsyncFnOnce(Task) -> Result<bool, Failure> + Copy + 'static) {
+    pub(in crate::world) fn audit<E: Debug + 'static>(
+        &mut self,
+        what: &str,
+        check: impl AsyncFnOnce(Task) -> Result<bool, E> + Copy + 'static,
+    ) {
         let end = self.time + TIMEOUT;
         for node in self.contacts().into_iter().cycle() {
             let result = self.run_task(node, check);
@@ -78,12 +83,24 @@ impl World {
     }
 }
 
+/// Each part of a multipart upload starts a new chunk, so the length alone does not give their number.
+fn chunks_of(manifest: &Manifest) -> u64 {
+    let (mut chunks, mut offset) = (0, 0);
+    while offset < manifest.length {
+        let key = manifest.chunk_key(offset);
+        let end = manifest.length.min(offset + u64::from(manifest.chunk_bytes));
+        offset = (offset + 1..=end).rfind(|end| manifest.chunk_key(end - 1) == key).expect("a chunk has its first byte");
+        chunks += 1;
+    }
+    chunks
+}
+
 impl Task {
-    async fn finds_no_garbage(&self, keys: impl Iterator<Item = Bytes>) -> Result<bool, Failure> {
+    pub(in crate::world) async fn finds_no_garbage(&self, keys: impl Iterator<Item = Bytes>) -> Result<bool, Failure> {
         let mut chunks = BTreeMap::new();
         for key in keys {
-            let manifests = self.read(&key, Quorum::All).await?.manifests;
-            chunks.extend(manifests.iter().map(|manifest| (manifest.id, manifest.length.div_ceil(manifest.chunk_bytes.into()))));
+            let manifests = self.read_unchecked(&key, Quorum::All).await?.manifests;
+            chunks.extend(manifests.iter().map(|manifest| (manifest.id, chunks_of(manifest))));
         }
         let needed = chunks.values().sum::<u64>() + chunks.len() as u64;
         let owners = |world: &World| world.owners_of(PartitionId(0)).len() as u64;

@@ -7,6 +7,7 @@ mod operations;
 
 pub(crate) use operations::{DownloadSpec, UploadEnd, UploadSpec};
 
+use super::s3::UPLOADS_PREFIX;
 use super::{Event, World};
 use crate::oracle::objects::Uploads;
 use crate::rng::SimRng;
@@ -50,6 +51,6 @@ impl World {
     /// True if a power cut may undo acknowledged writes of this key. The workload makes plain writes in every sync mode, because
     /// a lost delete must not bring back a collected object.
     pub(super) fn has_unsynced_writes(&self, key: &[u8]) -> bool {
-        self.plan.sync != SyncMode::Always && key.starts_with(KEY_PREFIX.as_bytes())
+        self.plan.sync != SyncMode::Always && [KEY_PREFIX, UPLOADS_PREFIX].iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
 }

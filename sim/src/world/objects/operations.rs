@@ -99,17 +99,22 @@ impl Task {
     }
 
     pub(crate) async fn read(&self, key: &Bytes, r: Quorum) -> Result<Visible, Failure> {
-        let (key, path, session) = (key.clone(), String::new(), Bytes::new());
-        let get = Get { key, path, r, session, last_writer_wins: false, deadline_ms: 0, wants_context: true };
-        let visible = match self.request(Request::Get(get)).await? {
-            Reply::Found(found) => Visible { manifests: found.manifests().collect(), context: found.context },
-            Reply::Missing(missing) => Visible { manifests: Vec::new(), context: missing.context },
-            other => unreachable!("a read got the response {other:?}"),
-        };
+        let visible = self.read_unchecked(key, r).await?;
         for name in visible.manifests.iter().map(|manifest| manifest.content_type.clone()) {
             self.effect(move |world| world.violations.extend(world.objects.uploads.see(&name)));
         }
         Ok(visible)
+    }
+
+    /// Reads a key whose objects may come from another workload.
+    pub(super) async fn read_unchecked(&self, key: &Bytes, r: Quorum) -> Result<Visible, Failure> {
+        let (key, path, session) = (key.clone(), String::new(), Bytes::new());
+        let get = Get { key, path, r, session, last_writer_wins: false, deadline_ms: 0, wants_context: true };
+        Ok(match self.request(Request::Get(get)).await? {
+            Reply::Found(found) => Visible { manifests: found.manifests().collect(), context: found.context },
+            Reply::Missing(missing) => Visible { manifests: Vec::new(), context: missing.context },
+            other => unreachable!("a read got the response {other:?}"),
+        })
     }
 
     /// Downloads every object under a key, and returns their number.
@@ -144,7 +149,7 @@ impl Task {
     }
 
     /// Chunks may be unreachable, but never wrong, and missing only once their manifest is gone for good.
-    async fn check_failed_download(&self, key: &Bytes, manifest: &Manifest, failure: &Failure) {
+    pub(in crate::world) async fn check_failed_download(&self, key: &Bytes, manifest: &Manifest, failure: &Failure) {
         let unnamed = Transaction::new([KeyOperation::new(key.clone()).when(Condition::LacksObject(manifest.id))]);
         let is_lost = failure.message.contains("is gone")
             && self.transact_as(USER, unnamed).await.is_ok_and(|outcome| !outcome.succeeded())
@@ -195,11 +200,11 @@ impl Task {
         }
     }
 
-    pub(super) fn violate(&self, what: String) {
+    pub(in crate::world) fn violate(&self, what: String) {
         self.effect(|world| world.violations.push(Violation::new("o", what)));
     }
 
-    fn note(&self, what: String) {
+    pub(in crate::world) fn note(&self, what: String) {
         self.effect(move |world| world.trace.event(world.time, format_args!("object"), || what));
     }
 }

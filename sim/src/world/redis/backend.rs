@@ -9,6 +9,7 @@ use henge::auth::Action;
 use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Feature, Policy, RedisBackend, Shared, Uploaded};
+use henge::unstable::s3::Buckets;
 use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, ValueWrite};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub(crate) struct Frontend {
 /// The state that the connections to one process share.
 pub(crate) struct Listener {
     pub(super) shared: Rc<Shared>,
+    pub buckets: Rc<Buckets>,
     /// The client id of the calls without a lock.
     client: u64,
     last_lock_id: Cell<u64>,
@@ -46,6 +48,7 @@ impl Listener {
         let policy = Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()] };
         Listener {
             shared: Rc::new(Shared::new(policy, node as u64)),
+            buckets: Rc::new(Buckets::with_sizes(plan.s3.map(|s3| s3.sizes).unwrap_or_default())),
             client,
             last_lock_id: Cell::new(0),
             fallback_writes: RefCell::default(),

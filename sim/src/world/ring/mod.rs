@@ -113,7 +113,9 @@ impl World {
             node.is_spare &= !node.is_member;
         }
         if config.phase().is_none() {
-            self.stats.ring_changes += 1;
+            let previous = self.ring.epochs.get(config.epoch - 1).map(Topology::config);
+            let is_upgrade = previous.is_some_and(|previous| previous.phase().is_none() && previous.protocol < config.protocol);
+            self.stats.ring_changes += u64::from(!is_upgrade);
             self.violations.extend(placement::check(topology.serving()));
         }
         if let Some(handover) = self.ring.handover.take().filter(|_| self.ring.epochs.ended_by(config).is_some()) {

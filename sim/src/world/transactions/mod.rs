@@ -100,6 +100,7 @@ impl World {
             newly_lost.push(partition);
         }
         self.check_atomic_groups(|_, partition| newly_lost.contains(&partition));
+        self.check_s3_histories(|_, partition| newly_lost.contains(&partition));
     }
 
     /// True if the partition has lost a majority of its owners at once.

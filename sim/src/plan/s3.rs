@@ -1,0 +1,44 @@
+//! The S3 workload of a run.
+
+use super::Plan;
+use super::objects::has_objects;
+use super::redis::REDIS_SEEDS;
+use crate::rng::SimRng;
+use henge::unstable::s3::Sizes;
+
+/// Adding this to a seed gives one with S3 clients. Of the others, one in 37 has them, unless it has objects.
+pub const S3_SEEDS: u64 = 2 * REDIS_SEEDS;
+const STREAM: u64 = 45;
+
+/// The S3 clients. Their chunks and leases are those of the run's `ObjectPlan`.
+#[derive(Clone, Copy, Debug)]
+pub struct S3Plan {
+    /// Number of clients; 0 in a scripted run.
+    pub clients: u64,
+    /// How many keys they share at a time.
+    pub keys: u64,
+    /// The mean time between two operations of one client (microseconds).
+    pub think_time: u64,
+    /// Whether the bucket is created before the faults begin. Otherwise the cluster's upgrade races with them, and may never end.
+    pub starts_with_bucket: bool,
+    /// The sizes of every peer.
+    pub sizes: Sizes,
+}
+
+pub(super) fn has_s3(seed: u64) -> bool {
+    seed / S3_SEEDS % 2 == 1 || (seed % 37 == 16 && seed < REDIS_SEEDS && !has_objects(seed))
+}
+
+impl Plan {
+    /// Takes the faults and collectors of the large-object workload, without its clients.
+    pub(super) fn with_s3(self) -> Plan {
+        let (rng, mut plan) = (&mut SimRng::new(self.seed, STREAM), self.with_objects());
+        let objects = plan.objects.as_mut().expect("the plan has objects");
+        (objects.clients, objects.keys) = (0, 0);
+        objects.settings.upload_lifetime_ms = rng.log_uniform(3_000, 20_000);
+        let chunk_bytes = u64::from(objects.settings.chunk_bytes);
+        let sizes = Sizes { inline_bytes_max: rng.between(1, 2 * chunk_bytes), part_bytes_min: rng.between(1, chunk_bytes) };
+        let (clients, keys, think_time) = (rng.between(4, 7), rng.between(1, 3), rng.log_uniform(60_000, 300_000));
+        Plan { s3: Some(S3Plan { clients, keys, think_time, starts_with_bucket: rng.chance(0.75), sizes }), ..plan }
+    }
+}
