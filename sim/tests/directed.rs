@@ -1,7 +1,7 @@
 //! Runs the directed scenarios without mutants. `cargo sim mutants` checks that each one catches its mutant.
 
 use sim::scenarios::directed::DIRECTED;
-use sim::scenarios::{full_disk, large_string, large_string_races};
+use sim::scenarios::{bucket_reaches_one_owner, full_disk, large_string, large_string_races};
 
 #[test]
 fn directed_runs_pass_without_mutants() {
@@ -21,6 +21,11 @@ fn redis_commands_store_large_strings_as_objects() {
 #[test]
 fn writes_of_large_strings_are_ordered_with_small_ones() {
     assert_eq!(large_string_races(0), []);
+}
+
+#[test]
+fn a_put_is_not_undone_while_its_bucket_is_being_created() {
+    assert_eq!(bucket_reaches_one_owner(0), []);
 }
 
 #[test]

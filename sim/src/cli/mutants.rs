@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 134] = [
+    const QUICK: [&str; 143] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -224,6 +224,15 @@ mod enabled {
         "checkpoint_steps_clean",
         "replacement_drops_unseen",
         "hint_deltas_ignored",
+        "attributes_ungated",
+        "assembly_capped",
+        "completed_after_abort",
+        "unused_parts_kept",
+        "parts_share_chunks",
+        "match_unguarded",
+        "object_read_plain",
+        "bucket_deleted_early",
+        "bucket_unconfirmed",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

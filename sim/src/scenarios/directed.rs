@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{isolation, objects, ordering, prior_reads, redis, replica_repair, rewrites, ring_changes, transactions};
+use super::{isolation, objects, ordering, prior_reads, redis, replica_repair, rewrites, ring_changes, s3, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 111] = [
+pub const DIRECTED: [Directed; 120] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -268,6 +268,15 @@ pub const DIRECTED: [Directed; 111] = [
     Directed { rule: Rule::ChunkUnsynced, name: "power fails during an upload", run: objects::power_fails_before_publication },
     Directed { rule: Rule::OnlyFirstCollects, name: "only the first owner is full", run: objects::first_owner_is_full },
     Directed { rule: Rule::LeaseUncapped, name: "a lease starts a year ahead", run: objects::retired_in_the_future },
+    Directed { rule: Rule::AttributesUngated, name: "the first bucket is created", run: s3::first_bucket },
+    Directed { rule: Rule::AssemblyCapped, name: "a multipart upload is idle", run: s3::upload_is_idle },
+    Directed { rule: Rule::CompletedAfterAbort, name: "an abort races with a completion", run: s3::abort_races_with_completion },
+    Directed { rule: Rule::UnusedPartsKept, name: "parts are replaced and left out", run: s3::parts_are_left_over },
+    Directed { rule: Rule::PartsShareChunks, name: "parts are replaced and left out", run: s3::parts_are_left_over },
+    Directed { rule: Rule::MatchUnguarded, name: "two PUTs match one ETag", run: s3::matching_puts_race },
+    Directed { rule: Rule::ObjectReadPlain, name: "a PUT reaches one owner", run: s3::put_reaches_one_owner },
+    Directed { rule: Rule::BucketDeletedEarly, name: "a writer has a bucket cached", run: s3::put_into_cached_bucket },
+    Directed { rule: Rule::BucketUnconfirmed, name: "a PUT outlasts its bucket", run: s3::put_into_deleted_bucket },
 ];
 
 pub(crate) const SECOND: u64 = 1_000_000;

@@ -9,11 +9,13 @@ mod redis;
 mod replica_repair;
 mod rewrites;
 mod ring_changes;
+mod s3;
 mod transactions;
 
 pub use isolation::full_disk;
 pub use ordering::large_string_races;
 pub use redis::large_string;
+pub use s3::bucket_reaches_one_owner;
 
 use crate::network::CutShape;
 use crate::node::Down;
