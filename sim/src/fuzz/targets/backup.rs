@@ -2,6 +2,8 @@
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::frames::DICTIONARY;
+use super::objects::{MANIFEST, manifest_of_parts};
+use super::typed::{ATTRIBUTES, pack};
 use super::{no_fix_up, no_structure};
 use bytes::Bytes;
 use henge::backup::{BLOCK_BYTES, BlockWriter, Encoder, Losses, Origin, ReadError, Reader, Record, check_blocks};
@@ -30,13 +32,14 @@ pub(super) fn targets() -> Vec<Target> {
 }
 
 fn streams() -> Vec<Vec<u8>> {
-    let mut manifest = Manifest::decode(super::objects::MANIFEST).expect("the seed is valid");
+    let mut manifest = Manifest::decode(MANIFEST).expect("the seed is valid");
     (manifest.length, manifest.checksum) = (4, twox_hash::XxHash3_64::oneshot(b"data"));
     let root = |kind, value: Bytes| Leaf { path: Path::ROOT, kind, value };
     let keys = [
         vec![root(Kind::Bytes, "value".into())],
         leaves_from_json(br#"{"a":{"b":[1,{"c":"\n"}],"d":{}},"e":-1.5}"#, &Path::ROOT).expect("the seed is JSON"),
         vec![root(Kind::Amount, "12345678".into()), root(Kind::Term, Bytes::new()), root(Kind::Typed, manifest.to_typed().into())],
+        vec![root(Kind::Typed, pack(&manifest_of_parts(&[b"dat", b"a"]).to_typed(), ATTRIBUTES).into())],
     ];
     let stream = |leaves: Vec<Leaf>| {
         let version = |(counter, leaf): (u64, Leaf)| leaf.into_version(Dot { actor: Actor(1), counter }, Timestamp(counter), 0);

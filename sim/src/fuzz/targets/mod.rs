@@ -17,6 +17,7 @@ mod resp;
 mod ring_state;
 mod texts;
 mod tokens;
+mod typed;
 mod values;
 
 use super::Target;
@@ -44,6 +45,7 @@ pub fn all() -> Vec<Target> {
         resp::targets(),
         ring_state::targets(),
         tokens::targets(),
+        typed::targets(),
     ]
     .concat()
 }

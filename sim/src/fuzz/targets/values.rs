@@ -1,13 +1,14 @@
 //! Targets for dot sets, signed contexts and packed entries.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
-use super::{examples, no_fix_up};
+use super::{examples, no_fix_up, typed};
 use crate::rng::SimRng;
 use bytes::Bytes;
 use henge::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::vclock::{
-    Actor, Dot, DotSet, Entry, Interval, Kind, Path, SignedContext, SigningKey, SigningKeys, Timestamp, Version, decode_dot_set,
-    encode_dot_set, leaf_hash, leaves_from_json, pack, pack_without_values, plain, plain_with_context, render, select, unpack,
+    Actor, Dot, DotSet, Entry, Interval, Kind, Leaf, Path, SignedContext, SigningKey, SigningKeys, Timestamp, Version,
+    decode_dot_set, encode_dot_set, leaf_hash, leaves_from_json, pack, pack_without_values, plain, plain_with_context, render,
+    select, unpack,
 };
 
 /// The signing key and data key used by the examples in docs/storage-format.md.
@@ -83,7 +84,7 @@ fn contexts() -> Vec<Vec<u8>> {
 fn entries() -> Vec<Vec<u8>> {
     let document = |text: &str| {
         let leaves = leaves_from_json(text.as_bytes(), &Path::ROOT).expect("a valid document");
-        let version = |(n, leaf): (u64, henge::vclock::Leaf)| {
+        let version = |(n, leaf): (u64, Leaf)| {
             leaf.into_version(Dot { actor: Actor(n % 3), counter: (7 + n % 2) << 32 | (n + 1) }, Timestamp(n << 15), n % 4)
         };
         Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), [Dot { actor: Actor(9), counter: 3 }].into_iter().collect())
@@ -92,7 +93,11 @@ fn entries() -> Vec<Vec<u8>> {
     let long = format!(r#"{{"{}":{{"a":1,"b":2,"c":3}}}}"#, "long".repeat(300));
     let generated =
         ["{}", r#"{"a":{"b":[1],"c":"x"}}"#, &format!("{{{}}}", wide.join(",")), &long].map(|text| pack(&document(text)).to_vec());
-    examples("entry").into_iter().chain(generated).chain([pack(&Entry::default()).to_vec()]).collect()
+    let typed = typed::seeds().into_iter().map(|value| {
+        let leaf = Leaf { path: Path::ROOT, kind: Kind::Typed, value: value.into() };
+        pack(&Entry::new(vec![leaf.into_version(Dot { actor: Actor(1), counter: 1 }, Timestamp(1), 0)], DotSet::new())).to_vec()
+    });
+    examples("entry").into_iter().chain(generated).chain(typed).chain([pack(&Entry::default()).to_vec()]).collect()
 }
 
 fn decode_context(mut body: &[u8]) -> Option<SignedContext> {
