@@ -5,6 +5,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`rng`] | seeded random streams |
+//! | `s3_signature` | the signatures of an S3 client |
 //! | [`tooling`] | cargo builds and the progress bar |
 //! | [`disk`] | an in-memory disk with power cuts and I/O errors |
 //! | [`network`] | link state and network partitions |
@@ -25,6 +26,8 @@
 //! | [`chaos`] | fault injection against real processes |
 
 pub mod rng;
+
+mod s3_signature;
 
 pub mod tooling;
 

@@ -15,6 +15,7 @@ mod msgpack;
 mod objects;
 mod resp;
 mod ring_state;
+mod s3;
 mod texts;
 mod tokens;
 mod typed;
@@ -44,6 +45,7 @@ pub fn all() -> Vec<Target> {
         objects::targets(),
         resp::targets(),
         ring_state::targets(),
+        s3::targets(),
         tokens::targets(),
         typed::targets(),
     ]
