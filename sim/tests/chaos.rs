@@ -64,7 +64,7 @@ async fn no_op_syncs_are_detected() {
 }
 
 #[tokio::test]
-async fn redis_and_http_applications_lose_nothing_across_restarts_and_cuts() {
+async fn redis_http_and_s3_applications_lose_nothing_across_restarts_and_cuts() {
     let _guard = CLUSTER_LOCK.lock().await;
     let program = Program::build().expect("cargo builds henge");
     let options = ring::Options { changes: Vec::new(), partitions: 32, time: Duration::ZERO, seed: 1 };
@@ -73,6 +73,7 @@ async fn redis_and_http_applications_lose_nothing_across_restarts_and_cuts() {
     println!("{}\n{summary}", summary.last_round);
     assert!(summary.violations.is_empty(), "{:#?}", summary.violations);
     assert!(summary.rounds == 1 && summary.acked > 0 && summary.reads > 0, "the run is not vacuous");
+    assert!(summary.skipped.is_empty(), "{:?}", summary.skipped);
     assert!(applications::FAULTS.iter().all(|fault| summary.faults.contains_key(fault.name())), "{:?}", summary.faults);
 }
 

@@ -1,8 +1,9 @@
-//! Detects which faults the host supports by trying each once.
+//! Detects which faults the host supports by trying each once, and which features the binary has.
 
 use super::disks::Disks;
 use super::keeper::run;
 use super::namespaces::Namespaces;
+use super::program::Program;
 use super::proxy::Link;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -99,6 +100,14 @@ pub fn reexec_in_user_namespace() {
         // `exec` returns only on failure; continue without a user namespace.
         let _ = unshare().arg(executable).args(std::env::args_os().skip(1)).exec();
     }
+}
+
+/// Checks that the binary serves S3, which older releases do not.
+pub(super) async fn s3(program: &Program) -> Result<(), String> {
+    let mut command = program.command();
+    command.args(["serve", "--help"]).stdin(Stdio::null());
+    let has_flag = run(command).await?.split_whitespace().any(|word| word == "--s3");
+    if has_flag { Ok(()) } else { Err("this release has no --s3".to_string()) }
 }
 
 async fn tracing() -> Result<(), String> {

@@ -40,6 +40,8 @@ pub struct ClusterConfig {
     pub in_namespaces: bool,
     /// Serves RESP and HTTP on each peer's loopback, which clients cannot reach if the peers are in namespaces.
     pub has_frontends: bool,
+    /// Also serves S3, if it has frontends. Needs a release that has S3.
+    pub has_s3: bool,
 }
 
 impl Default for ClusterConfig {
@@ -52,6 +54,7 @@ impl Default for ClusterConfig {
             has_disks: false,
             in_namespaces: false,
             has_frontends: false,
+            has_s3: false,
         }
     }
 }
@@ -72,6 +75,7 @@ pub struct Cluster {
 pub(super) struct Frontends {
     pub resp: u16,
     pub http: u16,
+    pub s3: u16,
 }
 
 /// One peer, running or not.
@@ -314,7 +318,7 @@ impl Cluster {
             let port = || free_port().ok_or("no port is free");
             peer.listen = format!("127.0.0.1:{}", port()?);
             if self.config.has_frontends {
-                peer.frontends.send_replace(Frontends { resp: port()?, http: port()? });
+                peer.frontends.send_replace(Frontends { resp: port()?, http: port()?, s3: port()? });
             }
         }
         let trace = peer.data.with_extension("trace");
@@ -329,9 +333,12 @@ impl Cluster {
         command.arg("--dir").arg(&peer.data).args(["--listen", &peer.listen, "--advertise", &peer.advertised, "--stop-at-eof"]);
         command.args(["--sync", &sync_flag(self.config.sync)]);
         if self.config.has_frontends {
-            let Frontends { resp, http } = *peer.frontends.borrow();
+            let Frontends { resp, http, s3 } = *peer.frontends.borrow();
             command.args(["--resp", &format!("127.0.0.1:{resp}"), "--http", &format!("127.0.0.1:{http}")]);
             command.args(["--resp-allow", "scripts"]);
+            if self.config.has_s3 {
+                command.args(["--s3", &format!("127.0.0.1:{s3}")]);
+            }
         }
         let started = Process::start(command, &self.dir.path.join(format!("{}.log", peer.name)));
         peer.process = Some(started.map_err(|error| format!("cannot start {}: {error}", peer.name))?);

@@ -13,7 +13,7 @@
 //! | `nemesis` | nemesis run: rounds of workload, faults, healing and checking |
 //! | `ring` | ring changes under faults |
 //! | `transactions` | transactions under faults and ring changes, checked for linearizability |
-//! | `applications` | typical uses of RESP and HTTP under faults and ring changes |
+//! | `applications` | typical uses of RESP, HTTP and S3 under faults and ring changes |
 //! | `soak` | sustained load with rolling restarts, checked for resource leaks |
 //! | `partition` | network partition scenario with writes on both sides |
 //! | `partition_plan` | partition shapes and per-key operations for `partition` |

@@ -22,7 +22,7 @@ pub struct ChaosArguments {
     /// Scenario: storm (a nemesis run: rounds of mixed faults under client load), halves (two of five peers are partitioned away,
     /// both sides keep serving, then the partition heals), ring (peers join and leave under faults and client load),
     /// transactions (faults, then ring changes, under transactions that must be linearizable) or applications (likewise, under
-    /// typical uses of RESP and HTTP). The last two take the options of ring
+    /// typical uses of RESP, HTTP and S3). The last two take the options of ring
     #[arg(long, value_parser = ["storm", "halves", "ring", "transactions", "applications"], default_value = "storm")]
     scenario: String,
     /// storm, ring: duration

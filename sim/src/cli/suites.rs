@@ -23,7 +23,7 @@ pub enum StageKind {
     Fuzz,
     /// Real processes.
     Chaos,
-    /// Real processes, through RESP and HTTP.
+    /// Real processes, through RESP, HTTP and S3.
     Applications,
 }
 

@@ -21,6 +21,8 @@ const REQUEST_BYTES_SHOWN: usize = 120;
 pub(super) struct Environment {
     /// By peer.
     pub frontends: Vec<watch::Receiver<Frontends>>,
+    /// As of the latest time without a fault.
+    pub members: Shared<Vec<usize>>,
     started_at: Instant,
     /// Rises when a fault begins and when the cluster has recovered from it. Even while no fault is in effect.
     period: AtomicU64,
@@ -30,7 +32,13 @@ pub(super) struct Environment {
 impl Environment {
     /// Starts as during a fault.
     pub fn new(frontends: Vec<watch::Receiver<Frontends>>) -> Environment {
-        Environment { frontends, started_at: Instant::now(), period: AtomicU64::new(1), ids: AtomicU64::new(1) }
+        Environment {
+            frontends,
+            members: Shared::default(),
+            started_at: Instant::now(),
+            period: AtomicU64::new(1),
+            ids: AtomicU64::new(1),
+        }
     }
 
     pub fn now(&self) -> Duration {
@@ -72,6 +80,7 @@ pub(super) struct Start {
 pub(super) enum Protocol {
     Resp,
     Http,
+    S3,
 }
 
 pub(super) struct Client {
@@ -84,7 +93,7 @@ pub(super) struct Client {
     /// The start of the latest request, for error messages.
     last_request: String,
     /// By protocol.
-    connections: [Option<Connection>; 2],
+    connections: [Option<Connection>; 3],
 }
 
 struct Connection {
@@ -97,7 +106,22 @@ pub(super) type Parsed<T> = Result<Option<(T, usize)>, Failure>;
 
 impl Client {
     pub fn new(index: usize, peer: usize, rng: SimRng, environment: Arc<Environment>, tally: Arc<Shared<Tally>>) -> Client {
-        Client { index, peer, rng, environment, tally, last_request: String::new(), connections: [None, None] }
+        Client { index, peer, rng, environment, tally, last_request: String::new(), connections: Default::default() }
+    }
+
+    /// Another client of the same application, at a random member.
+    pub fn rival(&mut self) -> Client {
+        let peer = *self.rng.pick(&self.environment.members.lock());
+        Client::new(self.index, peer, SimRng::new(self.rng.next_u64(), 0), self.environment.clone(), self.tally.clone())
+    }
+
+    /// True if its peer was a member at the latest time without a fault.
+    pub fn is_at_member(&self) -> bool {
+        self.environment.members.lock().contains(&self.peer)
+    }
+
+    pub fn now(&self) -> Duration {
+        self.environment.now()
     }
 
     /// A positive number that is unique in the round, and above all earlier ones.
@@ -136,7 +160,7 @@ impl Client {
 
     /// Records why a step failed. Reconnecting discards the watches that it left.
     pub fn recover(&mut self, failure: Failure) {
-        self.connections = [None, None];
+        self.disconnect();
         let mut tally = self.tally.lock();
         if let Failure::Unexpected(reply) = &failure {
             let (peer, seconds) = (name(self.peer), self.environment.now().as_secs_f64());
@@ -145,9 +169,13 @@ impl Client {
         tally.last_failure = Some(failure);
     }
 
+    pub fn disconnect(&mut self) {
+        self.connections = Default::default();
+    }
+
     /// Moves to a random peer, which may be down or not a member.
     pub fn roam(&mut self) {
-        self.connections = [None, None];
+        self.disconnect();
         self.peer = self.rng.below(self.environment.frontends.len() as u64) as usize;
     }
 
@@ -175,6 +203,7 @@ impl Client {
         let port = match protocol {
             Protocol::Resp => frontends.resp,
             Protocol::Http => frontends.http,
+            Protocol::S3 => frontends.s3,
         };
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;

@@ -38,9 +38,9 @@ impl ETags {
         let target = format!("{}{}", self.root, self.cells[cell]);
         let found = client.get(&target).await?;
         let change = Change::new(cell, version(&found)?, 1, client.unique());
-        let etag = found.etag.as_ref().ok_or_else(|| Failure::unexpected(&found))?;
+        let etag = found.header("etag").ok_or_else(|| Failure::unexpected(&found))?;
         let method = if self.root.starts_with("/doc/") && client.rng.chance(0.5) { "PATCH" } else { "PUT" };
-        let headers = [("If-Match", etag.as_str()), ("Content-Type", self.content_type)];
+        let headers = [("If-Match", etag), ("Content-Type", self.content_type)];
         let start = client.start();
         let response = client.request(method, &target, &headers, &body(change.written).to_string()).await;
         let result = response.and_then(|response| match response.status {

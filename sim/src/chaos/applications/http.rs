@@ -2,6 +2,7 @@
 
 use super::client::{Client, Parsed, Protocol};
 use super::outcome::Failure;
+use std::collections::BTreeMap;
 
 /// The query of a linearizable read.
 pub(super) const LINEARIZABLE: &str = "?linearizable";
@@ -10,11 +11,16 @@ const HEADERS_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct Response {
     pub status: u16,
-    pub etag: Option<String>,
+    /// By lowercase name.
+    headers: BTreeMap<String, String>,
     pub body: String,
 }
 
 impl Response {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).map(String::as_str)
+    }
+
     /// The meaning of a status that the caller has no use for.
     pub fn failure(&self) -> Failure {
         Failure::of_http(self.status, &self.body)
@@ -43,20 +49,19 @@ impl Client {
     }
 }
 
-fn parse(input: &[u8]) -> Parsed<Response> {
+pub(super) fn parse(input: &[u8]) -> Parsed<Response> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut headers);
     let httparse::Status::Complete(start) = head.parse(input).map_err(Failure::unexpected)? else { return Ok(None) };
-    let header = |name: &str| {
-        let found = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
-        found.map(|header| String::from_utf8_lossy(header.value).into_owned())
-    };
+    let entry =
+        |header: &httparse::Header<'_>| (header.name.to_ascii_lowercase(), String::from_utf8_lossy(header.value).into_owned());
+    let headers: BTreeMap<String, String> = head.headers.iter().map(entry).collect();
     let status = head.code.unwrap_or_default();
-    let length: usize = match header("content-length") {
+    let length: usize = match headers.get("content-length") {
         Some(length) => length.parse().map_err(Failure::unexpected)?,
         None if status == 204 => 0,
         None => return Err(Failure::Unexpected(format!("{status} without Content-Length"))),
     };
     let Some(body) = input[start..].get(..length) else { return Ok(None) };
-    Ok(Some((Response { status, etag: header("etag"), body: String::from_utf8_lossy(body).into_owned() }, start + length)))
+    Ok(Some((Response { status, headers, body: String::from_utf8_lossy(body).into_owned() }, start + length)))
 }

@@ -1,4 +1,4 @@
-//! Typical uses of the RESP and HTTP frontends under faults, each judged by what the manual promises to it.
+//! Typical uses of the RESP, HTTP and S3 frontends under faults, each judged by what the manual promises to it.
 //!
 //! A cluster's first round aims faults at the first owners of its keys. Each later one makes a change of the [`ring`] scenario,
 //! with its faults. A round has its own keys, and ends by reading them from the converged cluster.
@@ -12,6 +12,7 @@
 //! | `watch`, `etags`, `updates` | read-modify-write loops over RESP and HTTP, and their checker |
 //! | `collections`, `members`, `expiries` | large sets and hashes, and their two checkers |
 //! | `ids`, `locks` | unique ids and leases, each with its checker |
+//! | `s3` | S3 objects under overwrites and conditional writes, with their client and checkers |
 
 mod client;
 mod collections;
@@ -25,17 +26,20 @@ mod outcome;
 mod resp;
 mod roster;
 mod round;
+mod s3;
 mod updates;
 mod watch;
 
 pub use roster::Workload;
 
+use super::capabilities;
 use super::nemesis::Summary;
 use super::nemesis::faults::Kind;
 use super::nemesis::injector::Injector;
 use super::nemesis::round_check::wait_for_convergence;
 use super::program::Program;
 use super::ring::{self, Change, Scenario};
+use crate::s3_signature::Credentials;
 use client::Client;
 use outcome::Failure;
 use round::Round;
@@ -59,22 +63,41 @@ pub fn run(
         return Err("the applications scenario takes the faults term, kill, pause and cuts".to_string());
     }
     let prepare = async move |injector: &mut Injector<'_>, summary: &mut Summary| {
-        let mut round = Round::new(injector, workloads);
+        let applications = Applications::new(injector, workloads, summary).await?;
+        let mut round = Round::new(injector, &applications);
         let result = round.run_faults(injector, faults).await;
-        round.finish(injector, result, summary).await.map(|()| Applications { workloads: workloads.to_vec() })
+        round.finish(injector, result, summary).await.map(|()| applications)
     };
     Ok(ring::run_scenario(program, options, prepare, on_round))
 }
 
 struct Applications {
     workloads: Vec<Workload>,
+    /// Present if the workloads include S3.
+    credentials: Option<Credentials>,
+}
+
+impl Applications {
+    /// Omits the workloads that the release under test cannot serve, and notes that in the summary.
+    async fn new(injector: &Injector<'_>, workloads: &[Workload], summary: &mut Summary) -> Result<Applications, String> {
+        let mut applications = Applications { workloads: workloads.to_vec(), credentials: None };
+        if workloads.contains(&Workload::S3) {
+            if let Err(reason) = capabilities::s3(injector.program).await {
+                summary.skipped.insert(Workload::S3.name(), reason);
+                applications.workloads.retain(|workload| *workload != Workload::S3);
+            } else {
+                applications.credentials = Some(s3::create_credentials(injector).await?);
+            }
+        }
+        Ok(applications)
+    }
 }
 
 impl Scenario for Applications {
     const HAS_FRONTENDS: bool = true;
 
     async fn run(&mut self, injector: &mut Injector<'_>, change: Change, summary: &mut Summary) -> Result<(), String> {
-        let mut round = Round::new(injector, &self.workloads);
+        let mut round = Round::new(injector, self);
         let result = round.run_change(injector, change).await;
         round.finish(injector, result, summary).await
     }

@@ -5,6 +5,7 @@ use super::collections::{Collection, Expiry, Type};
 use super::etags::ETags;
 use super::ids::Ids;
 use super::locks::Lock;
+use super::s3::{Bucket, Increments, Overwrites, Races};
 use super::watch::{Layout, Watch};
 use super::{Application, Shared};
 use crate::chaos::cluster::name;
@@ -39,11 +40,13 @@ pub enum Workload {
     Expiries,
     /// HTTP updates with If-Match.
     Etags,
+    /// S3 objects: overwrites, increments with If-Match, and races with If-None-Match.
+    S3,
 }
 
 impl Workload {
     pub(super) fn name(self) -> &'static str {
-        ["counter", "fields", "bank", "ids", "locks", "collections", "expiries", "etags"][self as usize]
+        ["counter", "fields", "bank", "ids", "locks", "collections", "expiries", "etags", "s3"][self as usize]
     }
 }
 
@@ -84,15 +87,23 @@ struct Builder<'a> {
     ring: &'a RingTable,
     /// The peer of each of the ring's members.
     peers: Vec<usize>,
+    bucket: Option<&'a Arc<Bucket>>,
     rng: &'a mut SimRng,
     instances: Vec<Instance>,
 }
 
 impl Roster {
-    pub fn new(ring: &RingTable, members: &[usize], workloads: &[Workload], rng: &mut SimRng) -> Roster {
+    /// The S3 workload needs a `bucket`.
+    pub fn new(
+        ring: &RingTable,
+        members: &[usize],
+        workloads: &[Workload],
+        bucket: Option<&Arc<Bucket>>,
+        rng: &mut SimRng,
+    ) -> Roster {
         let peer = |member: &str| *members.iter().find(|peer| name(**peer) == member).expect("the members are those of the ring");
         let peers = ring.members.iter().map(|member| peer(&member.name)).collect();
-        let mut builder = Builder { ring, peers, rng, instances: Vec::new() };
+        let mut builder = Builder { ring, peers, bucket, rng, instances: Vec::new() };
         let placements = builder.placements();
         let targets: Vec<Placement> = placements.iter().take(TARGETS).cloned().collect();
         for workload in workloads {
@@ -126,6 +137,7 @@ impl Builder<'_> {
     }
 
     fn add_workload(&mut self, workload: Workload, placement: &Placement, index: usize) {
+        let bucket = self.bucket;
         let mut add = |label: &str, new: &dyn Fn(&str) -> Arc<dyn Application>| self.add(workload, placement, label, new);
         // Collections are costly, so each target gets one type.
         let (kind, label) = if index.is_multiple_of(2) { (Type::Set, "set") } else { (Type::Hash, "hash") };
@@ -143,6 +155,12 @@ impl Builder<'_> {
             Workload::Etags => {
                 add("value", &|key| Arc::new(ETags::value(key)));
                 add("document", &|key| Arc::new(ETags::document(key)));
+            }
+            Workload::S3 => {
+                let bucket = bucket.expect("the S3 workload has a bucket");
+                add("overwrites", &|key| Arc::new(Overwrites::new(bucket.clone(), key)));
+                add("increments", &|key| Arc::new(Increments::new(bucket.clone(), key)));
+                add("races", &|key| Arc::new(Races::new(bucket.clone(), key)));
             }
         }
     }

@@ -3,7 +3,8 @@
 use super::client::{Client, Environment};
 use super::outcome::Failure;
 use super::roster::{Instance, Placement, Roster, Route, Workload};
-use super::{Application, Task, converge};
+use super::s3::{Bucket, Outage};
+use super::{Application, Applications, Task, converge};
 use crate::chaos::cluster::name;
 use crate::chaos::nemesis::faults::{Kind, Step};
 use crate::chaos::nemesis::injector::Injector;
@@ -42,26 +43,30 @@ const FAULT_TIME_PER_WRITE: Duration = Duration::from_secs(10);
 
 pub(super) struct Round {
     workloads: Vec<Workload>,
+    bucket: Option<Arc<Bucket>>,
     roster: Roster,
     environment: Arc<Environment>,
     seed: u64,
     clients: JoinSet<()>,
     is_stopping: Arc<AtomicBool>,
     fault_time: Duration,
+    outages: Vec<Outage>,
     log: Vec<String>,
 }
 
 impl Round {
-    pub fn new(injector: &mut Injector<'_>, workloads: &[Workload]) -> Round {
+    pub fn new(injector: &mut Injector<'_>, applications: &Applications) -> Round {
         let frontends = (0..injector.cluster.len()).map(|peer| injector.cluster.frontends(peer)).collect();
         Round {
-            workloads: workloads.to_vec(),
+            workloads: applications.workloads.clone(),
+            bucket: applications.credentials.clone().map(|credentials| Arc::new(Bucket::new(credentials))),
             roster: Roster { instances: Vec::new(), targets: Vec::new() },
             environment: Arc::new(Environment::new(frontends)),
             seed: injector.rng.next_u64(),
             clients: JoinSet::new(),
             is_stopping: Arc::default(),
             fault_time: Duration::ZERO,
+            outages: Vec::new(),
             log: Vec::new(),
         }
     }
@@ -82,6 +87,9 @@ impl Round {
                 Kind::Term => injector.restart_gracefully(victim, DOWNTIME).await?,
                 Kind::Cuts => self.cut(injector, &target).await?,
                 _ => injector.execute(&Step::Inject(kind, victim)).await?,
+            }
+            if kind != Kind::Cuts {
+                self.outages.push(Outage { kind, peer: victim, time: began..self.environment.now() });
             }
             self.end_fault(injector, began).await?;
         }
@@ -127,6 +135,9 @@ impl Round {
         let counts: Vec<String> =
             self.writes_during_faults().iter().map(|(workload, count)| format!("{} {count}", workload.name())).collect();
         summary.last_round += &format!("; acknowledged during faults: {}", counts.join(", "));
+        if let Some(bucket) = &self.bucket {
+            summary.last_round += &format!("; {}", bucket.traffic.lock().report(&self.outages));
+        }
         summary.longest_healing = summary.longest_healing.max(healed_at.elapsed());
         summary.rounds += 1;
         problems.extend(truncate_violations(&violations));
@@ -144,7 +155,8 @@ impl Round {
     async fn start(&mut self, injector: &mut Injector<'_>) -> Result<(), String> {
         let members = injector.members();
         let ring = fetch_ring(injector.cluster.client_address(members[0])).await?;
-        self.roster = Roster::new(&ring, &members, &self.workloads, &mut injector.rng);
+        self.roster = Roster::new(&ring, &members, &self.workloads, self.bucket.as_ref(), &mut injector.rng);
+        self.environment.members.lock().clone_from(&members);
         wait_for_links(injector).await?;
         for instance in &self.roster.instances {
             self.retry(instance, members[0], |application, client| application.prepare(client)).await?;
@@ -168,6 +180,7 @@ impl Round {
 
     async fn end_fault(&mut self, injector: &Injector<'_>, began: Duration) -> Result<(), String> {
         wait_for_links(injector).await?;
+        *self.environment.members.lock() = injector.members();
         self.environment.set_calm(true);
         self.fault_time += self.environment.now() - began;
         self.wait_for_workloads(injector).await

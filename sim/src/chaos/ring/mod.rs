@@ -13,7 +13,7 @@ mod round;
 
 pub use change::Change;
 
-use super::capabilities::Capabilities;
+use super::capabilities::{self, Capabilities};
 use super::checker::Allowances;
 use super::cluster::{Cluster, ClusterConfig};
 use super::nemesis::Summary;
@@ -50,7 +50,7 @@ pub struct Options {
 
 /// The workload and the checks of one cluster.
 pub(super) trait Scenario {
-    /// Whether the peers serve RESP and HTTP.
+    /// Whether the peers serve RESP and HTTP, and S3 if their release has it.
     const HAS_FRONTENDS: bool = false;
 
     /// Makes one change under load and checks the result. An error has one violation per line.
@@ -93,8 +93,14 @@ async fn run_cluster<S: Scenario>(
     summary: &mut Summary,
     on_round: impl FnMut(&mut Summary),
 ) -> Result<(), String> {
-    let config =
-        ClusterConfig { peers: PEERS, partitions: options.partitions, has_frontends: S::HAS_FRONTENDS, ..ClusterConfig::default() };
+    let has_s3 = S::HAS_FRONTENDS && capabilities::s3(program).await.is_ok();
+    let config = ClusterConfig {
+        peers: PEERS,
+        partitions: options.partitions,
+        has_frontends: S::HAS_FRONTENDS,
+        has_s3,
+        ..ClusterConfig::default()
+    };
     let cluster = Cluster::form_first(program, config, FOUNDERS).await?;
     summary.clusters += 1;
     let capabilities = Capabilities::none();
