@@ -7,7 +7,8 @@ use super::routing::{Routed, Target};
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::message::{
-    Failure, FailureKind, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction, TransactionOutcome, TransactionReply,
+    Failure, FailureKind, PROTOCOL_ATTRIBUTES, PROTOCOL_COLLECTION_TRANSACTIONS, PROTOCOL_SNAPSHOTS, Transaction,
+    TransactionOutcome, TransactionReply,
 };
 use tokio::time::Instant;
 
@@ -43,6 +44,9 @@ impl Routed for Transaction {
         }
         if channel.protocol() < PROTOCOL_SNAPSHOTS && self.uses_snapshots() {
             return Outcome::FailOver(format!("{address} needs an upgrade to restore backups"));
+        }
+        if channel.protocol() < PROTOCOL_ATTRIBUTES && self.uses_attributes() {
+            return Outcome::FailOver(format!("{address} needs an upgrade to store S3 objects"));
         }
         let started = Instant::now();
         // The peer must give up before the client does, also after a failover.

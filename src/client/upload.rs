@@ -4,7 +4,7 @@ use super::handle::{Client, Outcome, RESPONSE_GRACE};
 use super::routing::{Routed, Target};
 use super::stream::{OPEN_TIMEOUT, STEP_TIMEOUT, Stream, unexpected_frame, within};
 use crate::limits::{OBJECT_CHUNK_BYTES, STREAM_IDLE_MS};
-use crate::message::{Failure, FailureKind, Mutation, PROTOCOL_SNAPSHOTS};
+use crate::message::{Failure, FailureKind, Mutation, PROTOCOL_ATTRIBUTES, PROTOCOL_SNAPSHOTS};
 use crate::object::Publication;
 use crate::ops::{Upload, Verdict};
 use crate::wire::{StreamReply, StreamRequest, UploadRequest};
@@ -129,6 +129,9 @@ impl Routed for UploadRequest {
         let address = target.endpoint.address();
         if target.channel.protocol() < PROTOCOL_SNAPSHOTS && self.operation.uses_snapshots() {
             return Outcome::FailOver(format!("{address} needs an upgrade to restore backups"));
+        }
+        if target.channel.protocol() < PROTOCOL_ATTRIBUTES && self.operation.uses_attributes() {
+            return Outcome::FailOver(format!("{address} needs an upgrade to store S3 objects"));
         }
         match client.open_stream(address, &StreamRequest::Upload(Box::new(self.clone())), STEP_TIMEOUT).await {
             Ok((_, StreamReply::Failed(failure))) => Outcome::Response(Err(failure)),

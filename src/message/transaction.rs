@@ -200,10 +200,7 @@ impl Transaction {
 
     /// True if it writes a value that needs `PROTOCOL_ATTRIBUTES` at every member.
     pub(crate) fn uses_attributes(&self) -> bool {
-        self.operations.iter().filter_map(|operation| operation.mutation.as_ref()).any(|mutation| match mutation {
-            Mutation::Restore(packed, _) => KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes()),
-            mutation => mutation.body().is_some_and(Body::has_attributes),
-        })
+        self.operations.iter().any(KeyOperation::uses_attributes)
     }
 
     /// True if it may need more space.
@@ -260,6 +257,14 @@ impl KeyOperation {
     pub(crate) fn adds_data(&self) -> bool {
         let only_removes = matches!(&self.mutation, Some(Mutation::Elements(_, add, ..)) if add.is_empty());
         !matches!(self.mutation, None | Some(Mutation::Delete(_))) && !only_removes && !is_record_key(&self.key)
+    }
+
+    /// See [`Transaction::uses_attributes`].
+    pub(crate) fn uses_attributes(&self) -> bool {
+        self.mutation.as_ref().is_some_and(|mutation| match mutation {
+            Mutation::Restore(packed, _) => KeySnapshot::decode(packed).is_ok_and(|snapshot| snapshot.has_attributes()),
+            mutation => mutation.body().is_some_and(Body::has_attributes),
+        })
     }
 
     /// See [`Transaction::uses_snapshots`].

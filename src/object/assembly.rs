@@ -109,7 +109,11 @@ impl<B: Backend> Assembly<B> {
         // As a string, the entry is one leaf of the document whatever its shape.
         let entry = serde_json::to_vec(&String::from_utf8_lossy(&entry)).expect("a string serializes");
         let set = Mutation::Set(format!("part{number}"), entry.into(), Expiry::Never);
-        Ok(self.run([self.page_of_part(number).then(set)]).await?.is_some())
+        let entered = self.run([self.page_of_part(number).then(set)]).await;
+        // One of the attempts may have replaced the earlier part.
+        entered.map(|results| results.is_some()).map_err(|failure| {
+            Failure::new(FailureKind::Unknown, format!("the part may or may not have been stored; upload it again ({failure})"))
+        })
     }
 
     pub async fn read<T: DeserializeOwned>(&self) -> Result<Option<Table<T>>, Failure> {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// Passes per lease, if they are quick.
 const PASSES_PER_LEASE: u64 = 24;
@@ -43,7 +43,7 @@ pub struct Collector<B> {
 }
 
 /// The indexes of an object's chunks, sorted.
-type UsedChunks = Rc<[Range<u64>]>;
+type UsedChunks = Arc<[Range<u64>]>;
 
 /// An internal key, and its approximate size.
 type Listed = (Bytes, u64);

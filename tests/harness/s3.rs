@@ -211,7 +211,7 @@ pub fn completion(upload: &str, parts: &[String]) -> Request {
 pub fn send(address: &str, request: Request) -> Response {
     let (mut socket, mut received) = (TcpStream::connect(address).unwrap(), Vec::new());
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    socket.write_all(&request.header("connection", "close").encode()).unwrap();
+    socket.write_all(&request.encode()).unwrap();
     socket.shutdown(std::net::Shutdown::Write).unwrap();
     socket.read_to_end(&mut received).unwrap();
     let end = received.windows(4).position(|window| window == b"\r\n\r\n").expect("a response");

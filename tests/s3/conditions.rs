@@ -68,3 +68,23 @@ async fn a_write_that_races_with_the_deletion_of_its_bucket_is_kept_or_refused()
         assert!(allowed.iter().any(|allowed| outcomes == *allowed), "{outcomes:?}");
     }
 }
+
+#[tokio::test]
+async fn a_copy_onto_itself_never_undoes_another_write() {
+    let (_cluster, clients) = S3::cluster("s3-copy-race", 2, &[]).await;
+    clients[0].call("PUT /bucket").ok();
+    let copy =
+        Request::new("PUT /bucket/key").header("x-amz-copy-source", "bucket/key").header("x-amz-metadata-directive", "REPLACE");
+    for delay_ms in [0, 5, 20, 50] {
+        clients[0].send(Request::new("PUT /bucket/key").body(pattern(2 << 20, 0))).ok();
+        std::thread::scope(|scope| {
+            // A new checksum takes a copy of the data.
+            for request in [copy.clone(), copy.clone(), copy.clone().header("x-amz-checksum-algorithm", "SHA256")] {
+                scope.spawn(|| assert_eq!(clients[0].send(request).outcome(), "200"));
+            }
+            std::thread::sleep(std::time::Duration::from_millis(delay_ms));
+            clients[1].send(Request::new("PUT /bucket/key").body("newer")).ok();
+        });
+        assert!(clients[1].call("GET /bucket/key").body == "newer");
+    }
+}

@@ -35,6 +35,8 @@ async fn objects_are_ordinary_values_for_http_and_the_rust_client() {
         assert!(read == data, "{name}");
     }
     assert_eq!(db.get("kept/inline").await.unwrap().unwrap(), "123456789");
+    let exported = henge(&["--peer", &cluster.peers[0].address, "export", "--prefix", "kept/i"]).await;
+    assert_contains(&exported.stderr, &["with S3 metadata"]);
 
     // A TTL keeps the attributes, and then removes the object.
     run(&cluster, &["expire", "kept/inline", "1h"]).await;

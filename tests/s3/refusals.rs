@@ -1,7 +1,7 @@
 //! Requests that must fail, and change nothing.
 
-use crate::harness::Cluster;
-use crate::harness::s3::{Request, S3, completion, pattern, send, sha256};
+use crate::harness::s3::{Credentials, Request, S3, completion, pattern, send, sha256};
+use crate::harness::{Cluster, Folder};
 use std::time::{Duration, SystemTime};
 
 async fn bucket_with_one_object(name: &str) -> (Cluster, S3) {
@@ -38,6 +38,7 @@ async fn data_that_fails_any_check_is_not_stored() {
             (signed("x-amz-checksum-xxhash3", "AAAAAAAAAAA="), "501 NotImplemented"),
             (signed("x-amz-content-sha256", &sha256(b"other")), "400 XAmzContentSHA256Mismatch"),
             (signed("content-length", &(length + 1).to_string()), "400 IncompleteBody"),
+            (signed("x-amz-decoded-content-length", "5"), "400 IncompleteBody"),
             (signed("content-length", "6000000000"), "400 EntityTooLarge"),
             (chunked("AAAAAA=="), "400 BadDigest"),
             (tampered(b"\r\n", 2), "403 SignatureDoesNotMatch"),
@@ -121,7 +122,10 @@ async fn nothing_that_would_change_the_result_is_ignored() {
         assert_eq!(s3.send(request).outcome(), expected);
     }
     let announced = Request::new("POST /bucket?delete=").header("content-length", 5 << 20).header("expect", "100-continue");
-    assert_eq!(s3.send(announced).outcome(), "400 MaxMessageLengthExceeded");
+    let refused = s3.send(announced);
+    assert_eq!([refused.outcome(), refused.headers["connection"].clone()], ["400 MaxMessageLengthExceeded", "close"]);
+    assert_eq!(s3.call("GET /bucket/key?partNumber=0").outcome(), "416 InvalidPartNumber");
+    assert_eq!(s3.call(&format!("GET /bucket/{}", "k".repeat(5_000))).outcome(), "400 KeyTooLongError");
     assert_eq!(s3.call("GET /bucket/key?response-content-type=a%0D%0Ab%3A%20c").outcome(), "400 InvalidArgument");
     assert_unchanged(&s3);
     s3.send(Request::new("PUT /public").header("x-amz-acl", "public-read")).ok();
@@ -130,4 +134,13 @@ async fn nothing_that_would_change_the_result_is_ignored() {
     // An upload belongs to its key.
     assert_eq!(s3.send(completion(&upload.replace("/key", "/other"), &part)).outcome(), "404 NoSuchUpload");
     s3.send(completion(&upload, &part)).ok();
+}
+
+#[tokio::test]
+async fn a_peer_in_no_cluster_sends_clients_elsewhere() {
+    let folder = Folder::new("s3-standby");
+    let mut peer = S3::peer(&folder, "standby", &[]);
+    peer.start().await;
+    let credentials = Credentials { access_key: "app".into(), secret: "unknown here".into() };
+    assert_eq!(S3::of(&peer, credentials).call("GET /bucket/key").outcome(), "503 ServiceUnavailable");
 }

@@ -92,6 +92,7 @@ impl Fetcher {
         };
         let mut expiry_ms = found.expiry_ms;
         exported.losses.extend((found.hidden > 0).then_some(Loss::Siblings));
+        exported.losses.extend(matches!(value, Value::Typed(typed) if typed.has_attributes()).then_some(Loss::S3Metadata));
         if loss::needs_inspection(&found) {
             match self.inspect(&exported.key, value).await {
                 Some(inspection) => {

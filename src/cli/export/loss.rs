@@ -15,6 +15,7 @@ pub(super) enum Loss {
     MixedExpiry,
     /// Updates have grown the value beyond what one write can store.
     Oversized,
+    S3Metadata,
 }
 
 impl Loss {
@@ -27,6 +28,7 @@ impl Loss {
             Loss::NestedSet => "with nested sets",
             Loss::MixedExpiry => "with mixed expiries",
             Loss::Oversized => "too large to load",
+            Loss::S3Metadata => "with S3 metadata",
         }
     }
 
@@ -38,6 +40,7 @@ impl Loss {
             Loss::NestedSet => "a set inside the document was written as an array",
             Loss::MixedExpiry => "its parts expire at different times; all were given the longest life",
             Loss::Oversized => "written, but too large for `henge load`",
+            Loss::S3Metadata => "written through S3; its ETag and metadata were left out",
         }
     }
 }

@@ -55,7 +55,7 @@ impl<'a> RequestBody<'a> {
             return Err(unsupported("a Transfer-Encoding other than chunked"));
         }
         let decoded_length = request.take_header("x-amz-decoded-content-length").and_then(|digits| digits.parse().ok());
-        let length = if decoder.is_some() { decoded_length } else { incoming.size_hint().exact().or(decoded_length) };
+        let length = decoded_length.or(incoming.size_hint().exact().filter(|_| decoder.is_none()));
         let length = length.ok_or_else(|| Code::MissingContentLength.because("the length of the data must be declared"))?;
         let md5 = request.take_header("content-md5").map(|text| {
             let digest = STANDARD.decode(text).ok().and_then(|digest| digest.try_into().ok());

@@ -7,18 +7,11 @@ use super::request::{check_version, invalid, parse_path};
 use super::response::{Answer, iso_time, slow_document};
 use super::routes::Call;
 use super::xml::Xml;
-use crate::ops::s3::{Algorithm, Checksum, Code, Content, EntityTag, Error, Object, Preconditions, UploadId};
+use crate::ops::s3::{Algorithm, Checksum, Code, Content, CopyOptions, CopySource, EntityTag, Error, Object, UploadId};
 use crate::server::{LocalClient, Source};
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
-
-/// The object that is copied.
-struct Origin {
-    bucket: String,
-    name: Bytes,
-    preconditions: Preconditions,
-}
 
 /// The data of an object of either kind.
 enum ObjectData<S> {
@@ -27,75 +20,51 @@ enum ObjectData<S> {
 }
 
 pub(super) async fn object(call: &mut Call<'_>) -> Answer {
-    let (bucket, origin, name) = (call.bucket().await?, Origin::take(call)?, call.request.name.clone());
+    let (bucket, source, name) = (call.bucket().await?, take_source(call).await?, call.request.name.clone());
     let (expected, algorithm) = (take_expected(&mut call.request)?, take_algorithm(&mut call.request)?);
     let given = take_stored(&mut call.request, bucket.configuration())?;
-    let replacement = match call.request.take_header("x-amz-metadata-directive").as_deref() {
+    let headers = match call.request.take_header("x-amz-metadata-directive").as_deref() {
         None | Some("COPY") => None,
         Some("REPLACE") => Some(given),
         Some(other) => return Err(invalid("x-amz-metadata-directive", other)),
     };
     call.request.finish()?;
-    let (source, is_in_place) = (origin.read(call).await?, origin.bucket == bucket.name() && origin.name == name);
-    if is_in_place && replacement.is_none() && algorithm.is_none() {
-        return Err(Code::InvalidRequest.because("a copy of an object onto itself must replace its metadata"));
-    }
     slow_document(async move {
-        let headers = replacement.unwrap_or_else(|| source.attributes.headers.clone());
-        let kept = source.attributes.checksum.as_ref().map(|checksum| checksum.algorithm);
-        let mut attributes = None;
-        if is_in_place && algorithm.is_none_or(|algorithm| kept == Some(algorithm)) {
-            attributes = bucket.replace_headers(&name, &source, &headers, &expected).await?;
-        }
-        let attributes = match attributes {
-            Some(attributes) => attributes,
-            None => {
-                let whole = 0..source.length();
-                bucket.put(&name, headers, &expected, data(bucket.backend(), source, whole, algorithm.or(kept))).await?
-            }
-        };
+        let whole = |object: Object, algorithm| data(bucket.backend(), 0..object.length(), object, algorithm);
+        let attributes = bucket.copy(&name, &source, &CopyOptions { headers, algorithm, expected }, whole).await?;
         Ok(result("CopyObjectResult", attributes.etag, attributes.modified_ms, attributes.checksum))
     })
     .await
 }
 
 pub(super) async fn part(call: &mut Call<'_>, upload_id: &str) -> Answer {
-    let (bucket, origin, name) = (call.bucket().await?, Origin::take(call)?, call.request.name.clone());
+    let (bucket, source, name) = (call.bucket().await?, take_source(call).await?, call.request.name.clone());
     let (number, range) = (take_part_number(&mut call.request)?, call.request.take_header("x-amz-copy-source-range"));
     call.request.finish()?;
-    let (source, id) = (origin.read(call).await?, UploadId::parse(upload_id)?);
-    let range = range.map_or(Ok(0..source.length()), |text| parse_source_range(&text, source.length()))?;
+    let (object, id) = (source.read().await?, UploadId::parse(upload_id)?);
+    let range = range.map_or(Ok(0..object.length()), |text| parse_source_range(&text, object.length()))?;
     slow_document(async move {
-        let part = bucket.upload_part(&name, id, number, data(bucket.backend(), source, range, None)).await?;
+        let part = bucket.upload_part(&name, id, number, data(bucket.backend(), range, object, None)).await?;
         Ok(result("CopyPartResult", EntityTag::of_md5(part.digests.md5), part.modified_ms, part.digests.checksum))
     })
     .await
 }
 
-impl Origin {
-    fn take(call: &mut Call<'_>) -> Result<Origin, Error> {
-        let text = call.request.take_header("x-amz-copy-source").unwrap_or_default();
-        let (path, version) = text.rsplit_once("?versionId=").map_or((&text[..], None), |(path, version)| (path, Some(version)));
-        check_version(version)?;
-        let (bucket, name) = parse_path(path);
-        if name.is_empty() {
-            return Err(invalid("x-amz-copy-source", &text));
-        }
-        Ok(Origin { bucket, name, preconditions: take_preconditions(&mut call.request, "x-amz-copy-source-")? })
+async fn take_source(call: &mut Call<'_>) -> Result<CopySource<LocalClient>, Error> {
+    let text = call.request.take_header("x-amz-copy-source").unwrap_or_default();
+    let (path, version) = text.rsplit_once("?versionId=").map_or((&text[..], None), |(path, version)| (path, Some(version)));
+    check_version(version)?;
+    let (bucket, name) = parse_path(path);
+    if name.is_empty() {
+        return Err(invalid("x-amz-copy-source", &text));
     }
-
-    async fn read(&self, call: &Call<'_>) -> Result<Object, Error> {
-        let bucket = call.app.buckets.open(call.client.clone(), &self.bucket).await?;
-        let is_public = bucket.configuration().is_publicly_readable(&self.name);
-        let object = call.with_public_rights(bucket, &self.name, is_public).get(&self.name).await?;
-        let checked = self.preconditions.check(&object.attributes);
-        checked
-            .map(|()| object)
-            .map_err(|_| Code::PreconditionFailed.because("a condition on the source of the copy does not hold"))
-    }
+    let preconditions = take_preconditions(&mut call.request, "x-amz-copy-source-")?;
+    let bucket = call.app.buckets.open(call.client.clone(), &bucket).await?;
+    let is_public = bucket.configuration().is_publicly_readable(&name);
+    Ok(CopySource { bucket: call.with_public_rights(bucket, &name, is_public), name, preconditions })
 }
 
-fn data(client: &LocalClient, object: Object, range: Range<u64>, algorithm: Option<Algorithm>) -> Data<impl Source + use<>> {
+fn data(client: &LocalClient, range: Range<u64>, object: Object, algorithm: Option<Algorithm>) -> Data<impl Source + use<>> {
     let (objects, length) = (client.objects(), range.end - range.start);
     let source = match object.content {
         Content::Inline(bytes) => ObjectData::Inline(bytes.slice(range.start as usize..range.end as usize)),

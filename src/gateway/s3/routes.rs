@@ -8,6 +8,7 @@ use super::signature::{SignatureChain, authenticate};
 use super::{access, bucket, copy, cors, delete, list, multipart, object};
 use crate::auth::Action;
 use crate::limits::{HTTP_BODY_BYTES_STEP, LINGER_BYTES_MAX, LINGER_MS};
+use crate::membership::RingReport;
 use crate::ops::s3::{Bucket, Buckets, Code, Error, Payload};
 use crate::server::LocalClient;
 use crate::system::wall_ms;
@@ -16,7 +17,7 @@ use axum::http::header::{EXPECT, ORIGIN};
 use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,8 +57,9 @@ impl App {
             Err(error) => Err(error),
         }
         .unwrap_or_else(|error| response::error(&error));
-        if !response.status().is_success() && !awaits_continue {
-            discard(&mut incoming).await;
+        if !response.status().is_success() && !incoming.is_end_stream() && (awaits_continue || !discard(&mut incoming).await) {
+            // hyper closes the connection instead of reading the rest, and the client must not reuse it.
+            set_header(&mut response, "connection", "close");
         }
         set_header(&mut response, "x-amz-request-id", format!("{:016X}", rand::random::<u64>()));
         response
@@ -68,6 +70,10 @@ impl App {
         let (bucket, method) = (request.bucket.clone(), request.method.clone());
         let answer = match self.authenticate(request, incoming) {
             Ok(mut call) => call.route().await,
+            // Clients do not retry after a 403.
+            Err(error) if error.code == Code::InvalidAccessKeyId && self.may_lack_tokens().await => {
+                Err(Code::ServiceUnavailable.because("this peer has yet to receive the tokens of its cluster; use another peer"))
+            }
             Err(error) => Err(error),
         };
         let mut response = answer.unwrap_or_else(|error| {
@@ -80,6 +86,12 @@ impl App {
             cors::add_headers(&mut response, &bucket.configuration().cors, origin.as_ref(), &method);
         }
         response
+    }
+
+    /// True for a new or replaced peer until it has its links.
+    async fn may_lack_tokens(&self) -> bool {
+        let is_unlinked = |report: RingReport| report.ring.is_none() || report.members.iter().any(|member| !member.is_live);
+        self.client.access().report().tokens == 0 && self.client.ring_report().await.is_none_or(is_unlinked)
     }
 
     fn authenticate<'a>(&'a self, mut request: Request, incoming: &'a mut Incoming) -> Result<Call<'a>, Error> {
@@ -195,15 +207,18 @@ impl Call<'_> {
     }
 }
 
-/// Reads the body of a refused request, within limits. A client that is still sending would see a reset instead of the response.
-async fn discard(incoming: &mut Incoming) {
+/// Reads the body of a refused request, because a client that is still sending would see a reset instead of the response. Returns
+/// whether it ended within the limits.
+async fn discard(incoming: &mut Incoming) -> bool {
     let read = async {
         let mut bytes = 0;
-        while let Some(Ok(frame)) = incoming.frame().await
-            && bytes < LINGER_BYTES_MAX
-        {
-            bytes += frame.data_ref().map_or(0, Bytes::len);
+        while let Some(frame) = incoming.frame().await {
+            match frame {
+                Ok(frame) if bytes < LINGER_BYTES_MAX => bytes += frame.data_ref().map_or(0, Bytes::len),
+                _ => return false,
+            }
         }
+        true
     };
-    let _ = timeout(Duration::from_millis(LINGER_MS), read).await;
+    timeout(Duration::from_millis(LINGER_MS), read).await.unwrap_or(false)
 }

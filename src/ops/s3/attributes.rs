@@ -41,8 +41,11 @@ impl Attributes {
         Attributes { write_id, etag: EntityTag::of_md5(digests.md5), modified_ms, headers, checksum: digests.checksum }
     }
 
+    /// `None` also beyond the limits, so that the attributes of a copy fit a value again.
     pub fn decode(encoded: &[u8]) -> Option<Attributes> {
-        rmp_serde::from_slice(encoded).ok()
+        let attributes: Attributes = rmp_serde::from_slice(encoded).ok()?;
+        let headers = Headers::new(attributes.headers.0).ok()?;
+        attributes.checksum.as_ref().is_none_or(Checksum::is_valid).then_some(Attributes { headers, ..attributes })
     }
 
     pub fn encode(&self) -> Bytes {
@@ -116,5 +119,27 @@ impl Headers {
         let is_valid =
             |text: &&str| Typed::new(text, &[]).is_ok_and(|typed| check_unreserved(b"", Some(&Body::Typed(typed))).is_ok());
         self.0.get("content-type").and_then(|value| str::from_utf8(value).ok()).filter(is_valid).unwrap_or(OPAQUE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::s3::Algorithm;
+
+    fn attributes(headers: impl IntoIterator<Item = (String, usize)>, digest_bytes: usize) -> Attributes {
+        let headers = Headers(headers.into_iter().map(|(name, bytes)| (name, vec![b'x'; bytes].into())).collect());
+        let checksum = Some(Checksum { algorithm: Algorithm::Crc32, digest: vec![0; digest_bytes].into(), parts: 0 });
+        Attributes::new(0, 0, headers, Digests { md5: 0, checksum })
+    }
+
+    #[test]
+    fn only_attributes_that_leave_room_in_a_value_are_decoded() {
+        let decodes = |attributes: Attributes| Attributes::decode(&attributes.encode()).is_some();
+        assert!(!decodes(attributes([("x-amz-meta-a".into(), 60_000)], 4)) && !decodes(attributes([], 60_000)));
+        // The shortest names take the most space.
+        let names = (0..=127u8).flat_map(|a| (0..=127u8).map(move |b| String::from_utf8(vec![a, b]).unwrap()));
+        let largest = attributes(names.take(STORED_HEADERS_BYTES_MAX / 2).map(|name| (name, 0)), 4);
+        assert!(largest.encode().len() < usize::from(u16::MAX) / 2 && decodes(largest));
     }
 }

@@ -11,6 +11,7 @@ use super::list::Walk;
 use super::{Code, Configuration, Error, ListQuery, S3Backend, Sizes};
 use crate::auth::Action;
 use crate::broken::mutant;
+use crate::limits::KEY_BYTES_MAX;
 use crate::limits::s3::{BUCKET_CACHE_MS, NAME_BYTES_MAX};
 use crate::message::{Body, Condition, ETag, Found, Typed, Value};
 use crate::object::Backend as _;
@@ -163,12 +164,17 @@ impl<B: S3Backend> Bucket<B> {
         self.buckets.sizes
     }
 
+    /// The key of an object that may exist. Other frontends allow longer names.
+    pub(super) fn existing_key(&self, name: &[u8]) -> Result<Bytes, Error> {
+        Some(self.key(name)).filter(|key| key.len() <= KEY_BYTES_MAX).ok_or_else(|| too_long(name))
+    }
+
     /// The key of an object that the user may create.
     pub(super) fn writable_key(&self, name: &[u8]) -> Result<Bytes, Error> {
         let key = self.key(name);
         self.backend.authorize(Action::Write(&key))?;
         if name.len() > NAME_BYTES_MAX {
-            return Err(Code::KeyTooLongError.because(format!("a key has at most {NAME_BYTES_MAX} bytes, got {}", name.len())));
+            return Err(too_long(name));
         }
         str::from_utf8(name).map_err(|_| Code::InvalidURI.because("a key must be UTF-8"))?;
         Ok(key)
@@ -218,6 +224,10 @@ impl<B: S3Backend> Bucket<B> {
         }
         Err(unknown.unwrap_or_else(|| Code::SlowDown.because("other requests keep changing the bucket; try again")))
     }
+}
+
+fn too_long(name: &[u8]) -> Error {
+    Code::KeyTooLongError.because(format!("a key has at most {NAME_BYTES_MAX} bytes, got {}", name.len()))
 }
 
 fn no_such_bucket(name: &str) -> Error {

@@ -131,8 +131,11 @@ impl Checksum {
     pub fn parse(algorithm: Algorithm, text: &str) -> Option<Checksum> {
         let (encoded, parts) =
             text.split_once('-').map_or(Some((text, 0)), |(encoded, parts)| Some((encoded, parts.parse().ok()?)))?;
-        let digest = STANDARD.decode(encoded).ok().filter(|digest| digest.len() == algorithm.digest_bytes())?;
-        Some(Checksum { algorithm, digest: digest.into(), parts })
+        Some(Checksum { algorithm, digest: STANDARD.decode(encoded).ok()?.into(), parts }).filter(Checksum::is_valid)
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.digest.len() == self.algorithm.digest_bytes()
     }
 
     pub fn kind(&self) -> ChecksumKind {

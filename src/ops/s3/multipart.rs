@@ -132,7 +132,7 @@ impl<B: S3Backend> Bucket<B> {
         let completed = match self.assemble(&key, &self.assembly(name, id)?, completion).await {
             // An earlier request may have completed it, even while this one ran.
             Err(error) if error.code != Code::InternalError => {
-                let object = self.written_by(&key, write_id).await;
+                let object = self.written_by(&key, write_id).await?;
                 object.map(|object| object.attributes).ok_or(error)
             }
             completed => completed,

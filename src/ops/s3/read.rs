@@ -56,10 +56,10 @@ impl Object {
 
     /// The bytes of a part, by its position from 1. An object that was not uploaded in parts has one.
     pub fn part(&self, position: u16) -> Option<Range<u64>> {
-        let end = self.length();
+        let (index, end) = (usize::from(position.checked_sub(1)?), self.length());
         let range = match &self.content {
-            Content::Inline(_) => (position == 1).then_some(0..end),
-            Content::Chunked(manifest) => manifest.extent_ranges().nth(usize::from(position).checked_sub(1)?),
+            Content::Inline(_) => (index == 0).then_some(0..end),
+            Content::Chunked(manifest) => manifest.extent_ranges().nth(index),
         };
         // An empty last part has no extent.
         range.or((position == self.attributes.etag.parts).then_some(end..end))
@@ -92,7 +92,7 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn get(&self, name: &[u8]) -> Result<Object, Error> {
         let mut consistency = Consistency::Linearizable;
         mutant!(ObjectReadPlain, consistency = Consistency::Strict);
-        self.read(&self.key(name), consistency).await?.ok_or_else(no_such_key)
+        self.read(&self.existing_key(name)?, consistency).await?.ok_or_else(no_such_key)
     }
 
     pub(super) async fn read(&self, key: &Bytes, consistency: Consistency) -> Result<Option<Object>, Error> {

@@ -4,11 +4,11 @@
 
 use super::backend::retry_write;
 use super::read::no_such_key;
-use super::{Attributes, Bucket, Code, Content, Error, Headers, Object, Payload, S3Backend};
+use super::{Attributes, Bucket, Code, Error, Headers, Object, Payload, S3Backend};
 use crate::auth::Action;
 use crate::broken::mutant;
 use crate::limits::s3::PUT_BYTES_MAX;
-use crate::message::{Body, Condition, Expiry, KeyOperation, Manifest, Mutation, Transaction};
+use crate::message::{Body, Condition, ETag, Expiry, KeyOperation, Mutation, Transaction};
 use crate::object::{Backend as _, Publication, Upload};
 use crate::ops::{Consistency, Runtime};
 use bytes::Bytes;
@@ -25,6 +25,23 @@ pub enum Expected {
     Absent,
     /// The value of `If-Match`.
     Matching(String),
+    /// The version that the caller has read. Any other is a conflict.
+    Version(ETag),
+}
+
+impl Expected {
+    /// Tests the condition on an object that exists.
+    pub(super) fn check(&self, object: &Object) -> Result<(), Error> {
+        let etag = object.attributes.etag;
+        match self {
+            Expected::Absent => Err(exists()),
+            Expected::Matching(tags) if !etag.is_in(tags) => {
+                Err(Code::PreconditionFailed.because(format!("If-Match: the ETag is {etag}")))
+            }
+            Expected::Version(version) if *version != object.version => Err(conflict()),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl<B: S3Backend> Bucket<B> {
@@ -49,40 +66,9 @@ impl<B: S3Backend> Bucket<B> {
         self.settle(&key, write_id, written).await
     }
 
-    /// Copies an object that was read from this key onto itself, with other headers and without moving its data. Returns `None` if
-    /// the data must be copied after all.
-    pub async fn replace_headers(
-        &self,
-        name: &[u8],
-        object: &Object,
-        headers: &Headers,
-        expected: &Expected,
-    ) -> Result<Option<Attributes>, Error> {
-        let (key, objects) = (self.writable_key(name)?, self.backend.object_layer());
-        if object.is_foreign || *expected != Expected::Anything {
-            return Ok(None);
-        }
-        let (write_id, modified_ms) = (objects.random(), self.backend.runtime().wall_ms());
-        let attributes = Attributes { write_id, modified_ms, headers: headers.clone(), ..object.attributes.clone() };
-        let value = match &object.content {
-            Content::Inline(bytes) => attributes.with_data(bytes),
-            Content::Chunked(manifest) => {
-                let content_type = headers.content_type().to_string();
-                Manifest { content_type, attributes: attributes.encode(), ..manifest.clone() }.to_typed()
-            }
-        };
-        // While this version exists, the collector cannot have retired its chunks.
-        let unchanged = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
-        let transaction = Transaction::new([unchanged.then(Mutation::Put(Body::Typed(value), Expiry::Keep))]);
-        match retry_write(&self.backend, || objects.transact(transaction.clone())).await {
-            Ok(outcome) if !outcome.succeeded() => Err(conflict()),
-            written => self.settle(&key, write_id, written.map(|_| attributes)).await.map(Some),
-        }
-    }
-
     /// Deletes an object. Without a condition, it need not exist.
     pub async fn delete_object(&self, name: &[u8], expected: &Expected) -> Result<(), Error> {
-        let key = self.key(name);
+        let key = self.existing_key(name)?;
         self.backend.authorize(Action::Write(&key))?;
         self.commit(&key, expected, async |guard| self.transact(guard.then(Mutation::Delete(String::new()))).await).await
     }
@@ -98,8 +84,10 @@ impl<B: S3Backend> Bucket<B> {
             if write(self.guard(key, expected).await?).await? {
                 return Ok(());
             }
-            if *expected == Expected::Absent {
-                return Err(exists());
+            match expected {
+                Expected::Absent => return Err(exists()),
+                Expected::Version(_) => break,
+                Expected::Anything | Expected::Matching(_) => {}
             }
         }
         Err(conflict())
@@ -114,24 +102,28 @@ impl<B: S3Backend> Bucket<B> {
     ) -> Result<Attributes, Error> {
         let attributes = match written {
             // If the key does not show the write, it may have been replaced already, or may still be on its way.
-            Err(error) if error.code == Code::InternalError => self.written_by(key, write_id).await.ok_or(error)?.attributes,
+            Err(error) if error.code == Code::InternalError => {
+                self.written_by(key, write_id).await.ok().flatten().ok_or(error)?.attributes
+            }
             written => written?,
         };
         let Err(error) = self.confirm().await else { return Ok(attributes) };
-        if error.code == Code::NoSuchBucket {
-            let Some(object) = self.written_by(key, write_id).await else { return Err(error) };
-            let undo = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
-            if self.transact(undo.then(Mutation::Delete(String::new()))).await.is_ok() {
-                return Err(error);
-            }
+        if error.code == Code::NoSuchBucket && self.undo(key, write_id).await.is_ok() {
+            return Err(error);
         }
         Err(Code::InternalError.because(format!("the object was written, but its bucket may not exist: {}", error.message)))
     }
 
-    /// The object, if it can be read and is the result of this write.
-    pub(super) async fn written_by(&self, key: &Bytes, write_id: u128) -> Option<Object> {
-        let object = Box::pin(self.read(key, Consistency::Linearizable)).await.ok()?;
-        object.filter(|object| !object.is_foreign && object.attributes.write_id == write_id)
+    /// The object, if it is the result of this write.
+    pub(super) async fn written_by(&self, key: &Bytes, write_id: u128) -> Result<Option<Object>, Error> {
+        let object = Box::pin(self.read(key, Consistency::Linearizable)).await?;
+        Ok(object.filter(|object| !object.is_foreign && object.attributes.write_id == write_id))
+    }
+
+    async fn undo(&self, key: &Bytes, write_id: u128) -> Result<(), Error> {
+        let Some(object) = self.written_by(key, write_id).await? else { return Ok(()) };
+        let unchanged = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
+        self.transact(unchanged.then(Mutation::Delete(String::new()))).await.map(drop)
     }
 
     async fn upload(
@@ -166,11 +158,10 @@ impl<B: S3Backend> Bucket<B> {
         match expected {
             Expected::Anything => Ok(operation),
             Expected::Absent => Ok(operation.when(Condition::Absent)),
+            Expected::Version(version) => Ok(operation.when(Condition::Matches(vec![*version]))),
             Expected::Matching(tags) => {
                 let object = Box::pin(self.read(key, Consistency::Linearizable)).await?.ok_or_else(no_such_key)?;
-                if !object.attributes.etag.is_in(tags) {
-                    return Err(Code::PreconditionFailed.because(format!("If-Match: the ETag is {}", object.attributes.etag)));
-                }
+                expected.check(&object)?;
                 mutant!(MatchUnguarded, return Ok(operation));
                 Ok(operation.when(if tags.trim() == "*" { Condition::Present } else { Condition::Matches(vec![object.version]) }))
             }
@@ -195,6 +186,6 @@ fn exists() -> Error {
     Code::PreconditionFailed.because("If-None-Match: the key exists")
 }
 
-fn conflict() -> Error {
+pub(super) fn conflict() -> Error {
     Code::ConditionalRequestConflict.because("another request wrote the key meanwhile; nothing was written, try again")
 }

@@ -62,8 +62,9 @@ pub(super) fn adapt_to_protocol(found: &mut Found, protocol: u16) -> Result<(), 
         return Ok(());
     }
     if found.is_snapshot_with_attributes() {
+        // That client would replace the message of a `BadRequest`.
         return Err(Failure::new(
-            FailureKind::BadRequest,
+            FailureKind::TooLarge,
             "the key holds an S3 object, which this client cannot back up; upgrade it",
         ));
     }

@@ -134,7 +134,7 @@ impl Client {
         self.task.wait(stall).await;
         let (Version { etag, stamp: source }, stamp) = (version_of(&object.attributes), self.new_stamp());
         let headers = headers(stamp);
-        let copy = self.bucket.replace_headers(name.as_bytes(), &object, &headers, &Expected::Anything);
+        let copy = self.bucket.replace_headers(name.as_bytes(), &object, headers);
         self.write(name, Request::Put(Condition::Stamp(source), Version { etag, stamp }), copy).await.map(drop)
     }
 

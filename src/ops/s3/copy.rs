@@ -1,0 +1,97 @@
+//! Copies of objects. A copy onto itself reads and writes one key, so it commits only on the version that it read.
+
+use super::backend::retry_write;
+use super::write::conflict;
+use super::{Algorithm, Attributes, Bucket, Code, Content, Error, Expected, Headers, Object, Payload, Preconditions, S3Backend};
+use crate::message::{Body, Condition, Expiry, KeyOperation, Manifest, Mutation, Transaction};
+use crate::object::Backend as _;
+use crate::ops::Runtime;
+use crate::ops::attempts::{Attempts, Backoff};
+use bytes::Bytes;
+use std::time::Duration;
+
+const IN_PLACE_ATTEMPTS: u32 = 20;
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// The object that is copied.
+pub struct CopySource<B> {
+    pub bucket: Bucket<B>,
+    pub name: Bytes,
+    pub preconditions: Preconditions,
+}
+
+/// How a copy differs from its source, and its condition.
+#[derive(Clone, Default, Debug)]
+pub struct CopyOptions {
+    pub headers: Option<Headers>,
+    pub algorithm: Option<Algorithm>,
+    pub expected: Expected,
+}
+
+impl<B: S3Backend> CopySource<B> {
+    /// Its current version, if that meets the preconditions.
+    pub async fn read(&self) -> Result<Object, Error> {
+        let object = self.bucket.get(&self.name).await?;
+        let checked = self.preconditions.check(&object.attributes);
+        checked
+            .map(|()| object)
+            .map_err(|_| Code::PreconditionFailed.because("a condition on the source of the copy does not hold"))
+    }
+}
+
+impl<B: S3Backend> Bucket<B> {
+    /// Copies an object. `data` reads all of one, and computes a checksum of the given algorithm.
+    pub async fn copy<P: Payload<B>>(
+        &self,
+        name: &[u8],
+        source: &CopySource<B>,
+        options: &CopyOptions,
+        data: impl Fn(Object, Option<Algorithm>) -> P,
+    ) -> Result<Attributes, Error> {
+        let is_in_place = source.bucket.key(&source.name) == self.writable_key(name)?;
+        if is_in_place && options.headers.is_none() && options.algorithm.is_none() {
+            return Err(Code::InvalidRequest.because("a copy of an object onto itself must replace its metadata"));
+        }
+        let mut attempts = Attempts::new(IN_PLACE_ATTEMPTS, Backoff::ProportionalUpTo(PAUSE_MAX));
+        while attempts.next(self.backend.runtime()).await {
+            let object = source.read().await?;
+            let headers = options.headers.clone().unwrap_or_else(|| object.attributes.headers.clone());
+            let kept = object.attributes.checksum.as_ref().map(|checksum| checksum.algorithm);
+            let algorithm = options.algorithm.or(kept);
+            if !is_in_place {
+                return self.put(name, headers, &options.expected, data(object, algorithm)).await;
+            }
+            options.expected.check(&object)?;
+            let copied = if object.is_foreign || algorithm != kept {
+                self.put(name, headers, &Expected::Version(object.version), data(object, algorithm)).await
+            } else {
+                self.replace_headers(name, &object, headers).await
+            };
+            if !copied.as_ref().is_err_and(|error| error.code == Code::ConditionalRequestConflict) {
+                return copied;
+            }
+        }
+        Err(conflict())
+    }
+
+    /// Gives an object other headers without moving its data, unless it has changed since it was read from this key.
+    pub async fn replace_headers(&self, name: &[u8], object: &Object, headers: Headers) -> Result<Attributes, Error> {
+        let (key, objects) = (self.writable_key(name)?, self.backend.object_layer());
+        let (write_id, modified_ms) = (objects.random(), self.backend.runtime().wall_ms());
+        let attributes = Attributes { write_id, modified_ms, headers, ..object.attributes.clone() };
+        let value = match &object.content {
+            Content::Inline(bytes) => attributes.with_data(bytes),
+            Content::Chunked(manifest) => {
+                let content_type = attributes.headers.content_type().to_string();
+                Manifest { content_type, attributes: attributes.encode(), ..manifest.clone() }.to_typed()
+            }
+        };
+        // While this version exists, the collector cannot have retired its chunks.
+        let unchanged = KeyOperation::new(key.clone()).when(Condition::Matches(vec![object.version]));
+        let transaction = Transaction::new([unchanged.then(Mutation::Put(Body::Typed(value), Expiry::Never))]);
+        match retry_write(&self.backend, || objects.transact(transaction.clone())).await {
+            Ok(outcome) if !outcome.succeeded() => Err(conflict()),
+            written => self.settle(&key, write_id, written.map(|_| attributes)).await,
+        }
+    }
+}
