@@ -44,7 +44,7 @@ def concurrently(bucket: Endpoint, path: str, count: int, *flags: str, clients: 
 def put_distinct(bucket: Endpoint, directory: Path, count: int) -> float:
     """Uploads the files 1 to `count` of a directory, under its name."""
     # For a URL that ends with a slash, curl appends the file's name.
-    return concurrently(bucket, f"/{directory.name}/", count, "--header", "Expect:", "--upload-file", f"{directory}/[1-{count}]")[0]
+    return concurrently(bucket, f"/{directory.name}/", count, "--upload-file", f"{directory}/[1-{count}]")[0]
 
 
 def get_distinct(bucket: Endpoint, directory: Path, count: int) -> float:
@@ -63,7 +63,7 @@ def small_files(directory: Path, count: int) -> Path:
 
 def fill(bucket: Endpoint, file: Path, first: int, last: int) -> None:
     """Stores a file under the names `key-FIRST` to `key-LAST`."""
-    concurrently(bucket, f"/key-[{first:07}-{last:07}]", last - first + 1, "--header", "Expect:", "--upload-file", str(file))
+    concurrently(bucket, f"/key-[{first:07}-{last:07}]", last - first + 1, "--upload-file", str(file))
 
 
 def page_ms(bucket: Endpoint, objects: int) -> float:
