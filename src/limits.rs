@@ -88,6 +88,10 @@ pub(crate) const HEARTBEAT_INTERVAL_MS: u64 = 100;
 /// Requests avoid a member after this long without a message from it, or if a round trip or a write to its log takes this long
 /// (milliseconds). Above a round trip between continents, and below the timeouts of Redis clients.
 pub(crate) const SILENCE_MS: u64 = 300;
+/// Members with a shorter round trip than this count as equally near (milliseconds). Above the jitter within a site.
+pub(crate) const NEARBY_ROUND_TRIP_MS: u64 = 10;
+/// A link's round trip is the least of one to two times this many heartbeats, so a longer path shows within ten seconds.
+pub(crate) const ROUND_TRIP_SAMPLES: u32 = 50;
 /// After a write that took that long, a disk counts as stalled until a faster one, or for this long (milliseconds).
 pub(crate) const SLOW_DISK_MS: u64 = 10_000;
 /// A step of the core that takes this long is logged (milliseconds). No other request of the peer advances meanwhile.

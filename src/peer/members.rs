@@ -99,6 +99,7 @@ impl Peer {
     pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Effect>) {
         if self.env.cluster.remove_link(member) {
             self.env.cluster.heartbeats.on_link_down(member, now.monotonic_ms);
+            self.env.cluster.forget_round_trip(member);
             self.env.latency.on_link_down(member);
             self.locks.on_link_change(&self.env.cluster, member);
             self.ring.agent_mut(now).into_iter().for_each(|agent| agent.on_link_down(member));

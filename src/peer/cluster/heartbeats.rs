@@ -158,9 +158,13 @@ impl Cluster {
 
     /// Returns true if the sender's condition has changed.
     pub fn on_heartbeat(&mut self, from: MemberId, Heartbeat { time_ms, echo_ms, mut faults }: Heartbeat, now_ms: u64) -> bool {
+        let round_trip_ms = echo_ms.map(|echo_ms| now_ms.saturating_sub(echo_ms));
+        if let Some(ms) = round_trip_ms {
+            self.record_round_trip(from, ms);
+        }
         let state = &mut self.heartbeats;
         state.stamps.insert(from, (time_ms, now_ms));
-        let mut is_late = echo_ms.is_some_and(|echo_ms| now_ms.saturating_sub(echo_ms) >= SILENCE_MS);
+        let mut is_late = round_trip_ms.is_some_and(|ms| ms >= SILENCE_MS);
         mutant!(LateMemberTrusted, is_late = false);
         if now_ms < state.excused_until_ms {
             faults.unreachable.retain(|member| *member != self.me);

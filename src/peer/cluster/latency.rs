@@ -35,7 +35,7 @@ struct Member {
     probed_ms: u64,
 }
 
-/// An owner is slow if its p95 latency exceeds the fastest owner's by this factor, even if it always responds.
+/// An owner is slow if its p95 latency exceeds that of one at least as far away by this factor, even if it always responds.
 const SLOW_FACTOR: u64 = 4;
 
 impl Member {
@@ -174,12 +174,15 @@ impl LatencyTracker {
             }
             ranked.push((*owner, responsiveness));
         }
-        let slow_ms = fastest.saturating_mul(SLOW_FACTOR).max(SLOW_MS_MIN);
+        let slow_ms = |fastest: u64| fastest.saturating_mul(SLOW_FACTOR).max(SLOW_MS_MIN);
         // Usually every owner is within the threshold, and this pass is skipped.
-        if slowest > slow_ms {
+        if slowest > slow_ms(fastest) {
+            let p95_ms = |owner: &MemberId| known(owner)?.latency.p95_ms();
             for (owner, responsiveness) in ranked.iter_mut().filter(|(_, responsiveness)| *responsiveness == Responsiveness::Quick)
             {
-                if known(owner).and_then(|known| known.latency.p95_ms()).is_some_and(|ms| ms > slow_ms) {
+                // A nearer owner is no standard for a farther one.
+                let others = owners.iter().filter(|other| cluster.distance(**other) >= cluster.distance(*owner));
+                if p95_ms(owner).zip(others.filter_map(p95_ms).min()).is_some_and(|(ms, fastest)| ms > slow_ms(fastest)) {
                     *responsiveness = Responsiveness::Slow;
                 }
             }

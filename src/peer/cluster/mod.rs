@@ -1,5 +1,6 @@
 //! This peer's view of the cluster: members, partition ownership, links, liveness and latency.
 
+pub(super) mod distance;
 pub(super) mod handshake;
 mod heartbeats;
 pub(super) mod latency;
@@ -14,6 +15,7 @@ use crate::membership::{Phase, Topology};
 use crate::ring::{MemberId, MemberInfo, Placement};
 use crate::storage::Store;
 use crate::vclock::{Actor, Generation};
+use distance::Distances;
 use handshake::KnownGeneration;
 use heartbeats::Heartbeats;
 use liveness::Liveness;
@@ -50,6 +52,7 @@ pub(super) struct Cluster {
     generations: BTreeMap<MemberId, KnownGeneration>,
     gossip: Liveness,
     pub heartbeats: Heartbeats,
+    distances: Distances,
 }
 
 impl Cluster {
@@ -69,6 +72,7 @@ impl Cluster {
             generations: BTreeMap::new(),
             gossip,
             heartbeats: Heartbeats::default(),
+            distances: Distances::default(),
         }
     }
 
@@ -120,6 +124,7 @@ impl Cluster {
         self.is_departing = is_removed || (config.is_leaving(self.me) && config.phase() == Some(Phase::Drain));
         self.roles = topology.routes().iter().map(|route| Role::of(route, self.me)).collect();
         self.topology = Some(topology);
+        self.update_distances();
         self.update_gossip_members(now, store);
     }
 

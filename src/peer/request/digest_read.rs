@@ -187,7 +187,7 @@ impl Requests {
     fn digest_targets(&mut self, cx: &mut Cx<'_>, params: &ReadParams) -> Option<Others> {
         let mut owners = cx.classify_owners(params.partition);
         probe_slow_owners(cx, &params.key, &owners);
-        self.shuffle(&mut owners);
+        self.order_for_read(cx.cluster, &mut owners);
         let quick =
             owners.iter().filter(|(owner, responsiveness)| *owner != cx.cluster.me() && *responsiveness == Responsiveness::Quick);
         let others: Others = quick.map(|(owner, _)| *owner).take(params.r - 1).collect();

@@ -1,6 +1,6 @@
 //! Request forwarding, used when this peer does not own the key or its disk is full.
 //!
-//! A request goes to the first owner that is reachable, and neither impaired nor slow. A read that takes longer than usual is hedged
+//! A request goes to the nearest owner that is reachable, and neither impaired nor slow. A read that takes longer than usual is hedged
 //! to another owner (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do not share
 //! their dedup tables, so two would apply it twice. The next owner is tried only after a failure without effect.
 
@@ -66,7 +66,8 @@ impl Forwarding {
 }
 
 impl Requests {
-    /// The owner that should serve a call: the first that is reachable and eligible, unless a later one is in better condition.
+    /// The owner that should serve a call, among those that are reachable and eligible: the one in the best condition, then the
+    /// nearest, then the first.
     pub fn best_owner(
         &self,
         cx: &Cx<'_>,
@@ -76,15 +77,18 @@ impl Requests {
     ) -> Option<MemberId> {
         let has_faults = !cx.cluster.are_all_healthy();
         let rank = |(owner, responsiveness): &(MemberId, Responsiveness)| {
-            // Peers disagree about who is slow. They must agree on a lock server, and on a proposer, lest those preempt each other.
-            let is_slow = matches!(purpose, Purpose::Read | Purpose::Write) && *responsiveness == Responsiveness::Slow;
+            // Peers disagree about who is slow or near. They must agree on a lock server, and on a proposer, lest those preempt
+            // each other.
+            let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write);
+            let is_slow = is_any_owner && *responsiveness == Responsiveness::Slow;
+            let distance = is_any_owner.then(|| cx.cluster.distance(*owner));
             let mut is_cut_off =
                 matches!(purpose, Purpose::Write | Purpose::Locked) && self.cut_off.contains(*owner, cx.now.monotonic_ms);
             mutant!(CutOffOwnerWrites, is_cut_off = false);
             let mut is_unresponsive = has_faults && !cx.cluster.is_responsive(*owner);
             let mut is_impaired = has_faults && cx.cluster.is_impaired(*owner, partition);
             mutant!(ImpairedOwnerChosen, (is_unresponsive, is_impaired) = (false, false));
-            (is_unresponsive, self.is_draining(cx.cluster, *owner), is_impaired, is_slow, is_cut_off)
+            (is_unresponsive, self.is_draining(cx.cluster, *owner), is_impaired, is_slow, is_cut_off, distance)
         };
         let is_candidate = |(owner, responsiveness): &(MemberId, _)| *responsiveness != Responsiveness::Down && is_eligible(*owner);
         cx.classify_owners(partition).into_iter().filter(is_candidate).min_by_key(rank).map(|(owner, _)| owner)

@@ -9,6 +9,7 @@ use super::operation::Machine;
 use crate::coordinator::{RankedOwners, ReadTargets, Responsiveness};
 use crate::limits::READ_FALLBACKS_MAX;
 use crate::message::{Fetch, FetchMode, Message, OperationId};
+use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
@@ -17,11 +18,12 @@ use bytes::Bytes;
 pub(super) const HEDGE_RETRY_MS: u64 = 10;
 
 impl Requests {
-    /// Orders owners for reads by rendezvous hashing (Thaler, Ravishankar 1998) with a per-batch salt. Load spreads across batches,
-    /// while the reads of one batch prefer the same peer, so they share a socket write and their responses arrive together.
-    pub(super) fn shuffle(&self, owners: &mut RankedOwners) {
+    /// Orders owners for reads: the nearest first, and equals by rendezvous hashing (Thaler, Ravishankar 1998) with a per-batch
+    /// salt. Load spreads across batches, while the reads of one batch prefer the same peer, so they share a socket write and their
+    /// responses arrive together.
+    pub(super) fn order_for_read(&self, cluster: &Cluster, owners: &mut RankedOwners) {
         const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-        owners.sort_unstable_by_key(|(owner, _)| (owner.0 ^ self.batch_salt).wrapping_mul(ODD));
+        owners.sort_unstable_by_key(|(owner, _)| (cluster.distance(*owner), (owner.0 ^ self.batch_salt).wrapping_mul(ODD)));
     }
 
     /// Credits the hedging budget and sets the hedge timer of a new read.

@@ -51,7 +51,7 @@ impl Requests {
         }
         let mut targets = read_targets(cx, partition, cx.cluster.owners_of(partition), must_see.is_some());
         probe_slow_owners(cx, &key, &targets.owners);
-        self.shuffle(&mut targets.owners);
+        self.order_for_read(cx.cluster, &mut targets.owners);
         self.cut_off.sort_first(&mut targets.owners, cx.now.monotonic_ms);
         let local = match &cardinality {
             Some(cardinality) => Some(cardinality.sample.clone()),

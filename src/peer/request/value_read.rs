@@ -148,7 +148,7 @@ impl Requests {
         }
         let mut ranked = cx.classify_owners(partition);
         probe_slow_owners(cx, key, &ranked);
-        self.shuffle(&mut ranked);
+        self.order_for_read(cx.cluster, &mut ranked);
         let targets = &mut self.value_reads.unsent.targets;
         for (member, responsiveness) in ranked {
             let is_usable = responsiveness == Responsiveness::Quick && cx.cluster.protocol_of(member) >= Some(PROTOCOL_VALUES);
