@@ -92,6 +92,8 @@ pub(crate) const SILENCE_MS: u64 = 300;
 pub(crate) const NEARBY_ROUND_TRIP_MS: u64 = 10;
 /// A link's round trip is the least of one to two times this many heartbeats, so a longer path shows within ten seconds.
 pub(crate) const ROUND_TRIP_SAMPLES: u32 = 50;
+/// Windows grow by their usual size for each `NEARBY_ROUND_TRIP_MS` of a round trip, up to this factor. Their byte limits stay.
+pub(crate) const WINDOW_FACTOR_MAX: usize = 8;
 /// After a write that took that long, a disk counts as stalled until a faster one, or for this long (milliseconds).
 pub(crate) const SLOW_DISK_MS: u64 = 10_000;
 /// A step of the core that takes this long is logged (milliseconds). No other request of the peer advances meanwhile.
@@ -151,7 +153,7 @@ pub const OBJECT_BYTES_MAX: u64 = 1 << 40;
 pub const OBJECT_CHUNK_BYTES: u32 = 511 << 10;
 /// Consecutive chunks in one partition. An object of up to 64 MiB thus needs only the owners of its key.
 pub const OBJECT_STRIPE_CHUNKS: u32 = 129;
-/// Chunks in flight per stream, enough to overlap the network with syncs.
+/// Chunks in flight per stream within one site, enough to overlap the network with syncs.
 pub const OBJECT_WINDOW_CHUNKS: usize = 6;
 /// The default lease of a stream on its chunks, and so the delay before garbage is deleted. Twice the clock skew that is tolerated.
 pub const OBJECT_LEASE_MS: u64 = 2 * CLOCK_AHEAD_MS_MAX;
@@ -275,7 +277,7 @@ pub const HINT_BYTES_MAX: u64 = 1 << 30;
 pub const HINTS_MAX: usize = 1_000_000;
 /// Pending hints older than this raise a warning (milliseconds). A normal restart takes far less.
 pub const HINT_AGE_WARNING_MS: u64 = 60 * 60 * 1_000;
-/// Maximum hints in flight per target. Keeps the link and the WAL busy without crowding out requests.
+/// Maximum hints in flight per nearby target. Keeps the link and the WAL busy without crowding out requests.
 pub const HINTS_IN_FLIGHT_MAX: usize = 256;
 /// Maximum hint bytes in flight per target. A single hint may exceed it.
 pub const HINT_BYTES_IN_FLIGHT_MAX: u64 = 4 << 20;
@@ -369,7 +371,7 @@ pub const EXCHANGE_BURST_MS: u64 = 1_000;
 pub const PULLS_MAX: usize = 32;
 /// Maximum finished pulls waiting to become durable. Applies backpressure when the disk is full or slow.
 pub const PULLS_AWAITING_SYNC_MAX: usize = 1_000;
-/// Maximum outstanding requests across all pulls.
+/// Maximum outstanding requests across all pulls. Over a long round trip, those with small responses count as a fraction.
 pub const PULL_REQUESTS_MAX: usize = 8;
 /// With this many operations in flight a peer counts as busy, and anti-entropy is limited to its share.
 pub const PULL_THROTTLE_OPERATIONS: usize = 32;
@@ -396,7 +398,7 @@ pub const WALK_PREFIXES_OPEN_MAX: usize = 1 << 20;
 pub const WALK_LIST_KEYS_MAX: usize = 16;
 /// Subtrees with at most this many keys, all missing on the remote side, are requested key by key.
 pub const WALK_LOCAL_ONLY_KEYS_MAX: usize = 64;
-/// Maximum keys per `FetchEntries` request.
+/// Maximum keys per `FetchEntries` request to a nearby peer.
 pub const FETCH_KEYS_MAX: usize = 128;
 /// Approximate maximum size of a response to `FetchEntries` (bytes). One entry is always allowed.
 pub const FETCH_RESPONSE_BYTES: usize = 1 << 20;

@@ -22,6 +22,8 @@ pub struct Scan {
     excluded: BTreeSet<(MemberId, u16)>,
     /// Members that are queried only if a partition has too few others.
     avoided: BTreeSet<MemberId>,
+    /// Members that are farther away than this peer, each with a rank that is higher for a farther one.
+    distances: BTreeMap<MemberId, u16>,
     /// The partitions requested from each member, sorted.
     assignments: BTreeMap<MemberId, Vec<u16>>,
     pages: BTreeMap<MemberId, ScanPage>,
@@ -63,6 +65,7 @@ impl Scan {
             me,
             excluded: BTreeSet::new(),
             avoided: BTreeSet::new(),
+            distances: BTreeMap::new(),
             assignments: BTreeMap::new(),
             pages: BTreeMap::new(),
             visibility: BTreeMap::new(),
@@ -81,8 +84,10 @@ impl Scan {
             if owners.len() < self.needed {
                 return Err((*partition, owners.len()));
             }
-            // Prefer members that are already being queried, to save messages.
-            owners.sort_by_key(|owner| (self.avoided.contains(owner), *owner != self.me, !assignments.contains_key(owner)));
+            // Among equally near members, prefer those that are already being queried, to save messages.
+            owners.sort_by_key(|owner| {
+                (self.avoided.contains(owner), *owner != self.me, self.distances.get(owner), !assignments.contains_key(owner))
+            });
             for owner in owners.into_iter().take(self.needed) {
                 assignments.entry(owner).or_default().push(*partition);
             }
@@ -158,6 +163,14 @@ impl Scan {
             self.pages.clear();
         }
         is_assigned
+    }
+
+    /// Prefers nearer members. Call this before the first [`Scan::send`].
+    pub(crate) fn set_distances(&mut self, distances: BTreeMap<MemberId, u16>) {
+        if !distances.is_empty() {
+            self.distances = distances;
+            self.assign().expect("the partitions have the same owners as before");
+        }
     }
 
     /// Prefers other members to these. Returns true if it no longer waits for one of them. The caller then sends the scan again

@@ -5,6 +5,7 @@
 //! callers pass durations in milliseconds.
 
 mod compat;
+pub(crate) mod round_trip;
 
 use crate::limits::{HEDGE_BURST, HEDGE_MS_MAX, HEDGE_MS_MIN, HEDGE_MS_UNKNOWN, HEDGE_PERCENT, SLOW_MS_MAX, SLOW_MS_MIN};
 

@@ -13,7 +13,8 @@ pub const RESP_ARG_BYTES_BEFORE_AUTH_MAX: usize = 16 << 10;
 /// Authentication timeout in milliseconds. Keeps unauthenticated clients from exhausting connection slots, but leaves time to type
 /// a token.
 pub const RESP_AUTH_DEADLINE_MS: u64 = 60_000;
-/// Maximum running or waiting commands per connection, sized for deep pipelines. A multi-key command is weighted by its key count.
+/// Maximum running or waiting commands per connection within one site, sized for deep pipelines. A multi-key command is weighted by
+/// its key count.
 pub const RESP_IN_FLIGHT_MAX: usize = 128;
 /// Maximum requests in the coordinator from all of a peer's RESP connections; the rest wait in the frontend. More concurrency adds
 /// no throughput, and on a busy machine some requests would miss their deadline, which starts when the coordinator receives them.

@@ -26,11 +26,11 @@ impl Peer {
             .collect()
     }
 
-    /// The owners of a key, in preference order, without other members that are down or stuck.
+    /// The owners of a key, nearest first, without other members that are down or stuck.
     pub(crate) fn available_owners(&self, key: &[u8]) -> Vec<MemberId> {
         let cluster = &self.env.cluster;
         let owners = self.topology().map_or(&[][..], |_| cluster.owners_of(cluster.partition_of(key)));
-        owners.iter().copied().filter(|owner| *owner == cluster.me() || !cluster.is_stuck(*owner)).collect()
+        cluster.nearest_first(owners.iter().copied().filter(|owner| *owner == cluster.me() || !cluster.is_stuck(*owner)))
     }
 
     /// The next page of a partition's internal keys, each with its approximate size. `None` while its index is being loaded, which

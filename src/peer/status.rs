@@ -112,6 +112,11 @@ impl Peer {
         self.env.stats.is_refusing_streams = is_refusing;
     }
 
+    /// How many times their usual size the windows of requests and streams need, given the round trips to other members.
+    pub(crate) fn window_factor(&self) -> usize {
+        self.env.cluster.widest_window_factor()
+    }
+
     /// The number of live members that requests avoid.
     pub(crate) fn stuck_members(&self) -> usize {
         let cluster = &self.env.cluster;

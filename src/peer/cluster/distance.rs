@@ -1,7 +1,8 @@
 //! How far away each member is: its zone, and the round trip of heartbeats.
 
 use super::Cluster;
-use crate::limits::{NEARBY_ROUND_TRIP_MS, ROUND_TRIP_SAMPLES};
+use crate::hedging::round_trip::{magnitude, window_factor};
+use crate::limits::ROUND_TRIP_SAMPLES;
 use crate::ring::MemberId;
 use std::collections::BTreeMap;
 
@@ -9,8 +10,16 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(in crate::peer) struct Distance {
     is_other_zone: bool,
-    /// The number of doublings from [`NEARBY_ROUND_TRIP_MS`] that its round trip has reached.
+    /// The [`magnitude`] of its round trip.
     magnitude: u8,
+}
+
+impl Distance {
+    /// True if its round trip is longer than another's. Zones alone may be racks.
+    #[inline]
+    pub fn takes_longer_than(self, other: Distance) -> bool {
+        self.magnitude > other.magnitude
+    }
 }
 
 /// The round trips of the links, and the distances that follow from them.
@@ -45,19 +54,20 @@ impl RoundTrip {
     }
 }
 
-fn magnitude(round_trip_ms: u64) -> u8 {
-    (round_trip_ms / NEARBY_ROUND_TRIP_MS).checked_ilog2().map_or(0, |doublings| doublings as u8 + 1)
-}
-
 impl Cluster {
     /// The round trip to a member, without queueing (milliseconds). `None` without a link, or if it predates heartbeats.
     pub fn round_trip_ms(&self, member: MemberId) -> Option<u64> {
         self.distances.round_trips.get(&member).map(|round_trip| round_trip.ms())
     }
 
-    /// The longest round trip to any member (milliseconds).
-    pub fn longest_round_trip_ms(&self) -> u64 {
-        self.distances.round_trips.values().map(|round_trip| round_trip.ms()).max().unwrap_or(0)
+    /// The [`window_factor`] for messages to a member.
+    pub fn window_factor(&self, member: MemberId) -> usize {
+        window_factor(self.round_trip_ms(member).unwrap_or(0))
+    }
+
+    /// The same for requests, which may involve any member.
+    pub fn widest_window_factor(&self) -> usize {
+        self.distances.farther.keys().map(|member| self.window_factor(*member)).max().unwrap_or(1)
     }
 
     #[inline]
@@ -69,6 +79,19 @@ impl Cluster {
     #[inline]
     pub fn is_one_site(&self) -> bool {
         self.distances.farther.is_empty()
+    }
+
+    /// The members that are farther than this peer itself, each with a number that sorts like its distance.
+    pub fn distance_ranks(&self) -> BTreeMap<MemberId, u16> {
+        let rank = |Distance { is_other_zone, magnitude }| u16::from_be_bytes([u8::from(is_other_zone), magnitude]);
+        self.distances.farther.keys().map(|member| (*member, rank(self.distance(*member)))).collect()
+    }
+
+    /// Sorts members by distance, and keeps the order of equals.
+    pub fn nearest_first(&self, members: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
+        let mut members = Vec::from_iter(members);
+        members.sort_by_key(|member| self.distance(*member));
+        members
     }
 
     pub(super) fn record_round_trip(&mut self, member: MemberId, ms: u64) {
@@ -107,10 +130,5 @@ mod tests {
         assert_eq!(round_trip.ms(), 150);
         round_trip.record(2);
         assert_eq!(round_trip.ms(), 2);
-    }
-
-    #[test]
-    fn similar_round_trips_tie() {
-        assert_eq!([0, 9, 10, 19, 20, 58, 64, 79, 80, u64::MAX].map(magnitude), [0, 0, 1, 1, 2, 3, 3, 3, 4, 61]);
     }
 }

@@ -48,7 +48,8 @@ impl AntiEntropy {
         for partition in cluster.partitions().filter(|_| !is_finished) {
             mutant!(CopySkipped, break);
             let sources = cluster.route(partition).sources(cluster.me(), &topology.config().evicted);
-            self.transfer.require(&mut self.scheduler, partition, sources.collect());
+            // The data comes from the first source, and only differences from the others.
+            self.transfer.require(&mut self.scheduler, partition, cluster.nearest_first(sources).into());
         }
         for partition in cluster.partitions() {
             // A replica has nothing more to wait for if its remaining sources have been evicted, or it never had any.

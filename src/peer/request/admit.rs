@@ -221,6 +221,7 @@ impl Requests {
         let mut scan = Scan::new(bounds, live_owners, r, cx.cluster.me()).map_err(|(partition, live)| {
             too_few_replicas(cx.cluster, live, r, "owner", cx.cluster.owners_of(PartitionId(partition)))
         })?;
+        scan.set_distances(cx.cluster.distance_ranks());
         scan.avoid(avoided_by_scans(cx.cluster));
         let id = cx.next_operation_id();
         scan.send(id, cx.outgoing.messages());

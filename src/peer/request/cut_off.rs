@@ -2,7 +2,7 @@
 //!
 //! Such an owner fills its quorums with fallback nodes, so it returns stale values, and its writes miss the next majority read. A
 //! peer that has forwarded a request recognizes this in the response. It then repeats a read as its coordinator, and sends later
-//! writes to another owner. Reads still go to the first owner, and so show whether it remains cut off.
+//! writes to another owner. Reads still go to that owner, and so show whether it remains cut off.
 
 use super::Requests;
 use super::operation::{Machine, send_reply};

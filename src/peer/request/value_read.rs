@@ -129,8 +129,8 @@ impl Requests {
         self.admit(cx, replica, ReplyTo::Part(to), &mut Request::Get(value_read(key)), LookupHint::default());
     }
 
-    /// The other owners that complete a majority, as indexes into the targets of the unsent round. Those that are asked anyway come
-    /// first. `None` if the read should be an ordinary request.
+    /// The nearest other owners that complete a majority, as indexes into the targets of the unsent round. Among equals, those that
+    /// are asked anyway come first. `None` if the read should be an ordinary request.
     #[inline]
     fn choose_targets(&mut self, cx: &mut Cx<'_>, partition: PartitionId, key: &Bytes) -> Option<SmallVec<[usize; 2]>> {
         let owners = cx.cluster.owners_of(partition);
@@ -139,9 +139,10 @@ impl Requests {
         if needed == 0 || !cx.cluster.is_confirmed() || avoided_until_ms.is_some_and(|until_ms| cx.now.monotonic_ms < *until_ms) {
             return None;
         }
-        let mut chosen = SmallVec::new();
-        for owner in owners {
-            chosen.extend(self.value_reads.unsent.targets.iter().position(|target| target.member == *owner));
+        let targets = &self.value_reads.unsent.targets;
+        let position = |targets: &[Target], owner: MemberId| targets.iter().position(|target| target.member == owner);
+        if cx.cluster.is_one_site() {
+            let chosen: SmallVec<_> = owners.iter().filter_map(|owner| position(targets, *owner)).take(needed).collect();
             if chosen.len() == needed {
                 return Some(chosen);
             }
@@ -149,12 +150,15 @@ impl Requests {
         let mut ranked = cx.classify_owners(partition);
         probe_slow_owners(cx, key, &ranked);
         self.order_for_read(cx.cluster, &mut ranked);
-        let targets = &mut self.value_reads.unsent.targets;
+        ranked.sort_by_key(|(owner, _)| (cx.cluster.distance(*owner), position(targets, *owner).is_none()));
+        let (targets, mut chosen) = (&mut self.value_reads.unsent.targets, SmallVec::new());
         for (member, responsiveness) in ranked {
             let is_usable = responsiveness == Responsiveness::Quick && cx.cluster.protocol_of(member) >= Some(PROTOCOL_VALUES);
-            if is_usable && member != cx.cluster.me() && targets.iter().all(|target| target.member != member) {
-                chosen.push(targets.len());
-                targets.push(Target { member, queries: Vec::with_capacity(16), reads: Vec::with_capacity(16) });
+            if is_usable && member != cx.cluster.me() {
+                chosen.push(position(targets, member).unwrap_or_else(|| {
+                    targets.push(Target { member, queries: Vec::with_capacity(16), reads: Vec::with_capacity(16) });
+                    targets.len() - 1
+                }));
                 if chosen.len() == needed {
                     return Some(chosen);
                 }
