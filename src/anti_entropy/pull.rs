@@ -15,7 +15,10 @@
 
 use super::walk::{self, Differences};
 use crate::broken::mutant;
-use crate::limits::{FETCH_KEYS_MAX, PULL_TIMEOUT_MS, PULL_TRIES_MAX, WALK_PREFIXES_MAX, WALK_PREFIXES_OPEN_MAX};
+use crate::limits::{
+    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, PULL_TIMEOUT_MS, PULL_TRIES_MAX, WALK_PREFIXES_MAX,
+    WALK_PREFIXES_OPEN_MAX,
+};
 use crate::message::{Compare, Compared, Entries, ExchangeMessage, FetchEntries, KeyContext, Lsn, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::trie::Nibbles;
@@ -95,6 +98,8 @@ pub struct Pull {
     partner: MemberId,
     generation: Generation,
     known_digest: u64,
+    /// How many times the usual number of keys it requests at once.
+    window_factor: usize,
     first: Option<FirstResponse>,
     /// Digest and value of the latest clock received from the partner.
     partner_clock: Option<(u64, DotSet)>,
@@ -141,6 +146,7 @@ impl Pull {
             partner,
             generation,
             known_digest,
+            window_factor: 1,
             first: None,
             partner_clock: None,
             page: Some((0, 0)),
@@ -152,6 +158,11 @@ impl Pull {
             failure: None,
             metrics: PullMetrics::default(),
         }
+    }
+
+    /// Adapts the pull to a partner whose round trip has this window factor.
+    pub(crate) fn with_window_factor(self, window_factor: usize) -> Pull {
+        Pull { window_factor, ..self }
     }
 
     /// The partition being pulled.
@@ -177,6 +188,15 @@ impl Pull {
     /// True if a request is outstanding.
     pub fn has_pending_request(&self) -> bool {
         self.request.is_some()
+    }
+
+    /// The share of the window that the outstanding request takes, in bytes. More small requests would only crowd a nearby partner.
+    pub(super) fn window_bytes(&self) -> usize {
+        match self.request.as_ref().map(|request| &request.message) {
+            None => 0,
+            Some(ExchangeMessage::FetchEntries(_)) => FETCH_RESPONSE_BYTES,
+            Some(_) => (FETCH_RESPONSE_BYTES / self.window_factor).max(CONTEXT_PAGE_BYTES),
+        }
     }
 
     /// True if roots and clocks were equal at the beginning.
@@ -207,6 +227,7 @@ impl Pull {
         if self.pending_prefixes.len() > WALK_PREFIXES_OPEN_MAX {
             return PullAction::Fail("the remote peer reported an impossible number of differences".into());
         }
+        let keys_max = self.window_factor * FETCH_KEYS_MAX;
         // Skip the tracked keys after a failure: a key that cannot be read or applied would be refetched forever.
         if self.pending_keys.is_empty() && self.pending_prefixes.is_empty() && self.failure.is_none() {
             let mut late = store.late_arrivals(self.id.0);
@@ -216,12 +237,12 @@ impl Pull {
                     store.clear_late_arrivals(self.id.0);
                     self.pending_prefixes.push(Nibbles::default());
                 }
-                Some(LateArrivals::Keys(keys)) => self.pending_keys.extend(keys.iter().take(FETCH_KEYS_MAX).cloned()),
+                Some(LateArrivals::Keys(keys)) => self.pending_keys.extend(keys.iter().take(keys_max).cloned()),
                 None => {}
             }
         }
-        if self.pending_keys.len() >= FETCH_KEYS_MAX || self.pending_prefixes.is_empty() && !self.pending_keys.is_empty() {
-            let keys: Vec<Bytes> = (0..FETCH_KEYS_MAX).map_while(|_| self.pending_keys.pop_first()).collect();
+        if self.pending_keys.len() >= keys_max || self.pending_prefixes.is_empty() && !self.pending_keys.is_empty() {
+            let keys: Vec<Bytes> = (0..keys_max).map_while(|_| self.pending_keys.pop_first()).collect();
             let (pull, request_id, partition) = (self.id, self.request_count + 1, self.partition.0);
             let known_digest = self.partner_clock.as_ref().map_or(0, |partner_clock| partner_clock.0);
             let count = keys.len() as u64;

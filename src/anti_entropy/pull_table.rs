@@ -2,12 +2,15 @@
 
 use super::{Pull, PullAction, PullResult, PullScheduler, Throttle};
 use crate::broken::mutant;
-use crate::limits::{PULL_REQUESTS_MAX, PULL_THROTTLE_OPERATIONS, PULLS_AWAITING_SYNC_MAX, PULLS_MAX};
+use crate::limits::{FETCH_RESPONSE_BYTES, PULL_REQUESTS_MAX, PULL_THROTTLE_OPERATIONS, PULLS_AWAITING_SYNC_MAX, PULLS_MAX};
 use crate::message::{ExchangeMessage, Lsn, OperationId, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
 use std::collections::{BTreeMap, VecDeque};
+
+/// The responses that all pulls together may have outstanding.
+const WINDOW_BYTES: usize = PULL_REQUESTS_MAX * FETCH_RESPONSE_BYTES;
 
 /// The pulls that this peer has started.
 #[derive(Default, Debug)]
@@ -51,12 +54,12 @@ impl Pulls {
 
     /// The next timeout or end of throttling (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        let resume = (!self.ready.is_empty() && self.requests_in_flight() < PULL_REQUESTS_MAX).then(|| self.throttle.resume_ms());
+        let resume = (!self.ready.is_empty() && self.bytes_in_flight() < WINDOW_BYTES).then(|| self.throttle.resume_ms());
         self.in_flight.values().filter_map(Pull::due_ms).chain(resume).min()
     }
 
-    pub fn requests_in_flight(&self) -> usize {
-        self.in_flight.values().filter(|pull| pull.has_pending_request()).count()
+    pub fn bytes_in_flight(&self) -> usize {
+        self.in_flight.values().map(Pull::window_bytes).sum()
     }
 
     pub fn partition_of(&self, pull: OperationId) -> Option<PartitionId> {
@@ -131,14 +134,14 @@ impl Pulls {
         self.has_remote_clients = is_yielding;
     }
 
-    /// Advances the next ready pull, if the limits allow. `outstanding` counts the requests in flight.
+    /// Advances the next ready pull, if the limits allow. `outstanding` counts the bytes in flight.
     pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, PullAction)> {
-        while *outstanding < PULL_REQUESTS_MAX && self.throttle.resume_ms() <= now_ms {
+        while *outstanding < WINDOW_BYTES && self.throttle.resume_ms() <= now_ms {
             let id = self.ready.pop_front()?;
             let Some(pull) = self.in_flight.get_mut(&id) else { continue };
             let next = pull.next(now_ms, store);
             if let PullAction::Ask(_, items) = next {
-                *outstanding += 1;
+                *outstanding += pull.window_bytes();
                 self.throttle.charge(now_ms, items, 0);
             }
             return Some((id, next));

@@ -4,6 +4,7 @@
 use super::walk;
 use crate::limits::{
     CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX,
+    WINDOW_FACTOR_MAX,
 };
 use crate::message::{Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
@@ -122,7 +123,7 @@ impl PullResponder {
         let clock = store.clock(PartitionId(request.partition)).clone();
         let digest = clock_digest(&clock);
         let mut keys = request.keys;
-        keys.truncate(FETCH_KEYS_MAX);
+        keys.truncate(WINDOW_FACTOR_MAX * FETCH_KEYS_MAX);
         // The others are requested again, so reading them now would cost memory and disk time for nothing.
         keys.truncate(store.count_fitting(PartitionId(request.partition), &keys, FETCH_RESPONSE_BYTES).max(1));
         self.last_response_id += 1;

@@ -40,6 +40,7 @@ struct Target {
     /// The LSN of the last hint sent in this round.
     cursor: Lsn,
     window: usize,
+    window_max: usize,
     in_flight: usize,
     bytes_in_flight: u64,
     /// The end of the current backoff (monotonic milliseconds).
@@ -59,6 +60,7 @@ impl Handoff {
         let target = self.targets.entry(member).or_insert(Target {
             cursor: Lsn(0),
             window: INITIAL_WINDOW,
+            window_max: HINTS_IN_FLIGHT_MAX,
             in_flight: 0,
             bytes_in_flight: 0,
             backoff_until_ms: 0,
@@ -69,6 +71,13 @@ impl Handoff {
         let has_capacity =
             target.in_flight < target.window && (target.in_flight == 0 || target.bytes_in_flight < HINT_BYTES_IN_FLIGHT_MAX);
         (!target.needs_wake && has_capacity).then_some(target.cursor)
+    }
+
+    /// Lets the window of a target grow to this many times the usual number of hints.
+    pub(crate) fn set_window_factor(&mut self, member: MemberId, factor: usize) {
+        if let Some(target) = self.targets.get_mut(&member) {
+            target.window_max = factor * HINTS_IN_FLIGHT_MAX;
+        }
     }
 
     /// Ends a pass over a member's hints, unless some are still in flight. The remaining hints have failed and are retried after a
@@ -103,7 +112,7 @@ impl Handoff {
     pub fn on_delivered(&mut self, id: OperationId, from: MemberId) -> Option<Delivery> {
         let delivery = self.take(id, Some(from))?;
         let target = self.targets.get_mut(&delivery.member)?;
-        target.window = (target.window + 1).min(HINTS_IN_FLIGHT_MAX);
+        target.window = (target.window + 1).min(target.window_max);
         target.backoff_ms = HINT_BACKOFF_MS_MIN;
         *self.delivered.entry(delivery.member).or_default() += 1;
         Some(delivery)

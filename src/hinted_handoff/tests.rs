@@ -48,17 +48,20 @@ impl Fixture {
 
 #[test]
 fn window_grows_with_each_ack_up_to_the_limit() {
-    let mut fixture = Fixture::new(5_000);
-    let mut max_window = 0;
-    while !fixture.pending.is_empty() {
-        let sent = fixture.send();
-        assert!(!sent.is_empty());
-        max_window = max_window.max(sent.len());
-        sent.into_iter().for_each(|(id, _)| fixture.ack(id));
+    for factor in [1, 7] {
+        let mut fixture = Fixture::new(5_000);
+        let mut max_window = 0;
+        while !fixture.pending.is_empty() {
+            fixture.handoff.set_window_factor(TARGET, factor);
+            let sent = fixture.send();
+            assert!(!sent.is_empty());
+            max_window = max_window.max(sent.len());
+            sent.into_iter().for_each(|(id, _)| fixture.ack(id));
+        }
+        assert_eq!(max_window, factor * HINTS_IN_FLIGHT_MAX);
+        assert_eq!(fixture.handoff.progress(TARGET), (5_000, 0));
+        assert_eq!(fixture.handoff.next_wake(), None);
     }
-    assert_eq!(max_window, HINTS_IN_FLIGHT_MAX);
-    assert_eq!(fixture.handoff.progress(TARGET), (5_000, 0));
-    assert_eq!(fixture.handoff.next_wake(), None);
 }
 
 #[test]

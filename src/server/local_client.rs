@@ -156,6 +156,12 @@ impl LocalClient {
         LocalClient { lane, lock_lane, transaction_lane, ..self }
     }
 
+    /// How many times their usual size a frontend's windows need, given the round trips between peers.
+    #[inline]
+    pub(crate) fn window_factor(&self) -> usize {
+        self.port.window_factor()
+    }
+
     pub(crate) fn connections(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }

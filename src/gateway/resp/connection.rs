@@ -284,8 +284,8 @@ impl Connection {
         // While the budget is exceeded, only small commands and replies overlap.
         let has_memory = projected < limits::PARTIAL_FRAME_BYTES_EXEMPT
             || (projected < limits::RESP_IN_FLIGHT_BYTES_MAX && self.shared.buffered_bytes() <= self.shared.budget);
-        let fits =
-            self.queue.weight() < limits::RESP_IN_FLIGHT_MAX && (self.queue.is_empty() || has_memory) && self.can_buffer_response();
+        let window = limits::RESP_IN_FLIGHT_MAX * self.session.local_client().window_factor();
+        let fits = self.queue.weight() < window && (self.queue.is_empty() || has_memory) && self.can_buffer_response();
         !self.closing && (fits || self.rejected.is_some())
     }
 

@@ -205,7 +205,7 @@ impl AntiEntropy {
     /// Advances the ready pulls round-robin, within the concurrency and rate limits.
     pub fn drive_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, client_requests: usize) {
         self.pulls.set_client_load(client_requests, cx.stats.has_clients(cx.now));
-        let mut outstanding = self.pulls.requests_in_flight();
+        let mut outstanding = self.pulls.bytes_in_flight();
         while let Some((id, next)) = self.pulls.poll(cx.now.monotonic_ms, replica.store_mut(), &mut outstanding) {
             match next {
                 PullAction::Ask(request, _) => self.send_pull_request(cx, id, request),
@@ -251,7 +251,8 @@ impl AntiEntropy {
         for (partition, partner, known_digest) in started {
             let Some(generation) = cx.cluster.links().get(&partner).map(|link| link.generation) else { continue };
             let id = cx.next_operation_id();
-            self.pulls.insert(id, Pull::new(id, partition, partner, generation, known_digest));
+            let pull = Pull::new(id, partition, partner, generation, known_digest);
+            self.pulls.insert(id, pull.with_window_factor(cx.cluster.window_factor(partner)));
         }
     }
 

@@ -56,6 +56,7 @@ impl HintSender {
     }
 
     fn deliver_hints_to(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
+        self.handoff.set_window_factor(member, cx.cluster.window_factor(member));
         for _ in 0..HINTS_PER_BATCH_MAX {
             let Some(after) = self.handoff.next_cursor(cx.now.monotonic_ms, member) else { return };
             let Some(hint) = replica.store().next_hint_for(member, after) else {

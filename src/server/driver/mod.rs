@@ -190,6 +190,8 @@ impl Driver {
         self.peer.set_memory_overhead(limits::MEMORY_BYTES_BASELINE + connections + streams);
         if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS {
             self.measured_ms = now_ms;
+            let window_factor = self.peer.window_factor();
+            self.frontends.completions.ports().for_each(|port| port.set_window_factor(window_factor));
             self.peer.set_refusing_streams(self.frontends.objects().is_refusing());
             if let Some(resident) = metrics::resident_bytes() {
                 self.peer.set_resident_memory(resident as usize);

@@ -90,7 +90,7 @@ impl Backend for PeerBackend {
     }
 
     fn settings(&self) -> Settings {
-        self.settings
+        Settings { window: self.settings.window * self.port.window_factor(), ..self.settings }
     }
 }
 

@@ -38,14 +38,14 @@ impl Budget {
     /// `memory_bytes` is the limit of the whole process.
     pub fn new(memory_bytes: usize) -> Budget {
         let budget = Budget { ledger: Arc::default(), memory_bytes };
-        budget.fit(memory_bytes);
+        budget.fit(memory_bytes, 1);
         budget
     }
 
     /// Limits streams to their floor plus half of the memory that is free for new keys. Returns their usage above the floor.
-    pub fn fit(&self, free_bytes: usize) -> usize {
+    pub fn fit(&self, free_bytes: usize, window_factor: usize) -> usize {
         let (mut ledger, floor) = (self.ledger(), self.memory_bytes / FLOOR_SHARE);
-        ledger.set_limit((floor + free_bytes / 2).min(self.memory_bytes / CEILING_SHARE));
+        ledger.set_limit((floor + free_bytes / 2).min(self.memory_bytes / CEILING_SHARE), window_factor);
         ledger.load().1.saturating_sub(floor)
     }
 

@@ -21,7 +21,7 @@ const LIVE_BYTES_PER_SECOND: f64 = 1_024.0;
 /// A stream may be evicted once it is `LAG_MAX` behind this rate.
 const STEADY_BYTES_PER_SECOND: f64 = 32_768.0;
 const LAG_MAX: Duration = Duration::from_secs(5);
-/// Chunks in all windows. More would only wait in the backend.
+/// Chunks in all windows within one site. More would only wait in the backend.
 const WINDOW_POOL_CHUNKS_MAX: usize = 4 * OBJECT_WINDOW_CHUNKS;
 /// One direction leaves 1/n of the memory to the other.
 const RESERVED_SHARE: usize = 4;
@@ -44,6 +44,8 @@ pub(super) struct Ledger {
     windows: BTreeMap<DefaultKey, usize>,
     window_chunks: usize,
     window_chunks_max: usize,
+    /// The largest share of one window.
+    share_max: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -130,9 +132,10 @@ impl Stream {
 }
 
 impl Ledger {
-    /// Sets the memory for streams and windows. Admitted streams keep theirs.
-    pub fn set_limit(&mut self, bytes: usize) {
-        self.window_chunks_max = (bytes / 4 / OBJECT_CHUNK_BYTES as usize).min(WINDOW_POOL_CHUNKS_MAX);
+    /// Sets the memory for streams and windows, and how many times their usual size windows may be. Admitted streams keep theirs.
+    pub fn set_limit(&mut self, bytes: usize, window_factor: usize) {
+        self.share_max = window_factor * OBJECT_WINDOW_CHUNKS;
+        self.window_chunks_max = (bytes / 4 / OBJECT_CHUNK_BYTES as usize).min(window_factor * WINDOW_POOL_CHUNKS_MAX);
         self.bytes_max = bytes - self.window_chunks_max * OBJECT_CHUNK_BYTES as usize;
         self.lane_bytes_max = self.bytes_max - self.bytes_max / RESERVED_SHARE;
         self.admit();
@@ -202,7 +205,7 @@ impl Ledger {
     /// Moves a window towards its share, and returns its size. It shrinks by one chunk per call, which is how fast it empties.
     pub fn open_window(&mut self, id: DefaultKey) -> usize {
         let before = self.close_window(id);
-        let share = (self.window_chunks_max / (self.windows.len() + 1)).min(OBJECT_WINDOW_CHUNKS);
+        let share = (self.window_chunks_max / (self.windows.len() + 1)).min(self.share_max);
         let chunks = share.min(self.window_chunks_max.saturating_sub(self.window_chunks)).max(before.saturating_sub(1));
         self.windows.insert(id, chunks);
         self.window_chunks += chunks;

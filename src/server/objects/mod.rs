@@ -129,7 +129,7 @@ impl Objects {
 
     /// See [`Budget::fit`].
     pub(super) fn fit_budget(&self, free_bytes: usize) -> usize {
-        self.budget.fit(free_bytes)
+        self.budget.fit(free_bytes, self.backend.port.window_factor())
     }
 
     /// Runs `work`, or fails when the stream must end.

@@ -110,11 +110,11 @@ async fn an_upload_from_an_object_needs_one_admission() {
 async fn streams_leave_half_of_the_free_memory_to_keys() {
     for free_bytes in [0, 20 << 20] {
         let (budget, mut admitted) = (Budget::new(256 << 20), Vec::new());
-        budget.fit(free_bytes);
+        budget.fit(free_bytes, 1);
         while let Ok(reservation) = tokio::time::timeout(Duration::ZERO, budget.reserve(Direction::Download, CHUNK_BYTES)).await {
             admitted.push(reservation.unwrap());
         }
-        assert!(admitted.len() > 8 && budget.fit(free_bytes) <= free_bytes / 2);
+        assert!(admitted.len() > 8 && budget.fit(free_bytes, 1) <= free_bytes / 2);
     }
 }
 

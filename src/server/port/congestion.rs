@@ -4,7 +4,7 @@
 use crate::limits::OBJECT_WINDOW_CHUNKS;
 use std::time::Duration;
 
-/// The bound for all streams together, which limits the memory of copies.
+/// The bound for all streams together within one site, which limits the memory of copies.
 const IN_FLIGHT_MAX: usize = 2 * OBJECT_WINDOW_CHUNKS;
 /// A latency up to this never counts as queueing.
 const LATENCY_TOLERATED: Duration = Duration::from_millis(8);
@@ -12,18 +12,23 @@ const LATENCY_TOLERATED: Duration = Duration::from_millis(8);
 #[derive(Debug)]
 pub(super) struct CongestionWindow {
     size: usize,
+    size_max: usize,
     /// The latency without queueing.
     base: Duration,
 }
 
 impl CongestionWindow {
     pub fn new() -> CongestionWindow {
-        CongestionWindow { size: 1, base: Duration::ZERO }
+        CongestionWindow { size: 1, size_max: IN_FLIGHT_MAX, base: Duration::ZERO }
     }
 
     /// The number of chunks that may be in flight.
     pub fn size(&self) -> usize {
         self.size
+    }
+
+    pub fn set_factor(&mut self, factor: usize) {
+        self.size_max = factor * IN_FLIGHT_MAX;
     }
 
     /// Records the latency of a chunk that was sent while `ahead` others were in flight.
@@ -33,7 +38,7 @@ impl CongestionWindow {
             self.size = (self.size - 1).max(1);
         } else if ahead + 1 >= self.size {
             // A window that is not used must not grow, or the next burst would fill it.
-            self.size = (self.size + 1).min(IN_FLIGHT_MAX);
+            self.size = (self.size + 1).min(self.size_max);
         }
     }
 }
@@ -54,5 +59,9 @@ mod tests {
         assert_eq!(settle(window, |_| 2), IN_FLIGHT_MAX);
         assert!(settle(window, |chunks| 10 * chunks) <= 2);
         assert_eq!(settle(window, |_| 80), IN_FLIGHT_MAX);
+        for factor in [7, 1] {
+            window.set_factor(factor);
+            assert_eq!(settle(window, |_| 80), factor * IN_FLIGHT_MAX);
+        }
     }
 }

@@ -19,6 +19,7 @@ use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
@@ -26,6 +27,9 @@ use tokio::time::Instant;
 
 /// An empty port with more slots than this frees them, so that a burst does not hold memory for good.
 const IDLE_SLOTS_MAX: usize = 16_384;
+
+/// Limited lanes follow the window factor only this far, so that a frontend's three stay below the peer's limit on requests.
+const LANE_FACTOR_MAX: usize = 2;
 
 /// A queue of calls with its own concurrency limit.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +45,11 @@ impl LaneId {
 }
 
 #[derive(Debug)]
-pub(super) struct Port(Mutex<State>);
+pub(super) struct Port {
+    state: Mutex<State>,
+    /// See `Peer::window_factor`.
+    window_factor: AtomicUsize,
+}
 
 #[derive(Default, Debug)]
 struct State {
@@ -112,7 +120,8 @@ impl Lane {
 
 impl Default for Port {
     fn default() -> Port {
-        Port(Mutex::new(State { lanes: vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks()], ..State::default() }))
+        let state = State { lanes: vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks()], ..State::default() };
+        Port { state: Mutex::new(state), window_factor: AtomicUsize::new(1) }
     }
 }
 
@@ -123,6 +132,12 @@ impl Port {
         let mut state = self.lock();
         state.lanes.push(Lane::new(running_max));
         LaneId(u16::try_from(state.lanes.len() - 1).expect("each frontend has a few lanes"))
+    }
+
+    /// How many times their usual size the windows of callers may be.
+    #[inline]
+    pub(super) fn window_factor(&self) -> usize {
+        self.window_factor.load(Ordering::Relaxed)
     }
 
     /// Queues work, which metrics count under the name of its frontend.
@@ -176,7 +191,7 @@ impl Port {
         let mut state = self.lock();
         state.is_fenced = false;
         state.distribute_completions(callers);
-        state.admit();
+        state.admit(self.window_factor());
         state.relay = Some(context.waker().clone());
         let driver = if state.batch.is_empty() { None } else { state.driver.take() };
         drop(state);
@@ -185,7 +200,7 @@ impl Port {
 
     #[inline]
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -213,6 +228,14 @@ impl Port {
         }
         wake_relay(state);
         completions.shrink_to(IDLE_SLOTS_MAX);
+    }
+
+    pub(super) fn set_window_factor(&self, factor: usize) {
+        if self.window_factor.swap(factor, Ordering::Relaxed) != factor {
+            let mut state = self.lock();
+            state.lanes.iter_mut().filter_map(|lane| lane.window.as_mut()).for_each(|window| window.set_factor(factor));
+            wake_relay(state);
+        }
     }
 
     /// True if no call is queued or running.
@@ -251,9 +274,10 @@ impl Port {
 
 impl State {
     /// Moves calls from the lanes to the batch, as far as their limits allow.
-    fn admit(&mut self) {
+    fn admit(&mut self, window_factor: usize) {
         for lane in &mut self.lanes {
-            while lane.running < lane.running_max
+            let factor = if lane.window.is_some() { 1 } else { window_factor.min(LANE_FACTOR_MAX) };
+            while lane.running < lane.running_max.saturating_mul(factor)
                 && let Some(key) = lane.queue.pop_front()
             {
                 let Some(slot @ Slot { stage: Stage::Queued(..), .. }) = self.slots.get_mut(key) else { continue };

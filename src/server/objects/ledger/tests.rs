@@ -25,7 +25,7 @@ fn streams_are_admitted_in_order_and_within_the_limit() {
     assert_eq!([first, large, small].map(|id| ledger.stream(id).state), [Admitted, Queued, Queued]);
     ledger.release(first, MIB);
     assert_eq!([large, small].map(|id| ledger.stream(id).state), [Admitted, Queued]);
-    ledger.set_limit(0);
+    ledger.set_limit(0, 1);
     ledger.close(first);
     assert_eq!(ledger.load(), (2, 2 * MIB));
     ledger.close(large);
@@ -59,7 +59,7 @@ fn newcomers_evict_the_worst_laggards_but_no_steady_stream() {
 fn a_backlog_in_one_direction_leaves_a_share_to_the_other() {
     for (busy, other) in [(Download, Upload), (Upload, Download)] {
         let (mut ledger, now) = (Ledger::default(), Instant::now());
-        ledger.set_limit(MIB);
+        ledger.set_limit(MIB, 1);
         let backlog = [(); 400].map(|()| ledger.open(busy, MIB / 16, Arc::default()));
         let late = [(); 5].map(|()| ledger.open(other, MIB / 16, Arc::default()));
         assert_eq!(late.map(|id| ledger.stream(id).state), [Admitted, Admitted, Admitted, Admitted, Queued]);
@@ -85,7 +85,7 @@ fn a_trickle_times_out_unless_it_is_kept_alive() {
 
 #[test]
 fn windows_converge_on_equal_shares() {
-    let mut ledger = Ledger { window_chunks_max: 6, ..Ledger::default() };
+    let mut ledger = Ledger { window_chunks_max: 6, share_max: OBJECT_WINDOW_CHUNKS, ..Ledger::default() };
     let ids = [(); 2].map(|()| ledger.open(Download, 0, Arc::default()));
     assert_eq!([(); 5].map(|()| ids.map(|id| ledger.open_window(id))), [[6, 0], [5, 1], [4, 2], [3, 3], [3, 3]]);
 }
@@ -98,4 +98,15 @@ fn a_newcomer_overtakes_a_backlog_of_stalled_streams() {
     ledger.evict(now + LAG_MAX);
     ledger.close(ids[0]);
     assert_eq!(ledger.stream(ids[99]).state, Admitted);
+}
+
+#[test]
+fn a_window_follows_the_round_trip_within_the_memory_limit() {
+    let window = |bytes, factor| {
+        let mut ledger = Ledger::default();
+        ledger.set_limit(bytes, factor);
+        let id = ledger.open(Direction::Upload, 1, Arc::default());
+        ledger.open_window(id)
+    };
+    assert_eq!([window(1 << 30, 1), window(1 << 30, 7), window(32 << 20, 7)], [OBJECT_WINDOW_CHUNKS, 7 * OBJECT_WINDOW_CHUNKS, 16]);
 }
