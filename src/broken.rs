@@ -397,6 +397,10 @@ pub enum Rule {
     LockWithoutClock = 249,
     /// A read under a lock trusts the local replica without comparing the digest in the grant.
     LockDigestUnread = 250,
+    /// A holder that delegates to a nearer owner does not send its clock.
+    DelegationWithoutClock = 253,
+    /// That owner does not send its clock back before a receipt.
+    DelegateKeepsClock = 254,
     /// A lock server that takes over is not sent the clock of the last one.
     LockServerClockStale = 251,
     /// A block that writes nothing replies from the one replica that it has read.
@@ -640,6 +644,8 @@ impl Rule {
         ("lock_waits_for_silent", "peer", Rule::LockWaitsForSilent),
         ("lock_without_clock", "peer", Rule::LockWithoutClock),
         ("lock_digest_unread", "peer", Rule::LockDigestUnread),
+        ("delegation_without_clock", "peer", Rule::DelegationWithoutClock),
+        ("delegate_keeps_clock", "peer", Rule::DelegateKeepsClock),
         ("lock_server_clock_stale", "peer", Rule::LockServerClockStale),
         ("unconfirmed_snapshot", "ops", Rule::UnconfirmedSnapshot),
         ("impaired_owner_chosen", "peer", Rule::ImpairedOwnerChosen),

@@ -1,6 +1,7 @@
 //! The advisory locks that order the Redis writes to a key: a frontend's requests, and the messages between peers.
 
-use super::Request;
+use super::{OperationId, Request};
+use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -64,6 +65,8 @@ pub struct LockMessage {
     pub advanced: Vec<LockId>,
     /// From a lock server: one for each [`Acquire`], unless that is released first.
     pub grants: Vec<Grant>,
+    /// From a holder that is no owner, to the owner that coordinates for it.
+    pub delegations: Vec<Delegation>,
 }
 
 /// Joins the queue of one lock.
@@ -88,6 +91,15 @@ pub struct Grant {
     pub digest: Option<u64>,
     /// True if another holder may still be writing, because the server has given up on it or on the recipient.
     pub is_forced: bool,
+}
+
+/// Announces a forwarded request that runs under the sender's lock.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Delegation {
+    /// The id under which it will be forwarded.
+    pub operation: OperationId,
+    /// The lock server, and the digest in its grant.
+    pub digest: Option<(MemberId, u64)>,
 }
 
 impl LockedCall {

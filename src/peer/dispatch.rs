@@ -4,6 +4,7 @@ use super::objects::check_access;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::Task;
+use super::request::locked::{Locked, key_of};
 use super::request::operation::ReplyTo;
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
@@ -143,7 +144,15 @@ impl Peer {
             self.chunk_reads.on_request(from, forward.operation, &get.key);
         }
         self.requests.on_forward(&mut self.env.cx(now, outbox), from, forward.operation);
-        self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, lookup, outbox);
+        let to = ReplyTo::Peer(from, forward.operation);
+        match self.locks.delegations.take(from, forward.operation).zip(key_of(&forward.request)) {
+            Some((delegation, key)) => {
+                let partition = self.env.cluster.partition_of(key);
+                let locked = Locked { partition, lookup, coordinator: None, digest: delegation.digest };
+                self.requests.admit_locked(&mut self.env.cx(now, outbox), &mut self.replica, to, &mut forward.request, locked);
+            }
+            None => self.on_request(now, to, &mut forward.request, lookup, outbox),
+        }
     }
 
     /// Handles a request from a client or a forwarding peer, and may move out of it. `lookup` is the prefetched lookup of its key.

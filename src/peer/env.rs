@@ -5,13 +5,15 @@ use super::cluster::latency::LatencyTracker;
 use super::outgoing::Outgoing;
 use super::sequence::Sequences;
 use super::stats::Stats;
-use super::{Effect, Now, PeerConfig};
+use super::{Effect, Now, PeerConfig, PeerMessage};
 use crate::consensus::ConsensusMessage;
 use crate::coordinator::RankedOwners;
-use crate::message::OperationId;
+use crate::message::lock::LockMessage;
+use crate::message::{Lsn, OperationId};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::HybridClock;
+use smallvec::smallvec;
 
 /// The shared services.
 #[derive(Debug)]
@@ -78,6 +80,18 @@ impl Cx<'_> {
     /// Sends a consensus message to members, which may include this peer.
     pub fn send_consensus(&mut self, to: impl IntoIterator<Item = MemberId>, message: ConsensusMessage) {
         self.outgoing.send_consensus(self.cluster, to.into_iter().collect(), message, self.outbox);
+    }
+
+    /// A lock message with nothing but the hybrid clock.
+    #[inline]
+    pub fn clock_message(&mut self) -> LockMessage {
+        LockMessage { time: self.clock.next(self.now.wall_ms), ..LockMessage::default() }
+    }
+
+    /// Sends it at once, ahead of the queued messages.
+    #[inline]
+    pub fn send_lock_message(&mut self, to: MemberId, message: LockMessage) {
+        self.outbox.push(Effect::Send { to: smallvec![to], message: PeerMessage::Lock(Box::new(message)), after: Lsn(0) });
     }
 
     /// Classifies each owner as quick, slow or down, in preference order.

@@ -100,6 +100,7 @@ impl Peer {
         if self.env.cluster.remove_link(member) {
             self.env.cluster.heartbeats.on_link_down(member, now.monotonic_ms);
             self.env.cluster.forget_round_trip(member);
+            self.env.outgoing.delegating_holders.remove(&member);
             self.env.latency.on_link_down(member);
             self.locks.on_link_change(&self.env.cluster, member);
             self.ring.agent_mut(now).into_iter().for_each(|agent| agent.on_link_down(member));

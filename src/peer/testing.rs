@@ -105,6 +105,14 @@ impl TestCluster {
         self.machines[node].peer.as_mut().expect("the peer is up")
     }
 
+    /// Sets the round trip that a peer has measured to another, until the next heartbeat.
+    pub fn set_round_trip(&mut self, node: usize, other: usize, ms: u64) {
+        let other = self.id(other);
+        let cluster = &mut self.peer_mut(node).env.cluster;
+        cluster.forget_round_trip(other);
+        cluster.record_round_trip(other, ms);
+    }
+
     pub fn start(&mut self, node: usize) {
         let seed = 1 + node as u64 + self.now.monotonic_ms * 100;
         let log = OpenOptions { wall_ms: self.now.wall_ms, seed, ..self.options.log };

@@ -94,7 +94,7 @@ impl Cluster {
         members
     }
 
-    pub(super) fn record_round_trip(&mut self, member: MemberId, ms: u64) {
+    pub fn record_round_trip(&mut self, member: MemberId, ms: u64) {
         self.distances.round_trips.entry(member).or_insert(RoundTrip::UNMEASURED).record(ms);
         if self.round_trip_ms(member).map(magnitude) != Some(self.distance(member).magnitude) {
             self.update_distances();

@@ -108,12 +108,14 @@ impl Claim {
         (self.missing_grants > 0).then(|| self.servers[self.asked - 1])
     }
 
-    /// The key of the waiting read, if the server and this peer are a majority of its owners.
+    /// The key of the waiting read, if the server and this peer, or its delegate, are a majority of its owners.
     #[inline]
     pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {
         let PendingCall::Locked(_, call) = &self.waiting.as_ref()?.0 else { return None };
         let LockedCall::AcquireAndRun(_, Request::Get(get)) = &**call else { return None };
-        let is_pair = self.servers.len() == 1 && self.servers[0] != cluster.me() && cluster.is_owner(self.partition);
+        let [server] = self.servers[..] else { return None };
+        let may_delegate = cluster.distance(server).takes_longer_than(cluster.distance(cluster.me()));
+        let is_pair = server != cluster.me() && (cluster.is_owner(self.partition) || may_delegate);
         (is_pair && cluster.owners_of(self.partition).len() <= 3 && get.key.len() <= KEY_BYTES_MAX).then(|| get.key.clone())
     }
 }

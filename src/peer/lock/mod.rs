@@ -6,6 +6,7 @@
 
 mod claim;
 mod cohorts;
+mod delegation;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,6 @@ use super::cluster::Cluster;
 use super::env::Cx;
 use super::replica::Replica;
 use super::request::Requests;
-use super::request::forward::Purpose;
 use super::request::locked::{Locked, key_of};
 use super::request::operation::{ReplyTo, send_uncounted};
 use super::request::table::OperationTable;
@@ -26,10 +26,11 @@ use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, Locked
 use crate::message::values::ValueWrite;
 use crate::message::{Failure, FailureKind, Lsn, OperationId, Reply};
 use crate::prefetch::{prefetch, prefetch_bytes};
-use crate::ring::{MemberId, PartitionId};
+use crate::ring::MemberId;
 use crate::storage::LookupHint;
-use claim::{Claim, PendingCall, is_responsive, is_stuck, server_among};
+use claim::{Claim, PendingCall, is_responsive, is_stuck};
 use cohorts::Cohorts;
+use delegation::{Delegations, choose_coordinator};
 use server::{Granted, LockServer};
 use std::collections::BTreeSet;
 use unsent::Unsent;
@@ -42,6 +43,7 @@ const PROGRESS_TICKS: u64 = 1_000 / LOCK_TICK_MS;
 pub(super) struct Locks {
     server: LockServer,
     unsent: Unsent,
+    pub delegations: Delegations,
     /// By the number of their [`LockId`].
     claims: OperationTable<Claim>,
     /// The number of claims that began in this batch.
@@ -65,6 +67,7 @@ impl Locks {
         Locks {
             server: LockServer::default(),
             unsent: Unsent::default(),
+            delegations: Delegations::default(),
             claims: OperationTable::new(),
             new_claims: 0,
             granted: Vec::new(),
@@ -107,7 +110,7 @@ impl Locks {
             LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) => request,
             LockedCall::Run(request) => {
                 let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
-                let coordinator = remote_coordinator(cx, requests, partition);
+                let coordinator = choose_coordinator(cx, requests, partition);
                 let locked = Locked { partition, lookup, coordinator, digest: None };
                 return requests.admit_locked(cx, replica, ReplyTo::Client(from), request, locked);
             }
@@ -221,6 +224,7 @@ impl Locks {
         message.acquires.drain(..).for_each(|acquire| self.server.acquire(from, acquire));
         message.releases.drain(..).for_each(|(id, name)| self.server.release(from, id, name));
         message.advanced.drain(..).for_each(|id| self.on_advanced(id));
+        message.delegations.drain(..).for_each(|delegation| self.delegations.insert(cx, from, delegation));
         message.grants.drain(..).for_each(|grant| self.on_grant(cx.cluster, from, grant));
     }
 
@@ -228,6 +232,7 @@ impl Locks {
     pub fn on_link_change(&mut self, cluster: &Cluster, member: MemberId) {
         self.server.forget(member);
         self.unsent.forget(member);
+        self.delegations.forget(member);
         self.cohorts.on_pong(member, u64::MAX);
         let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));
         Vec::from_iter(affected.map(|(id, _)| id)).into_iter().for_each(|id| self.lose_server(cluster, id, member));
@@ -359,7 +364,7 @@ impl Locks {
             };
             let Some((pending, logged_as)) = waiting.take() else { continue };
             let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
-            let locked = Locked { partition, lookup, coordinator: remote_coordinator(cx, requests, partition), digest };
+            let locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, requests, partition), digest };
             if pending.key().is_some() {
                 tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
             }
@@ -388,14 +393,4 @@ impl Locks {
         self.earlier_epochs.retain(|id| self.claims.contains_key(id));
         !self.earlier_epochs.is_empty()
     }
-}
-
-/// The lock server, if this peer is no owner and may forward to it. Another owner may lack the timestamps of earlier holders.
-#[inline]
-fn remote_coordinator(cx: &Cx<'_>, requests: &Requests, partition: PartitionId) -> Option<MemberId> {
-    if cx.cluster.is_owner(partition) {
-        return None;
-    }
-    let best = requests.best_owner(cx, partition, Purpose::Locked, |_| true);
-    server_among(cx.cluster, cx.cluster.owners_of(partition)).filter(|server| best == Some(*server))
 }

@@ -1,11 +1,9 @@
 //! The lock messages of one batch: at most one for each other member.
 
-use crate::message::Lsn;
 use crate::message::lock::LockMessage;
 use crate::peer::env::Cx;
-use crate::peer::{Effect, PeerMessage};
 use crate::ring::MemberId;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 #[derive(Default, Debug)]
 pub(super) struct Unsent {
@@ -46,8 +44,8 @@ impl Unsent {
     pub fn flush(&mut self, cx: &mut Cx<'_>) {
         self.batches += u64::from(!self.messages.is_empty());
         for (to, message) in self.messages.drain(..) {
-            let message = PeerMessage::Lock(Box::new(LockMessage { time: cx.clock.next(cx.now.wall_ms), ..message }));
-            cx.outbox.push(Effect::Send { to: smallvec![to], message, after: Lsn(0) });
+            let time = cx.clock.next(cx.now.wall_ms);
+            cx.send_lock_message(to, LockMessage { time, ..message });
         }
     }
 

@@ -17,7 +17,7 @@ use crate::ring::MemberId;
 use acks::PendingAck;
 use groups::Groups;
 use smallvec::smallvec;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// While this many votes wait for a stalled disk, further ones are dropped. Their requests will be repeated.
 const HELD_VOTES_MAX: usize = 16_384;
@@ -29,6 +29,8 @@ pub(super) struct Outgoing {
     pub loopback: VecDeque<PeerMessage>,
     /// The replies so far to calls with several requests.
     pub groups: Groups,
+    /// The members that have delegated locked requests over their current link. The clock precedes each receipt for them.
+    pub delegating_holders: BTreeSet<MemberId>,
     /// The local replica's acks and read responses that wait for the WAL.
     held_loopback: DurabilityQueue<Message>,
     /// Write acks to send at the end of this batch.

@@ -5,6 +5,7 @@ use super::admit::{Rejection, deadline, read_params};
 use super::digest_read::reply_from_local;
 use super::operation::{ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
+use crate::message::lock::{Delegation, LockMessage};
 use crate::message::{Expire, Get, Lsn, Put, Remove, Request, Update};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -18,9 +19,18 @@ pub(in crate::peer) struct Locked {
     /// The prefetched lookup of the key.
     pub lookup: LookupHint,
     /// The owner to forward it to, in place of the usual choice.
-    pub coordinator: Option<MemberId>,
+    pub coordinator: Option<Coordinator>,
     /// Another owner, and its digest of the key from after the request arrived.
     pub digest: Option<(MemberId, u64)>,
+}
+
+/// An owner that coordinates for a holder that is none.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::peer) enum Coordinator {
+    /// The lock server.
+    Server(MemberId),
+    /// A nearer one (see `lock::delegation`).
+    Delegate(MemberId),
 }
 
 /// The key of a read or a write.
@@ -43,7 +53,7 @@ impl Requests {
         let admitted = match (locked.coordinator, &mut *request) {
             (Some(coordinator), _) => self
                 .admit_key(cx.cluster, replica, key_of(request).unwrap_or_default(), locked.lookup)
-                .map(|_| self.forward(cx, replica, to, coordinator, request.clone())),
+                .map(|_| self.forward_locked(cx, replica, to, coordinator, request.clone(), locked.digest)),
             (None, Request::Get(get)) if cx.cluster.is_owner(locked.partition) && cx.cluster.is_confirmed() => {
                 self.read_locked(cx, replica, to, get, locked)
             }
@@ -54,6 +64,25 @@ impl Requests {
         if let Err(rejection) = admitted {
             send_reply(cx, to, rejection.into(), Lsn(0));
         }
+    }
+
+    fn forward_locked(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        to: ReplyTo,
+        coordinator: Coordinator,
+        request: Request,
+        digest: Option<(MemberId, u64)>,
+    ) {
+        let (Coordinator::Server(owner) | Coordinator::Delegate(owner)) = coordinator;
+        if matches!(coordinator, Coordinator::Delegate(_)) {
+            let delegations = vec![Delegation { operation: cx.upcoming_operation(), digest }];
+            let mut message = LockMessage { delegations, ..cx.clock_message() };
+            mutant!(DelegationWithoutClock, message.time = Default::default());
+            cx.send_lock_message(owner, message);
+        }
+        self.forward(cx, replica, to, owner, request);
     }
 
     /// If the lock server has the same state as this owner, its grant was the other response of a majority read.
@@ -69,7 +98,8 @@ impl Requests {
         cx.stats.counts_mut().gets += 1;
         let params = ReadParams { precedes_write: true, ..read_params(cx, to, get, partition, deadline(cx.now, get.deadline_ms))? };
         let is_confirmed = digest.is_some_and(|(server, digest)| {
-            let is_quorum = params.r == 2 && params.must_see.is_none() && cx.cluster.owners_of(partition).contains(&server);
+            let is_other_owner = server != cx.cluster.me() && cx.cluster.owners_of(partition).contains(&server);
+            let is_quorum = params.r == 2 && params.must_see.is_none() && is_other_owner;
             mutant!(LockDigestUnread, return is_quorum);
             is_quorum && replica.digest(cx.cluster, partition, &params.key) == Some(digest)
         });

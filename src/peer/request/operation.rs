@@ -7,6 +7,7 @@ use super::forward::Forwarding;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
+use crate::broken::mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_AFTER_MS;
 use crate::message::values::BriefReply;
@@ -387,6 +388,12 @@ pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: R
         ReplyTo::Client(origin) => cx.outbox.push(Effect::Respond { to: origin, response: Response::Request(reply), after }),
         ReplyTo::Part(part) => cx.outgoing.groups.reply(part, BriefReply::take(&mut reply), after, cx.outbox),
         ReplyTo::Peer(member, operation) => {
+            let mut needs_clock = matches!(reply, Reply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);
+            mutant!(DelegateKeepsClock, needs_clock = false);
+            if needs_clock {
+                let clock = cx.clock_message();
+                cx.send_lock_message(member, clock);
+            }
             let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
             cx.outbox.push(Effect::send(member, message, after));
         }

@@ -3,7 +3,9 @@
 //! Every Redis write adds three records to these frames, so they have a fixed layout in the payload, which is cheaper than MessagePack.
 
 use super::{ExtensionError, ExtensionKind};
-use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName};
+use crate::message::OperationId;
+use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
+use crate::ring::MemberId;
 use crate::wire::frame::write_numbered_frame;
 use crate::wire::{Frame, WireError, positional, printable};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -16,6 +18,8 @@ const ADVANCED: u8 = 3;
 const GRANT: u8 = 4;
 const HAS_DIGEST: u8 = 1;
 const IS_FORCED: u8 = 2;
+const DELEGATION: u8 = 8;
+const DELEGATION_WITH_DIGEST: u8 = 9;
 /// A tag and two numbers.
 const RECORD_BYTES: usize = 17;
 
@@ -24,7 +28,7 @@ const RECORD_BYTES: usize = 17;
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), WireError> {
-    let LockMessage { time, ping, pong, acquires, releases, advanced, grants } = message;
+    let LockMessage { time, ping, pong, acquires, releases, advanced, grants, delegations } = message;
     let mut payload = Vec::with_capacity(RECORD_BYTES * (acquires.len() + releases.len() + grants.len()) + 2 * acquires.len());
     for Acquire { id, name, mode, digest_of } in acquires {
         put_record(&mut payload, if *mode == LockMode::Shared { ACQUIRE_SHARED } else { ACQUIRE_EXCLUSIVE }, *id, name.0);
@@ -38,6 +42,15 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
     for Grant { id, digest, is_forced } in grants {
         let tag = GRANT | if digest.is_some() { HAS_DIGEST } else { 0 } | if *is_forced { IS_FORCED } else { 0 };
         put_record(&mut payload, tag, *id, digest.unwrap_or(0));
+    }
+    for Delegation { operation, digest } in delegations {
+        let id = LockId(operation.0);
+        if let Some((server, digest)) = digest {
+            put_record(&mut payload, DELEGATION_WITH_DIGEST, id, *digest);
+            payload.put_u128(server.0);
+        } else {
+            put_record(&mut payload, DELEGATION, id, 0);
+        }
     }
     write_numbered_frame(out, ExtensionKind::Lock as u8, 0, 0, |out| positional::write(out, &(time, ping, pong)), &payload)
 }
@@ -83,6 +96,11 @@ fn take_record(payload: &mut &[u8], message: &mut LockMessage) -> Option<()> {
         ADVANCED => message.advanced.push(id),
         GRANT..=7 => {
             message.grants.push(Grant { id, digest: (tag & HAS_DIGEST != 0).then_some(number), is_forced: tag & IS_FORCED != 0 })
+        }
+        DELEGATION => message.delegations.push(Delegation { operation: OperationId(id.0), digest: None }),
+        DELEGATION_WITH_DIGEST => {
+            let server = MemberId(payload.try_get_u128().ok()?);
+            message.delegations.push(Delegation { operation: OperationId(id.0), digest: Some((server, number)) });
         }
         _ => return None,
     }

@@ -7,7 +7,7 @@ use crate::membership::{
     Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
 };
 use crate::message::heartbeat::Faults;
-use crate::message::lock::{Acquire, Grant, LockId, LockMessage, LockMode, LockName};
+use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
 use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, OperationId, PartialFetch};
 use crate::ring::PartitionId;
@@ -150,8 +150,12 @@ fn a_lock_message_matches_the_golden_file() {
         Acquire { id, name, mode: LockMode::Shared, digest_of: None },
     ];
     let grants = vec![Grant { id, digest: Some(0), is_forced: false }, Grant { id, digest: None, is_forced: true }];
-    let samples =
-        [LockMessage { time: Timestamp(1), ping: 2, pong: 3, acquires, releases: vec![(id, name)], advanced: vec![id], grants }];
+    let delegations = [None, Some((MemberId(4), 6))].map(|digest| Delegation { operation: OperationId(7), digest }).into();
+    let header = LockMessage { time: Timestamp(1), ping: 2, pong: 3, ..LockMessage::default() };
+    let samples = [
+        LockMessage { acquires, releases: vec![(id, name)], advanced: vec![id], grants, ..header.clone() },
+        LockMessage { delegations, ..header },
+    ];
     assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
 }
 
