@@ -31,6 +31,6 @@ impl Global {
 
     fn widen(&self) -> GlobalArgs {
         let Global { peer, secret_file, json } = self.clone();
-        GlobalArgs { peer, secret_file, json, token_file: None, tls_ca: None, tls_cert: None, tls_key: None }
+        GlobalArgs { peer, secret_file, json, token_file: None, tls_ca: None, tls_cert: None, tls_key: None, in_zone: None }
     }
 }

@@ -1,6 +1,6 @@
 //! Flags shared by all commands that connect to a cluster.
 
-use super::Exit;
+use super::{Exit, output};
 use crate::client::{Client, ClientTls, Connector, Options, TlsError, Token};
 use crate::transport::read_pem;
 use crate::wire::{SECRET_BYTES_MAX, Secret};
@@ -28,6 +28,9 @@ pub struct GlobalArgs {
     /// The PEM private key of --tls-cert
     #[arg(long, global = true, env = "HENGE_TLS_KEY", value_name = "FILE", help_heading = "Global options")]
     pub tls_key: Option<PathBuf>,
+    /// Prefer the peers of this zone [default: the nearest]
+    #[arg(long, global = true, env = "HENGE_IN_ZONE", value_name = "ZONE", help_heading = "Global options")]
+    pub in_zone: Option<String>,
     /// Print one JSON object per line
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
@@ -48,12 +51,19 @@ impl GlobalArgs {
             (Some(ca), Some(certificate), Some(key)) => Some(client_tls(ca, Some((certificate, key)))?),
             _ => return Err(Exit::new(Exit::USAGE, "--tls-cert and --tls-key need each other and --tls-ca")),
         };
-        Ok(Connector { token: self.token_file.as_deref().map(read_token).transpose()?, tls, ..self.options()?.into() })
+        let token = self.token_file.as_deref().map(read_token).transpose()?;
+        Ok(Connector { token, tls, zone: self.in_zone.clone(), ..self.options()?.into() })
     }
 
     /// Connects to the cluster. Exit code 3 if no peer is reachable, 4 if the handshake is rejected.
     pub async fn connect(&self) -> Result<Client, Exit> {
-        Ok(Client::connect_with(&self.peer, self.connector()?).await?)
+        let client = Client::connect_with(&self.peer, self.connector()?).await?;
+        if let Some((zone, ring)) = self.in_zone.as_ref().zip(client.known_ring())
+            && ring.members.iter().all(|member| member.zone != *zone)
+        {
+            output::eprint_line(format!("warning: no member is in zone {zone:?}; `henge cluster status` lists the zones"));
+        }
+        Ok(client)
     }
 }
 

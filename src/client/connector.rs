@@ -16,6 +16,8 @@ pub struct Connector {
     pub token: Option<Token>,
     /// Encrypts connections and verifies the peers' certificates.
     pub tls: Option<ClientTls>,
+    /// The zone that the client runs in. Its members are preferred to those that measure as near or nearer.
+    pub zone: Option<String>,
     /// A peer's previous secret, while it is being rotated.
     pub(crate) old_secret: Option<Secret>,
 }

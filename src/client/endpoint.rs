@@ -23,6 +23,8 @@ struct State {
     channel: Option<Arc<Channel>>,
     failed: Option<DialFailure>,
     latency: Latency,
+    /// The shortest that was measured on this connection.
+    round_trip: Option<Duration>,
     /// When the current wait began (a dial, or the first request since the last response), and the response count at that time.
     awaiting: Option<(Instant, u64)>,
     /// When the peer was last probed while avoided.
@@ -124,6 +126,18 @@ impl Endpoint {
         let mut state = self.lock();
         state.awaiting = None;
         state.latency.record(elapsed.as_millis() as u64);
+    }
+
+    /// Records the time of a request that did no work.
+    pub(super) fn record_round_trip(&self, elapsed: Duration) {
+        let round_trip = &mut self.lock().round_trip;
+        *round_trip = Some(round_trip.map_or(elapsed, |shortest| shortest.min(elapsed)));
+    }
+
+    /// The connected member, and the round trip to it if that has been measured.
+    pub(super) fn round_trip(&self) -> Option<(MemberId, Duration)> {
+        let state = self.lock();
+        Some((state.channel.as_ref()?.attempt().member, state.round_trip?))
     }
 
     /// How long to wait for a response before hedging.

@@ -90,7 +90,7 @@ impl Client {
 
     /// Sends a request and waits for the response.
     ///
-    /// A request with a key goes to the first reachable owner that is not stalled, then to any other peer. Other requests go to any
+    /// A request with a key goes to the nearest reachable owner that is not stalled, then to any other peer. Other requests go to any
     /// peer. A write without a `retry` token gets one from this client's session.
     ///
     /// All errors are returned as `Reply::Failed`. Besides the peer's own failures, expect:

@@ -2,8 +2,9 @@
 
 use super::channel::{CallError, Channel};
 use super::endpoint::Endpoint;
-use super::handle::{Client, Outcome, RESPONSE_GRACE, describe_call_error};
+use super::handle::{Client, Outcome, describe_call_error};
 use super::ring::RingView;
+use super::routing::Destination;
 use crate::hedging::Budget;
 use crate::message::Request;
 use std::pin::{Pin, pin};
@@ -22,11 +23,11 @@ impl Client {
     pub(super) fn next_healthy_owner<'a>(
         &'a self,
         view: Option<&'a RingView>,
-        key: Option<&[u8]>,
+        destination: Destination<'_>,
         from: usize,
         rotation: usize,
     ) -> Option<&'a Arc<Endpoint>> {
-        let candidates = (from..).map_while(|index| self.candidate(view, key, index, rotation));
+        let candidates = (from..).map_while(|index| self.candidate(view, destination, index, rotation));
         candidates.take_while(|(_, owner)| *owner).map(|(endpoint, _)| endpoint).find(|endpoint| !endpoint.is_avoided())
     }
 
@@ -47,18 +48,9 @@ impl Client {
     /// Occasionally probes an avoided peer in the background. It gets no other requests, so its recovery would otherwise go
     /// unnoticed.
     pub(super) fn probe_in_background(&self, endpoint: &Arc<Endpoint>) {
-        if !endpoint.claim_probe() {
-            return;
+        if endpoint.claim_probe() {
+            self.probe(endpoint);
         }
-        let (endpoint, connector) = (endpoint.clone(), self.connector().clone());
-        // Wait as long as a write would: a timeout closes the connection and fails its other pending calls.
-        let timeout = connector.options.deadline + RESPONSE_GRACE;
-        tokio::spawn(async move {
-            if let Ok(channel) = endpoint.channel(&connector).await {
-                // Only the arrival of a response matters, and the channel counts that.
-                let _ = channel.call(&Request::Describe, timeout).await;
-            }
-        });
     }
 
     /// A hedged read: also queries `second` if the first owner is slow and the budget allows. The first success wins.

@@ -1,6 +1,6 @@
 //! The protocol-level client. Most programs need only [`Db`](crate::Db), which is built on it.
 //!
-//! [`Client`] fetches the ring, keeps one connection to each member it uses, and sends each request directly to the first owner of
+//! [`Client`] fetches the ring, keeps one connection to each member it uses, and sends each request directly to the nearest owner of
 //! its key. Concurrent requests are multiplexed, and those queued together are sent in one write. [`Connection`] is a single TCP
 //! connection with no background tasks, intended for load generators. [`Admin`] manages the membership and the tokens.
 
@@ -10,6 +10,7 @@ mod connection;
 mod connector;
 pub(crate) mod db;
 mod dial;
+mod distance;
 pub(crate) mod download;
 mod endpoint;
 mod error;

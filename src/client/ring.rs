@@ -1,5 +1,6 @@
 //! The client's copy of the ring, which follows membership and address changes.
 
+use super::distance::Distance;
 use super::endpoint::Endpoint;
 use super::handle::{Client, RESPONSE_GRACE};
 use crate::message::{Reply, Request, RingTable};
@@ -12,6 +13,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// A request that finds an older ring refreshes it. Replies to reads do not reveal that they were forwarded.
 const RING_AGE_MAX: Duration = Duration::from_secs(5);
+/// The same for a first ring with zones that have yet to be measured. A single command ends sooner.
+const FIRST_RING_AGE_MAX: Duration = Duration::from_millis(100);
 /// Minimum time between background refreshes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between the fetches for rejected requests, which are frequent during an outage.
@@ -32,7 +35,12 @@ pub(super) struct RingCache {
 pub(super) struct RingView {
     pub(super) table: Arc<RingTable>,
     pub(super) endpoints: Vec<Arc<Endpoint>>,
+    /// In preference order.
     pub(super) owners: Owners,
+    /// The same, nearest first.
+    pub(super) nearest_owners: Owners,
+    /// By member.
+    pub(super) distances: Vec<Distance>,
     /// When it is due for a refresh. It remains usable, because any member forwards requests.
     pub(super) expires: Instant,
 }
@@ -56,7 +64,9 @@ impl Client {
         let members = self.view().map(|view| view.endpoints.clone()).unwrap_or_default();
         for endpoint in self.inner.seeds.iter().chain(&members) {
             let Ok(channel) = endpoint.channel(self.connector()).await else { continue };
+            let started = Instant::now();
             if let Ok(Reply::Ring(table)) = channel.call(&Request::Ring, self.options().deadline).await {
+                endpoint.record_round_trip(started.elapsed());
                 self.install_ring(table);
                 return true;
             }
@@ -68,8 +78,12 @@ impl Client {
     pub(super) fn refresh_ring(&self) {
         let Ok(mut next) = self.inner.ring.next_refresh.clone().try_lock_owned() else { return };
         let Some(view) = self.view().filter(|_| Some(Instant::now()) >= *next) else { return };
-        let client = self.clone();
+        // A refresh after a failure must not wait for probes.
+        let (client, is_due) = (self.clone(), Instant::now() >= view.expires);
         tokio::spawn(async move {
+            if is_due {
+                client.measure_zones(&view).await;
+            }
             client.refetch_ring(&view).await;
             *next = Some(Instant::now() + REFRESH_INTERVAL);
         });
@@ -129,10 +143,20 @@ impl Client {
             });
             existing.unwrap_or_else(|| Arc::new(Endpoint::new(&founder.address, Some(founder.member))))
         };
-        let endpoints = table.members.iter().map(endpoint).collect();
+        let endpoints: Vec<_> = table.members.iter().map(endpoint).collect();
         let owners = Owners(table.owners.iter().map(|owners| SmallVec::from_slice(owners)).collect());
+        let (mut nearest_owners, distances) = (Owners(owners.0.clone()), self.distances(&table, &endpoints));
+        nearest_owners.0.iter_mut().for_each(|owners| owners.sort_by_key(|owner| distances.get(usize::from(*owner))));
+        let age_max = if old.is_none() && distances.contains(&Distance::Unmeasured) { FIRST_RING_AGE_MAX } else { RING_AGE_MAX };
         let table = Arc::new(table);
-        let view = Arc::new(RingView { table: table.clone(), endpoints, owners, expires: Instant::now() + RING_AGE_MAX });
+        let view = Arc::new(RingView {
+            table: table.clone(),
+            endpoints,
+            owners,
+            nearest_owners,
+            distances,
+            expires: Instant::now() + age_max,
+        });
         *self.inner.ring.view.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(view);
         table
     }

@@ -1,6 +1,7 @@
 //! Routing and failover: the peers that a request is offered to, and in which order.
 
 use super::channel::{CallError, Channel};
+use super::distance::Distance;
 use super::endpoint::Endpoint;
 use super::handle::{Client, Outcome, describe_call_error};
 use super::request::failure;
@@ -15,12 +16,25 @@ use tokio::time::{Instant, sleep};
 /// How often one request starts over with a new ring. Peers that are partitioned from each other may keep reporting different ones.
 const REROUTES_MAX: u32 = 2;
 
+/// The members that a request should reach first.
+#[derive(Clone, Copy)]
+pub(super) enum Destination<'a> {
+    NearestMember,
+    NearestOwner(&'a [u8]),
+    /// The owners in preference order, in which they become the proposer of transactions.
+    FirstOwner(&'a [u8]),
+}
+
 /// A plain request or a transaction.
 pub(super) trait Routed {
     type Output;
 
     /// The key whose owners are tried first.
     fn key(&self) -> Option<&[u8]>;
+
+    fn destination(&self) -> Destination<'_> {
+        self.key().map_or(Destination::NearestMember, Destination::NearestOwner)
+    }
 
     /// Makes one attempt at one peer.
     fn attempt(
@@ -56,12 +70,12 @@ impl Client {
         let mut first_rejection: Option<Failure> = None;
         let rotation = self.inner.rotation.fetch_add(1, Ordering::Relaxed) as usize;
         loop {
-            let Some((endpoint, owner)) = self.candidate(view.as_deref(), request.key(), candidate, rotation) else {
+            let Some((endpoint, owner)) = self.candidate(view.as_deref(), request.destination(), candidate, rotation) else {
                 return Err(first_rejection.unwrap_or_else(|| unreachable(&tried)));
             };
             candidate += 1;
             let backup = if self.options().hedges && owner {
-                self.next_healthy_owner(view.as_deref(), request.key(), candidate, rotation)
+                self.next_healthy_owner(view.as_deref(), request.destination(), candidate, rotation)
             } else {
                 None
             };
@@ -131,7 +145,7 @@ impl Client {
     pub(super) fn candidate<'a>(
         &'a self,
         view: Option<&'a RingView>,
-        key: Option<&[u8]>,
+        destination: Destination<'_>,
         index: usize,
         rotation: usize,
     ) -> Option<(&'a Arc<Endpoint>, bool)> {
@@ -142,8 +156,12 @@ impl Client {
             // The members may have moved since the ring was fetched, so the seeds are a last resort.
             return seed(index - count);
         }
-        let owners = key.map_or(&[][..], |key| view.owners.of(key));
-        let member = member_to_try(owners, count, index, rotation)?;
+        let owners = match destination {
+            Destination::NearestMember => &[],
+            Destination::NearestOwner(key) => view.nearest_owners.of(key),
+            Destination::FirstOwner(key) => view.owners.of(key),
+        };
+        let member = member_to_try(owners, &view.distances, index, rotation)?;
         Some((view.endpoints.get(member)?, index < owners.len()))
     }
 }
@@ -154,13 +172,18 @@ fn may_be_local(kind: FailureKind) -> bool {
     matches!(kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
 }
 
-/// The `index`-th member to try: the owners in order, then the others, rotated by `rotation`.
-fn member_to_try(owners: &[u16], members: usize, index: usize, rotation: usize) -> Option<usize> {
+/// The `index`-th member to try: the owners in order, then the others by distance. Equals take turns, by `rotation`.
+fn member_to_try(owners: &[u16], distances: &[Distance], index: usize, rotation: usize) -> Option<usize> {
     if let Some(owner) = owners.get(index) {
         return Some(usize::from(*owner));
     }
-    let others = (0..members).map(|step| (rotation.wrapping_add(step)) % members);
-    others.filter(|member| !owners.iter().any(|owner| usize::from(*owner) == *member)).nth(index - owners.len())
+    let is_other = |member: &usize| !owners.iter().any(|owner| usize::from(*owner) == *member);
+    let mut others: Vec<usize> = (0..distances.len()).filter(is_other).collect();
+    others.sort_by_key(|member| distances[*member]);
+    for equals in others.chunk_by_mut(|one, other| distances[*one] == distances[*other]) {
+        equals.rotate_left(rotation % equals.len());
+    }
+    others.get(index - owners.len()).copied()
 }
 
 /// Backs off as an overloaded peer requests, with jitter so that clients do not retry together. Returns false, without waiting, if

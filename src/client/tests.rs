@@ -30,7 +30,7 @@ fn put(deadline_ms: u32) -> Put {
     }
 }
 
-fn get() -> Get {
+pub(super) fn get() -> Get {
     Get {
         key: key(),
         path: String::new(),

@@ -3,7 +3,7 @@
 use super::channel::CallError;
 use super::handle::{Client, Outcome, call_deadline, describe_call_error};
 use super::request::{failure, resolve_timeout};
-use super::routing::{Routed, Target};
+use super::routing::{Destination, Routed, Target};
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::message::{
@@ -31,6 +31,10 @@ impl Routed for Transaction {
 
     fn key(&self) -> Option<&[u8]> {
         self.operations.first().map(|operation| &operation.key[..])
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        self.key().map_or(Destination::NearestMember, Destination::FirstOwner)
     }
 
     async fn attempt(&mut self, client: &Client, target: Target<'_>, deadline: Instant) -> Outcome<TransactionReply> {

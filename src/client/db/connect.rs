@@ -17,7 +17,7 @@ use std::time::Duration;
 /// ```
 pub fn connect(peers: impl AsRef<str>) -> ConnectBuilder {
     let peers = peers.as_ref().split(',').map(str::trim).filter(|peer| !peer.is_empty()).map(String::from).collect();
-    ConnectBuilder { peers, secret: None, token: None, tls: None, options: Options::default() }
+    ConnectBuilder { peers, secret: None, token: None, tls: None, zone: None, options: Options::default() }
 }
 
 /// Options for [`connect()`].
@@ -29,6 +29,7 @@ pub struct ConnectBuilder {
     secret: Option<Result<Secret, SecretError>>,
     token: Option<Result<Token, TokenError>>,
     tls: Option<Result<ClientTls, TlsError>>,
+    zone: Option<String>,
     options: Options,
 }
 
@@ -48,6 +49,12 @@ impl ConnectBuilder {
     /// Authenticates with the contents of the cluster's secret file, which grants all rights. Prefer [`token`](Self::token).
     pub fn secret(mut self, secret: impl AsRef<[u8]>) -> Self {
         self.secret = Some(Secret::new(secret.as_ref()));
+        self
+    }
+
+    /// Prefers the peers of this zone. Without it, or if the zone has no peer, the measured round trips decide.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.zone = Some(zone.into());
         self
     }
 
@@ -77,7 +84,8 @@ impl IntoFuture for ConnectBuilder {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let options = Options { secret: self.secret.transpose()?, ..self.options };
-            let connector = Connector { token: self.token.transpose()?, tls: self.tls.transpose()?, ..options.into() };
+            let connector =
+                Connector { token: self.token.transpose()?, tls: self.tls.transpose()?, zone: self.zone, ..options.into() };
             Ok(Client::connect_with(&self.peers, connector).await?.into())
         })
     }

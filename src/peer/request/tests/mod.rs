@@ -5,6 +5,7 @@ mod cardinality;
 mod collections;
 mod counters;
 mod digest_reads;
+mod distance;
 mod fallback_reads;
 mod overload;
 mod reads;
