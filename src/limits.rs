@@ -88,6 +88,8 @@ pub(crate) const HEARTBEAT_INTERVAL_MS: u64 = 100;
 /// Requests avoid a member after this long without a message from it, or if a round trip or a write to its log takes this long
 /// (milliseconds). Above a round trip between continents, and below the timeouts of Redis clients.
 pub(crate) const SILENCE_MS: u64 = 300;
+/// The longest `--zone-delay`, one way (milliseconds). The round trip must stay below [`SILENCE_MS`], with a margin for scheduling.
+pub(crate) const ZONE_DELAY_MS_MAX: u64 = SILENCE_MS / 2 - 10;
 /// Members with a shorter round trip than this count as equally near (milliseconds). Above the jitter within a site.
 pub(crate) const NEARBY_ROUND_TRIP_MS: u64 = 10;
 /// A link's round trip is the least of one to two times this many heartbeats, so a longer path shows within ten seconds.

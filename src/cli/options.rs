@@ -133,6 +133,10 @@ pub struct PeerOptions {
     /// Disable hedged reads, to measure their effect
     #[arg(long, env = "HENGE_NO_HEDGE", num_args = 0..=1, default_missing_value = "true", help_heading = "Network")]
     pub no_hedge: Option<bool>,
+    /// For experiments: delay all messages from members of other zones by this long, for example 30ms; use the same on all peers
+    #[arg(long, env = "HENGE_ZONE_DELAY", value_name = "DURATION", value_parser = parse_zone_delay, help_heading = "Network")]
+    #[serde(serialize_with = "serialize_lease", deserialize_with = "deserialize_zone_delay")]
+    pub zone_delay: Option<u64>,
     /// Format of the log on stderr [default: text]
     #[arg(long, env = "HENGE_LOG_FORMAT", value_enum, help_heading = "Logging")]
     pub log: Option<LogFormat>,
@@ -385,6 +389,22 @@ fn parse_lifetime(text: &str) -> Result<u64, String> {
 
 fn deserialize_lifetime<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     Option::<String>::deserialize(deserializer)?.map(|text| parse_lifetime(&text).map_err(D::Error::custom)).transpose()
+}
+
+/// Parses `--zone-delay` into milliseconds.
+pub(super) fn parse_zone_delay(text: &str) -> Result<u64, String> {
+    let delay_ms = if matches!(text, "0" | "0ms" | "0s") { Some(0) } else { parse_ttl(text).ok() };
+    delay_ms.filter(|ms| *ms <= limits::ZONE_DELAY_MS_MAX).ok_or_else(|| {
+        format!(
+            "expected a one-way delay from 0ms to {}ms, such as 30ms; peers avoid a member whose round trip reaches {} ms",
+            limits::ZONE_DELAY_MS_MAX,
+            limits::SILENCE_MS
+        )
+    })
+}
+
+fn deserialize_zone_delay<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    Option::<String>::deserialize(deserializer)?.map(|text| parse_zone_delay(&text).map_err(D::Error::custom)).transpose()
 }
 
 pub(super) fn format_lease(ms: u64) -> String {

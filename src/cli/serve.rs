@@ -137,6 +137,7 @@ pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Ve
         upload_lifetime_ms: options.s3_upload_lifetime,
         http_advertise: http_advertise.transpose()?,
         frontend_threads: options.frontend_threads,
+        zone_delay: options.zone_delay.filter(|ms| *ms > 0).map(Duration::from_millis),
         ..ServeOptions::default()
     };
     Ok((config, serve_options, gateways(options, client_token)?))

@@ -1,12 +1,16 @@
 //! `henge up`: runs a local cluster.
 
+mod banner;
 mod roster;
 mod s3;
 mod security;
+mod zones;
 
 use super::form::parse_partitions;
 use super::layout::plural;
-use super::options::{PeerOptions, format_lease, format_sync, frontend_threads_parser, parse_lease, parse_memory, parse_sync};
+use super::options::{
+    PeerOptions, format_lease, format_sync, frontend_threads_parser, parse_lease, parse_memory, parse_sync, parse_zone_delay,
+};
 use super::signals::{StopSignals, ignored, on_reload_signals};
 use super::size::format_size;
 use super::{Exit, GlobalArgs, cgroup, cluster, output};
@@ -16,8 +20,6 @@ use crate::gateway::resp;
 use crate::limits;
 use crate::message::{Status, SyncMode};
 use crate::server::{TlsFiles, available_cores, data_dir, default_frontend_threads};
-use comfy_table::Table;
-use comfy_table::presets::UTF8_FULL_CONDENSED;
 use roster::{PEERS_MAX, Roster, peer_name, peer_numbers};
 use security::SecurityFiles;
 use std::fs::{File, OpenOptions};
@@ -31,9 +33,16 @@ use tokio::time::{Instant, sleep, timeout};
 /// The flags of `henge up`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Number of peers; a higher number grows an existing cluster [default: those in --dir, or 5]
+    /// Number of peers; a higher number grows an existing cluster [default: those in --dir, two per zone, or 5]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(PEERS_MAX)), help_heading = "Cluster")]
     peers: Option<u16>,
+    /// Number of zones of a new cluster; the peers get zone-1, zone-2, ... in turn, also those that are added later
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(zones::ZONES_MAX)))]
+    #[arg(help_heading = "Cluster")]
+    zones: Option<u16>,
+    /// Delay all messages between peers in different zones by this long, each way, for example 30ms
+    #[arg(long, value_name = "DURATION", value_parser = parse_zone_delay, help_heading = "Network")]
+    zone_delay: Option<u64>,
     /// Peer i listens on 127.0.0.1 at this port + i, and 100, 200 and 300 ports above that for HTTP, Redis and S3 clients
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
     base_port: u16,
@@ -93,6 +102,7 @@ const STOP_DEADLINE: Duration = Duration::from_secs(15);
 pub async fn run(mut args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let mut stop_signals = StopSignals::install()?;
     on_reload_signals(|signal| output::eprint_line(ignored(signal)))?;
+    args.zones = zones::resolve(&args)?;
     let numbers = peer_numbers(&args);
     args.memory = args.memory.or_else(|| memory_share(numbers.len() as u16));
     args.frontend_threads = args.frontend_threads.or_else(|| thread_share(numbers.len(), args.memory));
@@ -106,6 +116,7 @@ pub async fn run(mut args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let specs: Vec<PeerSpec> = numbers.into_iter().map(|number| PeerSpec::new(&args, global, &program, number)).collect();
     check_ports(&specs)?;
     create_data_dir(&args.dir)?;
+    zones::record(&args)?;
     if let Some(files) = args.security() {
         connector.tls = files.issue(specs.iter().map(|spec| spec.name.as_str()))?;
     }
@@ -182,6 +193,12 @@ impl PeerSpec {
         });
         let s3 = is_free.is_ok().then_some(s3);
         arguments.extend(s3.iter().flat_map(|at| ["--s3".to_string(), at.clone()]));
+        if let Some(zones) = args.zones {
+            arguments.extend(["--zone".to_string(), zones::zone_name(number, zones)]);
+        }
+        if let Some(delay_ms) = args.zone_delay {
+            arguments.extend(["--zone-delay".to_string(), format_lease(delay_ms)]);
+        }
         if args.sync != SyncMode::Always {
             arguments.extend(["--sync".to_string(), format_sync(args.sync)]);
         }
@@ -279,7 +296,9 @@ async fn start(args: &Args, peers: &mut [PeerProcess], connector: Connector, jso
         files.ensure_admin_token(&members, &connector).await?;
     }
     let has_s3 = offer_s3(args, peers, &members, &connector).await;
-    let shown = if json { show_json(&statuses, peers) } else { show(args, &statuses, is_new, has_s3) };
+    let rows = banner::rows(peers, &statuses, &connector).await;
+    banner::check_delay(args, &rows);
+    let shown = if json { banner::show_json(&rows) } else { banner::show(args, &rows, is_new, has_s3) };
     // The cluster is useful without its banner.
     if let Err(Exit { message: Some(message), .. }) = shown {
         output::eprint_line(message);
@@ -467,76 +486,6 @@ fn last_line(path: &Path) -> Option<String> {
 fn quoted(word: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+".contains(&byte);
     if !word.is_empty() && word.bytes().all(plain) { word.to_string() } else { format!("'{}'", word.replace('\'', r"'\''")) }
-}
-
-fn show(args: &Args, statuses: &[Status], new: bool, has_s3: bool) -> Result<(), Exit> {
-    let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_header([
-        "peer",
-        "address",
-        "member",
-        "generation",
-        "partitions",
-        "keys",
-        "links",
-        "sync",
-    ]);
-    for Status { member, links, .. } in statuses {
-        let up = links.iter().filter(|link| link.up).count();
-        table.add_row([
-            member.name.clone(),
-            member.address.clone(),
-            member.member.to_string().chars().take(8).collect(),
-            member.start.0.to_string(),
-            member.partitions.to_string(),
-            member.keys.to_string(),
-            format!("{up}/{}", links.len()),
-            format_sync(member.sync),
-        ]);
-    }
-    output::print_line(table)?;
-    let state = if new { "formed" } else { "back" };
-    output::print_line(format!("The cluster is {state}: {}, data in {}.", plural(statuses.len(), "peer"), args.dir.display()))?;
-    // The first peer may have left.
-    let port =
-        statuses.first().and_then(|status| status.member.address.rsplit_once(':')?.1.parse().ok()).unwrap_or(args.base_port + 1);
-    let peer = if port == 7401 { String::new() } else { format!(" --peer 127.0.0.1:{port}") };
-    output::print_line("\nTry, in another terminal:")?;
-    let (mut redis, mut curl) = ("redis-cli".to_string(), "curl http".to_string());
-    if let Some(files) = args.security() {
-        let [ca, token] =
-            [files.ca, files.admin_token].map(|path| quoted(&std::path::absolute(&path).unwrap_or(path).display().to_string()));
-        output::print_line(format!("  export HENGE_TLS_CA={ca} HENGE_TOKEN_FILE={token}"))?;
-        redis = r#"REDISCLI_AUTH=$(cat "$HENGE_TOKEN_FILE") redis-cli --tls --cacert "$HENGE_TLS_CA""#.into();
-        curl = r#"curl --cacert "$HENGE_TLS_CA" --oauth2-bearer "$(cat "$HENGE_TOKEN_FILE")" https"#.into();
-    }
-    for line in ["put ada '{\"name\": \"Ada\", \"born\": 1815}'", "query ada.name", "status"] {
-        output::print_line(format!("  henge{peer} {line}"))?;
-    }
-    output::print_line(format!("  {redis} -p {} get ada", port + 200))?;
-    output::print_line(format!("  {curl}://127.0.0.1:{}/doc/ada/name", port + 100))?;
-    if has_s3 {
-        let path = s3::path(&args.dir);
-        let path = quoted(&std::path::absolute(&path).unwrap_or(path).display().to_string());
-        output::print_line(format!("  set -a; . {path}; set +a; aws s3 mb s3://files"))?;
-    }
-    output::print_line("\nCtrl-C stops all peers; the same command starts them again with their data.")
-}
-
-fn show_json(statuses: &[Status], peers: &[PeerProcess]) -> Result<(), Exit> {
-    for PeerProcess { spec, .. } in peers {
-        let Some(Status { member, links, .. }) = statuses.iter().find(|status| status.member.address == spec.address) else {
-            continue;
-        };
-        let up = links.iter().filter(|link| link.up).count();
-        let line = serde_json::json!({
-            "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp, "s3": spec.s3,
-            "member": member.member.to_string(),
-            "start": member.start.0, "partitions": member.partitions, "keys": member.keys, "links_up": up,
-        });
-        output::print_line(line)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

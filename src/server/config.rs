@@ -81,6 +81,8 @@ pub struct ServeOptions {
     /// Threads for the built-in HTTP and Redis frontends and for streams, at most 16. With 0 they run on the peer's own thread. The
     /// default is two fewer than the cores that the process may use, up to 4 and to one per 256 MiB of memory.
     pub frontend_threads: Option<u8>,
+    /// For experiments: how long the frames on links from other zones are held back.
+    pub(crate) zone_delay: Option<Duration>,
     pub(crate) replace_in: Option<Snapshot>,
     /// Receives the advertised address before `ready` is called. With port 0 it is not known in advance.
     pub(crate) advertised: Arc<OnceLock<String>>,

@@ -4,7 +4,7 @@
 use super::connection::Connection;
 use super::driver::{Driver, SharedDriver};
 use super::handshake::{self, Credentials, DialError, Established};
-use super::reader::FrameReader;
+use super::link_input::LinkInput;
 use super::snapshots;
 use crate::limits;
 use crate::peer::{Event, NodeIdentity, PeerMessage};
@@ -22,16 +22,18 @@ use std::time::{Duration, Instant};
 
 /// Serves a link until it closes or is replaced.
 pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, established: Established) {
-    let Established { mut reader, connection, protocol } = established;
+    let Established { reader, connection, protocol } = established;
     let (member, generation) = (other.member, other.start);
     let Some(link_id) = driver.borrow_mut().add_link(&other, protocol, connection.clone()) else { return connection.close() };
     connection.keep_buffer_between_bursts();
     let mut reassembly = Reassembly::default();
+    let mut input = LinkInput::new(reader);
     while !connection.is_closed() {
-        match submit_frames(&driver, &mut reader, &mut reassembly, &connection, (member, generation), link_id, protocol) {
+        driver.borrow().apply_zone_delay(member, &mut input);
+        match submit_frames(&driver, &mut input, &mut reassembly, &connection, (member, generation), link_id, protocol) {
             Ok(true) => tokio::task::yield_now().await,
             Ok(false) => {
-                if !reader.read(&connection).await {
+                if !input.read(&connection).await {
                     break;
                 }
             }
@@ -48,7 +50,7 @@ pub(super) async fn serve_link(driver: SharedDriver, other: NodeIdentity, establ
 /// Submits buffered messages, up to one connection's share of a batch. Returns true if there may be more.
 fn submit_frames(
     driver: &SharedDriver,
-    reader: &mut FrameReader,
+    input: &mut LinkInput,
     reassembly: &mut Reassembly,
     connection: &Connection,
     (member, generation): (MemberId, Generation),
@@ -65,7 +67,7 @@ fn submit_frames(
         if connection.is_closed() {
             return Ok(false);
         }
-        let Some(mut frame) = reader.next_frame().map_err(|error| error.to_string())? else { return Ok(false) };
+        let Some(mut frame) = input.next_frame().map_err(|error| error.to_string())? else { return Ok(false) };
         if ExtensionKind::Fragment.matches(&frame, protocol) {
             let Some(whole) = reassembly.push(&frame).map_err(|error| error.to_string())? else { continue };
             frame = whole;

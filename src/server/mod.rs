@@ -23,6 +23,7 @@ pub(crate) mod file_sync;
 mod frontends;
 mod handshake;
 mod lifecycle;
+mod link_input;
 mod links;
 mod listener;
 mod local_client;

@@ -113,6 +113,10 @@ async fn serve_local(
     let request_metrics = RequestMetrics::new(identity.member, config.slow_request);
     let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics, tokens)));
     driver.borrow_mut().http_address = http_address;
+    driver.borrow_mut().zone_delay = options.zone_delay;
+    if let Some(delay) = options.zone_delay {
+        tracing::warn!(?delay, "--zone-delay slows all messages from other zones; use it only for experiments");
+    }
     let credentials = Credentials::new(access);
     spawn_local(store_tokens(driver.clone(), Arc::downgrade(&marker_disk)));
     spawn_local(forward_disk_results(driver.clone(), results));

@@ -1,6 +1,6 @@
 //! Matches the peers of a local directory with the members of its cluster, which may have changed since it was formed.
 
-use super::Args;
+use super::{Args, zones};
 use crate::cli::cluster::survey::inspect;
 use crate::cli::form::form;
 use crate::cli::{Exit, output};
@@ -14,13 +14,14 @@ pub(super) const PEERS_MAX: u16 = 100;
 
 /// The numbers of the peers to start. Without `--peers`, an existing cluster keeps its size.
 pub(super) fn peer_numbers(args: &Args) -> Vec<u16> {
+    let default = args.zones.map_or(PEERS_DEFAULT, |zones| zones::default_peers(zones, args.replicas));
     match (args.peers, existing_numbers(args)) {
         (None, existing) if !existing.is_empty() => existing,
-        (peers, _) => (1..=peers.unwrap_or(PEERS_DEFAULT)).collect(),
+        (peers, _) => (1..=peers.unwrap_or(default)).collect(),
     }
 }
 
-fn existing_numbers(args: &Args) -> Vec<u16> {
+pub(super) fn existing_numbers(args: &Args) -> Vec<u16> {
     (1..=PEERS_MAX).filter(|number| args.dir.join(peer_name(*number)).is_dir()).collect()
 }
 

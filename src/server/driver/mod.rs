@@ -15,6 +15,7 @@ use super::clock::Clock;
 use super::connection::{BufferBudget, Connection};
 use super::disk::DiskThreads;
 use super::frontends::Frontends;
+use super::link_input::LinkInput;
 use super::local_client::Usage;
 use super::metrics::{self, Queues, RequestMetrics, StepMetrics, slot_key};
 use super::survey::SurveyRequests;
@@ -31,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The driver, shared by the tasks of one thread. Never borrow it across an await.
 pub(super) type SharedDriver = Rc<RefCell<Driver>>;
@@ -59,6 +61,8 @@ pub(super) struct Driver {
     pub(super) object_usage: ObjectUsage,
     /// The address to which other peers redirect HTTP clients.
     pub(super) http_address: Option<String>,
+    /// The artificial delay of frames from other zones.
+    pub(super) zone_delay: Option<Duration>,
     links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
     held_replies: DurabilityQueue<(Origin, Response)>,
@@ -145,6 +149,7 @@ impl Driver {
             surveys: Rc::default(),
             object_usage: ObjectUsage::default(),
             http_address: None,
+            zone_delay: None,
             links: BTreeMap::new(),
             next_link: 0,
             held_replies: DurabilityQueue::default(),
@@ -311,6 +316,15 @@ impl Driver {
             self.step(Event::LinkDown { member });
         }
         self.signals.link_down.notify_waiters();
+    }
+
+    /// Delays a link's input while its member is in another zone. Zones can change while the link is up.
+    #[inline]
+    pub(super) fn apply_zone_delay(&self, member: MemberId, input: &mut LinkInput) {
+        let Some(delay) = self.zone_delay else { return };
+        let zone_of = |member| self.peer.members().iter().find(|known| known.member == member).map(|known| &known.zone);
+        let is_distant = zone_of(self.me) != zone_of(member);
+        input.set_delay(if is_distant { delay } else { Duration::ZERO }, self.link_queue_bytes_max);
     }
 
     /// True while this link has not been replaced.
