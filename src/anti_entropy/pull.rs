@@ -100,6 +100,8 @@ pub struct Pull {
     known_digest: u64,
     /// How many times the usual number of keys it requests at once.
     window_factor: usize,
+    /// True if even the usual number of keys did not fit the last response, so that more would be requested in vain.
+    has_large_entries: bool,
     first: Option<FirstResponse>,
     /// Digest and value of the latest clock received from the partner.
     partner_clock: Option<(u64, DotSet)>,
@@ -147,6 +149,7 @@ impl Pull {
             generation,
             known_digest,
             window_factor: 1,
+            has_large_entries: false,
             first: None,
             partner_clock: None,
             page: Some((0, 0)),
@@ -227,7 +230,7 @@ impl Pull {
         if self.pending_prefixes.len() > WALK_PREFIXES_OPEN_MAX {
             return PullAction::Fail("the remote peer reported an impossible number of differences".into());
         }
-        let keys_max = self.window_factor * FETCH_KEYS_MAX;
+        let keys_max = FETCH_KEYS_MAX * if self.has_large_entries { 1 } else { self.window_factor };
         // Skip the tracked keys after a failure: a key that cannot be read or applied would be refetched forever.
         if self.pending_keys.is_empty() && self.pending_prefixes.is_empty() && self.failure.is_none() {
             let mut late = store.late_arrivals(self.id.0);
@@ -409,6 +412,7 @@ impl Pull {
                 self.failure = Some("the remote peer cannot read some of its keys".into());
             }
         }
+        self.has_large_entries = !missing.is_empty() && items.len() < FETCH_KEYS_MAX;
         self.pending_keys.extend(missing.into_iter().cloned());
         self.pending_applies += items.len();
         Ok(items)

@@ -11,9 +11,11 @@
 use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
 use super::{Kind, WireError};
-use crate::limits::{FRONT_CODED_BYTES_MAX, KEY_BYTES_MAX};
+use crate::limits::{FETCH_KEYS_MAX, FRONT_CODED_BYTES_MAX, KEY_BYTES_MAX, WINDOW_FACTOR_MAX};
 use crate::message::Prefix;
 use bytes::Bytes;
+
+const _: () = assert!(WINDOW_FACTOR_MAX * FETCH_KEYS_MAX * KEY_BYTES_MAX <= FRONT_CODED_BYTES_MAX);
 
 /// A bounds-checked cursor over a byte string.
 pub(super) struct Cursor<'a> {

@@ -6,7 +6,16 @@ fn command() -> clap::Command {
 }
 
 fn global() -> GlobalArgs {
-    GlobalArgs { peer: Vec::new(), secret_file: None, token_file: None, tls_ca: None, tls_cert: None, tls_key: None, json: false }
+    GlobalArgs {
+        peer: Vec::new(),
+        secret_file: None,
+        token_file: None,
+        tls_ca: None,
+        tls_cert: None,
+        tls_key: None,
+        in_zone: None,
+        json: false,
+    }
 }
 
 fn resolve(line: &[&str], file: Option<&Path>) -> Result<EffectiveOptions, Exit> {
