@@ -102,12 +102,12 @@ fn grant_is_the_second_response_of_a_read_only_if_the_digests_match() {
 #[test]
 fn holder_without_a_replica_delegates_to_a_nearer_owner() {
     let (mut cluster, [a, b, c, x]) = cluster(PROTOCOL);
-    for far in [a, b] {
-        cluster.set_round_trip(x, far, 60);
-    }
+    let move_away = |cluster: &mut TestCluster| [a, b].map(|far| cluster.set_round_trip(x, far, 60));
+    move_away(&mut cluster);
     let write = begin_put(&mut cluster, x, "1");
     assert!(matches!(&cluster.replies[&write], Reply::Written(receipt) if receipt.coordinator.member == cluster.id(c)));
     unlock(&mut cluster, x, write);
+    move_away(&mut cluster);
     cluster.take_sent();
     let read = begin(&mut cluster, x, get(KEY, ""));
     assert!(matches!(&cluster.replies[&read], Reply::Found(found) if found.value == json("1")));
