@@ -454,6 +454,23 @@ pub enum Rule {
     BucketDeletedEarly = 183,
     /// A write is acknowledged without checking that its bucket still exists.
     BucketUnconfirmed = 184,
+    // sites
+    /// Every member counts as equally near.
+    DistanceIgnored = 131,
+    /// A scan asks far owners although near ones would do.
+    ScanIgnoresDistance = 132,
+    /// A request for a minority goes to a far owner if the near one has lost the majority.
+    MinorityAvoidsCutOffOwner = 133,
+    /// A Redis write to a minority waits for its lock.
+    MinorityWriteLocked = 134,
+    /// EXPIRE and PERSIST use the small quorums of their listener.
+    MinorityChangesExpiry = 135,
+    /// The read inside an ordered write has the R of its connection.
+    LockedReadOfOne = 136,
+    /// An unordered increment of a string is an ordinary amount, and so conflicts with it.
+    IncrementHidesBase = 137,
+    /// An unordered increment of a string does not take over its expiry.
+    IncrementOutlivesBase = 138,
 }
 
 impl Rule {
@@ -672,6 +689,14 @@ impl Rule {
         ("object_read_plain", "ops", Rule::ObjectReadPlain),
         ("bucket_deleted_early", "ops", Rule::BucketDeletedEarly),
         ("bucket_unconfirmed", "ops", Rule::BucketUnconfirmed),
+        ("distance_ignored", "peer", Rule::DistanceIgnored),
+        ("scan_ignores_distance", "peer", Rule::ScanIgnoresDistance),
+        ("minority_avoids_cut_off_owner", "peer", Rule::MinorityAvoidsCutOffOwner),
+        ("minority_write_locked", "ops", Rule::MinorityWriteLocked),
+        ("minority_changes_expiry", "ops", Rule::MinorityChangesExpiry),
+        ("locked_read_of_one", "ops", Rule::LockedReadOfOne),
+        ("increment_hides_base", "ops", Rule::IncrementHidesBase),
+        ("increment_outlives_base", "ops", Rule::IncrementOutlivesBase),
     ];
 }
 

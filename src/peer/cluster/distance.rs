@@ -1,6 +1,7 @@
 //! How far away each member is: its zone, and the round trip of heartbeats.
 
 use super::Cluster;
+use crate::broken::mutant;
 use crate::hedging::round_trip::{magnitude, window_factor};
 use crate::limits::ROUND_TRIP_SAMPLES;
 use crate::ring::MemberId;
@@ -72,6 +73,7 @@ impl Cluster {
 
     #[inline]
     pub fn distance(&self, member: MemberId) -> Distance {
+        mutant!(DistanceIgnored, return Distance::default());
         self.distances.farther.get(&member).copied().unwrap_or_default()
     }
 
@@ -83,6 +85,7 @@ impl Cluster {
 
     /// The members that are farther than this peer itself, each with a number that sorts like its distance.
     pub fn distance_ranks(&self) -> BTreeMap<MemberId, u16> {
+        mutant!(ScanIgnoresDistance, return BTreeMap::new());
         let rank = |Distance { is_other_zone, magnitude }| u16::from_be_bytes([u8::from(is_other_zone), magnitude]);
         self.distances.farther.keys().map(|member| (*member, rank(self.distance(*member)))).collect()
     }

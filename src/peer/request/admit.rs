@@ -1,6 +1,7 @@
 //! Validates, routes and starts requests.
 
 use super::Requests;
+use super::forward::Purpose;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
 use super::read::avoided_by_scans;
@@ -106,7 +107,10 @@ impl Requests {
     ) -> Result<(), Rejection> {
         let write = &WriteRequest::from_request(request).expect("the request is a write");
         let partition = self.admit_key(cx.cluster, replica, write.key, lookup)?;
-        if let Some(target) = self.forward_to(cx, replica, to, partition, Some(write))? {
+        // A change of expiry reads a majority, whatever its W.
+        let needed = if matches!(request, Request::Expire(_)) { Quorum::Default } else { write.w };
+        let purpose = Purpose::of(cx.cluster, partition, needed, true);
+        if let Some(target) = self.forward_to(cx, replica, to, partition, purpose, Some(write))? {
             self.forward(cx, replica, to, target, request.clone());
             return Ok(());
         }
@@ -179,7 +183,8 @@ impl Requests {
     ) -> Result<(), Rejection> {
         let partition = self.admit_key(cx.cluster, replica, &get.key, lookup)?;
         if !(cx.cluster.is_owner(partition) && cx.cluster.is_confirmed())
-            && let Some(target) = self.forward_to(cx, replica, to, partition, None)?
+            && let Some(target) =
+                self.forward_to(cx, replica, to, partition, Purpose::of(cx.cluster, partition, get.r, false), None)?
         {
             self.forward(cx, replica, to, target, Request::Get(get.clone()));
             return Ok(());

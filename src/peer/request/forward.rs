@@ -13,7 +13,7 @@ use super::write_request::WriteRequest;
 use crate::broken::mutant;
 use crate::coordinator::Responsiveness;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Attempt, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Reply, Request, Retry};
+use crate::message::{Attempt, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Quorum, Reply, Request, Retry};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -24,9 +24,22 @@ use crate::ring::{MemberId, PartitionId};
 pub(in crate::peer) enum Purpose {
     Read,
     Write,
+    /// A read or write whose quorum is below a majority.
+    Minority,
     /// A read or write under a lock.
     Locked,
     Transaction,
+}
+
+impl Purpose {
+    /// The purpose of a read or write of a partition, without a lock.
+    pub(super) fn of(cluster: &Cluster, partition: PartitionId, quorum: Quorum, is_write: bool) -> Purpose {
+        match quorum {
+            Quorum::Exactly(count) if usize::from(count) <= cluster.owners_of(partition).len() / 2 => Purpose::Minority,
+            _ if is_write => Purpose::Write,
+            _ => Purpose::Read,
+        }
+    }
 }
 
 /// A forwarded request.
@@ -79,16 +92,20 @@ impl Requests {
         let rank = |(owner, responsiveness): &(MemberId, Responsiveness)| {
             // Peers disagree about who is slow or near. They must agree on a lock server, and on a proposer, lest those preempt
             // each other.
-            let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write);
+            let is_any_owner = matches!(purpose, Purpose::Read | Purpose::Write | Purpose::Minority);
             let is_slow = is_any_owner && *responsiveness == Responsiveness::Slow;
             let distance = is_any_owner.then(|| cx.cluster.distance(*owner));
-            let mut is_cut_off =
-                matches!(purpose, Purpose::Write | Purpose::Locked) && self.cut_off.contains(*owner, cx.now.monotonic_ms);
+            let mut is_cut_off = matches!(purpose, Purpose::Write | Purpose::Minority | Purpose::Locked)
+                && self.cut_off.contains(*owner, cx.now.monotonic_ms);
             mutant!(CutOffOwnerWrites, is_cut_off = false);
             let mut is_unresponsive = has_faults && !cx.cluster.is_responsive(*owner);
             let mut is_impaired = has_faults && cx.cluster.is_impaired(*owner, partition);
             mutant!(ImpairedOwnerChosen, (is_unresponsive, is_impaired) = (false, false));
-            (is_unresponsive, self.is_draining(cx.cluster, *owner), is_impaired, is_slow, is_cut_off, distance)
+            // A near owner that has lost the majority can still serve it. That may also be the first sign that this whole site is
+            // cut off, and a write to a far owner would then wait for its deadline.
+            let mut nearest = (purpose == Purpose::Minority).then(|| (is_impaired && cx.cluster.is_stuck(*owner), distance));
+            mutant!(MinorityAvoidsCutOffOwner, nearest = None);
+            (is_unresponsive, self.is_draining(cx.cluster, *owner), nearest, is_impaired, is_slow, is_cut_off, distance)
         };
         let is_candidate = |(owner, responsiveness): &(MemberId, _)| *responsiveness != Responsiveness::Down && is_eligible(*owner);
         cx.classify_owners(partition).into_iter().filter(is_candidate).min_by_key(rank).map(|(owner, _)| owner)
@@ -111,9 +128,10 @@ impl Requests {
         replica: &Replica,
         to: ReplyTo,
         partition: PartitionId,
+        purpose: Purpose,
         write: Option<&WriteRequest<'_>>,
     ) -> Result<Option<MemberId>, Rejection> {
-        let Some(target) = self.choose_coordinator(cx, replica, to, partition, write)? else { return Ok(None) };
+        let Some(target) = self.choose_coordinator(cx, replica, to, partition, purpose, write)? else { return Ok(None) };
         let first = write.and_then(|write| self.first_coordinator(cx.cluster, replica, &write.retry?));
         if first.is_some_and(|first| first.member == cx.cluster.me()) {
             // This peer was rebuilt or is no longer an owner, and any other coordinator would apply the write again.
@@ -133,11 +151,11 @@ impl Requests {
         replica: &Replica,
         to: ReplyTo,
         partition: PartitionId,
+        purpose: Purpose,
         write: Option<&WriteRequest<'_>>,
     ) -> Result<Option<MemberId>, Rejection> {
         let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
         let is_write = write.is_some();
-        let purpose = if is_write { Purpose::Write } else { Purpose::Read };
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
         let mut first = retry.and_then(|retry| self.first_coordinator(cx.cluster, replica, &retry));
         mutant!(RetryElsewhere, first = None);
