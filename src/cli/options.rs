@@ -2,11 +2,12 @@
 //!
 //! Each option is declared once, in [`PeerOptions`], with its flag and `HENGE_…` variable. Its key in the file is the flag's name.
 
-use super::request_flags::parse_ttl;
+use super::request_flags::{parse_quorum, parse_ttl};
 use super::size::{format_size, parse_size};
 use super::{Exit, GlobalArgs, cgroup};
+use crate::gateway::json::quorum_text;
 use crate::limits;
-use crate::message::SyncMode;
+use crate::message::{Quorum, SyncMode};
 use clap::ArgMatches;
 use clap::builder::RangedI64ValueParser;
 use clap::parser::ValueSource;
@@ -95,6 +96,14 @@ pub struct PeerOptions {
     #[arg(long, env = "HENGE_RESP_LINEARIZABLE", value_name = "PREFIX", help_heading = "Frontends")]
     #[serde(deserialize_with = "deserialize_repeated")]
     pub resp_linearizable: Option<Vec<String>>,
+    /// Replicas that a plain Redis read waits for: a number, one, quorum or all [default: quorum]
+    #[arg(long, env = "HENGE_RESP_R", value_name = "R", value_parser = parse_quorum, help_heading = "Frontends")]
+    #[serde(serialize_with = "serialize_quorum", deserialize_with = "deserialize_quorum")]
+    pub resp_r: Option<Quorum>,
+    /// Replicas that a plain Redis write waits for; below a majority, writes are not ordered [default: quorum]
+    #[arg(long, env = "HENGE_RESP_W", value_name = "W", value_parser = parse_quorum, help_heading = "Frontends")]
+    #[serde(serialize_with = "serialize_quorum", deserialize_with = "deserialize_quorum")]
+    pub resp_w: Option<Quorum>,
     /// Address of the S3 listener; its clients need credentials from `henge token create --s3`
     #[arg(long, env = "HENGE_S3", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub s3: Option<String>,
@@ -206,6 +215,8 @@ impl PeerOptions {
             memory: Some(cgroup::default_memory(cgroup::memory_limit(), 1)),
             unload_after: Some((limits::UNLOAD_AFTER_MS / 1_000) as u32),
             object_lease: Some(limits::OBJECT_LEASE_MS),
+            resp_r: Some(Quorum::Default),
+            resp_w: Some(Quorum::Default),
             s3_upload_lifetime: Some(limits::UPLOAD_LIFETIME_MS),
             tls_optional: Some(false),
             insecure: Some(false),
@@ -333,6 +344,19 @@ fn serialize_sync<S: serde::Serializer>(sync: &Option<SyncMode>, serializer: S) 
 fn deserialize_sync<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<SyncMode>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
     text.map(|text| parse_sync(&text).map_err(|reason| D::Error::custom(format!("invalid sync {text:?}: {reason}")))).transpose()
+}
+
+fn serialize_quorum<S: serde::Serializer>(quorum: &Option<Quorum>, serializer: S) -> Result<S::Ok, S::Error> {
+    quorum.map(quorum_text).serialize(serializer)
+}
+
+/// Takes a number with or without quotes.
+fn deserialize_quorum<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Quorum>, D::Error> {
+    let parse = |value: Value| {
+        let text = value.as_str().map_or_else(|| value.to_string(), String::from);
+        parse_quorum(&text).map_err(|reason| D::Error::custom(format!("invalid quorum {value}: {reason}")))
+    };
+    Option::<Value>::deserialize(deserializer)?.map(parse).transpose()
 }
 
 /// Parses a memory limit into bytes. Rejects sizes below `limits::MEMORY_BYTES_MIN`.

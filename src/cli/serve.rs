@@ -239,7 +239,8 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let feature = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --resp-allow: {error}")));
     let allowed = items(&options.resp_allow).map(feature).collect::<Result<Vec<resp::Feature>, Exit>>()?;
     let linearizable = options.resp_linearizable.iter().flatten().map(|prefix| prefix.clone().into()).collect();
-    let policy = resp::Policy { allowed, linearizable };
+    let quorums = resp::Quorums { r: options.resp_r.unwrap_or_default(), w: options.resp_w.unwrap_or_default() };
+    let policy = resp::Policy { allowed, linearizable, quorums };
     let resp = options.resp.clone().map(|listen| resp::gateway_with_policy(listen, insecure, resp::Options { token }, policy));
     let s3 = options.s3.clone().map(|listen| s3::gateway(listen, insecure));
     Ok(http.into_iter().chain(resp).chain(s3).collect())

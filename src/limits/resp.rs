@@ -81,3 +81,6 @@ pub(crate) const RESP_SCRIPT_DEPTH_MAX: usize = 128;
 pub(crate) const RESP_SCRIPT_STRING_BYTES_MAX: usize = 2 << 20;
 /// A script's error or status is cut to this many bytes.
 pub(crate) const RESP_SCRIPT_LINE_BYTES_MAX: usize = 4 << 10;
+
+/// How long a listener whose W is a number above 1 relies on the number of replicas that it has looked up (milliseconds).
+pub(crate) const RESP_REPLICAS_CACHE_MS: u64 = 1_000;

@@ -18,6 +18,7 @@ pub(crate) use overview::overview_json;
 pub use receipt::{Names, receipt_json};
 pub use ring::{founder_json, member_lines, ring_json, shares};
 pub(crate) use security::security_json;
+pub(crate) use status::quorum_text;
 pub use status::{state_text, status_json, sync_text};
 pub use value::{ConflictJson, KeyJson, ValueJson};
 pub use why::{dot_text, kind_text, name_text, why_json};

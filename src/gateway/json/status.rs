@@ -1,6 +1,6 @@
 //! Peer status as JSON.
 
-use crate::message::{ComparisonStatus, DebtStatus, LinkStatus, Status, SyncMode, ViewState};
+use crate::message::{ComparisonStatus, DebtStatus, LinkStatus, Quorum, Status, SyncMode, ViewState};
 use crate::ring::MemberId;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -20,6 +20,15 @@ pub fn sync_text(sync: SyncMode) -> String {
         SyncMode::Always => "always".to_string(),
         SyncMode::Interval(ms) => format!("interval:{ms}"),
         SyncMode::Never => "never".to_string(),
+    }
+}
+
+/// R or W as the options spell it.
+pub(crate) fn quorum_text(quorum: Quorum) -> String {
+    match quorum {
+        Quorum::Default => "quorum".into(),
+        Quorum::Exactly(count) => count.to_string(),
+        Quorum::All => "all".into(),
     }
 }
 

@@ -23,8 +23,8 @@ use super::Token;
 use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
 use crate::limits::{RESP_REQUESTS_MAX, RESP_THREAD_REQUESTS_MIN};
-pub(crate) use crate::ops::redis::Policy;
 pub use crate::ops::redis::{Feature, ParseFeatureError};
+pub(crate) use crate::ops::redis::{Policy, Quorums};
 #[doc(hidden)]
 pub use crate::ops::redis::{glob, json_path};
 use crate::server::{Gateway, LocalClient};
@@ -46,7 +46,7 @@ pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
 
 /// Like [`gateway`], with some of the features that are off by default.
 pub fn gateway_allowing(listen: String, insecure: bool, options: Options, allowed: Vec<Feature>) -> Gateway {
-    gateway_with_policy(listen, insecure, options, Policy { allowed, linearizable: Vec::new() })
+    gateway_with_policy(listen, insecure, options, Policy { allowed, ..Policy::default() })
 }
 
 /// Like [`gateway`], with all settings of the commands.

@@ -2,10 +2,11 @@
 
 use super::frontend::Shared;
 use super::session::REDIS_VERSION;
+use crate::gateway::json::quorum_text;
 use crate::limits;
 use crate::message::{Reply, Request};
 use crate::ops::redis::glob::{Pattern, PatternTooLong};
-use crate::ops::redis::{self, Args, CommandResult, Response, syntax_error};
+use crate::ops::redis::{self, Args, CommandResult, Quorums, Response, syntax_error};
 use crate::server::LocalClient;
 use crate::system::wall_ms;
 use bytes::Bytes;
@@ -28,8 +29,8 @@ pub(super) fn time() -> Response {
     Response::time(wall_ms())
 }
 
-/// `INFO [section …]`.
-pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, args: Args) -> CommandResult {
+/// `INFO [section …]`, on a connection with these quorums.
+pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, quorums: Quorums, args: Args) -> CommandResult {
     let (Reply::Status(status), Some(usage)) = (client.call(Request::Status).await, client.usage().await) else {
         return Err(Response::error("UNAVAILABLE this peer is stopping; try another peer"));
     };
@@ -91,7 +92,15 @@ pub(super) async fn info(client: LocalClient, shared: Arc<Shared>, args: Args) -
             ("conflicts_hidden_siblings", shared.commands.hidden.load(Relaxed).to_string()),
         ],
     );
-    section("Replication", &[("role", "master".into()), ("connected_slaves", "0".into())]);
+    section(
+        "Replication",
+        &[
+            ("role", "master".into()),
+            ("connected_slaves", "0".into()),
+            ("henge_read_quorum", quorum_text(quorums.r)),
+            ("henge_write_quorum", quorum_text(quorums.w)),
+        ],
+    );
     section("Cluster", &[("cluster_enabled", "0".into())]);
     section("Keyspace", &[("db0", format!("keys={},expires={},avg_ttl=0", usage.keys, usage.expiring_keys))]);
     Ok(Response::Text(out))

@@ -63,11 +63,20 @@ impl Connection for Session {
             Local::Echo => Ok(Response::Bulk(args[1].clone())),
             Local::Hello => self.hello(&args),
             Local::Info => {
-                let info = server_info::info(self.local_client().clone(), self.thread.shared.clone(), args);
+                let info =
+                    server_info::info(self.local_client().clone(), self.thread.shared.clone(), self.commands.quorums(), args);
                 return Step::Async(Box::pin(info), KeyAccess::Nothing);
             }
             Local::Ping => server_info::ping(&args),
             Local::Quit => return Step::Close(Response::OK),
+            Local::Readonly => {
+                self.commands.read_one_replica();
+                Ok(Response::OK)
+            }
+            Local::Readwrite => {
+                self.commands.reset_quorums();
+                Ok(Response::OK)
+            }
             Local::Reset => self.reset(),
             Local::Select => select(&args),
             Local::Time => Ok(server_info::time()),
@@ -211,6 +220,7 @@ impl Session {
         self.set_protocol(Protocol::Two);
         self.act_as(self.thread.authenticator.anonymous());
         self.commands.multi = Default::default();
+        self.commands.reset_quorums();
         self.since = Instant::now();
         self.info.details().name.clear();
         Ok(Response::Simple("RESET"))

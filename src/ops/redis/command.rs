@@ -81,6 +81,8 @@ pub enum Local {
     Info,
     Ping,
     Quit,
+    Readonly,
+    Readwrite,
     Reset,
     Select,
     Time,

@@ -3,6 +3,7 @@
 use super::backend::RedisBackend;
 use super::expiry::remaining_ms;
 use super::multi::{self, Stage, Watches};
+use super::quorums::Quorums;
 use super::response::{CommandResult, Response, wrong_type};
 use super::shared::Shared;
 use crate::broken::mutant;
@@ -29,6 +30,8 @@ pub(crate) struct Database<B> {
     pub(super) backend: Rc<B>,
     pub(super) shared: Rc<Shared>,
     pub(super) mode: Mode,
+    /// For plain requests.
+    pub(super) quorums: Quorums,
 }
 
 /// Where a command's reads and writes go.
@@ -39,6 +42,8 @@ pub(super) enum Mode {
     Watching(Rc<Watches>),
     /// To the backend, under the locks of their keys. The first one takes the request for those along, if that is still here.
     Locked(Cell<Option<LockRequest>>),
+    /// To the backend, for a write that takes no lock.
+    Unordered,
     /// To a copy of the keys, while EXEC prepares its write.
     Staged(Rc<Stage>),
 }
@@ -72,7 +77,7 @@ impl<B: RedisBackend> Backend for Database<B> {
         mutant!(TransactionUnlocked, needs_lock = false);
         let _locked = match &self.mode {
             Mode::Staged(stage) => return stage.transact(transaction),
-            Mode::Direct | Mode::Watching(_) if needs_lock => {
+            Mode::Direct | Mode::Watching(_) | Mode::Unordered if needs_lock => {
                 Some(self.lock(transaction.operations.iter().map(|operation| operation.key.clone()), LockMode::Shared).await)
             }
             _ => None,
@@ -88,12 +93,12 @@ impl<B: RedisBackend> Backend for Database<B> {
 
 impl<B: RedisBackend> Database<B> {
     pub(super) fn new(backend: B, shared: Rc<Shared>) -> Database<B> {
-        Database { backend: Rc::new(backend), shared, mode: Mode::Direct }
+        Database { backend: Rc::new(backend), quorums: shared.policy.quorums, shared, mode: Mode::Direct }
     }
 
     #[inline]
     pub(super) fn in_mode(&self, mode: Mode) -> Database<B> {
-        Database { backend: self.backend.clone(), shared: self.shared.clone(), mode }
+        Database { backend: self.backend.clone(), shared: self.shared.clone(), mode, quorums: self.quorums }
     }
 
     /// True if every command on the key must be a conditional operation. On a copy, the commit is that.
@@ -147,7 +152,11 @@ impl<B: RedisBackend> Database<B> {
             _ => {
                 let mut consistency = if self.is_linearizable(key) { Consistency::Linearizable } else { Consistency::Sloppy };
                 mutant!(LinearizableReadPlain, consistency = Consistency::Sloppy);
-                Ok(Read { part, consistency, ..read_of(key) }.send(self).await?.into_found())
+                let mut read = Read { part, consistency, ..read_of(key) };
+                if consistency != Consistency::Linearizable {
+                    read.set_quorum(self.quorums.r);
+                }
+                Ok(read.send(self).await?.into_found())
             }
         }
     }
@@ -164,7 +173,7 @@ impl<B: RedisBackend> Database<B> {
     #[inline]
     pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Found>, Response> {
         let is_locked_read = matches!(self.mode, Mode::Locked(_)) && !self.is_linearizable(key);
-        if !(is_locked_read || self.reads_plainly(key)) {
+        if !(is_locked_read || self.batches_read(key)) {
             // Boxed, so that the future of a plain read stays small.
             return Box::pin(self.read(key, Part::Whole)).await;
         }
@@ -173,9 +182,9 @@ impl<B: RedisBackend> Database<B> {
 
     /// True if a read of the key is one quorum read.
     #[inline]
-    pub(super) fn reads_plainly(&self, key: &Bytes) -> bool {
+    pub(super) fn reads_plainly(&self, key: &[u8]) -> bool {
         let is_plain = match &self.mode {
-            Mode::Direct => true,
+            Mode::Direct | Mode::Unordered => true,
             Mode::Watching(watches) => !watches.shares_tag_with(key),
             Mode::Locked(_) | Mode::Staged(_) => false,
         };
@@ -221,7 +230,8 @@ impl<B: RedisBackend> Database<B> {
             Sent(F),
             Staged(Box<Result<Written, Failure>>),
         }
-        let write = Write { key: key.clone(), change, options: WriteOptions { expiry, ..WriteOptions::default() } };
+        let write =
+            Write { key: key.clone(), change, options: WriteOptions { expiry, w: self.quorums.w, ..WriteOptions::default() } };
         let started = match &self.mode {
             Mode::Staged(stage) => Started::Staged(Box::new(stage.write(write))),
             _ => Started::Sent(self.call(write.into_request())),
@@ -239,7 +249,8 @@ impl<B: RedisBackend> Database<B> {
     pub(super) fn write_briefly(&self, key: &Bytes, change: Change) -> impl Future<Output = Result<(), Failure>> {
         let started = match &self.mode {
             Mode::Locked(unsent) => {
-                let write = Write { key: key.clone(), change, options: WriteOptions::default() };
+                let write =
+                    Write { key: key.clone(), change, options: WriteOptions { w: self.quorums.w, ..WriteOptions::default() } };
                 Ok(self.backend.write_locked(unsent.take(), write.into_request()))
             }
             _ => Err(Box::pin(self.write(key, change, Expiry::Never))),

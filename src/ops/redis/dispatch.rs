@@ -2,15 +2,17 @@
 
 use super::backend::RedisBackend;
 use super::command::{Args, Command, Handler, Local};
-use super::database::Database;
+use super::database::{Database, Mode};
 use super::feature::Feature;
 use super::multi::{self, Multi};
 use super::plain::{Plain, Runner};
 use super::queue::{CommandFuture, KeyAccess};
+use super::quorums::Quorums;
 use super::response::{Response, wrong_arity};
 use super::shared::Shared;
 use super::unsupported;
 use crate::limits::VALUE_BYTES_MAX;
+use crate::message::Quorum;
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -70,7 +72,26 @@ impl<B: RedisBackend> Session<B> {
 
     /// Gives later commands other rights.
     pub(crate) fn set_backend(&mut self, backend: B) {
-        self.db = Rc::new(Database::new(backend, self.db.shared.clone()));
+        self.db = Rc::new(Database { quorums: self.db.quorums, ..Database::new(backend, self.db.shared.clone()) });
+    }
+
+    /// The quorums of later commands.
+    pub(crate) fn quorums(&self) -> Quorums {
+        self.db.quorums
+    }
+
+    /// `READONLY`: later commands that only read ask one replica.
+    pub fn read_one_replica(&mut self) {
+        self.set_quorums(Quorums { r: Quorum::Exactly(1), ..self.db.quorums });
+    }
+
+    /// `READWRITE`: later commands have the listener's quorums.
+    pub fn reset_quorums(&mut self) {
+        self.set_quorums(self.db.shared.policy.quorums);
+    }
+
+    fn set_quorums(&mut self, quorums: Quorums) {
+        self.db = Rc::new(Database { quorums, ..self.db.in_mode(Mode::Direct) });
     }
 
     #[inline]

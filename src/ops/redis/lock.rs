@@ -2,8 +2,11 @@
 
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};
+use super::quorums::Quorums;
 use super::response::Response;
+use crate::broken::mutant;
 use crate::limits::RESP_SWAP_ATTEMPTS_MAX;
+use crate::message::Quorum;
 use crate::message::lock::{LockId, LockMode, LockRequest};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -33,15 +36,22 @@ impl<B: RedisBackend> Database<B> {
         (LockRequest { id, mode, keys }, LockGuard { backend: self.backend.clone(), id, commands })
     }
 
-    /// Requests the locks together with the first read or write, which saves a trip through the backend.
+    /// Requests the locks together with the first read or write, which saves a trip through the backend. Requires: W is at least
+    /// a majority.
     pub(super) fn lock_lazily(&self, keys: SmallVec<[Bytes; 1]>, mode: LockMode) -> Locked<B> {
         let (request, guard) = self.lock_request(keys, mode);
-        Locked { db: self.in_mode(Mode::Locked(Cell::new(Some(request)))), guard }
+        // The read must see the last holder's write.
+        let mut quorums = Quorums { r: Quorum::Default, ..self.quorums };
+        mutant!(LockedReadOfOne, quorums = self.quorums);
+        Locked { db: Database { quorums, ..self.in_mode(Mode::Locked(Cell::new(Some(request)))) }, guard }
     }
 
     /// Waits for the locks of keys that share a partition.
     pub(super) async fn lock(&self, keys: impl IntoIterator<Item = Bytes>, mode: LockMode) -> Locked<B> {
-        let locked = self.lock_lazily(keys.into_iter().collect(), mode);
+        let mut locked = self.lock_lazily(keys.into_iter().collect(), mode);
+        if self.quorums.w != Quorum::Default && Box::pin(self.writes_to_minority()).await {
+            locked.db.quorums.w = Quorum::Default;
+        }
         locked.await_lock().await;
         locked
     }

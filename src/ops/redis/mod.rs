@@ -2,7 +2,8 @@
 //!
 //! `dispatch` runs a command for a `Connection`, and a `Queue` orders a connection's commands by their keys. The handlers
 //! reach the keys only through a `Database`, so the same ones run directly, under a WATCH and inside a MULTI block.
-//! Every write holds a `lock` on its key: a plain one through `update`, a transaction through `Database::transact`.
+//! Every write holds a `lock` on its key: a plain one through `update`, a transaction through `Database::transact`. Only a
+//! listener with small `quorums` writes without.
 
 mod atomic;
 mod backend;
@@ -26,6 +27,7 @@ mod multi;
 mod objects;
 mod plain;
 mod queue;
+mod quorums;
 mod rename;
 mod response;
 mod scan;
@@ -47,6 +49,7 @@ pub use dispatch::{Connection, Session, Step, dispatch};
 pub use feature::{Feature, ParseFeatureError};
 pub use plain::{Plain, Run, Runner};
 pub use queue::{CommandFuture, KeyAccess, Queue};
+pub use quorums::Quorums;
 pub(crate) use response::syntax_error;
 pub use response::{CommandResult, Response};
 pub(crate) use shared::Global;

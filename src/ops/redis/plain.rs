@@ -18,7 +18,7 @@ use std::rc::Rc;
 /// The capacity of a run once it has a second command.
 const RUN_CAPACITY: usize = 16;
 
-/// A command that is one quorum read, or one write.
+/// A command that is one majority read, or one majority write.
 pub enum Plain {
     /// `GET`.
     Get(Bytes),
@@ -54,8 +54,9 @@ impl Plain {
             "psetex" => (Some(3), parse_expiry(b"PX", &args[2], name).ok()?),
             _ => return None,
         };
+        let is_batched = if value.is_some() { db.batches_write(&args[1]) } else { db.batches_read(&args[1]) };
         // A reserved key would fail its whole run.
-        if !db.reads_plainly(&args[1]) || is_internal_key(&args[1]) {
+        if !is_batched || is_internal_key(&args[1]) {
             return None;
         }
         let Some(value) = value else { return Some(Plain::Get(take(&mut args[1]))) };

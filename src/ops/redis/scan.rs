@@ -182,6 +182,7 @@ fn estimate(keys: u64, own_partitions: u32, partitions: usize) -> usize {
 }
 
 async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
+    let scan = Scan { r: db.quorums.r, ..scan.clone() };
     Ok(scan.page(&*db.backend).await.map_err(Failure::from)?)
 }
 

@@ -4,6 +4,7 @@ use super::combine::Groups;
 use super::cursors::Cursors;
 use super::feature::Feature;
 use super::multi::Block;
+use super::quorums::{Quorums, ReplicaCount};
 use super::script::{Cache, Scripts};
 use super::update::Updates;
 use bytes::Bytes;
@@ -17,12 +18,15 @@ pub struct Policy {
     pub allowed: Vec<Feature>,
     /// Commands on keys with one of these prefixes are conditional operations.
     pub linearizable: Vec<Bytes>,
+    /// The quorums of plain commands on other keys.
+    pub quorums: Quorums,
 }
 
 /// The state of one thread's connections. Commands are combined within a thread; locks order them with those of other threads, as
 /// with those of other peers.
 pub struct Shared {
     pub(super) policy: Policy,
+    pub(super) replicas: ReplicaCount,
     pub(super) updates: Updates,
     pub(super) blocks: Groups<Block>,
     pub(super) scripts: Scripts,
@@ -47,7 +51,8 @@ impl Shared {
     }
 
     pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
-        Shared { policy, updates: Updates::default(), blocks: Groups::default(), scripts: Scripts::default(), global }
+        let (replicas, updates, blocks, scripts) = Default::default();
+        Shared { policy, replicas, updates, blocks, scripts, global }
     }
 }
 

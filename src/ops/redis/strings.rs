@@ -12,8 +12,8 @@ use super::update::Update;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::{self, RESP_CONCURRENT_KEYS};
 use crate::message::values::{BriefReply, ValueWrite};
-use crate::message::{Body, Expiry, Found, Value, is_internal_key};
-use crate::ops::Change;
+use crate::message::{Body, Expiry, Found, Reply, Value, is_internal_key};
+use crate::ops::{Change, Part};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,7 +32,7 @@ pub(super) async fn get(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Com
 pub(super) async fn mget(db: Rc<Database<impl RedisBackend>>, mut keys: Vec<Bytes>) -> CommandResult {
     keys.remove(0);
     let mut values = Values { texts: Vec::with_capacity(keys.len()), bytes: 0 };
-    if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.reads_plainly(key)) {
+    if keys.len() <= RESP_CONCURRENT_KEYS && keys.iter().all(|key| db.batches_read(key)) {
         db.backend.read_all(keys).await.into_iter().try_for_each(|reply| values.push_reply(&db, reply))?;
     } else {
         // Boxed, so that the future of the usual case stays small.
@@ -52,7 +52,7 @@ impl Values {
     async fn read_in_parts(&mut self, db: &Database<impl RedisBackend>, keys: &[Bytes]) -> Result<(), Response> {
         for keys in keys.chunks(RESP_CONCURRENT_KEYS) {
             let plain = Vec::from_iter(keys.iter().filter(|key| db.reads_plainly(key)).cloned());
-            let mut replies = if plain.is_empty() { Vec::new() } else { db.backend.read_all(plain).await }.into_iter();
+            let mut replies = read_plain_keys(db, plain).await.into_iter();
             for key in keys {
                 match db.reads_plainly(key).then(|| replies.next()).flatten() {
                     Some(reply) => self.push_reply(db, reply)?,
@@ -85,6 +85,24 @@ impl Values {
         self.texts.push(text.map_or(Ok(Response::Null), Text::reply)?);
         if self.bytes > limits::RESP_RESPONSE_BYTES_MAX { Err(response_too_large("ask for fewer keys at a time")) } else { Ok(()) }
     }
+}
+
+/// Reads up to `RESP_CONCURRENT_KEYS` keys at the same time, and returns their replies in order. Requires: each reads plainly.
+async fn read_plain_keys(db: &Database<impl RedisBackend>, keys: Vec<Bytes>) -> Vec<BriefReply> {
+    if keys.first().is_some_and(|key| db.batches_read(key)) {
+        return db.backend.read_all(keys).await;
+    }
+    let mut replies = vec![BriefReply::Missing; keys.len()];
+    for_each_concurrent(RESP_CONCURRENT_KEYS, keys.iter().map(|key| db.peek(key, Part::Whole)), |index, read| {
+        replies[index] = match read {
+            Ok(Some(found)) => BriefReply::take(&mut Reply::Found(found)),
+            Ok(None) => BriefReply::Missing,
+            Err(failure) => failure.into(),
+        };
+        true
+    })
+    .await;
+    replies
 }
 
 /// The error for a response that is too large to buffer.
@@ -134,7 +152,7 @@ async fn set_with_ttl(
 /// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
 pub(super) async fn mset(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     let is_plain =
-        |(key, value): &(&Bytes, &Bytes)| db.reads_plainly(key) && !is_internal_key(key) && value.len() <= limits::VALUE_BYTES_MAX;
+        |(key, value): &(&Bytes, &Bytes)| db.batches_write(key) && !is_internal_key(key) && value.len() <= limits::VALUE_BYTES_MAX;
     let (plain, others): (Vec<_>, Vec<_>) = distinct_pairs(&args[1..], "mset")?.into_iter().partition(is_plain);
     let mut failures = Failures::default();
     let write = |&(key, value): &(&Bytes, &Bytes)| ValueWrite { key: key.clone(), value: value.clone(), ttl_ms: 0 };

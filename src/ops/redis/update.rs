@@ -1,16 +1,17 @@
-//! The plain writes of Redis commands. Each runs under its key's lock, from its read to its write.
+//! The plain writes of Redis commands. Each runs under its key's lock, from its read to its write, unless W is small.
 
 use super::backend::RedisBackend;
 use super::combine::{Groups, Job};
 use super::database::{Database, Mode, sample_of, whole_sample, written};
+use super::quorums::Quorums;
 use super::response::{CommandResult, Response};
 use super::{counters, expiry, hashes, keys, multi, sets, strings};
 use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
-use crate::message::Expiry;
 use crate::message::lock::LockMode;
 use crate::message::values::ValueWrite;
+use crate::message::{Expiry, Quorum};
 use crate::ops::Part;
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -119,11 +120,24 @@ impl<B: RedisBackend> Database<B> {
         if is_unlocked {
             return Ok(update.reply(&mut Box::pin(update.run(self, key)).await?));
         }
+        let mut may_skip_lock = self.quorums.w != Quorum::Default && !self.is_linearizable(key);
+        mutant!(MinorityWriteLocked, may_skip_lock = false);
+        if may_skip_lock && Box::pin(self.writes_to_minority()).await {
+            return Box::pin(self.update_unordered(key, update)).await;
+        }
         let Some(_running) = self.shared.updates.start_alone(key, &update).filter(|_| !self.is_linearizable(key)) else {
             return Box::pin(self.update_in_group(key, update)).await;
         };
         let locked = self.lock_lazily(SmallVec::from_buf([key.clone()]), LockMode::Exclusive);
         Ok(update.reply(&mut update.run(&locked, key).await?))
+    }
+
+    async fn update_unordered(&self, key: &Bytes, update: Update) -> CommandResult {
+        // A change of expiry rewrites every version. From a stale replica, that would restore removed ones.
+        let mut needs_majority = matches!(update, Update::Expire { .. } | Update::Persist);
+        mutant!(MinorityChangesExpiry, needs_majority = false);
+        let db = self.unordered(if needs_majority { Quorums::default() } else { self.shared.policy.quorums });
+        Ok(update.reply(&mut update.run(&db, key).await?))
     }
 
     async fn update_in_group(&self, key: &Bytes, update: Update) -> CommandResult {
@@ -138,7 +152,7 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// Runs up to `RESP_CONCURRENT_KEYS` plain SETs of distinct keys, and returns their replies. Those that need no group share one
-    /// call. Requires: no key is linearizable, and the command has no lock and no copy.
+    /// call. Requires: [`Database::batches_write`] holds for each key.
     pub(super) async fn put_all(&self, mut writes: Vec<ValueWrite>) -> Vec<Response> {
         let (mut running, mut hot) = (Vec::with_capacity(writes.len()), Vec::new());
         writes.retain(|ValueWrite { key, value, ttl_ms }| {

@@ -45,7 +45,7 @@ impl Listener {
     /// In a healthy run no call is delayed, since on slow links that would hold locks for far longer than in a real process.
     pub(super) fn new(node: usize, plan: &Plan) -> Listener {
         let client = if plan.is_fault_free() { LOCAL_CLIENT } else { DELAYED_CLIENT };
-        let policy = Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()] };
+        let policy = Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()], ..Policy::default() };
         Listener {
             shared: Rc::new(Shared::new(policy, node as u64)),
             buckets: Rc::new(Buckets::with_sizes(plan.s3.map(|s3| s3.sizes).unwrap_or_default())),
