@@ -11,14 +11,16 @@ use super::layout::plural;
 use super::options::{
     PeerOptions, format_lease, format_sync, frontend_threads_parser, parse_lease, parse_memory, parse_sync, parse_zone_delay,
 };
+use super::request_flags::parse_quorum;
 use super::signals::{StopSignals, ignored, on_reload_signals};
 use super::size::format_size;
 use super::{Exit, GlobalArgs, cgroup, cluster, output};
 use crate::client::{Client, ClientError, Connector};
 use crate::gateway::http::AllowedHost;
+use crate::gateway::json::quorum_text;
 use crate::gateway::resp;
 use crate::limits;
-use crate::message::{Status, SyncMode};
+use crate::message::{Quorum, Status, SyncMode};
 use crate::server::{TlsFiles, available_cores, data_dir, default_frontend_threads};
 use roster::{PEERS_MAX, Roster, peer_name, peer_numbers};
 use security::SecurityFiles;
@@ -83,6 +85,12 @@ pub struct Args {
     /// Makes Redis commands on keys with this prefix linearizable also under faults; they then need a majority. Repeatable; "" for all
     #[arg(long, value_name = "PREFIX", help_heading = "Network")]
     resp_linearizable: Vec<String>,
+    /// Replicas that a plain Redis read waits for: a number, one, quorum or all [default: quorum]
+    #[arg(long, value_name = "R", value_parser = parse_quorum, help_heading = "Network")]
+    resp_r: Option<Quorum>,
+    /// Replicas that a plain Redis write waits for; below a majority, writes are not ordered [default: quorum]
+    #[arg(long, value_name = "W", value_parser = parse_quorum, help_heading = "Network")]
+    resp_w: Option<Quorum>,
 }
 
 impl Args {
@@ -217,6 +225,8 @@ impl PeerSpec {
         arguments.extend(args.http_allowed_hosts.iter().map(|host| format!("--http-allowed-hosts={host}")));
         arguments.extend(args.resp_allow.iter().map(|feature| format!("--resp-allow={feature}")));
         arguments.extend(args.resp_linearizable.iter().map(|prefix| format!("--resp-linearizable={prefix}")));
+        arguments.extend(args.resp_r.map(|r| format!("--resp-r={}", quorum_text(r))));
+        arguments.extend(args.resp_w.map(|w| format!("--resp-w={}", quorum_text(w))));
         if let Some(file) = &global.secret_file {
             arguments.extend(["--secret-file".to_string(), file.display().to_string()]);
         }
