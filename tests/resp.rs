@@ -17,6 +17,7 @@ mod metered;
 mod multi;
 mod objects;
 mod ordering;
+mod quorums;
 mod races;
 mod samples;
 mod scripts;

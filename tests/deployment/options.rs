@@ -23,6 +23,7 @@ async fn config_check_agrees_with_serve() {
         ("unused", "join = 'localhost:1'\nfound = true", 2, "set only one"),
         ("unused", "seeds = ['localhost']", 2, "--seeds"),
         ("unused", "http-allowed-hosts = ['http://proxy']", 2, "--http-allowed-hosts"),
+        ("unused", "resp-w = 0", 2, "invalid quorum 0: expected one, quorum"),
         ("unused", "resp-allow = 'flush,lua'", 2, "expected batch-multi, flush or scripts"),
         ("unused", "log-filter = 'henge=loud'", 2, "--log-filter"),
         ("unused", &format!("name = '{}'", "n".repeat(65)), 2, "--name"),
