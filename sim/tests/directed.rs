@@ -1,7 +1,7 @@
 //! Runs the directed scenarios without mutants. `cargo sim mutants` checks that each one catches its mutant.
 
 use sim::scenarios::directed::DIRECTED;
-use sim::scenarios::{bucket_reaches_one_owner, full_disk, large_string, large_string_races};
+use sim::scenarios::{bucket_reaches_one_owner, first_zone_is_lost, full_disk, large_string, large_string_races};
 
 #[test]
 fn directed_runs_pass_without_mutants() {
@@ -31,4 +31,9 @@ fn a_put_is_not_undone_while_its_bucket_is_being_created() {
 #[test]
 fn one_full_disk_fails_and_delays_no_request_at_other_peers() {
     (0..3).for_each(|seed| assert_eq!(full_disk(seed), []));
+}
+
+#[test]
+fn majority_commands_succeed_a_second_after_one_of_three_zones_is_lost() {
+    (0..3).for_each(|seed| assert_eq!(first_zone_is_lost(seed), []));
 }

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 143] = [
+    const QUICK: [&str; 151] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -166,6 +166,14 @@ mod enabled {
         "vv_only",
         "walk_skips",
         "zones_ignored",
+        "distance_ignored",
+        "scan_ignores_distance",
+        "minority_write_locked",
+        "minority_avoids_cut_off_owner",
+        "increment_hides_base",
+        "increment_outlives_base",
+        "minority_changes_expiry",
+        "locked_read_of_one",
         "delta_unreplayed",
         "delta_keeps_removed",
         "delta_unhashed",

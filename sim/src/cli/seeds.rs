@@ -9,6 +9,7 @@ use sim::plan::objects::OBJECT_SEEDS;
 use sim::plan::redis::REDIS_SEEDS;
 use sim::plan::ring::RING_SEEDS;
 use sim::plan::s3::S3_SEEDS;
+use sim::plan::sites::ZONE_SEEDS;
 use sim::plan::transactions::TRANSACTION_SEEDS;
 use sim::runner::batch::{Batch, install_panic_hook, replay_line, run_batch, run_seeds};
 use sim::runner::case::{Case, run};
@@ -109,6 +110,9 @@ pub struct RunArguments {
     /// Runs only seeds with S3 clients, by adding 16,000,000,000 to the range.
     #[arg(long, conflicts_with_all = ["ledger", "peers", "plant", "objects", "redis"])]
     s3: bool,
+    /// Runs only seeds with distant zones, by adding 32,000,000,000 to the range.
+    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    zones: bool,
     /// Number of threads; defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
@@ -181,7 +185,8 @@ fn run_many(mut arguments: RunArguments) -> ExitCode {
             + u64::from(arguments.transactions) * TRANSACTION_SEEDS
             + u64::from(arguments.objects) * OBJECT_SEEDS
             + u64::from(arguments.redis) * REDIS_SEEDS
-            + u64::from(arguments.s3) * S3_SEEDS;
+            + u64::from(arguments.s3) * S3_SEEDS
+            + u64::from(arguments.zones) * ZONE_SEEDS;
         arguments.seeds = arguments.seeds.start + offset..arguments.seeds.end.saturating_add(offset);
     }
     let (env_bug, started) = (arguments.env_bug.unwrap_or_default(), Instant::now());

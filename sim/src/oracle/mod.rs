@@ -20,6 +20,7 @@
 //! | s | atomic Redis commands, blocks and reads under WATCH are linearizable; pipelines keep their order on a key; no acknowledged INCRBY, SADD, HSET, compare-and-swap or patch of an array element is lost; scans list their keys; a key with one client has exactly the members and expiries that were acknowledged | for every reply and after healing (`redis`) |
 //! | t | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
 //! | x | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); a and b check the effect on other values |
+//! | z | with distant zones, a site with an owner answers plain Redis commands at R = W = 1 without a round trip to another, also when cut off; none of their additions is lost; majority commands succeed a second after one of three zones is lost | for every reply and after healing (`world::sites`) |
 
 pub mod collections;
 pub mod crdts;

@@ -10,6 +10,7 @@ pub mod redis;
 pub mod ring;
 pub mod s3;
 pub mod schedule;
+pub mod sites;
 pub mod transactions;
 pub mod tuning;
 
@@ -22,6 +23,7 @@ use redis::RedisPlan;
 use ring::RingPlan;
 use s3::S3Plan;
 use schedule::{Kind, Selection};
+use sites::SitePlan;
 use transactions::TransactionPlan;
 use tuning::Tuning;
 
@@ -121,6 +123,8 @@ pub struct Plan {
     pub redis: Option<RedisPlan>,
     /// The S3 workload, if enabled.
     pub s3: Option<S3Plan>,
+    /// The distances between the zones, if they are sites.
+    pub sites: Option<SitePlan>,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -347,19 +351,22 @@ impl Plan {
         Plan::draw_selected(seed, env_bug, &Selection::default())
     }
 
-    /// The plan of a seed, without ring changes, transactions, objects, Redis or S3 clients if `selection` denies them.
+    /// The plan of a seed, without the ring changes, workloads and distant zones that `selection` denies.
     pub fn draw_selected(seed: u64, env_bug: EnvBug, selection: &Selection) -> Plan {
         let allows = |kind| env_bug == EnvBug::None && !selection.denies(kind);
         let plan = Plan::with_fixed_ring(seed, env_bug);
         let plan = if allows(Kind::RingChange) && ring::changes_ring(seed) { plan.with_ring_changes() } else { plan };
         let plan = if allows(Kind::Transactions) && transactions::has_transactions(seed) { plan.with_transactions() } else { plan };
-        if allows(Kind::S3) && s3::has_s3(seed) {
-            return plan.with_s3();
-        }
-        if objects::has_objects(seed) {
-            return if allows(Kind::Objects) { plan.with_objects() } else { plan };
-        }
-        if allows(Kind::Redis) && redis::has_redis(seed) { plan.with_redis() } else { plan }
+        let plan = if allows(Kind::S3) && s3::has_s3(seed) {
+            plan.with_s3()
+        } else if objects::has_objects(seed) {
+            if allows(Kind::Objects) { plan.with_objects() } else { plan }
+        } else if allows(Kind::Redis) && redis::has_redis(seed) {
+            plan.with_redis()
+        } else {
+            plan
+        };
+        if allows(Kind::Zones) && sites::has_sites(seed) { plan.with_sites() } else { plan }
     }
 
     /// The plan of a seed, without ring changes, transactions, objects, Redis or S3 clients.
@@ -442,6 +449,7 @@ impl Plan {
             objects: None,
             redis: None,
             s3: None,
+            sites: None,
         }
     }
 

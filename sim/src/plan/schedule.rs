@@ -73,11 +73,15 @@ pub enum Kind {
     Redis,
     /// The S3 workload, likewise.
     S3,
+    /// The distances between zones and their clients, likewise.
+    Zones,
+    /// A whole zone is cut off or stopped.
+    ZoneOutage,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 31] = [
+    pub const ALL: [(&'static str, Kind); 33] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -109,6 +113,8 @@ impl Kind {
         ("objects", Kind::Objects),
         ("redis", Kind::Redis),
         ("s3", Kind::S3),
+        ("zones", Kind::Zones),
+        ("zone-outage", Kind::ZoneOutage),
     ];
 
     /// The command-line name.

@@ -208,6 +208,8 @@ impl Summary {
         let Stats { s3_writes, s3_completions, s3_reads, s3_listings, .. } = stats;
         row("S3", format!("{s3_writes} writes ({s3_completions} completions), {s3_reads} downloads, {s3_listings} listings"));
         row("collections", format!("{} reads checked, {} expiry changes", stats.collection_reads, stats.expiry_changes));
+        row("commands checked within a site", format!("{}, {} while it was cut off", stats.local_commands, stats.cut_off_commands));
+        row("commands checked beside a lost zone", stats.surviving_commands.to_string());
         row("Redis commands and blocks", format!("{} ended, {} ran", stats.redis_requests, stats.redis_replies));
         row(
             "Redis races checked",
@@ -247,6 +249,9 @@ impl Stats {
         self.collection_reads += other.collection_reads;
         self.expiry_changes += other.expiry_changes;
         self.redis_requests += other.redis_requests;
+        self.local_commands += other.local_commands;
+        self.cut_off_commands += other.cut_off_commands;
+        self.surviving_commands += other.surviving_commands;
         self.redis_replies += other.redis_replies;
         self.ordered_histories += other.ordered_histories;
         self.linearizable_histories += other.linearizable_histories;

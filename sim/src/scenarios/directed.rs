@@ -3,7 +3,7 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{isolation, objects, ordering, prior_reads, redis, replica_repair, rewrites, ring_changes, s3, transactions};
+use super::{isolation, objects, ordering, prior_reads, redis, replica_repair, rewrites, ring_changes, s3, sites, transactions};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +28,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 120] = [
+pub const DIRECTED: [Directed; 128] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -98,6 +98,26 @@ pub const DIRECTED: [Directed; 120] = [
         name: "an increment outlasts a ring change",
         run: ordering::holder_outlasts_ring_change,
     },
+    Directed { rule: Rule::DistanceIgnored, name: "commands stay in their site", run: sites::commands_stay_in_their_site },
+    Directed { rule: Rule::ScanIgnoresDistance, name: "commands stay in their site", run: sites::commands_stay_in_their_site },
+    Directed { rule: Rule::MinorityWriteLocked, name: "commands stay in their site", run: sites::commands_stay_in_their_site },
+    Directed {
+        rule: Rule::MinorityAvoidsCutOffOwner,
+        name: "an owner notices a cut first",
+        run: sites::owner_notices_the_cut_first,
+    },
+    Directed { rule: Rule::IncrementHidesBase, name: "both sides add to a string", run: sites::both_sides_add_to_a_string },
+    Directed {
+        rule: Rule::IncrementOutlivesBase,
+        name: "an incremented string expires",
+        run: sites::string_expires_with_its_increments,
+    },
+    Directed {
+        rule: Rule::MinorityChangesExpiry,
+        name: "a cut-off site has missed an expiry",
+        run: sites::persist_at_a_cut_off_site,
+    },
+    Directed { rule: Rule::LockedReadOfOne, name: "SADD follows READONLY", run: sites::write_after_readonly },
     Directed { rule: Rule::WatchedReadSloppy, name: "a stale owner reads under WATCH", run: redis::watch_at_a_stale_owner },
     Directed { rule: Rule::WatchMissesCreation, name: "a new key is read and deleted", run: redis::key_is_read_and_deleted },
     Directed { rule: Rule::WatchMissesCreation, name: "a new member is read and removed", run: redis::member_is_read_and_removed },

@@ -10,12 +10,14 @@ mod replica_repair;
 mod rewrites;
 mod ring_changes;
 mod s3;
+mod sites;
 mod transactions;
 
 pub use isolation::full_disk;
 pub use ordering::large_string_races;
 pub use redis::large_string;
 pub use s3::bucket_reaches_one_owner;
+pub use sites::first_zone_is_lost;
 
 use crate::network::CutShape;
 use crate::node::Down;

@@ -31,7 +31,7 @@ impl World {
         let start = self.nodes[from].start;
         let network: &NetworkPlan = &self.plan.network;
         let base_delay = network.base_delay(self.link_rngs.link(from, to));
-        let duplicate_delay = network.base_delay(self.link_rngs.link(from, to));
+        let duplicate_delay = network.base_delay(self.link_rngs.link(from, to)) + self.plan.distance(from, to);
         // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
         let may_repeat = !matches!(payload, PeerMessage::Data(Message::Forward(_)));
         // The duplicate of a forwarded transaction is recognized only by the process that received the original.
@@ -56,7 +56,7 @@ impl World {
             self.record(injection.name, |world| describe(world, &format!("redelivered after {} ms", late / 1_000)));
             late
         });
-        let delay = self.delay(base_delay, |world| describe(world, "slow")) + self.congestion(from, to);
+        let delay = self.delay(base_delay, |world| describe(world, "slow")) + self.path_delay(from, to);
         let suffix = if is_sent { "" } else { " (lost)" };
         self.trace.frame(&frames::category(payload), self.time, format_args!("send {from} {to} {is_sent}"), &frame, || {
             format!("{} → {}: {}{suffix}", self.nodes[from].name, self.nodes[to].name, frames::describe(payload))
@@ -115,13 +115,14 @@ impl World {
         for member in to {
             let Some(to) = self.index_of(*member).filter(|to| self.is_open(from, *to)) else { continue };
             let (start, session) = (self.nodes[from].start, Some(self.network.link(from, to).session));
-            let delay = self.plan.network.base_delay(self.link_rngs.link(from, to)) + self.congestion(from, to);
+            let delay = self.plan.network.base_delay(self.link_rngs.link(from, to)) + self.path_delay(from, to);
             self.after(delay, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
     }
 
-    fn congestion(&self, from: usize, to: usize) -> u64 {
-        self.nodes[from].link_delay + self.nodes[to].link_delay
+    /// What congestion and distance add to every message (microseconds).
+    fn path_delay(&self, from: usize, to: usize) -> u64 {
+        self.nodes[from].link_delay + self.nodes[to].link_delay + self.plan.distance(from, to)
     }
 
     fn is_open(&self, from: usize, to: usize) -> bool {

@@ -71,6 +71,7 @@ impl World {
             self.schedule(fault);
         }
         self.start_disk_faults();
+        self.start_outages();
     }
 
     /// Ends the fault phase and heals all active faults.

@@ -25,6 +25,7 @@ pub(crate) mod redis;
 mod restarts;
 mod ring;
 pub(crate) mod s3;
+pub(crate) mod sites;
 mod stats;
 mod streams;
 pub(crate) mod tasks;
@@ -41,6 +42,7 @@ pub use phases::Report;
 use redis::Redis;
 use ring::{Ring, RingEvent};
 use s3::S3;
+use sites::Sites;
 pub use stats::{Stats, TransactionCounts};
 use streams::{LinkRngs, Stream};
 use tasks::Tasks;
@@ -180,6 +182,7 @@ pub struct World {
     objects: Objects,
     redis: Redis,
     s3: S3,
+    sites: Sites,
     collections: Vec<CollectionClient>,
     pub(crate) stats: Stats,
     /// The bootstrap membership change (change 0).
@@ -261,6 +264,7 @@ impl World {
             objects: Objects::default(),
             redis: Redis::default(),
             s3: S3::default(),
+            sites: Sites::default(),
             collections: Vec::new(),
             stats: Stats::default(),
             change: None,

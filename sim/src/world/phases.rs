@@ -94,7 +94,7 @@ impl World {
     /// Runs all phases. Returns the number of keys that end with siblings.
     fn run_phases(&mut self) -> u64 {
         self.set_up();
-        if self.plan.is_fault_free() {
+        if self.plan.is_fault_free() || self.plan.sites.is_some_and(|sites| sites.is_calm) {
             self.wait_until("the founders are linked", World::is_fully_connected);
             self.run_to(self.time + 500_000);
         }
@@ -150,11 +150,13 @@ impl World {
         self.finish_s3();
         self.finish_objects();
         self.finish_collections();
+        self.finish_site_clients();
         self.finish_redis_clients();
         self.await_settled_registers();
         self.wait_until("all hints are delivered after healing", |world| world.no_hints_pending());
         self.converge();
         self.audit_plain_redis_keys();
+        self.audit_site_keys();
         self.poll_until(CONVERGENCE, "r", "former owners hold nothing", World::only_owners_hold_data);
         self.poll_until(CONVERGENCE, "m", "membership views converge", |world| world.find_stale_view().is_none());
         if self.violations.last().is_some_and(|last| last.oracle == "m") {

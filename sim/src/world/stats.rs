@@ -66,6 +66,12 @@ pub struct Stats {
     pub swaps_and_patches: u64,
     /// Scans that oracle s checked.
     pub scans: u64,
+    /// Commands with R = W = 1 that had to be answered within their site.
+    pub local_commands: u64,
+    /// Those of them that began while the site was cut off.
+    pub cut_off_commands: u64,
+    /// Majority commands that had to succeed although a zone was lost.
+    pub surviving_commands: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
 }

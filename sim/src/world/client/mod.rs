@@ -125,6 +125,7 @@ impl World {
         self.start_collection_clients();
         self.start_redis_clients();
         self.start_s3_clients();
+        self.start_site_clients();
     }
 
     /// Starts the counter and set clients.
@@ -480,7 +481,7 @@ impl World {
         if !is_answered
             && self.plan.is_fault_free()
             && let Some(pending @ Pending { operation, origin, .. }) = &self.clients[c].pending
-            && !pending.is_outrun_by_deadline(self.time, self.plan.network.delay_max)
+            && !pending.is_outrun_by_deadline(self.time, self.plan.longest_delay())
         {
             let what = format!("a request of client {} for key {} failed in a run without faults", origin.client, operation.key.0);
             self.violations.push(Violation::new("r", what));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use henge::auth::Action;
 use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
-use henge::unstable::redis::{Feature, Policy, RedisBackend, Shared, Uploaded};
+use henge::unstable::redis::{Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::Buckets;
 use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, ValueWrite};
 use std::cell::{Cell, RefCell};
@@ -41,13 +41,16 @@ pub(crate) struct Listener {
     fallback_writes: RefCell<BTreeMap<Bytes, u64>>,
 }
 
+pub(super) fn policy(quorums: Quorums) -> Policy {
+    Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()], quorums }
+}
+
 impl Listener {
     /// In a healthy run no call is delayed, since on slow links that would hold locks for far longer than in a real process.
     pub(super) fn new(node: usize, plan: &Plan) -> Listener {
         let client = if plan.is_fault_free() { LOCAL_CLIENT } else { DELAYED_CLIENT };
-        let policy = Policy { allowed: vec![Feature::Scripts], linearizable: vec![LINEARIZABLE_PREFIX.into()], ..Policy::default() };
         Listener {
-            shared: Rc::new(Shared::new(policy, node as u64)),
+            shared: Rc::new(Shared::new(policy(Quorums::default()), node as u64)),
             buckets: Rc::new(Buckets::with_sizes(plan.s3.map(|s3| s3.sizes).unwrap_or_default())),
             client,
             last_lock_id: Cell::new(0),
@@ -70,6 +73,11 @@ pub(super) struct Fallbacks {
 impl Frontend {
     pub fn new(task: Task) -> Frontend {
         Frontend { task, fallbacks: Rc::default(), stall: 0 }
+    }
+
+    /// True if a fallback node has counted towards one of its writes.
+    pub fn has_written_hint(&self) -> bool {
+        self.fallbacks.in_write.get()
     }
 
     /// Notes the part of fallback nodes in the reply to a request that writes `key`, or reads.

@@ -1,11 +1,13 @@
 //! A Redis connection without a socket. Its commands are dispatched and queued as in the server.
 
-use super::backend::Frontend;
+use super::backend::{Frontend, policy};
 use crate::oracle::Violation;
-use crate::oracle::redis::Outcome;
+use crate::oracle::redis::{OK, Outcome};
 use crate::workload::redis::{Request, words};
 use bytes::Bytes;
-use henge::unstable::redis::{self, Args, CommandFuture, KeyAccess, Local, Queue, Response, Run, Runner, Session, Step};
+use henge::unstable::redis::{
+    self, Args, CommandFuture, KeyAccess, Local, Queue, Quorums, Response, Run, Runner, Session, Shared, Step,
+};
 use std::cell::{OnceCell, RefCell};
 use std::future::{poll_fn, ready};
 use std::rc::Rc;
@@ -71,13 +73,24 @@ impl redis::Connection for Connection {
     fn record_command(&self, _: &'static str) {}
 
     fn run(&mut self, command: Local, _: Args) -> Step {
-        unreachable!("no simulated client sends {command:?}")
+        match command {
+            Local::Readonly => self.session.read_one_replica(),
+            Local::Readwrite => self.session.reset_quorums(),
+            _ => unreachable!("no simulated client sends {command:?}"),
+        }
+        Step::Response(OK)
     }
 }
 
 impl Connection {
     pub fn new(frontend: &Frontend) -> Connection {
         let session = Session::new(frontend.clone(), frontend.task.listener.shared.clone());
+        Connection { frontend: frontend.clone(), session, has_watched: false }
+    }
+
+    /// The only connection to another listener of the same process.
+    pub fn with_quorums(frontend: &Frontend, quorums: Quorums) -> Connection {
+        let session = Session::new(frontend.clone(), Rc::new(Shared::new(policy(quorums), 0)));
         Connection { frontend: frontend.clone(), session, has_watched: false }
     }
 

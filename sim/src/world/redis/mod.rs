@@ -177,7 +177,7 @@ impl World {
     }
 
     /// Reads a whole key with a plain command.
-    fn read_converged(&mut self, key: &str, key_type: KeyType) -> Option<Response> {
+    pub(super) fn read_converged(&mut self, key: &str, key_type: KeyType) -> Option<Response> {
         let command = Step::ReadMembers.command(key, key_type)?;
         self.repeat_after_healing(&command, |world, node| {
             let command = command.clone();

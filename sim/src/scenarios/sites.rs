@@ -1,0 +1,159 @@
+//! Directed runs with six peers in three distant zones, and so one owner of each key per zone. Oracle z judges the replies.
+
+use super::directed::{SECOND, start, wait};
+use super::redis::block_writes;
+use super::ring_changes::{expect, finish};
+use super::transactions;
+use crate::oracle::Violation;
+use crate::oracle::redis::OK;
+use crate::plan::Plan;
+use crate::plan::redis::RedisPlan;
+use crate::plan::sites::SitePlan;
+use crate::rng::SimRng;
+use crate::world::World;
+use crate::world::redis::{Connection, Frontend};
+use crate::world::sites::{LOCAL, Loss, send_checked};
+use henge::message::Quorum;
+use henge::unstable::redis::{Quorums, Response};
+
+const PEERS: usize = 6;
+const TAG: &str = "{site}";
+const MAJORITY: Quorums = Quorums { r: Quorum::Default, w: Quorum::Default };
+/// Longer than any of these runs (microseconds).
+const OUTAGE: u64 = 100 * SECOND;
+
+/// Returns the owners of the keys.
+fn start_sites(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+    let sites = Some(SitePlan { delays: [20_000, 30_000, 40_000], has_outages: false, is_calm: true, clients: 0 });
+    let mut plan = Plan { zones: 3, sites, redis: Some(RedisPlan::default()), ..transactions::plan(seed, PEERS) };
+    plan.make_calm();
+    let mut world = start(plan, print_trace);
+    world.faults_active = true;
+    let owners = world.owners_of(world.partition_of(TAG.as_bytes())).try_into().expect("there are three owners");
+    (world, owners)
+}
+
+/// The other peer of the same zone.
+fn neighbour(peer: usize) -> usize {
+    (peer + PEERS / 2) % PEERS
+}
+
+/// Runs commands, in which `#` is the hash tag. Returns the last reply.
+fn run(world: &mut World, peer: usize, quorums: Quorums, commands: &str) -> Option<Response> {
+    let commands = commands.replace('#', TAG);
+    let send = |command: &str| {
+        let command = command.to_string();
+        world.run_task(peer, async move |task| send_checked(&Frontend::new(task), quorums, command).await)
+    };
+    Vec::from_iter(commands.split("; ").map(send)).pop().flatten()
+}
+
+fn expect_reply(world: &mut World, peer: usize, quorums: Quorums, commands: &str, expected: Response) {
+    let reply = run(world, peer, quorums, commands);
+    expect(world, "z", reply.as_ref() == Some(&expected), &format!("{commands} got {reply:?} instead of {expected:?}"));
+}
+
+fn lose_zone_of(world: &mut World, peer: usize, loss: Loss) {
+    world.lose_zone(world.plan.zone_of(peer), loss, OUTAGE, SimRng::new(world.plan.seed, 0));
+}
+
+fn heal(world: &mut World) {
+    world.network.heal();
+    world.wait_until("the zones are linked again", World::is_fully_connected);
+    world.poll_until(OUTAGE, "c", "replicas converge", World::roots_are_equal);
+}
+
+/// Every peer takes reads, writes and scans.
+pub(super) fn commands_stay_in_their_site(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, _) = start_sites(seed, print_trace);
+    for peer in 0..PEERS {
+        run(&mut world, peer, LOCAL, "SET #a 1; INCR #a; MGET #a #b; SADD #s 1; SREM #s 1; HSET #h 1 x; HDEL #h 1; DEL #a; SCAN 0");
+    }
+    finish(world)
+}
+
+/// An owner loses its links to the other zones shortly before its neighbour does, and reports that first.
+pub(super) fn owner_notices_the_cut_first(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [.., owner]) = start_sites(seed, print_trace);
+    for peer in [owner, neighbour(owner)] {
+        for far in (0..PEERS).filter(|far| ![owner, neighbour(owner)].contains(far)) {
+            world.network.set_cut(peer, far, true);
+            world.network.set_cut(far, peer, true);
+        }
+        wait(&mut world, SECOND / 5);
+    }
+    for count in 1..=50 {
+        expect_reply(&mut world, neighbour(owner), LOCAL, "INCR #count", Response::Integer(count));
+        wait(&mut world, SECOND / 100);
+    }
+    finish(world)
+}
+
+/// Both sides of a cut add to a string from before it, and one of them also with a transaction.
+pub(super) fn both_sides_add_to_a_string(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, third]) = start_sites(seed, print_trace);
+    expect_reply(&mut world, first, Quorums { w: Quorum::All, ..LOCAL }, "SET #n 1000", OK);
+    lose_zone_of(&mut world, third, Loss::Cut);
+    run(&mut world, third, LOCAL, "INCR #n; INCR #n");
+    wait(&mut world, SECOND);
+    run(&mut world, first, MAJORITY, "INCRBY #n 100");
+    run(&mut world, neighbour(second), LOCAL, "INCRBY #n 10");
+    run(&mut world, first, MAJORITY, "INCRBY #n 100");
+    heal(&mut world);
+    expect_reply(&mut world, third, LOCAL, "GET #n", Response::Bulk("1212".into()));
+    finish(world)
+}
+
+pub(super) fn string_expires_with_its_increments(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [peer, ..]) = start_sites(seed, print_trace);
+    expect_reply(&mut world, peer, LOCAL, "SET #n 5 EX 2; INCR #n; INCR #n", Response::Integer(7));
+    wait(&mut world, 3 * SECOND);
+    expect_reply(&mut world, peer, LOCAL, "GET #n", Response::Null);
+    expect_reply(&mut world, peer, LOCAL, "INCR #n", Response::Integer(1));
+    finish(world)
+}
+
+/// The site that is cut off has missed an expiry, so it must not report that there is none.
+pub(super) fn persist_at_a_cut_off_site(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, _, third]) = start_sites(seed, print_trace);
+    expect_reply(&mut world, first, Quorums { w: Quorum::All, ..LOCAL }, "SET #a 1", OK);
+    lose_zone_of(&mut world, third, Loss::Cut);
+    wait(&mut world, SECOND);
+    expect_reply(&mut world, first, MAJORITY, "EXPIRE #a 100000", Response::Integer(1));
+    let persist = async |task| Connection::with_quorums(&Frontend::new(task), LOCAL).send(format!("PERSIST {TAG}a")).await;
+    let reply = world.run_task(third, persist);
+    expect(&mut world, "z", matches!(reply, Some(Response::Error(_))), &format!("PERSIST without a majority got {reply:?}"));
+    finish(world)
+}
+
+/// After READONLY at a stale owner, SISMEMBER is stale and SADD is not.
+pub(super) fn write_after_readonly(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, stale]) = start_sites(seed, print_trace);
+    block_writes(&mut world, owners);
+    expect_reply(&mut world, first, MAJORITY, "SADD #s x", Response::Integer(1));
+    let replies = world.run_task(stale, async |task| {
+        let mut connection = Connection::new(&Frontend::new(task));
+        connection.send("READONLY".to_string()).await;
+        [connection.send(format!("SISMEMBER {TAG}s x")).await, connection.send(format!("SADD {TAG}s x")).await]
+    });
+    expect(&mut world, "s", replies == Some([0, 0].map(Response::Integer)), &format!("SISMEMBER and SADD got {replies:?}"));
+    finish(world)
+}
+
+/// The zone of the first owner, which serves the locks and proposes, is cut off in one run and stopped in another.
+pub fn first_zone_is_lost(seed: u64) -> Vec<Violation> {
+    let lose = |loss| {
+        let (mut world, [first, second, third]) = start_sites(seed, false);
+        let commands = "SET #a 1; GET #a; INCR #n; APPEND #b x; EXPIRE #a 100000; SADD #s x; DEL #a; SCAN 0";
+        run(&mut world, second, MAJORITY, commands);
+        lose_zone_of(&mut world, first, loss);
+        wait(&mut world, SECOND);
+        for peer in [neighbour(second), second, neighbour(third), third] {
+            run(&mut world, peer, MAJORITY, commands);
+        }
+        let is_checked = world.stats.surviving_commands == 32 || !world.violations.is_empty();
+        expect(&mut world, "scenario", is_checked, "oracle z has not checked every command");
+        finish(world)
+    };
+    [Loss::Cut, Loss::Stop].into_iter().flat_map(lose).collect()
+}

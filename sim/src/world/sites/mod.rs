@@ -1,0 +1,26 @@
+//! Distant zones: their outages, and Redis clients that rely on one site. Oracle z judges the replies.
+
+mod clients;
+mod outages;
+mod replies;
+
+pub(crate) use outages::Loss;
+pub(crate) use replies::{LOCAL, send_checked};
+
+use crate::rng::SimRng;
+use clients::SharedKey;
+use outages::Outage;
+use std::rc::Rc;
+
+/// The state of the workload.
+#[derive(Default)]
+pub(super) struct Sites {
+    /// In order; they do not overlap.
+    outages: Vec<Outage>,
+    clients: Vec<SimRng>,
+    /// The clients whose task has not ended.
+    busy_clients: usize,
+    keys: Vec<Rc<SharedKey>>,
+    /// The number of keys that have been named.
+    names: usize,
+}
