@@ -47,3 +47,4 @@ mod siblings;
 mod stale_data_dir;
 mod tour;
 mod transactions;
+mod zones;

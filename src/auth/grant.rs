@@ -106,7 +106,7 @@ impl<'a> Action<'a> {
     /// The action of a membership request.
     pub fn of_admin_request(request: &AdminRequest) -> Action<'static> {
         match request {
-            AdminRequest::Inspect => Action::Status,
+            AdminRequest::Inspect | AdminRequest::RoundTrips => Action::Status,
             AdminRequest::Propose(_) => Action::Admin,
             AdminRequest::Exchange(_) => Action::Peer,
         }

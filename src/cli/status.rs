@@ -5,16 +5,18 @@ mod render;
 mod security;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use super::cluster::survey::inspect;
 use super::{Exit, GlobalArgs, output};
 use crate::auth::SecurityReport;
 use crate::client::Client;
 use crate::gateway::json::{RingChange, security_json, status_json};
-use crate::membership::RingReport;
+use crate::gateway::zones::Zones;
+use crate::membership::{RingReport, RoundTrips};
 use crate::message::{Failure, Status};
 use crate::object::ObjectUsage;
-use crate::ring::Founder;
+use crate::ring::{Founder, MemberId};
 use crate::server::names::DisplayNames;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -29,6 +31,7 @@ pub struct Args {
 
 /// A member and its status response.
 struct Report {
+    member: MemberId,
     name: String,
     address: String,
     response: Result<Status, Failure>,
@@ -36,6 +39,15 @@ struct Report {
     objects: Option<ObjectUsage>,
     /// `None` if it is down or predates TLS.
     security: Option<SecurityReport>,
+    round_trips: RoundTrips,
+}
+
+/// What is known of the cluster as a whole.
+#[derive(Default)]
+struct Ring {
+    change: Option<RingChange>,
+    /// `None` unless there are several.
+    zones: Option<Zones>,
 }
 
 /// Connects and prints the cluster's status.
@@ -45,18 +57,18 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
 
 /// Runs the command with an existing client.
 pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    let (mut reports, change) = collect(client, json).await?;
+    let (mut reports, ring) = collect(client, json).await?;
     // Natural order: peer-2 before peer-10.
     reports.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
     if json {
-        return reports.iter().try_for_each(|report| output::print_line(report_json(report, change.as_ref())));
+        return reports.iter().try_for_each(|report| output::print_line(report_json(report, &ring)));
     }
-    output::print_line(render::render(&reports, change.as_ref(), args.wide))
+    output::print_line(render::render(&reports, &ring, args.wide))
 }
 
 /// Queries all members concurrently, so that a down peer does not delay the others. Duplicate names are disambiguated in text
 /// output only.
-async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Option<RingChange>), Exit> {
+async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exit> {
     let mut members = match client.ring_table().await {
         Ok(table) => table.members.clone(),
         // Before bootstrap there is no member list, so report only the connected peer.
@@ -64,31 +76,37 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Option<Rin
             let status = client.status().await?;
             return Ok((
                 vec![Report {
+                    member: status.member.member,
                     name: status.member.name.clone(),
                     address: status.member.address.clone(),
                     security: security::fetch(client, &status.member.address).await,
                     response: Ok(status),
                     objects: None,
+                    round_trips: RoundTrips::new(),
                 }],
-                None,
+                Ring::default(),
             ));
         }
     };
     // The ring table lacks joiners, and still lists removed members while their replicas are rebuilt.
     let view = first_view(client, &members).await;
     let change = view.as_ref().and_then(RingChange::of);
-    if let Some(view) = view {
-        members = view.members.into_iter().map(|seen| seen.member).collect();
+    if let Some(view) = &view {
+        members = view.members.iter().map(|seen| seen.member.clone()).collect();
     }
     let responses: Vec<_> = members
         .iter()
         .cloned()
-        .map(|Founder { name, address, .. }| {
+        .map(|Founder { member, name, address, .. }| {
             let client = client.clone();
             tokio::spawn(async move {
-                let (response, objects, security) =
-                    tokio::join!(client.status_at(&address), client.object_usage_at(&address), security::fetch(&client, &address));
-                Report { name, address, response, objects: objects.ok(), security }
+                let (response, objects, security, round_trips) = tokio::join!(
+                    client.status_at(&address),
+                    client.object_usage_at(&address),
+                    security::fetch(&client, &address),
+                    zones::fetch_round_trips(&client, &address)
+                );
+                Report { member, name, address, response, objects: objects.ok(), security, round_trips }
             })
         })
         .collect();
@@ -106,7 +124,8 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Option<Rin
             }
         }
     }
-    Ok((reports, change))
+    let zones = view.and_then(|view| zones::assess(&view, &reports));
+    Ok((reports, Ring { change, zones }))
 }
 
 /// The membership according to the first member that responds. `None` if all predate ring changes.
@@ -126,11 +145,19 @@ async fn first_view(client: &Client, members: &[Founder]) -> Option<RingReport> 
     }
 }
 
-fn report_json(Report { name, address, response, objects, security }: &Report, change: Option<&RingChange>) -> serde_json::Value {
+fn report_json(report: &Report, Ring { change, zones }: &Ring) -> serde_json::Value {
+    let Report { member, name, address, response, objects, security, round_trips } = report;
     let mut line = match response {
         Err(failure) => json!({ "name": name, "address": address, "state": "down", "reason": failure.message }),
         Ok(status) => status_json(name, address, status),
     };
+    for (index, link) in response.iter().flat_map(|status| &status.links).enumerate() {
+        let measured = round_trips.iter().find(|(member, _)| *member == link.member);
+        line["links"][index]["round_trip_ms"] = json!(measured.map(|(_, ms)| ms));
+    }
+    let zone = zones.as_ref().and_then(|zones| zones.zone_of(*member));
+    line["zone"] = json!(zone.map(|zone| &zone.name));
+    line["zone_status"] = json!(zone);
     line["ring_change"] = json!(change);
     line["security"] = json!(security.as_ref().map(security_json));
     line["objects"] = json!(objects);

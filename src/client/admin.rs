@@ -65,8 +65,8 @@ impl Admin {
     pub async fn request(&self, request: AdminRequest) -> Result<AdminReply, ClientError> {
         let mut out = BytesMut::new();
         encode_admin_request(0, &request, &mut out).map_err(|error| self.violation(error))?;
-        self.exchange((ExtensionKind::AdminRequest, "ring changes"), &out, request != AdminRequest::Inspect, decode_admin_reply)
-            .await
+        let is_change = !matches!(request, AdminRequest::Inspect | AdminRequest::RoundTrips);
+        self.exchange((ExtensionKind::AdminRequest, "ring changes"), &out, is_change, decode_admin_reply).await
     }
 
     /// Like [`Admin::request`], for tokens and security settings.

@@ -13,5 +13,6 @@ pub mod json;
 pub mod resp;
 pub(crate) mod s3;
 pub(crate) mod text;
+pub(crate) mod zones;
 
 pub use crate::auth::{Token, TokenError};

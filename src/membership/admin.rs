@@ -1,7 +1,7 @@
 //! Requests that inspect and change the membership, and their replies. They need protocol 2.
 
 use super::{Command, Consent, Progress, RingConfig};
-use crate::ring::{Change, Founder};
+use crate::ring::{Change, Founder, MemberId};
 use serde::{Deserialize, Serialize};
 
 /// A request from an operator's tool, or from a peer that has no link.
@@ -15,7 +15,12 @@ pub enum AdminRequest {
     /// Offers the sender's snapshot, if any, and returns the recipient's. Peers do this when a link is refused, which is how a
     /// joiner learns of its cluster and a removed peer of its removal.
     Exchange(Option<Snapshot>),
+    /// Returns [`AdminReply::RoundTrips`]. Needs protocol 5.
+    RoundTrips,
 }
+
+/// A peer's round trip to each linked member that sends heartbeats, in milliseconds and without queueing.
+pub type RoundTrips = Vec<(MemberId, u64)>;
 
 /// A command, and the state for which it was planned.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -53,6 +58,8 @@ pub enum AdminReply {
     Refused(String),
     /// The command may still take effect. Carries the reason.
     Unknown(String),
+    /// The round trips of the peer's links.
+    RoundTrips(RoundTrips),
 }
 
 /// One peer's view of the membership, and its own capacity.

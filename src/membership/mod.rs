@@ -17,7 +17,7 @@ mod route;
 #[cfg(test)]
 mod tests;
 
-pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, Snapshot};
+pub use admin::{AdminReply, AdminRequest, MemberReport, PartitionUsage, Proposal, Resources, RingReport, RoundTrips, Snapshot};
 pub use agent::{Agent, Control, Progress, RingState, Status};
 pub use command::{Command, Consent, PlanError};
 pub use config::{Phase, RingConfig, Transition};
@@ -27,3 +27,5 @@ pub use route::{Route, Topology};
 pub const PROTOCOL: u16 = 5;
 /// The protocol version that introduced ring changes.
 pub const PROTOCOL_RING_CHANGES: u16 = 2;
+/// The protocol version that introduced [`AdminRequest::RoundTrips`].
+pub(crate) const PROTOCOL_ROUND_TRIPS: u16 = 5;

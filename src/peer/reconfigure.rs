@@ -21,6 +21,7 @@ impl Peer {
         let ready = self.check_ring_writable();
         match request {
             AdminRequest::Inspect => self.ring.reply(from, AdminReply::Report(Box::new(self.ring_report()))),
+            AdminRequest::RoundTrips => self.ring.reply(from, AdminReply::RoundTrips(self.round_trips())),
             AdminRequest::Exchange(offered) => {
                 if let (Ok(()), Some(snapshot)) = (ready, offered) {
                     self.on_snapshot(now, snapshot, outbox);

@@ -3,7 +3,7 @@
 use super::repair::completeness::incomplete;
 use super::{Now, Peer};
 use crate::anti_entropy::PartnerStatus;
-use crate::membership::{Agent, MemberReport, RingReport, Snapshot};
+use crate::membership::{Agent, MemberReport, RingReport, RoundTrips, Snapshot};
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
 use crate::ring::{Change, MemberId, MemberInfo, Placement};
 
@@ -121,6 +121,12 @@ impl Peer {
     pub(crate) fn stuck_members(&self) -> usize {
         let cluster = &self.env.cluster;
         cluster.members().iter().filter(|known| cluster.is_live(known.member) && cluster.is_stuck(known.member)).count()
+    }
+
+    /// The measured round trips of this peer's links.
+    pub(crate) fn round_trips(&self) -> RoundTrips {
+        let cluster = &self.env.cluster;
+        cluster.members().iter().filter_map(|known| Some((known.member, cluster.round_trip_ms(known.member)?))).collect()
     }
 
     /// The number of hints delivered to a member since startup.

@@ -23,9 +23,13 @@ def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: C
     expect(verdict).to_contain_text("Healthy5 peers up")
     expect(ring.locator(".zones text")).to_have_text(["<i>a", "<i>b", "<i>c"])
     expect(ring).to_contain_text("32 partitions × 3 replicas")
+    zones = page.locator("#zones-card")
+    expect(zones).to_contain_text("the cluster survives the loss of any one zone")
+    expect(zones.locator("tbody tr").first).to_have_text(re.compile(r'^"<i>a"1 of 1<?\d+ ms to "<i>[bc]", .*yes$'))
 
     fourth.kill()
     expect(verdict).to_contain_text(re.compile("Degraded1 peer down.*peer-4 is down.*Next: restart it"))
+    expect(zones).to_contain_text(re.compile(r'with 1 peer down.*loss of "<i>a" or "<i>c".*majority lost in \d+ of 32 partitions'))
     assert first.henge("status").startswith("Health: DEGRADED (1 peer down")
     expect(ring.locator(".peer.bad")).to_contain_text("peer-4 (down)")
     expect(ring.locator(".tracks .down")).to_have_count(1)
@@ -111,6 +115,7 @@ def test_the_ring_and_the_theme_work_by_keyboard(page: Page, peer: Peer) -> None
     button = page.get_by_role("button", name="peer-2")
     button.press("Enter")
     expect(caption).to_contain_text("peer-2 (up) in zone default owns 32 partitions")
+    expect(page.locator("#zones-card")).to_be_hidden()
     with page.expect_response("**/overview"):
         pass
     expect(button).to_be_focused()

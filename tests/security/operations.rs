@@ -236,6 +236,7 @@ fn native() -> Vec<Operation> {
         stream(Need::Read, StreamRequest::Download(Box::new(DownloadRequest::new("a:large")))),
         stream(Need::Write, StreamRequest::Upload(Box::new(UploadRequest::new("a:large")))),
         admin(Need::AnyToken, AdminRequest::Inspect),
+        admin(Need::AnyToken, AdminRequest::RoundTrips),
         admin(Need::Admin, AdminRequest::Propose(Proposal { epoch: 99, command: Command::Cancel, consent: Consent::default() })),
         admin(Need::Peer, AdminRequest::Exchange(None)),
         access(Need::AnyToken, AccessRequest::Report),

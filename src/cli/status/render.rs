@@ -1,17 +1,17 @@
 //! The text output of `henge status`: overall health, a table of peers, then each problem.
 
-use super::{Report, security};
+use super::{Report, Ring, security};
 use crate::cli::layout;
 use crate::cli::options::format_sync;
 use crate::gateway::health::{Health, Response, responding, state};
-use crate::gateway::json::RingChange;
 use crate::gateway::text::{bytes_text, change_text, duration_text};
+use crate::gateway::zones::{Zone, Zones};
 use crate::message::{MemberStatus, Status};
 use crate::system::wall_ms;
 use comfy_table::{ContentArrangement, Table};
 
 /// Renders the reports without a trailing newline. Unless `wide`, every line fits [`layout::WIDTH`].
-pub(super) fn render(reports: &[Report], change: Option<&RingChange>, wide: bool) -> String {
+pub(super) fn render(reports: &[Report], Ring { change, zones }: &Ring, wide: bool) -> String {
     let responses: Vec<Response> = reports
         .iter()
         .map(|Report { name, response, .. }| (name.as_str(), response.as_ref().map_err(|failure| failure.message.as_str())))
@@ -21,9 +21,12 @@ pub(super) fn render(reports: &[Report], change: Option<&RingChange>, wide: bool
         health.check_certificates(name, security, now);
     }
     let verdict = format!("Health: {} ({})", health.level().to_uppercase(), health.summary());
-    let mut lines = vec![verdict, table(reports, wide).to_string()];
-    let (change, objects, tls) = (change.map(change_text), super::objects::summary(reports), security::summary(reports, now));
-    let details = tls.iter().chain(&objects).chain(&change).chain(health.findings().map(|finding| &finding.text));
+    let mut lines = vec![verdict, table(reports, zones.as_ref(), wide).to_string()];
+    lines.extend(zones.iter().map(|zones| super::zones::table(zones, wide).to_string()));
+    let zones = zones.as_ref().map(|zones| format!("Zones: {}", zones.summary()));
+    let (change, objects, tls) =
+        (change.as_ref().map(change_text), super::objects::summary(reports), security::summary(reports, now));
+    let details = zones.iter().chain(&tls).chain(&objects).chain(&change).chain(health.findings().map(|finding| &finding.text));
     if wide {
         lines.extend(details.cloned());
         lines.extend(responding(&responses).filter_map(|(name, status)| sync_summary(name, status)));
@@ -62,15 +65,18 @@ const WIDE_COLUMNS: &[Column] = &[
     ("sync", |status| format_sync(status.member.sync)),
 ];
 
-fn table(reports: &[Report], wide: bool) -> Table {
+fn table(reports: &[Report], zones: Option<&Zones>, wide: bool) -> Table {
     let (mut table, mut columns) = (layout::table(), COLUMNS.to_vec());
     if wide {
         table.set_content_arrangement(ContentArrangement::Disabled);
         columns.extend_from_slice(WIDE_COLUMNS);
     }
-    table.set_header(["peer", "address"].into_iter().chain(columns.iter().map(|(heading, _)| *heading)));
-    for Report { name, address, response, .. } in reports {
+    table.set_header(
+        ["peer", "address"].into_iter().chain(zones.map(|_| "zone")).chain(columns.iter().map(|(heading, _)| *heading)),
+    );
+    for Report { member, name, address, response, .. } in reports {
         let mut row = vec![name.clone(), address.clone()];
+        row.extend(zones.map(|zones| zones.zone_of(*member).map(Zone::label).unwrap_or_default()));
         match response {
             Ok(status) => row.extend(columns.iter().map(|(_, cell)| cell(status))),
             Err(_) => row.push("down".to_string()),

@@ -1,5 +1,5 @@
-use super::Report;
 use super::render::render;
+use super::{Report, Ring};
 use crate::cli::layout::WIDTH;
 use crate::limits::{HINT_AGE_WARNING_MS, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
 use crate::message::{ComparisonStatus, DebtStatus, Failure, FailureKind, LinkStatus, MemberStatus, MemberView, Status, ViewState};
@@ -49,6 +49,8 @@ fn cluster(prefix: &str, host: &str) -> Vec<Report> {
         };
         let links = (1..=5).filter(|other| *other != id).map(link).collect();
         Report {
+            member: member.member,
+            round_trips: Vec::new(),
             name,
             address,
             objects: None,
@@ -71,7 +73,7 @@ fn assert_contains(text: &str, part: &str) {
 
 #[test]
 fn a_healthy_cluster_is_one_line_and_a_table() {
-    let text = render(&cluster("peer", "127.0.0.1"), None, false);
+    let text = render(&cluster("peer", "127.0.0.1"), &Ring::default(), false);
     assert_eq!(text.lines().next(), Some("Health: OK (5 peers up)"));
     assert_contains(&text, "│ peer-1 ┆ 127.0.0.1:7401 ┆ up ┆ 59 min 59 s ┆ 4/4 ┆ 149/150 ┆ 123456789 │");
     assert!(text.ends_with('┘'), "{text}");
@@ -81,8 +83,8 @@ fn a_healthy_cluster_is_one_line_and_a_table() {
 fn wide_adds_sizes_counters_and_anti_entropy() {
     let reports = cluster("peer", "127.0.0.1");
     for part in ["5.0 GiB", "3.0 MiB of 1.0 GiB", "read repairs", "always", "peer-5: 149 of 150 partitions in sync"] {
-        assert_contains(&render(&reports, None, true), part);
-        assert!(!render(&reports, None, false).contains(part), "{part}");
+        assert_contains(&render(&reports, &Ring::default(), true), part);
+        assert!(!render(&reports, &Ring::default(), false).contains(part), "{part}");
     }
 }
 
@@ -90,7 +92,7 @@ fn wide_adds_sizes_counters_and_anti_entropy() {
 fn repair_progress_sums_over_replicas_and_omits_an_empty_fetch() {
     let mut reports = cluster("peer", "127.0.0.1");
     first(&mut reports).member.incomplete_partitions = 40;
-    assert_contains(&render(&reports, None, false), "peer-1: repair 73% done (0 of 0 exchanges); 40 of 150");
+    assert_contains(&render(&reports, &Ring::default(), false), "peer-1: repair 73% done (0 of 0 exchanges); 40 of 150");
 
     let status = first(&mut reports);
     (status.member.comparisons_done, status.member.comparisons_needed) = (20, 80);
@@ -104,7 +106,7 @@ fn repair_progress_sums_over_replicas_and_omits_an_empty_fetch() {
         sent_bytes: 1,
         received_bytes: 1 << 20,
     }));
-    let text = render(&reports, None, false);
+    let text = render(&reports, &Ring::default(), false);
     assert_eq!(text.lines().next(), Some("Health: DEGRADED (1 peer repairing)"));
     assert_contains(&text, "peer-1: repair 80% done (20 of 80 exchanges), 1200 keys (2.0 MiB) fetched; 40 of 150 partitions");
 }
@@ -115,7 +117,7 @@ fn a_broken_link_or_an_unformed_peer_is_not_healthy() {
     first(&mut reports).links[0].up = false;
     first(&mut reports).member.cluster = None;
     for part in ["Health: DEGRADED (2 warnings)", "peer-1: no link to peer-2", "peer-1: not in a cluster yet"] {
-        assert_contains(&render(&reports, None, false), part);
+        assert_contains(&render(&reports, &Ring::default(), false), part);
     }
 }
 
@@ -142,9 +144,9 @@ fn problems_fit_the_width_with_any_names_and_the_peer_count_comes_last() {
             wall_offset_ms: None,
         });
 
-        let text = render(&reports, None, false);
+        let text = render(&reports, &Ring::default(), false);
         assert!(text.lines().all(|line| line.chars().count() <= WIDTH), "{text}");
-        for text in [text, render(&reports, None, true)] {
+        for text in [text, render(&reports, &Ring::default(), true)] {
             assert_eq!(text.lines().next(), Some("Health: ALARM (1 alarm, 1 peer down, 1 peer repairing, 4 warnings)"));
             assert_eq!(text.lines().last(), Some("4 of 5 peers are up"));
             for part in ["ALARM: the disk", "-4 is down", "1 corrupt range", "7 pending hints", "long outage", "-4 is marked dead"]

@@ -3,6 +3,7 @@
 use super::{RingChange, role_text};
 use crate::gateway::health::{Health, Response};
 use crate::gateway::text::change_text;
+use crate::gateway::zones::{Zone, Zones};
 use crate::membership::{Phase, Route};
 use crate::message::{Status, ViewState};
 use crate::ring::{Founder, MemberId};
@@ -59,6 +60,7 @@ pub(crate) fn overview_json(survey: &Survey, viewer: &Principal) -> Value {
             "text": change_text(&change), "step": change.step, "phases": Phase::ALL.map(Phase::name),
             "owners": owners(Route::target),
         })),
+        "zones": zones_json(survey),
         "latency": latency.collect::<Vec<_>>(),
         "disk_free_bytes": report.resources.disk_free,
     })
@@ -99,6 +101,20 @@ fn figures(Status { member, .. }: &Status, positions: &Positions) -> Value {
         "memory_bytes_max": member.memory_bytes_max, "log_bytes": member.log_bytes,
         "hints": hints.collect::<Vec<_>>(),
     })
+}
+
+/// `None` unless the cluster has several zones.
+fn zones_json(survey: &Survey) -> Option<Value> {
+    let up = survey.round_trips.iter().map(|(member, round_trips)| (*member, round_trips)).collect();
+    let zones = Zones::of(survey.topology.as_ref()?, &up)?;
+    let with_texts = |zone: &Zone| {
+        let mut fields = json!(zone);
+        fields["label"] = json!(zone.label());
+        fields["round_trips_text"] = json!(zone.round_trips_text());
+        fields["verdict"] = json!(zones.verdict(zone));
+        fields
+    };
+    Some(json!({ "summary": zones.summary(), "zones": zones.iter().map(with_texts).collect::<Vec<_>>() }))
 }
 
 fn health_json(health: &Health, change: Option<&RingChange>) -> Value {

@@ -134,6 +134,8 @@ pub(in crate::server) fn render(
     hints(&mut scrape, &status, peer);
     repair(&mut scrape, &status);
     membership(&mut scrape, &status, queues);
+    let round_trips = peer.round_trips().into_iter().map(|(member, ms)| (names.name_of(member), ms as f64 / 1e3));
+    scrape.seconds_by_label("link_round_trip", "Shortest recent round trip to a linked member", "member", round_trips);
     ring(&mut scrape, &peer.ring_report(), &names);
     security(&mut scrape, access);
     if let Some(disk) = disk {

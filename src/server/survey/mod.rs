@@ -9,7 +9,7 @@ use super::driver::SharedDriver;
 use super::handshake::Credentials;
 use crate::auth::SecurityReport;
 use crate::limits::{SURVEY_AGE_MS_MIN, SURVEY_AGE_MS_PER_MEMBER, SURVEY_IDLE_MS, SURVEY_WAIT_MS};
-use crate::membership::{RingReport, Topology};
+use crate::membership::{RingReport, RoundTrips, Topology};
 use crate::message::Status;
 use crate::ring::MemberId;
 use crate::system::wall_ms;
@@ -34,6 +34,8 @@ pub(crate) struct Survey {
     pub(crate) topology: Option<Topology>,
     /// The status of this peer and of each other participant, or why it is missing.
     pub(crate) statuses: BTreeMap<MemberId, Result<Status, String>>,
+    /// The round trips of each member that has given its status.
+    pub(crate) round_trips: BTreeMap<MemberId, RoundTrips>,
     /// This peer's request latencies since startup: each bucket's upper bound in seconds, and its count.
     pub(crate) latency: Vec<(f64, u64)>,
     /// This peer's security settings.
@@ -106,18 +108,24 @@ impl Surveyor<'_> {
             self.probes.insert(key, probe);
         }
         let deadline = Instant::now() + Duration::from_millis(SURVEY_WAIT_MS);
-        let mut statuses = BTreeMap::new();
+        let (mut statuses, mut round_trips) = (BTreeMap::new(), BTreeMap::new());
         for ((member, _), probe) in &mut self.probes {
-            statuses.insert(*member, probe.latest(deadline).await);
+            let response = probe.latest(deadline).await;
+            if let Ok(response) = &response {
+                round_trips.insert(*member, response.round_trips.clone());
+            }
+            statuses.insert(*member, response.map(|response| response.status));
         }
         let driver = self.driver.borrow();
         statuses.insert(report.me.member, Ok(driver.peer.status(driver.clock.now())));
+        round_trips.insert(report.me.member, driver.peer.round_trips());
         let latency = driver.request_metrics.data_latency();
         Survey {
             wall_ms: wall_ms(),
             report,
             topology,
             statuses,
+            round_trips,
             latency,
             security: driver.access.report(),
             rendered: Default::default(),

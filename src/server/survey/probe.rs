@@ -1,13 +1,25 @@
 //! Status requests to one member, over a client connection that is reused.
 
 use crate::limits::SURVEY_TIMEOUT_MS;
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_ROUND_TRIPS, RoundTrips};
 use crate::message::{Reply, Request, Status};
 use crate::ring::MemberInfo;
 use crate::server::handshake::{Credentials, Established, dial_as_client};
-use crate::wire::{decode_reply, encode_request};
+use crate::wire::{decode_admin_reply, decode_reply, encode_admin_request, encode_request};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
+
+/// What a member reports.
+#[derive(Clone)]
+pub(super) struct Response {
+    pub(super) status: Status,
+    /// Empty if it predates heartbeats.
+    pub(super) round_trips: RoundTrips,
+}
+
+const STATUS_ID: u64 = 0;
+const ROUND_TRIPS_ID: u64 = 1;
 
 /// One member's connection and latest response. Dropping it cancels the request and closes the connection.
 #[derive(Default)]
@@ -15,8 +27,8 @@ pub(super) struct Probe {
     /// The connection, between requests.
     idle: Option<Established>,
     /// At most one request, which may outlast the survey that started it.
-    in_flight: JoinSet<Result<(Status, Established), String>>,
-    latest: Option<Result<Status, String>>,
+    in_flight: JoinSet<Result<(Response, Established), String>>,
+    latest: Option<Result<Response, String>>,
     /// False for a member that failed or was late last time. Waiting for it again would delay every survey.
     is_prompt: bool,
 }
@@ -36,7 +48,7 @@ impl Probe {
     }
 
     /// The response to the request in flight if it arrives by `deadline`, otherwise the one before.
-    pub(super) async fn latest(&mut self, deadline: Instant) -> Result<Status, String> {
+    pub(super) async fn latest(&mut self, deadline: Instant) -> Result<Response, String> {
         if self.is_prompt
             && let Ok(Some(Ok(result))) = timeout_at(deadline, self.in_flight.join_next()).await
         {
@@ -52,10 +64,10 @@ impl Probe {
         }
     }
 
-    fn record(&mut self, result: Result<(Status, Established), String>) {
-        self.latest = Some(result.map(|(status, connection)| {
+    fn record(&mut self, result: Result<(Response, Established), String>) {
+        self.latest = Some(result.map(|(response, connection)| {
             self.idle = Some(connection);
-            status
+            response
         }));
     }
 }
@@ -64,7 +76,7 @@ async fn fetch_status(
     idle: Option<Established>,
     member: MemberInfo,
     credentials: Credentials,
-) -> Result<(Status, Established), String> {
+) -> Result<(Response, Established), String> {
     // A member that has restarted since the last request has closed the connection, but is not down.
     if let Some(connection) = idle
         && let Ok(response) = request_status(connection).await
@@ -78,13 +90,29 @@ async fn fetch_status(
     request_status(connection).await
 }
 
-async fn request_status(mut established: Established) -> Result<(Status, Established), String> {
+/// Sends both requests at once, since the member may be far away.
+async fn request_status(mut established: Established) -> Result<(Response, Established), String> {
+    let has_round_trips = established.protocol >= PROTOCOL_ROUND_TRIPS;
     let mut encoded = Ok(());
-    established.connection.queue(|out| encoded = encode_request(0, &Request::Status, out));
+    established.connection.queue(|out| {
+        encoded = encode_request(STATUS_ID, &Request::Status, out);
+        if has_round_trips && encoded.is_ok() {
+            encoded = encode_admin_request(ROUND_TRIPS_ID, &AdminRequest::RoundTrips, out);
+        }
+    });
     encoded.map_err(|error| error.to_string())?;
-    match decode_reply(&established.round_trip().await?).map_err(|error| error.to_string())? {
-        Reply::Status(status) => Ok((*status, established)),
-        Reply::Failed(failure) => Err(failure.message),
+    let (mut reply, mut round_trips) = (None, RoundTrips::new());
+    for _ in 0..1 + usize::from(has_round_trips) {
+        let frame = established.round_trip().await?;
+        if frame.id() == STATUS_ID {
+            reply = Some(decode_reply(&frame).map_err(|error| error.to_string())?);
+        } else if let Ok(AdminReply::RoundTrips(measured)) = decode_admin_reply(&frame) {
+            round_trips = measured;
+        }
+    }
+    match reply {
+        Some(Reply::Status(status)) => Ok((Response { status: *status, round_trips }, established)),
+        Some(Reply::Failed(failure)) => Err(failure.message),
         _ => Err("unexpected response to a status request".into()),
     }
 }

@@ -71,6 +71,7 @@ fn admin_requests_match_the_golden_file() {
         propose(Command::Upgrade(2)),
         AdminRequest::Exchange(None),
         AdminRequest::Exchange(Some(snapshot())),
+        AdminRequest::RoundTrips,
     ];
     assert_golden(
         ExtensionKind::AdminRequest,
@@ -97,6 +98,7 @@ fn admin_replies_match_the_golden_file() {
         AdminReply::Conflict,
         AdminReply::Refused("no".into()),
         AdminReply::Unknown("late".into()),
+        AdminReply::RoundTrips(vec![(MemberId(2), 60)]),
     ];
     assert_golden(ExtensionKind::AdminReply, &samples, |reply, out| encode_admin_reply(7, reply, out), decode_admin_reply);
 }

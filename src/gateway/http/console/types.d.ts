@@ -7,6 +7,7 @@ interface Overview {
   peers: Peer[];
   owners: number[][];
   change: { text: string; step: number; phases: string[]; owners: number[][] } | null;
+  zones: { summary: string; zones: Zone[] } | null;
   latency: [bound: number | null, count: number][];
   disk_free_bytes: number | null;
 }
@@ -14,6 +15,15 @@ interface Overview {
 interface Finding {
   text: string;
   next: string;
+}
+
+interface Zone {
+  label: string;
+  members: number;
+  up: number;
+  round_trips_text: string;
+  survives_loss: boolean;
+  verdict: string;
 }
 
 interface Peer {

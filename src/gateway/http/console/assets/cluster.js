@@ -8,6 +8,7 @@ import { latency, plural, short, size, sum, whole } from "./format.js";
 import { History } from "./history.js";
 import { PeerTable } from "./peers.js";
 import { Ring } from "./ring.js";
+import { showZones } from "./zones.js";
 
 /** How long moved partitions stay marked. A small cluster can finish a change between two surveys. */
 const MOVED_MS = 10_000;
@@ -69,6 +70,7 @@ export function showCluster(overview) {
   ring.update(overview, Date.now() < recent.until ? recent.moves : []);
   table.update(overview, history);
   showChange(overview);
+  showZones(overview);
   logEvents(previous, overview, moved);
   previous = overview;
 }

@@ -1,0 +1,39 @@
+//! The part of `henge status` about zones.
+
+use super::Report;
+use crate::cli::layout;
+use crate::client::{Admin, Client};
+use crate::gateway::zones::Zones;
+use crate::membership::{AdminReply, AdminRequest, PROTOCOL_ROUND_TRIPS, RingReport, RoundTrips, Snapshot, Topology};
+use comfy_table::{ContentArrangement, Table};
+
+/// Empty if the peer is down or predates heartbeats.
+pub(super) async fn fetch_round_trips(client: &Client, address: &str) -> RoundTrips {
+    let admin = Admin::connect_with(address, client.connector()).await.ok();
+    let Some(admin) = admin.filter(|admin| admin.protocol() >= PROTOCOL_ROUND_TRIPS) else { return RoundTrips::new() };
+    match admin.request(AdminRequest::RoundTrips).await {
+        Ok(AdminReply::RoundTrips(round_trips)) => round_trips,
+        _ => RoundTrips::new(),
+    }
+}
+
+/// `None` unless the cluster has several zones.
+pub(super) fn assess(view: &RingReport, reports: &[Report]) -> Option<Zones> {
+    let Snapshot { formed, config } = view.ring.as_ref()?;
+    let topology = Topology::new(formed, config.clone(), None).ok()?;
+    // Another peer may have taken the address of a member that is down.
+    let up = reports.iter().filter_map(|report| Some((report.response.as_ref().ok()?.member.member, &report.round_trips)));
+    Zones::of(&topology, &up.collect())
+}
+
+pub(super) fn table(zones: &Zones, wide: bool) -> Table {
+    let mut table = layout::table();
+    if wide {
+        table.set_content_arrangement(ContentArrangement::Disabled);
+    }
+    table.set_header(["zone", "up", "round trips", "survives its loss"]);
+    for zone in zones.iter() {
+        table.add_row([zone.label(), format!("{}/{}", zone.up, zone.members), zone.round_trips_text(), zones.verdict(zone)]);
+    }
+    table
+}
