@@ -30,6 +30,7 @@ chapters! {
     recovery_tells_corruption_from_a_torn_write: "09-log.md",
     keys_stay_in_memory_and_values_are_cached: "10-memory.md",
     a_join_passes_through_every_phase_and_loses_nothing: "11-ring-changes.md",
+    three_sites_survive_one_loss_and_a_lone_site_serves_itself: "12-distant-sites.md",
 }
 
 fn guide() -> PathBuf {

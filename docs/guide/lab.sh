@@ -7,11 +7,15 @@ lab=$PWD/target/lab
 lab_port=${LAB_BASE_PORT:-7400}
 # By name: the process ids of this shell's children, and whether each peer is running, paused or crashed.
 declare -gA lab_children lab_peers
+# The --zone-delay of `fresh`, which `start` repeats.
+lab_zone_delay=0
 
 # fresh FLAGS...: replaces the previous cluster by an empty one from `henge up FLAGS...`.
 fresh() {
     local dir
     teardown
+    lab_zone_delay=0
+    if [[ $* =~ --zone-delay[\ =]([^ ]+) ]]; then lab_zone_delay=${BASH_REMATCH[1]}; fi
     rm -rf "$lab" && mkdir -p "$lab" || return
     launch up grep -qs 'The cluster is formed' "$lab/up.log" -- up --dir "$lab" --base-port "$lab_port" "$@" || return
     for dir in "$lab"/peer-*/; do mark "$(basename "$dir")" running; done
@@ -32,8 +36,9 @@ trap teardown EXIT
 
 # start PEER: starts a peer that has crashed, or a new one.
 start() {
-    local listeners=(--listen "$(address "$1")" --http "$(address "$1" 100)" --resp "$(address "$1" 200)")
-    launch "$1" http_get "$1" healthz -- serve --dir "$lab/$1" "${listeners[@]}" && mark "$1" running && await links_settled
+    local flags=(--listen "$(address "$1")" --http "$(address "$1" 100)" --resp "$(address "$1" 200)")
+    flags+=(--zone-delay "$lab_zone_delay")
+    launch "$1" http_get "$1" healthz -- serve --dir "$lab/$1" "${flags[@]}" && mark "$1" running && await links_settled
 }
 
 # crash PEER...: kills the peers without warning.
