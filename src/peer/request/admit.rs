@@ -4,17 +4,18 @@ use super::Requests;
 use super::forward::Purpose;
 use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
+use super::quorum::{read_quorum, write_quorum};
 use super::read::avoided_by_scans;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use super::write_request::{WriteExpiry, WriteRequest};
 use crate::broken::mutant;
-use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern, capped_quorum_size, quorum_size};
+use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern, capped_quorum_size};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, STARTUP_LINKS_MS, TTL_MS_MAX,
 };
-use crate::message::{Failure, FailureKind, Get, List, Lsn, Quorum, Reply, Request};
+use crate::message::{Failure, FailureKind, Get, List, Lsn, Reply, Request};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -123,7 +124,7 @@ impl Requests {
         };
         *count += 1;
         let intent = intent.map_err(|error| rejection(error.into()))?;
-        let w = quorum(cx.cluster, write.w, partition, "W")?;
+        let w = write_quorum(cx.cluster.route(partition), write.w)?;
         let needs_owners = write.context.is_empty() && intent.removes();
         let concern = WriteConcern { w, strict: write.strict, needs_owners };
         let route = cx.cluster.route(partition);
@@ -217,7 +218,7 @@ impl Requests {
             whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
             _ => placement.partition(&list.prefix).0..placement.partition(&list.prefix).0 + 1,
         };
-        let r = quorum(cx.cluster, list.r, PartitionId(partitions.start), "R")?;
+        let r = read_quorum(cx.cluster.route(PartitionId(partitions.start)), list.r)?;
         let live_owners = partitions.map(|partition| {
             let owners = cx.cluster.owners_of(PartitionId(partition)).iter().copied();
             (partition, owners.filter(|owner| cx.cluster.is_live(*owner)).collect::<Vec<_>>())
@@ -250,7 +251,7 @@ pub(super) fn read_params(
     partition: PartitionId,
     deadline_ms: u64,
 ) -> Result<ReadParams, Rejection> {
-    let r = quorum(cx.cluster, get.r, partition, "R")?;
+    let r = read_quorum(cx.cluster.route(partition), get.r)?;
     check_read_quorum(cx, partition, r)?;
     let (mode, path) = ReadMode::decode(get).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
     let must_see = optional_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
@@ -316,12 +317,6 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
         return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
     }
     if expiry_ms > cx.now.wall_ms.saturating_add(TTL_MS_MAX) { Err(rejection(PrepareError::TtlTooLong)) } else { Ok(expiry_ms) }
-}
-
-#[inline(always)]
-fn quorum(cluster: &Cluster, quorum: Quorum, partition: PartitionId, name: &str) -> Result<usize, Rejection> {
-    let replicas = cluster.owners_of(partition).len();
-    quorum_size(quorum, replicas, name).map_err(|message| Rejection(FailureKind::BadRequest, message, 0))
 }
 
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.

@@ -15,6 +15,7 @@ mod hedge;
 pub(super) mod locked;
 pub(super) mod operation;
 mod prepare;
+mod quorum;
 mod read;
 mod read_mode;
 mod retry;
