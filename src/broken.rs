@@ -471,6 +471,9 @@ pub enum Rule {
     IncrementHidesBase = 137,
     /// An unordered increment of a string does not take over its expiry.
     IncrementOutlivesBase = 138,
+    // changes of N
+    /// Pulls from former owners count towards the completeness of a rebuilt replica.
+    FormerOwnerCounts = 189,
 }
 
 impl Rule {
@@ -697,6 +700,7 @@ impl Rule {
         ("locked_read_of_one", "ops", Rule::LockedReadOfOne),
         ("increment_hides_base", "ops", Rule::IncrementHidesBase),
         ("increment_outlives_base", "ops", Rule::IncrementOutlivesBase),
+        ("former_owner_counts", "storage", Rule::FormerOwnerCounts),
     ];
 }
 

@@ -61,6 +61,7 @@ pub use maintenance::compaction::{ColdSegment, Copied, CopyRecords, DropSegments
 pub use maintenance::repair::LostRecord;
 pub use maintenance::scrub::{FileScrubbed, ScrubFile, ScrubMetrics};
 pub use maintenance::unload::{LoadPartition, PartitionLoaded};
+pub(crate) use meta::completeness::PullSources;
 pub use meta::completeness::{CompletenessProgress, ReplicaCompleteness};
 pub use meta::dedup::DedupEntry;
 pub use meta::fences::Fence;

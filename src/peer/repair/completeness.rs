@@ -7,7 +7,7 @@ use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::CompletenessProgress;
+use crate::storage::{CompletenessProgress, PullSources};
 
 /// Recovery progress of the incomplete partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -44,20 +44,16 @@ impl AntiEntropy {
         if !cx.cluster.is_writer(partition) || !cx.cluster.is_member(cx.cluster.me()) {
             return;
         }
-        let mut sources: Vec<MemberId> = cx.cluster.other_owners(partition).collect();
-        // Former owners cannot vouch for this replica, but it must not give up on writes that they may still have.
-        let route = cx.cluster.route(partition);
-        sources.extend(
-            route
-                .old()
-                .iter()
-                .filter(|former| !route.owners().contains(former) && **former != cx.cluster.me() && cx.cluster.is_member(**former)),
-        );
+        let (cluster, route) = (cx.cluster, cx.cluster.route(partition));
+        let is_former = |owner: &MemberId| !route.owners().contains(owner) && *owner != cluster.me() && cluster.is_member(*owner);
+        let current: Vec<MemberId> = cluster.other_owners(partition).collect();
+        let former: Vec<MemberId> = route.old().iter().copied().filter(is_former).collect();
         if !replica.store().is_complete(partition) {
             // This precedes completeness in the WAL: restoring the data does not restore the votes.
             replica.store_mut().update_register(partition, |register| register.set_recovering(true));
         }
-        let progress = replica.store_mut().record_pull_from(partition, partner, cx.cluster.owners_of(partition).len(), &sources);
+        let sources = PullSources { owners: route.owners().len(), current: &current, former: &former };
+        let (_, progress) = replica.store_mut().record_pull(partition, partner, sources);
         match progress {
             CompletenessProgress::Restored => self.gap_sealing.on_cluster_change(cx.now.monotonic_ms),
             CompletenessProgress::Doubtful => {

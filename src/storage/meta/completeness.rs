@@ -34,6 +34,24 @@ pub enum CompletenessProgress {
     Doubtful,
 }
 
+/// The members from which an incomplete replica pulls.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PullSources<'a> {
+    /// The number of owners that serve reads, evicted or not.
+    pub owners: usize,
+    /// The other owners that are still members.
+    pub current: &'a [MemberId],
+    /// The former owners in a ring change. A pull from one, even from before the switch, does not intersect the write quorums of
+    /// the current owners, so it cannot restore a replica. The replica must still pull from them before it gives up.
+    pub former: &'a [MemberId],
+}
+
+impl PullSources<'_> {
+    pub(in crate::storage) fn all(&self) -> impl Iterator<Item = MemberId> {
+        self.current.iter().chain(self.former).copied()
+    }
+}
+
 impl ReplicaCompleteness {
     /// The state immediately after data loss.
     pub fn lost() -> ReplicaCompleteness {
@@ -51,13 +69,17 @@ impl ReplicaCompleteness {
         }
     }
 
-    /// Evaluates completeness, given the number of owners and the members to pull from. Pulls from others do not count.
-    pub(in crate::storage) fn evaluate(&self, owners: usize, sources: &[MemberId]) -> CompletenessProgress {
+    /// Evaluates completeness. Pulls from members outside `sources` do not count.
+    pub(in crate::storage) fn evaluate(&self, sources: PullSources<'_>) -> CompletenessProgress {
         let ReplicaCompleteness::Incomplete { compared: partners } = self else { return CompletenessProgress::Whole };
-        let complete = partners.iter().filter(|(partner, is_complete)| **is_complete && sources.contains(partner)).count();
-        if complete >= needed(owners.max(1)) {
+        let counts = |partner: &MemberId| {
+            mutant!(FormerOwnerCounts, return sources.all().any(|source| source == *partner));
+            sources.current.contains(partner)
+        };
+        let complete = partners.iter().filter(|(partner, is_complete)| **is_complete && counts(partner)).count();
+        if complete >= needed(sources.owners.max(1)) {
             CompletenessProgress::Restored
-        } else if sources.iter().all(|source| partners.contains_key(source)) {
+        } else if sources.all().all(|source| partners.contains_key(&source)) {
             CompletenessProgress::Doubtful
         } else {
             CompletenessProgress::Pending
@@ -112,22 +134,36 @@ mod tests {
         }
     }
 
+    fn among(owners: usize, current: &[MemberId]) -> PullSources<'_> {
+        PullSources { owners, current, former: &[] }
+    }
+
+    #[test]
+    fn former_owners_restore_nothing_but_delay_giving_up() {
+        let sources = PullSources { owners: 3, current: &[MemberId(2), MemberId(3)], former: &[MemberId(4), MemberId(5)] };
+        let evaluate = |partners: &[(u128, bool)]| completeness(partners).evaluate(sources);
+        assert_eq!(evaluate(&[(2, true), (4, true), (5, true)]), CompletenessProgress::Pending);
+        assert_eq!(evaluate(&[(2, true), (3, false), (4, true)]), CompletenessProgress::Pending);
+        assert_eq!(evaluate(&[(2, true), (3, false), (4, true), (5, true)]), CompletenessProgress::Doubtful);
+        assert_eq!(evaluate(&[(2, true), (3, true)]), CompletenessProgress::Restored);
+    }
+
     #[test]
     fn restoring_one_of_three_owners_needs_both_others_complete() {
         let others = [MemberId(2), MemberId(3)];
-        let evaluate = |partners: &[(u128, bool)]| completeness(partners).evaluate(3, &others);
+        let evaluate = |partners: &[(u128, bool)]| completeness(partners).evaluate(among(3, &others));
         assert_eq!(evaluate(&[]), CompletenessProgress::Pending);
         assert_eq!(evaluate(&[(2, true)]), CompletenessProgress::Pending);
         assert_eq!(evaluate(&[(2, true), (3, true)]), CompletenessProgress::Restored);
         assert_eq!(evaluate(&[(2, true), (3, false)]), CompletenessProgress::Doubtful);
-        assert_eq!(ReplicaCompleteness::Complete.evaluate(3, &others), CompletenessProgress::Whole);
+        assert_eq!(ReplicaCompleteness::Complete.evaluate(among(3, &others)), CompletenessProgress::Whole);
     }
 
     #[test]
     fn a_sole_owner_completes_immediately_and_reports_possible_loss() {
-        assert_eq!(ReplicaCompleteness::lost().evaluate(1, &[]), CompletenessProgress::Doubtful);
+        assert_eq!(ReplicaCompleteness::lost().evaluate(among(1, &[])), CompletenessProgress::Doubtful);
         assert_eq!(
-            completeness(&[(2, true)]).evaluate(2, &[MemberId(2)]),
+            completeness(&[(2, true)]).evaluate(among(2, &[MemberId(2)])),
             CompletenessProgress::Restored,
             "of two owners the other one has every write"
         );

@@ -4,7 +4,7 @@ use super::Store;
 use crate::message::{Lsn, MemberRecord};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::log::record::{Batch, Record};
-use crate::storage::meta::completeness::{CompletenessProgress, ReplicaCompleteness};
+use crate::storage::meta::completeness::{CompletenessProgress, PullSources, ReplicaCompleteness};
 use crate::storage::meta::fences::Fence;
 use crate::storage::meta::members::with_logged_member;
 use crate::vclock::{Actor, DotSet, Generation, Interval};
@@ -29,7 +29,7 @@ impl Store {
         partner: Option<(MemberId, bool)>,
         others: &[MemberId],
     ) -> (Lsn, CompletenessProgress) {
-        self.record_pull(partition, partner, others.len() + 1, others)
+        self.record_pull(partition, partner, PullSources { owners: others.len() + 1, current: others, former: &[] })
     }
 
     /// Like [`Store::record_exchange`], for a member that need not be one of the partition's `owners` yet. It is complete after
@@ -41,7 +41,7 @@ impl Store {
         owners: usize,
         sources: &[MemberId],
     ) -> CompletenessProgress {
-        self.record_pull(partition, partner, owners, sources).1
+        self.record_pull(partition, partner, PullSources { owners, current: sources, former: &[] }).1
     }
 
     /// Marks a partition incomplete and forgets its earlier pulls. Keeps its data and hints, and works while it is unloaded.
@@ -53,18 +53,18 @@ impl Store {
         }
     }
 
-    fn record_pull(
+    /// Like [`Store::record_pull_from`], with the former owners of a ring change.
+    pub(crate) fn record_pull(
         &mut self,
         partition: PartitionId,
         partner: Option<(MemberId, bool)>,
-        owners: usize,
-        sources: &[MemberId],
+        sources: PullSources<'_>,
     ) -> (Lsn, CompletenessProgress) {
         let mut completeness = self.completeness(partition).clone();
-        if let Some((partner, is_complete)) = partner.filter(|(partner, _)| sources.contains(partner)) {
+        if let Some((partner, is_complete)) = partner.filter(|(partner, _)| sources.all().any(|source| source == *partner)) {
             completeness.note(partner, is_complete);
         }
-        let progress = completeness.evaluate(owners, sources);
+        let progress = completeness.evaluate(sources);
         if matches!(progress, CompletenessProgress::Restored | CompletenessProgress::Doubtful) {
             completeness = ReplicaCompleteness::Complete;
         }
