@@ -472,6 +472,14 @@ pub enum Rule {
     /// An unordered increment of a string does not take over its expiry.
     IncrementOutlivesBase = 138,
     // changes of N
+    /// A placement is reused for a layout with the same members and another N.
+    PlacementReused = 185,
+    /// A rollback restores the old members, but not the old N.
+    ReplicasUnswapped = 186,
+    /// A change of N counts as the mere removal of evicted members.
+    ReplicasChangeIsRemoval = 187,
+    /// A change of members returns to the N of the formation.
+    ReplicasReset = 188,
     /// Pulls from former owners count towards the completeness of a rebuilt replica.
     FormerOwnerCounts = 189,
 }
@@ -700,6 +708,10 @@ impl Rule {
         ("locked_read_of_one", "ops", Rule::LockedReadOfOne),
         ("increment_hides_base", "ops", Rule::IncrementHidesBase),
         ("increment_outlives_base", "ops", Rule::IncrementOutlivesBase),
+        ("placement_reused", "membership", Rule::PlacementReused),
+        ("replicas_unswapped", "membership", Rule::ReplicasUnswapped),
+        ("replicas_change_is_removal", "membership", Rule::ReplicasChangeIsRemoval),
+        ("replicas_reset", "membership", Rule::ReplicasReset),
         ("former_owner_counts", "storage", Rule::FormerOwnerCounts),
     ];
 }

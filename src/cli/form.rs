@@ -17,7 +17,7 @@ pub struct Args {
     /// Initial members, each as the HOST:PORT at which other peers reach it
     #[arg(required = true, value_name = "ADDR", value_delimiter = ',')]
     founders: Vec<String>,
-    /// Replication factor (N)
+    /// Replication factor (N); `henge cluster set --replicas` changes it later
     #[arg(long, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
     replicas: u8,
     /// Number of partitions: a power of two; cannot be changed later
@@ -28,7 +28,8 @@ pub struct Args {
 /// Bootstraps the cluster and prints the result.
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let formed = form(&args.founders, args.replicas, args.partitions, global.connector()?).await?;
-    let Change::Formed { cluster, partitions, replicas, founders, .. } = &formed.change;
+    let Change::Formed { cluster, partitions, founders, .. } = &formed.change;
+    let replicas = formed.replicas;
     let names = DisplayNames::new(founders);
     if let Some(duplicate) = founders.iter().find(|founder| formed.new && names.name_of(founder.member) != founder.name) {
         let (name, display_name) = (&duplicate.name, names.name_of(duplicate.member));
@@ -83,6 +84,8 @@ pub(super) struct Formed {
     change: Change,
     /// The number of members now.
     members: usize,
+    /// N, once the running ring change has ended.
+    replicas: u8,
     /// True if this call created the record.
     pub(super) new: bool,
     /// The peers that applied the record during this call.
@@ -120,7 +123,8 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, co
             bootstrapped.push(address.clone());
         }
     }
-    Ok(Formed { change, members: config.participants().count(), new, bootstrapped })
+    let [_, replicas] = config.replication_factors(&change);
+    Ok(Formed { change, members: config.participants().count(), replicas, new, bootstrapped })
 }
 
 /// The newest configuration among these peers. Peers that predate ring changes have the initial one.

@@ -58,8 +58,11 @@ pub(crate) fn change_text(change: &RingChange) -> String {
         (&change.updating, "changing weight or zone"),
     ];
     let present = groups.iter().filter(|(names, _)| !names.is_empty());
-    let parts: Vec<_> =
-        present.map(|(names, verb)| format!("{} {verb}", names.join(", "))).chain([progress_text(change)]).collect();
+    let mut parts: Vec<_> = present.map(|(names, verb)| format!("{} {verb}", names.join(", "))).collect();
+    if change.replicas_before != change.replicas_after {
+        parts.push(format!("replication factor {} -> {}", change.replicas_before, change.replicas_after));
+    }
+    parts.push(progress_text(change));
     format!("Ring change: {}", parts.join("; "))
 }
 

@@ -1,6 +1,6 @@
 //! Requests that inspect and change the membership, and their replies. They need protocol 2.
 
-use super::{Command, Consent, Progress, RingConfig};
+use super::{Command, Consent, PROTOCOL_REPLICAS, Progress, RingConfig};
 use crate::ring::{Change, Founder, MemberId};
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,23 @@ pub enum AdminReply {
     Unknown(String),
     /// The round trips of the peer's links.
     RoundTrips(RoundTrips),
+}
+
+impl AdminReply {
+    /// Replaces the reply by a refusal if a client of this protocol version could not decode it.
+    pub(crate) fn adapt_to_protocol(&mut self, protocol: u16) {
+        let snapshot = match self {
+            AdminReply::Report(report) => report.ring.as_ref(),
+            AdminReply::Snapshot(snapshot) => snapshot.as_ref(),
+            _ => None,
+        };
+        if protocol < PROTOCOL_REPLICAS && snapshot.is_some_and(|snapshot| snapshot.config.overrides_replicas()) {
+            *self = AdminReply::Refused(format!(
+                "the cluster's replication factor was changed, so this request needs protocol {PROTOCOL_REPLICAS}, \
+                 but the client has protocol {protocol}: upgrade the client"
+            ));
+        }
+    }
 }
 
 /// One peer's view of the membership, and its own capacity.

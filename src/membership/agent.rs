@@ -38,6 +38,11 @@ impl RingState {
         &self.config
     }
 
+    /// True if releases before protocol 5 must not open this state. They could not decode a vote for another N either.
+    pub(crate) fn needs_format_6(&self) -> bool {
+        self.config.allows_attributes() || self.votes.value().is_some_and(RingConfig::overrides_replicas)
+    }
+
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
         rmp_serde::to_vec(self).expect("the state is plain data")

@@ -1,6 +1,7 @@
 //! Operator commands, and the configuration that each one proposes.
 
-use super::{PROTOCOL_RING_CHANGES, Phase, RingConfig, Topology, Transition};
+use super::{PROTOCOL_REPLICAS, PROTOCOL_RING_CHANGES, Phase, RingConfig, Topology, Transition};
+use crate::broken::mutant;
 use crate::ring::{Change, Founder, MemberId, PlacementError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -22,12 +23,14 @@ pub enum Command {
     Recover(BTreeSet<MemberId>),
     /// Raises [`RingConfig::protocol`].
     Upgrade(u16),
+    /// Like `Reshape`, and also moves to this N. Raises the protocol to 5.
+    Replicate(Vec<Founder>, u8),
 }
 
 /// Risks that the operator has accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Consent {
-    /// The cluster may shrink below N members.
+    /// The cluster may have fewer than N members.
     pub fewer_replicas: bool,
     /// Acknowledged writes may be lost with the evicted members.
     pub data_loss: bool,
@@ -68,19 +71,21 @@ pub enum PlanError {
 }
 
 impl RingConfig {
-    /// The configuration that a command leads to, without the checks of [`Topology::plan`].
+    /// The configuration that a command leads to, without the checks of [`Topology::plan`]. Only that knows the formation, and
+    /// turns a return to its N into `None`.
     ///
     /// # Errors
     /// If the command does not apply in this state.
     pub fn after(&self, command: &Command) -> Result<RingConfig, PlanError> {
         let mut next = RingConfig { epoch: self.epoch + 1, protocol: self.protocol.max(PROTOCOL_RING_CHANGES), ..self.clone() };
         match (command, self.phase()) {
-            (Command::Reshape(_) | Command::Upgrade(_), Some(phase)) => return Err(PlanError::Busy(phase)),
-            (Command::Reshape(target), None) => {
-                next.transition = Some(Transition::to(target.clone()));
-                if next.target() == self.members {
-                    return Err(PlanError::Unchanged);
-                }
+            (Command::Reshape(_) | Command::Replicate(..) | Command::Upgrade(_), Some(phase)) => {
+                return Err(PlanError::Busy(phase));
+            }
+            (Command::Reshape(target), None) => next.begin(self.transition_to(target.clone()))?,
+            (Command::Replicate(target, replicas), None) => {
+                next.protocol = next.protocol.max(PROTOCOL_REPLICAS);
+                next.begin(Transition { replicas: Some(*replicas), ..self.transition_to(target.clone()) })?;
             }
             (Command::Upgrade(protocol), None) if *protocol <= self.protocol => return Err(PlanError::Unchanged),
             (Command::Upgrade(protocol), None) => next.protocol = *protocol,
@@ -99,7 +104,7 @@ impl RingConfig {
                 let is_forced = matches!(command, Command::Recover(_));
                 next.epoch += if is_forced { RECOVERY_EPOCHS } else { 0 };
                 match phase {
-                    None => next.settle_on(self.members.clone()),
+                    None => next.settle(),
                     // Start over, so that no data is moved to the newly lost members.
                     Some(_) if self.can_cancel() && (is_forced || self.is_removal()) => next.cancel(),
                     Some(_) => {}
@@ -109,35 +114,47 @@ impl RingConfig {
         Ok(next)
     }
 
+    fn begin(&mut self, transition: Transition) -> Result<(), PlanError> {
+        if transition.target == self.members && transition.replicas == self.replicas {
+            return Err(PlanError::Unchanged);
+        }
+        self.transition = Some(transition);
+        Ok(())
+    }
+
+    /// Gives the formation's N its only valid form in a change that has just begun.
+    fn normalize_replicas(&mut self, formed: &Change) -> Result<(), PlanError> {
+        let Change::Formed { replicas: initial, .. } = formed;
+        match self.transition.take_if(|transition| transition.replicas == Some(*initial)) {
+            Some(transition) => self.begin(Transition { replicas: None, ..transition }),
+            None => Ok(()),
+        }
+    }
+
     fn can_cancel(&self) -> bool {
         self.phase().is_some_and(|phase| phase <= Phase::Copy) && !self.is_rollback()
     }
 
     /// Turns around after the switch. The opposite change has a phase with the same readers, writers and holders.
     fn reverse(&mut self) {
-        if let Some(transition) = &mut self.transition {
-            std::mem::swap(&mut self.members, &mut transition.target);
-            transition.phase = if transition.phase == Phase::Switch { Phase::DualWrite } else { Phase::Prepare };
-            transition.is_rollback = true;
-        }
+        self.roll_back_from(if self.phase() == Some(Phase::Switch) { Phase::DualWrite } else { Phase::Prepare });
     }
 
     /// True if the change in progress does nothing but drop evicted members.
     fn is_removal(&self) -> bool {
-        self.target() == self.survivors(&self.members)
+        let mut keeps_replicas = self.target_replicas() == self.replicas;
+        mutant!(ReplicasChangeIsRemoval, keeps_replicas = true);
+        keeps_replicas && self.target() == self.survivors(&self.members)
     }
 
     /// Until the switch, every write has a quorum of old owners. Joiners therefore hold nothing that is needed, and are evicted.
     fn cancel(&mut self) {
         if self.phase() == Some(Phase::Announce) {
-            return self.settle_on(self.members.clone());
+            return self.settle();
         }
         let joiners: Vec<MemberId> = self.participants().filter(|member| self.is_joining(*member)).collect();
         self.evicted.extend(joiners);
-        if let Some(transition) = &mut self.transition {
-            std::mem::swap(&mut self.members, &mut transition.target);
-            (transition.phase, transition.is_rollback) = (Phase::Release, true);
-        }
+        self.roll_back_from(Phase::Release);
     }
 }
 
@@ -148,6 +165,7 @@ impl Topology {
     /// If the command does not apply in this state, is invalid, or has a risk that `consent` does not cover.
     pub fn plan(&self, formed: &Change, command: &Command, consent: Consent) -> Result<Topology, PlanError> {
         let mut config = self.config().after(command)?;
+        config.normalize_replicas(formed)?;
         // Completing the change would drop the last replicas of a partition whose target owners are all gone.
         let is_gone = |owners: &[MemberId]| owners.iter().all(|owner| config.evicted.contains(owner));
         let is_stranded = self.routes().iter().any(|route| is_gone(route.target()) && !is_gone(route.old()));
@@ -156,7 +174,7 @@ impl Topology {
             config.reverse();
         }
         let size = |config: &RingConfig| config.survivors(config.target()).len();
-        let (members, replicas) = (size(&config), self.old().configured_replicas());
+        let (members, [_, replicas]) = (size(&config), config.replication_factors(formed));
         if members == 0 {
             return Err(PlanError::NoMemberLeft);
         }
@@ -167,7 +185,8 @@ impl Topology {
         if next.config().can_cancel() && next.routes().iter().any(|route| !next.has_write_quorum(route.target())) {
             return Err(PlanError::CancelFirst);
         }
-        if members < size(self.config()).min(usize::from(replicas)) && !consent.fewer_replicas {
+        let widens_gap = members < size(self.config()) || replicas > self.target().configured_replicas();
+        if members < usize::from(replicas) && widens_gap && !consent.fewer_replicas {
             return Err(PlanError::FewerReplicas { members, replicas });
         }
         match next.partitions_at_risk() {

@@ -19,6 +19,10 @@ pub struct RingConfig {
     pub transition: Option<Transition>,
     /// Members that are gone for good but still appear in a layout. They count as owners that are down, so quorums do not shrink.
     pub evicted: BTreeSet<MemberId>,
+    /// N, unless it is that of the formation. During a change, that of the old layout.
+    // `None` is not encoded, so that older releases can read such a configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u8>,
 }
 
 /// A change from one layout to another.
@@ -31,6 +35,9 @@ pub struct Transition {
     pub target: Vec<Founder>,
     /// True if this undoes a change that was cancelled or has lost its target, with the two layouts swapped.
     pub is_rollback: bool,
+    /// N in the target layout, unless it is that of the formation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u8>,
 }
 
 /// The phases of a change, in order. Each differs from the one before in one respect.
@@ -76,12 +83,28 @@ impl RingConfig {
         self.protocol >= crate::vclock::PROTOCOL_ATTRIBUTES
     }
 
+    /// True if a layout has another N than the formation. Releases before protocol 5 cannot decode that.
+    pub(crate) fn overrides_replicas(&self) -> bool {
+        self.replicas.or(self.target_replicas()).is_some()
+    }
+
+    /// N in the old and the target layout.
+    pub(crate) fn replication_factors(&self, formed: &Change) -> [u8; 2] {
+        let Change::Formed { replicas: initial, .. } = formed;
+        [self.replicas, self.target_replicas()].map(|replicas| replicas.unwrap_or(*initial))
+    }
+
+    /// [`RingConfig::replicas`] once the change in progress, if any, has ended.
+    pub(crate) fn target_replicas(&self) -> Option<u8> {
+        self.transition.as_ref().map_or(self.replicas, |transition| transition.replicas)
+    }
+
     /// The configuration of epoch 0.
     pub fn initial(formed: &Change) -> RingConfig {
         let Change::Formed { founders, .. } = formed;
         let mut members = founders.clone();
         members.sort_unstable_by_key(|member| member.member);
-        RingConfig { epoch: 0, protocol: 1, members, transition: None, evicted: BTreeSet::new() }
+        RingConfig { epoch: 0, protocol: 1, members, transition: None, evicted: BTreeSet::new(), replicas: None }
     }
 
     /// The phase of the change in progress.
@@ -142,27 +165,40 @@ impl RingConfig {
         let transition = next.transition.as_mut()?;
         match transition.phase.next() {
             Some(phase) => transition.phase = phase,
-            None => next.settle_on(self.target().to_vec()),
+            None => {
+                (next.members, next.replicas) = (self.target().to_vec(), self.target_replicas());
+                next.settle();
+            }
         }
         Some(next)
     }
 
-    /// Ends the change with this layout. If it has evicted members, starts the change that removes them.
-    pub(super) fn settle_on(&mut self, members: Vec<Founder>) {
-        self.evicted.retain(|member| contains(&members, *member));
-        self.members = members;
-        self.transition = (!self.evicted.is_empty()).then(|| Transition::to(self.survivors(&self.members)));
+    /// Drops the target layout. If the other has evicted members, starts the change that removes them.
+    pub(super) fn settle(&mut self) {
+        self.evicted.retain(|member| contains(&self.members, *member));
+        self.transition = (!self.evicted.is_empty()).then(|| self.transition_to(self.survivors(&self.members)));
+    }
+
+    /// The start of a change that keeps N.
+    pub(super) fn transition_to(&self, mut target: Vec<Founder>) -> Transition {
+        target.sort_unstable_by_key(|member| member.member);
+        let mut replicas = self.replicas;
+        mutant!(ReplicasReset, replicas = None);
+        Transition { phase: Phase::Announce, target, is_rollback: false, replicas }
+    }
+
+    /// Swaps the layouts, and continues in `phase` of the opposite change.
+    pub(super) fn roll_back_from(&mut self, phase: Phase) {
+        if let Some(transition) = &mut self.transition {
+            (transition.phase, transition.is_rollback) = (phase, true);
+            std::mem::swap(&mut self.members, &mut transition.target);
+            mutant!(ReplicasUnswapped, return);
+            std::mem::swap(&mut self.replicas, &mut transition.replicas);
+        }
     }
 
     pub(super) fn survivors(&self, members: &[Founder]) -> Vec<Founder> {
         members.iter().filter(|member| !self.evicted.contains(&member.member)).cloned().collect()
-    }
-}
-
-impl Transition {
-    pub(super) fn to(mut target: Vec<Founder>) -> Transition {
-        target.sort_unstable_by_key(|member| member.member);
-        Transition { phase: Phase::Announce, target, is_rollback: false }
     }
 }
 

@@ -29,3 +29,5 @@ pub const PROTOCOL: u16 = 5;
 pub const PROTOCOL_RING_CHANGES: u16 = 2;
 /// The protocol version that introduced [`AdminRequest::RoundTrips`].
 pub(crate) const PROTOCOL_ROUND_TRIPS: u16 = 5;
+/// The protocol version that introduced changes of N.
+pub(crate) const PROTOCOL_REPLICAS: u16 = 5;

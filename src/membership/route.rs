@@ -1,6 +1,6 @@
 //! The replicas that reads, writes and pulls use in each phase.
 
-use super::{Phase, PlanError, RingConfig};
+use super::{PROTOCOL_REPLICAS, Phase, PlanError, RingConfig};
 use crate::broken::mutant;
 use crate::ring::{Change, Founder, MemberId, PartitionId, Placement, PlacementError};
 use smallvec::SmallVec;
@@ -113,12 +113,23 @@ impl Topology {
     /// # Errors
     /// If the configuration is invalid. It may come from a disk or another peer.
     pub fn new(formed: &Change, config: RingConfig, previous: Option<&Topology>) -> Result<Topology, PlanError> {
-        let place = |members: &[Founder]| {
+        let place = |members: &[Founder], replicas: u8| {
+            let is_equal = |known: &&Arc<Placement>| {
+                mutant!(PlacementReused, return known.members() == members);
+                known.members() == members && known.configured_replicas() == replicas
+            };
             let mut known = previous.into_iter().flat_map(|previous| [&previous.old, &previous.target]);
-            known.find(|known| known.members() == members).cloned().map_or_else(|| placement_of(formed, members).map(Arc::new), Ok)
+            known.find(is_equal).cloned().map_or_else(|| placement_of(formed, members, replicas).map(Arc::new), Ok)
         };
-        let old = place(&config.members)?;
-        let target = if config.transition.is_some() { place(config.target())? } else { old.clone() };
+        let [old_replicas, target_replicas] = config.replication_factors(formed);
+        let old = place(&config.members, old_replicas)?;
+        let target = if config.transition.is_some() { place(config.target(), target_replicas)? } else { old.clone() };
+        // Layouts are compared by their fields, so each N must have one form.
+        let Change::Formed { replicas: initial, .. } = *formed;
+        let repeats_initial = [config.replicas, config.target_replicas()].contains(&Some(initial));
+        if repeats_initial || (config.overrides_replicas() && config.protocol < PROTOCOL_REPLICAS) {
+            return Err(PlanError::Malformed);
+        }
         if old.members() != config.members || target.members() != config.target() || config.epoch > u64::MAX / 2 {
             return Err(PlanError::Malformed);
         }
@@ -168,7 +179,7 @@ impl Topology {
     }
 }
 
-fn placement_of(formed: &Change, members: &[Founder]) -> Result<Placement, PlacementError> {
-    let Change::Formed { cluster, secret, partitions, replicas, placement_rule, .. } = *formed;
+fn placement_of(formed: &Change, members: &[Founder], replicas: u8) -> Result<Placement, PlacementError> {
+    let Change::Formed { cluster, secret, partitions, placement_rule, .. } = *formed;
     Placement::from_changes(&[Change::Formed { cluster, secret, partitions, replicas, placement_rule, founders: members.to_vec() }])
 }

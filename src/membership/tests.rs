@@ -50,6 +50,68 @@ fn a_change_can_be_cancelled_until_the_switch() {
     }
 }
 
+fn plan(config: RingConfig, command: &Command, consent: Consent) -> Result<Topology, PlanError> {
+    Topology::new(&formed("A"), config, None).unwrap().plan(&formed("A"), command, consent)
+}
+
+/// A change from the formation's N of 3, on five members.
+fn replicating(replicas: u8, phase: Phase) -> RingConfig {
+    let started = plan(stable("ABCDE"), &Command::Replicate(layout("ABCDE"), replicas), Consent::default()).unwrap();
+    phases(started.config().clone()).find(|config| config.phase() == Some(phase)).unwrap()
+}
+
+fn ended(config: &RingConfig) -> RingConfig {
+    phases(config.clone()).last().unwrap()
+}
+
+#[test]
+fn reads_move_to_the_new_n_at_the_switch() {
+    let mut topology = Topology::new(&formed("A"), stable("ABCDE"), None).unwrap();
+    for config in phases(replicating(5, Phase::Announce)) {
+        let owners = if config.phase().is_none_or(|phase| phase >= Phase::Switch) { 5 } else { 3 };
+        topology = Topology::new(&formed("A"), config, Some(&topology)).unwrap();
+        assert!(topology.routes().iter().all(|route| route.owners().len() == owners && route.target().len() == 5));
+        assert_eq!(topology.config().protocol, PROTOCOL_REPLICAS);
+    }
+}
+
+#[test]
+fn commands_during_and_after_a_change_of_n_end_with_the_right_one() {
+    let (remove, recover) = (Command::Remove(ids("E")), Command::Recover(ids("CDE")));
+    for (config, command, expected) in [
+        (replicating(5, Phase::Announce), Command::Cancel, None),
+        (replicating(2, Phase::Copy), Command::Cancel, None),
+        (replicating(5, Phase::Copy), remove.clone(), Some(5)),
+        (replicating(5, Phase::Drain), remove.clone(), Some(5)),
+        (replicating(5, Phase::Copy), recover.clone(), None),
+        (replicating(5, Phase::Switch), recover, Some(5)),
+        (replicating(1, Phase::Release), Command::Remove(ids("DE")), None),
+        (ended(&replicating(2, Phase::Announce)), remove, Some(2)),
+        (ended(&replicating(2, Phase::Announce)), Command::Reshape(layout("ABF")), Some(2)),
+        (ended(&replicating(2, Phase::Announce)), Command::Replicate(layout("ABCDE"), 3), None),
+    ] {
+        let next = plan(config.clone(), &command, ANY_RISK).unwrap();
+        assert_eq!(ended(next.config()).replicas, expected, "{command:?} in {config:?}");
+    }
+}
+
+#[test]
+fn only_a_raise_beyond_the_members_needs_consent() {
+    let replicate = |config, replicas, consent| plan(config, &Command::Replicate(layout("ABC"), replicas), consent);
+    assert_eq!(replicate(stable("ABC"), 5, Consent::default()).err(), Some(PlanError::FewerReplicas { members: 3, replicas: 5 }));
+    let raised = replicate(stable("ABC"), 5, ANY_RISK).unwrap();
+    assert!(raised.routes().iter().all(|route| !route.is_moving()));
+    assert!(replicate(ended(raised.config()), 4, Consent::default()).is_ok());
+}
+
+#[test]
+fn each_n_has_one_form_and_needs_protocol_5() {
+    for (replicas, protocol, is_valid) in [(2, 5, true), (2, 4, false), (3, 5, false), (0, 5, false), (8, 5, false)] {
+        let config = RingConfig { replicas: Some(replicas), protocol, ..stable("ABC") };
+        assert_eq!(Topology::new(&formed("A"), config, None).is_ok(), is_valid, "N = {replicas}, protocol {protocol}");
+    }
+}
+
 #[test]
 fn joiners_vote_from_the_switch() {
     assert_eq!(changing("A", "ABC", Phase::Copy).voters(), ids("A"));
@@ -61,6 +123,8 @@ fn bad_commands_are_refused() {
     let remove = |letters| Command::Remove(ids(letters));
     for (config, command, error) in [
         (stable("ABC"), Command::Reshape(layout("CBA")), PlanError::Unchanged),
+        (stable("ABC"), Command::Replicate(layout("CBA"), 3), PlanError::Unchanged),
+        (replicating(5, Phase::Copy), Command::Replicate(layout("ABCDE"), 3), PlanError::Busy(Phase::Copy)),
         (stable("ABC"), Command::Cancel, PlanError::NothingToCancel),
         (stable("ABC"), remove("D"), PlanError::NotAMember(MemberId(b'D'.into()))),
         (stable("ABC"), remove("ABC"), PlanError::NoMemberLeft),
@@ -113,7 +177,7 @@ fn random_commands_keep_the_configuration_valid_and_end_stable() {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut topology = Topology::new(&formed, stable("ABCD"), None).unwrap();
         for _ in 0..40 {
-            let kind = rng.next_u32() % 10;
+            let kind = rng.next_u32() % 11;
             let mut pick = |percent| "ABCDEF".chars().filter(|_| rng.next_u32() % 100 < percent).collect::<String>();
             let plan = |command| topology.plan(&formed, &command, ANY_RISK).ok();
             let next = match kind {
@@ -121,6 +185,7 @@ fn random_commands_keep_the_configuration_valid_and_end_stable() {
                 2 => plan(Command::Remove(ids(&pick(20)))),
                 3 => plan(Command::Recover(ids(&pick(30)))),
                 4 => plan(Command::Cancel),
+                5 => plan(Command::Replicate(layout(&pick(80)), 1 + (seed % 5) as u8)),
                 _ => topology.config().advanced().map(|config| Topology::new(&formed, config, Some(&topology)).unwrap()),
             };
             let Some(next) = next else { continue };
@@ -135,5 +200,5 @@ fn random_commands_keep_the_configuration_valid_and_end_stable() {
             topology = next;
         }
     }
-    assert_eq!(accepted.len(), 10, "every kind of step must succeed at least once");
+    assert_eq!(accepted.len(), 11, "every kind of step must succeed at least once");
 }

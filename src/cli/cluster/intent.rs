@@ -4,7 +4,7 @@ use super::refused;
 use super::survey::{Survey, cluster_of, inspect, resolve};
 use crate::cli::Exit;
 use crate::client::Connector;
-use crate::membership::{Command, PROTOCOL, PROTOCOL_RING_CHANGES, PlanError, RingReport};
+use crate::membership::{Command, PROTOCOL, PROTOCOL_REPLICAS, PROTOCOL_RING_CHANGES, PlanError, RingReport};
 use crate::ring::{Founder, MemberId};
 use crate::server::check_dial_address;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ pub(super) enum Intent {
     Join(Vec<String>),
     Leave(Vec<String>),
     Remove(Vec<String>),
-    Set { members: Vec<String>, weight: Option<u16>, zone: Option<String> },
+    Set { members: Vec<String>, weight: Option<u16>, zone: Option<String>, replicas: Option<u8> },
     Cancel,
     Recover(Vec<String>),
     Upgrade,
@@ -62,11 +62,14 @@ impl Intent {
                 let leavers = select(names)?;
                 target.retain(|member| !leavers.contains(&member.member));
             }
-            Intent::Set { members, weight, zone } => {
+            Intent::Set { members, weight, zone, replicas } => {
                 let selected = select(members)?;
                 for member in target.iter_mut().filter(|member| selected.contains(&member.member)) {
                     member.weight = weight.unwrap_or(member.weight);
                     member.zone = zone.as_ref().unwrap_or(&member.zone).clone();
+                }
+                if let Some(replicas) = replicas.filter(|replicas| *replicas != survey.topology.old().configured_replicas()) {
+                    return check_ready(survey, PROTOCOL_REPLICAS).map(|()| Some(Command::Replicate(target, replicas)));
                 }
             }
         }

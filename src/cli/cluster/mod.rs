@@ -1,4 +1,4 @@
-//! `henge cluster`: changes the membership of a running cluster.
+//! `henge cluster`: changes the membership or the replication factor of a running cluster.
 //!
 //! A command surveys the members, turns the operator's intent into a plan, and proposes it for the surveyed epoch. The peers then
 //! carry the change out by themselves, so the command may exit or be interrupted.
@@ -59,11 +59,12 @@ enum Action {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Change the weight or zone of members
+    /// Change the replication factor, or the weight or zone of members
     #[command(group = clap::ArgGroup::new("setting").required(true).multiple(true))]
+    #[command(group = clap::ArgGroup::new("member-setting").args(["weight", "zone"]).multiple(true).requires("members"))]
     Set {
-        /// The members, each by name, address or id
-        #[arg(required = true, value_name = "NAME")]
+        /// The members that --weight and --zone apply to, each by name, address or id
+        #[arg(value_name = "NAME", requires = "member-setting")]
         members: Vec<String>,
         /// Share of the data, relative to other peers
         #[arg(long, group = "setting", value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::WEIGHT_MAX)))]
@@ -71,6 +72,10 @@ enum Action {
         /// Failure zone
         #[arg(long, group = "setting")]
         zone: Option<String>,
+        /// Replication factor (N) of the whole cluster
+        #[arg(long, value_name = "N", group = "setting")]
+        #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
+        replicas: Option<u8>,
         #[command(flatten)]
         flags: ChangeFlags,
     },
@@ -122,7 +127,7 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
         Action::Join { addresses, flags } => (Intent::Join(addresses), flags),
         Action::Leave { members, flags } => (Intent::Leave(members), flags),
         Action::Remove { members, flags } => (Intent::Remove(members), flags),
-        Action::Set { members, weight, zone, flags } => (Intent::Set { members, weight, zone }, flags),
+        Action::Set { members, weight, zone, replicas, flags } => (Intent::Set { members, weight, zone, replicas }, flags),
         Action::Cancel(flags) => (Intent::Cancel, flags),
         Action::Recover { members, flags, .. } => (Intent::Recover(members), flags),
         Action::Upgrade(flags) => (Intent::Upgrade, flags),

@@ -33,7 +33,10 @@ pub(super) struct Plan {
 #[derive(Serialize)]
 pub(super) struct Shape {
     pub(super) members: usize,
+    /// The owners of each key: N, or the number of members if that is lower.
     pub(super) replicas: u8,
+    /// N.
+    pub(super) configured_replicas: u8,
     /// The highest ratio of a member's partitions to its fair share.
     pub(super) balance: f64,
     /// The fewest zones over which any partition is spread.
@@ -90,7 +93,7 @@ impl Plan {
         }
         plan.check_capacity(survey, joiners)?;
         plan.warn_about_command(survey);
-        plan.warn_about_layout(after.configured_replicas());
+        plan.warn_about_layout();
         Ok(plan)
     }
 
@@ -102,7 +105,8 @@ impl Plan {
     /// True if an operator who has confirmed `other` need not be asked again.
     pub(super) fn is_covered_by(&self, other: &Plan) -> bool {
         let actions = |plan: &Plan| plan.members.iter().map(|row| (row.member.clone(), row.action)).collect::<Vec<_>>();
-        actions(self) == actions(other) && self.partitions_at_risk <= other.partitions_at_risk
+        let replicas = |plan: &Plan| (plan.before.configured_replicas, plan.after.configured_replicas);
+        actions(self) == actions(other) && replicas(self) == replicas(other) && self.partitions_at_risk <= other.partitions_at_risk
     }
 
     /// Replicas that a member gives up do not count: they are dropped only when the change ends.
@@ -150,20 +154,34 @@ impl Plan {
         }
     }
 
-    fn warn_about_layout(&mut self, configured_replicas: u8) {
+    fn warn_about_layout(&mut self) {
         let (before, after) = (&self.before, &self.after);
+        let configured_replicas = after.configured_replicas;
         if after.members == 2 {
             self.warnings.push("two members tolerate no failure: a majority needs both".to_string());
         }
         if after.replicas < configured_replicas {
             self.warnings.push(format!("each key will have only {} of {configured_replicas} replicas", after.replicas));
         }
-        if after.replicas > before.replicas {
-            let replicas = after.replicas;
+        let replicas = after.replicas;
+        if replicas > before.replicas {
+            // The weakest quorums that overlap now.
+            let (r, w) = (before.replicas.div_ceil(2), before.replicas / 2 + 1);
+            let example = if r == w { format!("R = W = {r}") } else { format!("R = {r} and W = {w}") };
             self.warnings.push(format!(
-                "N grows to {replicas}: clients that set R + W <= {replicas}, such as R = W = 1, may read stale data; \
-                 the default quorums adapt"
+                "N grows to {replicas}: numeric quorums with R + W <= {replicas}, such as {example}, no longer overlap and may \
+                 read stale data; `quorum` and `all` adapt"
             ));
+        }
+        if replicas < before.replicas {
+            self.warnings.push(format!(
+                "N shrinks to {replicas}: requests with a numeric R or W above {replicas} will be refused; `quorum` and `all` adapt"
+            ));
+            match replicas {
+                1 => self.warnings.push("with one replica, a lost disk loses its keys for good".to_string()),
+                2 if after.members > 2 => self.warnings.push("a majority of two replicas needs both of them".to_string()),
+                _ => {}
+            }
         }
         if after.zone_spread < before.zone_spread {
             self.warnings.push(format!("some partitions will be in only {}", plural(after.zone_spread, "zone")));
@@ -177,6 +195,7 @@ impl Shape {
         Shape {
             members: placement.members().len(),
             replicas: placement.replicas(),
+            configured_replicas: placement.configured_replicas(),
             balance: placement.balance().max_over_mean,
             zone_spread: placement.partition_ids().map(zones).min().unwrap_or(0),
         }

@@ -50,10 +50,15 @@ fn layout_lines(plan: &Plan) -> Vec<String> {
     };
     let Plan { before, after, .. } = plan;
     let balance = before_after(format!("{:.2}", before.balance), format!("{:.2}", after.balance));
+    let mut replicas = before_after(before.replicas, after.replicas);
+    let configured = before_after(before.configured_replicas, after.configured_replicas);
+    if before.configured_replicas != after.configured_replicas && configured != replicas {
+        replicas += &format!(" (configured: {configured})");
+    }
     vec![
         table.to_string(),
         format!("Members:     {}", before_after(before.members, after.members)),
-        format!("Replicas:    {}", before_after(before.replicas, after.replicas)),
+        format!("Replicas:    {replicas}"),
         format!("To move:     {moves}"),
         format!("Balance:     {balance} (the fullest peer, relative to its fair share)"),
         format!("Zone spread: {} (the fewest zones of any partition)", before_after(before.zone_spread, after.zone_spread)),
@@ -110,9 +115,10 @@ pub(super) fn status_text(survey: &Survey) -> String {
     let change =
         RingChange::of(survey.view()).map_or_else(|| "No ring change is running.".to_string(), |change| change_text(&change));
     format!(
-        "cluster {}: {}, epoch {}, minimum protocol {}\n{table}\n{}",
+        "cluster {}: {}, replication factor {}, epoch {}, minimum protocol {}\n{table}\n{}",
         topology.old().cluster(),
         plural(members.len(), "member"),
+        before_after(topology.old().configured_replicas(), topology.target().configured_replicas()),
         config.epoch,
         config.protocol,
         layout::wrap(&change, 2)

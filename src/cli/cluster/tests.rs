@@ -67,6 +67,47 @@ fn a_plan_counts_every_new_replica_and_warns_about_quorums() {
     assert!(two.is_covered_by(&two) && !two.is_covered_by(&three));
 }
 
+fn set_replicas(mut survey: Survey, replicas: u8, consent: Consent) -> Result<Plan, Exit> {
+    contact(&mut survey).members.iter_mut().for_each(|seen| seen.protocol = Some(5));
+    plan(&survey, &replicas_intent(replicas), &[], consent)
+}
+
+fn replicas_intent(replicas: u8) -> Intent {
+    Intent::Set { members: Vec::new(), weight: None, zone: None, replicas: Some(replicas) }
+}
+
+#[test]
+fn a_change_of_n_warns_about_numeric_quorums() {
+    let raised = set_replicas(survey(5, 5), 5, Consent::default()).unwrap();
+    assert_eq!((raised.partitions_moved, raised.total(|transfer| transfer.bytes)), (16, 32_000));
+    assert!(raised.warnings.concat().contains("such as R = W = 2, no longer overlap"));
+    let lowered = set_replicas(survey(5, 5), 1, Consent::default()).unwrap();
+    assert!(["above 1 will be refused", "a lost disk"].iter().all(|part| lowered.warnings.concat().contains(part)));
+    assert!(!lowered.is_covered_by(&raised));
+}
+
+#[test]
+fn a_change_of_n_needs_protocol_5_and_enough_members() {
+    assert_refused(plan(&survey(5, 5), &replicas_intent(5), &[], Consent::default()), "must support protocol 5");
+    assert_refused(set_replicas(survey(4, 4), 5, Consent::default()), "only 4 of 5 replicas");
+    assert!(set_replicas(survey(4, 4), 5, Consent { fewer_replicas: true, data_loss: false }).is_ok());
+    assert_eq!(replicas_intent(3).command(&survey(5, 5), &[]), Ok(None));
+}
+
+#[test]
+fn the_outcome_of_a_change_of_n_is_recognized() {
+    let started = set_replicas(survey(5, 5), 5, Consent::default()).unwrap().next;
+    let cancelled = started.advanced().unwrap().after(&Command::Cancel).unwrap();
+    for (mut config, expected) in [(started.clone(), Outcome::Complete), (cancelled, Outcome::Cancelled)] {
+        while let Some(next) = config.advanced() {
+            assert_eq!(outcome(&started, &config), None);
+            config = next;
+        }
+        let following = config.after(&Command::Replicate(config.members.clone(), 2)).unwrap();
+        assert_eq!([outcome(&started, &config), outcome(&started, &following)], [Some(expected); 2]);
+    }
+}
+
 #[test]
 fn receivers_need_memory_and_disk() {
     let with = |memory_free, disk| {

@@ -67,12 +67,12 @@ fn conclude(outcome: Outcome, epoch: u64, json: bool) -> Result<u64, Exit> {
 }
 
 /// `None` while the change, its rollback or a removal that follows from it is running. Peers keep no history, and the next change
-/// may have begun, so this compares the members that the change concerned.
+/// may have begun, so this compares only what the change concerned.
 pub(super) fn outcome(started: &RingConfig, now: &RingConfig) -> Option<Outcome> {
-    let layouts = (&started.members[..], started.target());
-    let is_undoing = |change: &Transition| change.is_rollback && layouts == (now.target(), &now.members[..]);
-    let is_running =
-        now.transition.as_ref().is_some_and(|change| layouts == (&now.members[..], now.target()) || is_undoing(change));
+    let [planned, [old, target]] =
+        [started, now].map(|config| [(&config.members[..], config.replicas), (config.target(), config.target_replicas())]);
+    let is_undoing = |change: &Transition| change.is_rollback && planned == [target, old];
+    let is_running = now.transition.as_ref().is_some_and(|change| planned == [old, target] || is_undoing(change));
     if is_running || !now.evicted.is_empty() {
         return None;
     }
@@ -81,11 +81,14 @@ pub(super) fn outcome(started: &RingConfig, now: &RingConfig) -> Option<Outcome>
     };
     let goal = |id| role(started.target(), id).filter(|_| started.is_participant(id));
     let concerned = started.all_members().map(|member| member.member).filter(|id| role(&started.members, *id) != goal(*id));
-    let (reached, missed): (Vec<_>, Vec<_>) = concerned.partition(|id| role(&now.members, *id) == goal(*id));
-    Some(match (reached.len(), missed.len()) {
-        (_, 0) => Outcome::Complete,
-        (0, _) => Outcome::Cancelled,
-        _ => Outcome::Altered,
+    let mut are_reached: Vec<bool> = concerned.map(|id| role(&now.members, id) == goal(id)).collect();
+    if started.replicas != started.target_replicas() {
+        are_reached.push(now.replicas == started.target_replicas());
+    }
+    Some(match (are_reached.contains(&true), are_reached.contains(&false)) {
+        (_, false) => Outcome::Complete,
+        (false, true) => Outcome::Cancelled,
+        (true, true) => Outcome::Altered,
     })
 }
 

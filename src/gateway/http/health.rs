@@ -83,7 +83,14 @@ mod tests {
             zone: String::new(),
             weight: 1,
         });
-        let stable = RingConfig { epoch: 0, protocol: 2, members: members.to_vec(), transition: None, evicted: BTreeSet::new() };
+        let stable = RingConfig {
+            epoch: 0,
+            protocol: 2,
+            members: members.to_vec(),
+            transition: None,
+            evicted: BTreeSet::new(),
+            replicas: None,
+        };
         let leaving = stable.after(&Command::Reshape(members[..1].to_vec())).unwrap();
         for config in std::iter::successors(Some(leaving), RingConfig::advanced) {
             assert!(!is_departing(&config, MemberId(1)));

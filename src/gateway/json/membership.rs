@@ -1,6 +1,6 @@
 //! The membership and its running change as JSON.
 
-use crate::membership::{MemberReport, RingConfig, RingReport};
+use crate::membership::{MemberReport, RingConfig, RingReport, Snapshot};
 use crate::ring::{Founder, MemberId};
 use crate::server::names::DisplayNames;
 use serde::Serialize;
@@ -17,6 +17,9 @@ pub(crate) struct RingChange {
     pub(crate) leaving: Vec<String>,
     pub(crate) removing: Vec<String>,
     pub(crate) updating: Vec<String>,
+    /// N in the old and the target layout.
+    pub(crate) replicas_before: u8,
+    pub(crate) replicas_after: u8,
     pub(crate) waiting_for: Vec<String>,
     pub(crate) down: Vec<String>,
     pub(crate) pulls_done: u64,
@@ -26,7 +29,8 @@ pub(crate) struct RingChange {
 impl RingChange {
     /// `None` if no change is running.
     pub(crate) fn of(report: &RingReport) -> Option<RingChange> {
-        let config = &report.ring.as_ref()?.config;
+        let Snapshot { formed, config } = report.ring.as_ref()?;
+        let [replicas_before, replicas_after] = config.replication_factors(formed);
         let transition = config.transition.as_ref()?;
         let mut members: Vec<Founder> = config.all_members().cloned().collect();
         members.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
@@ -44,6 +48,8 @@ impl RingChange {
             leaving: with_role("leaving"),
             removing: with_role("removing"),
             updating: with_role("updating"),
+            replicas_before,
+            replicas_after,
             waiting_for: select(&|member| seen(member).is_some_and(|seen| seen.is_awaited)),
             down: select(&|member| seen(member).is_some_and(|seen| !seen.is_live)),
             pulls_done: report.members.iter().map(|seen| u64::from(seen.progress.done)).sum(),
@@ -78,6 +84,7 @@ pub(crate) fn membership_json(report: &RingReport) -> serde_json::Value {
     json!({
         "epoch": config.map(|config| config.epoch),
         "protocol": config.map(|config| config.protocol),
+        "replicas": report.ring.as_ref().map(|ring| ring.config.replication_factors(&ring.formed)[0]),
         "members": report.members.iter().filter_map(member).collect::<Vec<_>>(),
         "ring_change": RingChange::of(report),
     })

@@ -252,6 +252,16 @@ fn nothing_is_stored_while_a_member_runs_protocol_1() {
 }
 
 #[test]
+fn n_does_not_change_while_a_member_runs_protocol_4() {
+    let mut ring = Ring::new(3, 0);
+    let old = ring.cluster.id(2);
+    ring.cluster.peer_mut(0).env.cluster.set_protocol(old, 4);
+    ring.propose(0, Command::Replicate(ring.config(0).members.clone(), 2));
+    assert!(matches!(ring.reply(0), AdminReply::Refused(reason) if reason.contains("without protocol 5")));
+    assert!((0..3).all(|node| ring.cluster.peer(node).store().ring_state().is_none()));
+}
+
+#[test]
 fn a_change_turns_around_if_its_whole_target_is_lost() {
     for phase in [Phase::Switch, Phase::Release, Phase::Drain] {
         let mut ring = Ring::new(3, 3);

@@ -138,7 +138,12 @@ impl Driver {
                 }
                 self.queue_reply(to.client, |out| encode_transaction_reply(to.request, reply, out));
             }
-            Response::Admin(reply) => self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out)),
+            Response::Admin(reply) => {
+                if let Some(state) = self.clients.get(slot_key(to.client)) {
+                    reply.adapt_to_protocol(state.protocol);
+                }
+                self.end_request(to.client, |out| wire::encode_admin_reply(to.request, reply, out));
+            }
             Response::Locked | Response::Values(_) => unreachable!("only frontends make such calls"),
         }
     }

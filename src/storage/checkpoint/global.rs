@@ -34,7 +34,7 @@ pub(in crate::storage) struct GlobalState<'a> {
 impl GlobalState<'_> {
     /// The oldest format that can hold this state.
     fn version(&self) -> u32 {
-        if self.ring_state.is_some_and(|state| state.config().allows_attributes()) {
+        if self.ring_state.is_some_and(RingState::needs_format_6) {
             VERSION_ATTRIBUTES
         } else if !self.registers.is_empty() {
             VERSION_REGISTERS

@@ -314,7 +314,7 @@ pub(in crate::storage) const ENDED_BYTES: usize = 12;
 impl<'a> Record<'a> {
     /// The record for an encoded ring state.
     pub(in crate::storage) fn ring_state(state: &RingState, encoded: &'a [u8]) -> Record<'a> {
-        let index = if state.config().allows_attributes() { UPGRADED_RING_STATE_INDEX } else { RING_STATE_INDEX };
+        let index = if state.needs_format_6() { UPGRADED_RING_STATE_INDEX } else { RING_STATE_INDEX };
         Record::Membership { index, change: encoded }
     }
 

@@ -72,6 +72,7 @@ fn admin_requests_match_the_golden_file() {
         AdminRequest::Exchange(None),
         AdminRequest::Exchange(Some(snapshot())),
         AdminRequest::RoundTrips,
+        propose(Command::Replicate(vec![founder(1)], 2)),
     ];
     assert_golden(
         ExtensionKind::AdminRequest,
@@ -125,6 +126,8 @@ fn control_messages_match_the_golden_file() {
         Control::Accept(0, ballot, config.clone()),
     ];
     samples.extend(std::iter::successors(Some(config), RingConfig::advanced).map(Control::Chosen));
+    let lowered = RingConfig { protocol: 5, replicas: Some(2), ..RingConfig::initial(&snapshot().formed) };
+    samples.push(Control::Chosen(lowered.after(&Command::Replicate(vec![founder(1)], 1)).unwrap()));
     assert_golden(ExtensionKind::Control, &samples, encode_control, decode_control);
 }
 

@@ -41,6 +41,21 @@ fn only_a_ring_state_raises_the_checkpoint_version_and_the_spare_has_it_too() {
 }
 
 #[test]
+fn a_vote_for_another_n_raises_the_checkpoint_version() {
+    let mut harness = with_checkpoint();
+    let (state, actor) = (harness.set_epoch(1), harness.store.actor());
+    let proposed = state.config().after(&Command::Replicate(state.config().members.clone(), 7)).unwrap();
+    let mut agent = Agent::new(harness.store.member(), actor, state);
+    agent.on_message(OTHER, Control::Accept(1, Ballot { round: 1, actor }, proposed));
+    harness.store.set_ring_state(agent.state());
+    harness.checkpoint();
+    let path = checkpoint_path(manifest_of(&harness.disk).entries[&Part::Global].number);
+    assert_eq!((agent.config().protocol, harness.disk.clone_files()[&path][8]), (1, 6));
+    harness.restart();
+    assert_eq!(harness.store.ring_state(), Some(agent.state()));
+}
+
+#[test]
 fn a_corrupt_ring_state_is_rewritten_from_memory() {
     let mut harness = Harness::new(1);
     harness.set_epoch(1);
