@@ -8,7 +8,7 @@ use henge::server::file_disk::FileDisk;
 use henge::storage::{StoreBounds, check, replace_in};
 use henge::vclock::{Actor, Generation, pack};
 
-const FIXTURE: Fixture = Fixture { format: 2, write: write_directory, assert: assert_directory };
+const FIXTURE: Fixture = Fixture { format: 2, name: "peer", write: write_directory, assert: assert_directory };
 const EVICTED: MemberId = MemberId(3);
 const JOINER: MemberId = MemberId(4);
 const BALLOT: Ballot = Ballot { round: 7, actor: Actor(22) };

@@ -11,7 +11,7 @@ use henge::server::file_disk::FileDisk;
 use henge::storage::{StoreBounds, check, replace};
 use henge::vclock::{Actor, DotSet, Entry, Generation, Kind, Version, pack};
 
-const FIXTURE: Fixture = Fixture { format: 3, write: write_directory, assert: assert_directory };
+const FIXTURE: Fixture = Fixture { format: 3, name: "peer", write: write_directory, assert: assert_directory };
 const KEYS: u64 = 10;
 const KEPT: PartitionId = PartitionId(0);
 const FILM: &[u8] = b"film.txt";

@@ -7,7 +7,7 @@ use henge::storage::{DedupEntry, StoreBounds, check, replace};
 use henge::vclock::{Dot, DotSet, Entry, Generation, Kind, Path, Selection, Version, pack};
 use std::ops::Range;
 
-const FIXTURE: Fixture = Fixture { format: 4, write: write_directory, assert: assert_directory };
+const FIXTURE: Fixture = Fixture { format: 4, name: "peer", write: write_directory, assert: assert_directory };
 const PARTITION: PartitionId = PartitionId(0);
 /// Superseded by a delta, and never seen.
 const UNSEEN: u64 = 999;

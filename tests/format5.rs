@@ -7,7 +7,7 @@ use henge::storage::{StoreBounds, check, replace};
 use henge::vclock::{Entry, Generation, Kind, Path, Version, pack};
 use std::ops::Range;
 
-const FIXTURE: Fixture = Fixture { format: 5, write: write_directory, assert: assert_directory };
+const FIXTURE: Fixture = Fixture { format: 5, name: "peer", write: write_directory, assert: assert_directory };
 const PARTITION: PartitionId = PartitionId(0);
 const TARGETS: [MemberId; 2] = [MemberId(2), MemberId(3)];
 

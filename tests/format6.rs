@@ -1,4 +1,6 @@
-//! Pins storage format 6, and the token file with an S3 secret. tests/fixtures/format-6/README.md describes the fixture.
+//! Pins storage format 6, and the token file with an S3 secret. tests/fixtures/format-6/README.md describes the fixtures.
+
+mod replicas;
 
 use crate::harness::fixture::Driver;
 use crate::harness::process::run;

@@ -12,9 +12,10 @@ use henge::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp
 pub const WALL_MS: u64 = 1_700_000_000_000;
 pub const ME: MemberId = MemberId(1);
 
-/// The archive `tests/fixtures/format-N/peer.tar.gz`.
+/// The archive `tests/fixtures/format-N/NAME.tar.gz`.
 pub struct Fixture {
     pub format: u32,
+    pub name: &'static str,
     /// Fills an empty data directory.
     pub write: fn(FileDisk),
     /// Asserts that a data directory has those contents.
@@ -25,7 +26,7 @@ impl Fixture {
     /// Unpacks the archive and checks its contents.
     pub async fn verify(&self) {
         if tools::available("tar", &["--version"]) {
-            let folder = Folder::new(&format!("format{}-open", self.format));
+            let folder = Folder::new(&format!("format{}-{}-open", self.format, self.name));
             self.tar("-xzf", &folder).await;
             (self.assert)(disk_in(&folder));
         }
@@ -33,14 +34,14 @@ impl Fixture {
 
     /// Overwrites the archive.
     pub async fn generate(&self) {
-        let folder = Folder::new(&format!("format{}-generate", self.format));
+        let folder = Folder::new(&format!("format{}-{}-generate", self.format, self.name));
         (self.write)(disk_in(&folder));
         self.tar("-czf", &folder).await;
         (self.assert)(disk_in(&folder));
     }
 
     async fn tar(&self, mode: &str, folder: &Folder) {
-        let archive = format!("{}/tests/fixtures/format-{}/peer.tar.gz", env!("CARGO_MANIFEST_DIR"), self.format);
+        let archive = format!("{}/tests/fixtures/format-{}/{}.tar.gz", env!("CARGO_MANIFEST_DIR"), self.format, self.name);
         let output = run(std::process::Command::new("tar").args([mode, &archive, "-C"]).arg(folder.path()).arg("peer")).await;
         assert_eq!(output.code, Some(0), "{output:?}");
     }
