@@ -1,5 +1,7 @@
 //! Ring changes through the command line.
 
+mod replicas;
+
 use crate::harness::process::CommandOutput;
 use crate::harness::{
     Cluster, Folder, Peer, Process, assert_contains, connect, free_base_port, free_ports, henge, read_all, until, write,
@@ -207,6 +209,7 @@ async fn up_grows_its_cluster_and_follows_changes_made_from_outside() {
     let mut outsider = Peer::new(folder.path(), "outsider");
     outsider.start().await;
     run(&second, &format!("cluster join {} --yes --wait", outsider.address), 0).await;
+    run(&second, "cluster set --replicas 4 --yes --wait", 0).await;
     outsider.stop().await;
     stop(grown).await;
 
@@ -214,6 +217,7 @@ async fn up_grows_its_cluster_and_follows_changes_made_from_outside() {
     std::fs::create_dir(folder.path().join("data/peer-5")).unwrap();
     let again = up("again", &[], "back: 3 peers").await;
     assert_contains(&again.stderr(), &["peer-1 is no longer a member", "outsider", "peer-5 is not a member"]);
+    assert_eq!(membership(&second).await["replicas"], 4);
     check_documents(&second).await;
     stop(again).await;
 }
@@ -232,6 +236,10 @@ async fn bad_requests_and_dry_runs_change_nothing() {
         ("leave peer-1 peer-2 -y --allow-fewer-replicas", 4, "no member"),
         ("remove peer-2 -y", 4, "peer-2 is running"),
         ("set peer-1 -y", 2, "--weight"),
+        ("set --weight 2 -y", 2, "<NAME>"),
+        ("set peer-1 --replicas 2 -y", 2, "--weight"),
+        ("set --replicas 8 -y", 2, "1..=7"),
+        ("set --replicas 4 -y", 4, "only 2 of 4 replicas: join a peer first, or pass --allow-fewer-replicas"),
         ("set peer-1 --zone a\tb -y", 4, "control characters"),
         ("cancel -y", 4, "no ring change is running"),
         ("recover -y", 2, "--force"),

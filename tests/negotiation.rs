@@ -1,7 +1,7 @@
 //! What connections of each protocol version get from a real peer.
 
 use crate::errors::RawConnection;
-use crate::harness::{Cluster, Peer, assert_contains, get, until};
+use crate::harness::{Cluster, Peer, assert_contains, get, henge, until};
 use bytes::BytesMut;
 use henge::client::{Admin, Options};
 use henge::membership::{AdminReply, AdminRequest, Command, Consent, Proposal, RingReport};
@@ -33,11 +33,11 @@ pub async fn call(raw: &mut RawConnection, frame: &[u8]) -> Reply {
     wire::decode_reply(&raw.frame().await.expect("a response")).unwrap()
 }
 
-async fn admin(peer: &Peer, request: AdminRequest) -> AdminReply {
+pub async fn admin(peer: &Peer, request: AdminRequest) -> AdminReply {
     Admin::connect(&peer.address, &Options::default()).await.unwrap().request(request).await.unwrap()
 }
 
-async fn inspect(peer: &Peer) -> RingReport {
+pub async fn inspect(peer: &Peer) -> RingReport {
     let AdminReply::Report(report) = admin(peer, AdminRequest::Inspect).await else { panic!("expected a report") };
     *report
 }
@@ -93,6 +93,19 @@ async fn a_protocol_1_link_carries_only_its_own_kinds_and_is_refused_after_an_up
     commit(&cluster.peers[0], Command::Upgrade(2)).await;
     let (_, hello) = client(&cluster.peers[1], 1).await;
     assert_eq!(dial(&cluster.peers[0], &hello, 1).await.refused().await.code, RefusalCode::Version);
+}
+
+#[tokio::test]
+async fn a_member_of_protocol_4_prevents_a_change_of_n() {
+    let mut cluster = Cluster::formed("negotiation-replicas", 2).await;
+    let (_, hello) = client(&cluster.peers[1], 4).await;
+    cluster.peers[1].kill().await;
+    let _link = dial(&cluster.peers[0], &hello, 4).await;
+    let peer = &cluster.peers[0];
+    until("the link", async || inspect(peer).await.members.iter().any(|member| member.protocol == Some(4)).then_some(())).await;
+    let output = henge(&["--peer", &peer.address, "cluster", "set", "--replicas", "1", "--yes"]).await;
+    assert_eq!(output.code, Some(4), "{output:?}");
+    assert_contains(&output.stderr, &["must support protocol 5", "upgrade henge on peer-2"]);
 }
 
 /// The test takes the place of a member, and forwards requests in one write.
