@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 151] = [
+    const QUICK: [&str; 156] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -241,6 +241,11 @@ mod enabled {
         "object_read_plain",
         "bucket_deleted_early",
         "bucket_unconfirmed",
+        "placement_reused",
+        "replicas_unswapped",
+        "replicas_change_is_removal",
+        "replicas_reset",
+        "former_owner_counts",
     ];
     /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;

@@ -7,7 +7,7 @@ use sim::oracle::Violation;
 use sim::plan::EnvBug;
 use sim::plan::objects::OBJECT_SEEDS;
 use sim::plan::redis::REDIS_SEEDS;
-use sim::plan::ring::RING_SEEDS;
+use sim::plan::ring::{REPLICAS_SEEDS, RING_SEEDS};
 use sim::plan::s3::S3_SEEDS;
 use sim::plan::sites::ZONE_SEEDS;
 use sim::plan::transactions::TRANSACTION_SEEDS;
@@ -98,6 +98,9 @@ pub struct RunArguments {
     /// Runs only seeds with ring changes, by adding 1,000,000,000 to the range.
     #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
     ring: bool,
+    /// Like `--ring`, with changes of N in every seed, by adding 33,000,000,000 to the range.
+    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    replicas: bool,
     /// Runs only seeds with transactions, by adding 2,000,000,000 to the range.
     #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
     transactions: bool,
@@ -181,7 +184,8 @@ pub fn cores() -> usize {
 
 fn run_many(mut arguments: RunArguments) -> ExitCode {
     if arguments.seeds.start < RING_SEEDS {
-        let offset = u64::from(arguments.ring) * RING_SEEDS
+        let offset = u64::from(arguments.ring || arguments.replicas) * RING_SEEDS
+            + u64::from(arguments.replicas) * REPLICAS_SEEDS
             + u64::from(arguments.transactions) * TRANSACTION_SEEDS
             + u64::from(arguments.objects) * OBJECT_SEEDS
             + u64::from(arguments.redis) * REDIS_SEEDS

@@ -26,11 +26,12 @@ const TRANSITIONS_MAX: usize = 30_000_000;
 const PEERS_MAX: usize = 5;
 
 /// Each membership, consensus or token mutant, and a quick case that fails with [`Failure::Counterexample`] when it is enabled.
-pub const MUTANTS: [(Rule, &str); 17] = [
+pub const MUTANTS: [(Rule, &str); 18] = [
     (Rule::SingleWrite, "move"),
     (Rule::SwitchSkipped, "move"),
     (Rule::FinalPullSkipped, "move-hints"),
     (Rule::RetainedOwnerIdle, "shrink"),
+    (Rule::ReplicasUnswapped, "raise-n"),
     (Rule::BarrierSkipped, "barrier"),
     (Rule::ReportsEarly, "wipe-at-barrier"),
     (Rule::PromiseIgnored, "compete-unlinked"),

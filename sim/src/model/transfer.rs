@@ -22,6 +22,18 @@ pub(super) fn cases() -> Vec<Case> {
         change("AB", "CD", 2).quick("disjoint"),
         change("AB", "AC", 2).wipe().quick("pair-wipe"),
         change("ABC", "AB", 3).evict("C").quick("evict-leaver"),
+        change("ABC", "ABC", 1).then_replicas(3).cancel().quick("raise-n"),
+        change("ABC", "ABC", 3).then_replicas(1).cancel().quick("lower-n"),
+        change("ABC", "ABC", 1).then_replicas(2).hints().cancel().thorough("raise-n-hints"),
+        change("ABC", "ABC", 2).then_replicas(1).hints().cancel().thorough("lower-n-hints"),
+        change("ABC", "ABC", 2).then_replicas(3).evict("A").thorough("raise-n-evict"),
+        change("ABC", "ABC", 3).then_replicas(2).evict("A").thorough("lower-n-evict"),
+        change("ABC", "ABC", 2).then_replicas(3).wipe().thorough("raise-n-wipe"),
+        change("ABC", "ABC", 3).then_replicas(2).wipe().thorough("lower-n-wipe"),
+        change("AB", "BC", 1).then_replicas(2).cancel().thorough("raise-n-move"),
+        change("ABC", "BC", 3).then_replicas(1).cancel().thorough("lower-n-move"),
+        large("ABCD", "ABCD", 3).then_replicas(4).thorough("raise-n-even"),
+        large("ABCD", "ABCD", 4).then_replicas(3).thorough("lower-n-even"),
         large("ABC", "ABD", 3).cancel().thorough("replace-cancel"),
         large("ABCD", "ABD", 3).hints().write_only().thorough("replace-hints"),
         large("ABC", "ABD", 3).evict("A").thorough("replace-evict"),
@@ -36,7 +48,9 @@ pub(super) fn cases() -> Vec<Case> {
 struct Plan {
     old: &'static str,
     target: &'static str,
-    replicas: usize,
+    replicas: u8,
+    /// The N of the target layout, if it differs.
+    target_replicas: Option<u8>,
     has_hints: bool,
     may_cancel: bool,
     may_wipe: bool,
@@ -49,6 +63,17 @@ struct Plan {
 }
 
 impl Plan {
+    fn then_replicas(self, replicas: u8) -> Plan {
+        Plan { target_replicas: Some(replicas), ..self }
+    }
+
+    fn command(&self) -> Command {
+        match self.target_replicas {
+            Some(replicas) => Command::Replicate(layout(self.target), replicas),
+            None => Command::Reshape(layout(self.target)),
+        }
+    }
+
     fn hints(self) -> Plan {
         Plan { has_hints: true, ..self }
     }
@@ -169,8 +194,11 @@ impl Transfer {
         if let Some(known) = self.views.iter().position(|view| view.config == config && view.remaining == remaining) {
             return known as ViewId;
         }
-        let owners = |members: &[Founder]| members.iter().take(plan.replicas).map(|member| member.member).collect();
-        let route = Route::new(config.phase(), owners(&config.members), owners(config.target()));
+        let owners = |members: &[Founder], replicas: Option<u8>| {
+            members.iter().take(replicas.unwrap_or(plan.replicas).into()).map(|member| member.member).collect()
+        };
+        let target_replicas = config.transition.as_ref().map_or(config.replicas, |transition| transition.replicas);
+        let route = Route::new(config.phase(), owners(&config.members, config.replicas), owners(config.target(), target_replicas));
         let (index, participants) = (self.views.len(), Set::of(config.participants()));
         let is_fallback =
             |member: &MemberId| !(route.involves(*member) || config.is_joining(*member) || config.is_leaving(*member));
@@ -189,7 +217,7 @@ impl Transfer {
         });
         let evict = |id: Id| (Command::Remove([id.member()].into()), plan.evict(""));
         let mut commands: Vec<_> = plan.evictable.iter().map(evict).collect();
-        commands.extend((index == 0).then(|| (Command::Reshape(layout(plan.target)), plan)));
+        commands.extend((index == 0).then(|| (plan.command(), plan)));
         commands.extend(plan.may_cancel.then_some((Command::Cancel, Plan { may_cancel: false, ..plan })));
         self.views[index].commanded =
             commands.iter().filter_map(|(command, plan)| Some(self.add_view(config.after(command).ok()?, *plan))).collect();
@@ -426,7 +454,9 @@ impl Model for Transfer {
                     && state.request.is_some_and(|request| request.view != state.peers[request.coordinator.index()].view)
             }),
             Property::<Self>::sometimes("the target layout is reached", |model, state| {
-                state.is_acked && model.has_ended(state) && model.view(state.newest).participants == Set::named(model.plan.target)
+                let (view, plan) = (model.view(state.newest), model.plan);
+                let is_target = view.participants == Set::named(plan.target) && view.config.replicas == plan.target_replicas;
+                state.is_acked && model.has_ended(state) && is_target
             }),
             Property::<Self>::sometimes("a change ends after every fault of the case", |model, state| {
                 (state.is_acked, state.is_sloppy, state.is_wiped) == (true, model.plan.has_hints, model.plan.may_wipe)

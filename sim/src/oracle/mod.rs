@@ -35,6 +35,7 @@ pub mod promises;
 pub mod reads;
 pub mod receipts;
 pub mod redis;
+pub mod replication_factor;
 pub mod siblings;
 pub mod transactions;
 pub mod views;

@@ -6,7 +6,10 @@ use henge::message::SyncMode;
 
 /// Seeds come in blocks of this size. In every second block, all of them change the ring; in the others, one in eight does.
 pub const RING_SEEDS: u64 = 1_000_000_000;
+/// In every second block of this size, all seeds that change the ring also change N; in the others, one in eight of them does.
+pub const REPLICAS_SEEDS: u64 = 32_000_000_000;
 const STREAM: u64 = 41;
+const REPLICAS_STREAM: u64 = 46;
 /// Founders and spares. A removed machine is not used again.
 const MACHINES: usize = 8;
 
@@ -23,6 +26,8 @@ pub enum RingAction {
     ReplaceAll,
     /// Changes a member's weight and zone.
     Set,
+    /// Changes N, sometimes together with the members.
+    SetReplicas,
     /// Cancels the running change.
     Cancel,
     /// Cancels the change or removes the joiner, after a joiner has died.
@@ -42,6 +47,8 @@ pub struct RingPlan {
     pub interval: Option<u64>,
     /// The enabled actions.
     pub actions: Vec<RingAction>,
+    /// The values to which N may be changed.
+    pub replication_factors: Vec<u8>,
     /// Probability that a second operator acts at the same time.
     pub rivals: f64,
     /// Probability that a client refreshes its ring before a request.
@@ -53,7 +60,15 @@ pub struct RingPlan {
 impl RingPlan {
     /// A plan whose changes are made by a script.
     pub fn scripted(founders: usize) -> RingPlan {
-        RingPlan { founders, interval: None, actions: Vec::new(), rivals: 0.0, refreshes: 0.0, is_fault_free: false }
+        RingPlan {
+            founders,
+            interval: None,
+            actions: Vec::new(),
+            replication_factors: Vec::new(),
+            rivals: 0.0,
+            refreshes: 0.0,
+            is_fault_free: false,
+        }
     }
 
     /// Whether members that hold data may be lost.
@@ -64,6 +79,10 @@ impl RingPlan {
 
 pub(super) fn changes_ring(seed: u64) -> bool {
     seed / RING_SEEDS % 2 == 1 || seed % 8 == 6
+}
+
+fn changes_replicas(seed: u64) -> bool {
+    seed / REPLICAS_SEEDS % 2 == 1 || seed / 8 % 8 == 1
 }
 
 impl Plan {
@@ -84,6 +103,14 @@ impl Plan {
         }
         actions.retain(|_| rng.chance(0.6));
         actions.push(Join);
+        let mut replication_factors = Vec::new();
+        if changes_replicas(self.seed) {
+            replication_factors = vec![1, 2, 3, 4, 5];
+            SimRng::new(self.seed, REPLICAS_STREAM).shuffle(&mut replication_factors);
+            replication_factors.truncate(3);
+            // Listed twice, so that it is tried first more often.
+            actions.extend([RingAction::SetReplicas; 2]);
+        }
         // A joiner cannot recognize a stale data directory, since it has never seen the newer one.
         self.disasters.kinds.retain(|kind| *kind != Disaster::Old);
         self.disasters.kinds.push(Disaster::Wiped);
@@ -93,6 +120,7 @@ impl Plan {
             founders: *rng.pick(&[1, 2, 3, 3, 3, 4, 4, 5]),
             interval: Some(rng.log_uniform(SECOND / 4, 2 * SECOND)),
             actions,
+            replication_factors,
             rivals: *rng.pick(&[0.0, 0.5]),
             refreshes: *rng.pick(&[0.02, 0.2, 1.0]),
             is_fault_free,

@@ -3,7 +3,10 @@
 //! They use the normal simulator, with scripted crashes and an interceptor that drops or holds messages. A disk is lost only after
 //! the previous loss has been repaired, so no data loss is acceptable.
 
-use super::{isolation, objects, ordering, prior_reads, redis, replica_repair, rewrites, ring_changes, s3, sites, transactions};
+use super::{
+    isolation, objects, ordering, prior_reads, redis, replica_repair, replication_factor, rewrites, ring_changes, s3, sites,
+    transactions,
+};
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
 use crate::node::Down;
@@ -28,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 128] = [
+pub const DIRECTED: [Directed; 134] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -203,6 +206,32 @@ pub const DIRECTED: [Directed; 128] = [
         rule: Rule::OldRequestsIgnored,
         name: "a peer leaves while it coordinates a slow write",
         run: ring_changes::coordinator_leaves,
+    },
+    Directed {
+        rule: Rule::PlacementReused,
+        name: "N and the members change in turn",
+        run: replication_factor::members_change_afterwards,
+    },
+    Directed {
+        rule: Rule::ReplicasReset,
+        name: "N and the members change in turn",
+        run: replication_factor::members_change_afterwards,
+    },
+    Directed { rule: Rule::ReplicasUnswapped, name: "a change of N is cancelled", run: replication_factor::cancelled_during_copy },
+    Directed {
+        rule: Rule::ReplicasUnswapped,
+        name: "a sole owner is lost after the switch",
+        run: replication_factor::sole_owner_lost_after_switch,
+    },
+    Directed {
+        rule: Rule::ReplicasChangeIsRemoval,
+        name: "a member is removed while N changes",
+        run: replication_factor::member_removed_during_copy,
+    },
+    Directed {
+        rule: Rule::FormerOwnerCounts,
+        name: "an owner loses its replica while N falls",
+        run: replication_factor::owner_rebuilt_across_switch,
     },
     Directed { rule: Rule::CopySkipped, name: "all owners are replaced while pulls are blocked", run: ring_changes::slow_copy },
     Directed { rule: Rule::GainedComplete, name: "a member gains a replica that it cannot copy yet", run: ring_changes::slow_copy },

@@ -7,6 +7,7 @@ mod ordering;
 mod prior_reads;
 mod redis;
 mod replica_repair;
+mod replication_factor;
 mod rewrites;
 mod ring_changes;
 mod s3;

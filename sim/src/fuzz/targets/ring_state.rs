@@ -41,9 +41,10 @@ fn formed() -> Change {
     }
 }
 
-/// Every phase of a replacement and of a removal, each with a promise.
+/// Every phase of a replacement, a removal and a change of N, each with a promise.
 fn seeds() -> Vec<Vec<u8>> {
-    let commands = [Command::Reshape(members(&[1, 2, 4])), Command::Remove([MemberId(3)].into())];
+    let commands =
+        [Command::Reshape(members(&[1, 2, 4])), Command::Remove([MemberId(3)].into()), Command::Replicate(members(&[1, 2, 3]), 3)];
     let phases = |command| std::iter::successors(RingConfig::initial(&formed()).after(command).ok(), RingConfig::advanced);
     let state = |config: RingConfig| {
         let mut agent = Agent::new(MemberId(1), Actor(7), RingState::new(config.clone(), Some(Actor(7))));

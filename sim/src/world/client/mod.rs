@@ -497,9 +497,10 @@ impl World {
         self.after(think_time, Event::Next { client: c });
     }
 
-    /// N, capped at the number of peers.
+    /// The highest N of the run, capped at the number of peers. The history counts quorums out of this.
     pub(crate) fn replicas(&self) -> usize {
-        usize::from(self.plan.replicas).min(self.plan.peers)
+        let later = self.plan.ring.iter().flat_map(|ring| &ring.replication_factors);
+        usize::from(later.fold(self.plan.replicas, |highest, replicas| highest.max(*replicas))).min(self.plan.peers)
     }
 
     /// The keys of the main workload.

@@ -9,7 +9,7 @@ use super::{Event, World};
 use crate::history::KeyId;
 use crate::node::{Down, Node};
 use crate::oracle::epochs::Epochs;
-use crate::oracle::{Violation, placement};
+use crate::oracle::{Violation, placement, replication_factor};
 use handover::Handover;
 use henge::membership::{RingConfig, Route, Topology};
 use henge::message::SyncMode;
@@ -107,6 +107,14 @@ impl World {
 
     fn on_new_epoch(&mut self, topology: &Topology) {
         let config = topology.config();
+        if let Some(previous) = self.ring.epochs.get(config.epoch - 1) {
+            self.violations.extend(replication_factor::check_step(previous, topology));
+            let has_switched = previous.serving().replicas() != topology.serving().replicas()
+                && previous.serving().configured_replicas() != topology.serving().configured_replicas();
+            if has_switched {
+                self.stats.count_fault("ring: reads switched to another N");
+            }
+        }
         self.placement = Some(topology.serving().as_ref().clone());
         for node in &mut self.nodes {
             node.is_member = config.is_participant(node.member);
@@ -189,12 +197,16 @@ impl World {
     }
 }
 
-/// Formats a configuration as `epoch 4, copy, AB(C) → ABD`, with evicted members in parentheses.
+/// Formats a configuration as `epoch 4, copy, AB(C) → ABD`, with evicted members in parentheses, and `/N` after a layout whose
+/// N is not that of the formation.
 fn describe(config: &RingConfig) -> String {
     let name = |it: &Founder| if config.evicted.contains(&it.member) { format!("({})", it.name) } else { it.name.clone() };
-    let names = |members: &[Founder]| members.iter().map(name).collect::<String>();
-    match config.phase() {
-        Some(phase) => format!("epoch {}, {}, {} → {}", config.epoch, phase.name(), names(&config.members), names(config.target())),
-        None => format!("epoch {}, {}", config.epoch, names(&config.members)),
+    let layout = |members: &[Founder], replicas: Option<u8>| {
+        members.iter().map(name).chain(replicas.map(|replicas| format!("/{replicas}"))).collect::<String>()
+    };
+    let (epoch, old) = (config.epoch, layout(&config.members, config.replicas));
+    match &config.transition {
+        Some(change) => format!("epoch {epoch}, {}, {old} → {}", change.phase.name(), layout(&change.target, change.replicas)),
+        None => format!("epoch {epoch}, {old}"),
     }
 }

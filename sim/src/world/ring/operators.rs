@@ -6,7 +6,7 @@
 use super::driver::OPERATOR;
 use super::{RingEvent, describe};
 use crate::node::Node;
-use crate::oracle::Violation;
+use crate::oracle::{Violation, replication_factor};
 use crate::plan::ring::RingAction;
 use crate::plan::schedule::OccurrenceId;
 use crate::rng::SimRng;
@@ -61,6 +61,14 @@ impl World {
             RingAction::ShrinkToOne => target.truncate(1),
             RingAction::ReplaceAll => target = spares,
             RingAction::Set => (target[0].weight, target[0].zone) = (*rng.pick(&[1, 2, 5]), format!("zone {}", rng.below(3))),
+            RingAction::SetReplicas => {
+                let Some(plan) = &self.plan.ring else { return false };
+                let replicas = *rng.pick(&plan.replication_factors);
+                if usize::from(replicas) > target.len() || rng.chance(0.1) {
+                    target.extend(spares);
+                }
+                return self.propose(n, Command::Replicate(target, replicas));
+            }
             RingAction::Cancel => return rng.chance(0.3) && self.propose(n, Command::Cancel),
             RingAction::LoseJoiner | RingAction::LoseMember | RingAction::LoseMajority => return self.try_loss(action, rng),
         }
@@ -166,11 +174,14 @@ impl World {
     pub(crate) fn propose(&mut self, n: usize, command: Command) -> bool {
         let node = &self.nodes[n];
         let Some(topology) = node.peer.as_ref().and_then(|peer| peer.topology()) else { return false };
-        let Some(planned) = self.plan_command(n, &command).map(|planned| planned.config().clone()) else { return false };
+        let Some(planned) = self.plan_command(n, &command) else { return false };
+        self.violations.extend(replication_factor::check_plan(topology, &command, &planned));
+        let planned = planned.config().clone();
         let label = match command {
             Command::Cancel => "cancel",
             Command::Remove(_) => "remove",
             Command::Recover(_) => "recover",
+            Command::Replicate(..) => "replicate",
             _ => "reshape",
         };
         let (request, proposal) = (self.sequence, Proposal { epoch: topology.config().epoch, command, consent: CONSENT });

@@ -68,9 +68,15 @@ impl World {
         self.routes_since(epoch, key).filter_map(in_route).min()
     }
 
-    /// Converts a count out of `owners` to one out of N: a majority of a smaller cluster is still a majority.
+    /// Converts a count out of `owners` to one out of the highest N: a majority of fewer owners is still a majority. In a run
+    /// that changes N, all of them also count as all, so that R=1 after W=all is checked at every N.
     fn scaled(&self, count: usize, owners: usize) -> usize {
-        if owners < self.replicas() && count > owners / 2 { self.replicas() / 2 + 1 } else { count }
+        let changes_replicas = self.plan.ring.as_ref().is_some_and(|ring| !ring.replication_factors.is_empty());
+        match self.replicas() {
+            highest if changes_replicas && count == owners => highest,
+            highest if owners < highest && count > owners / 2 => highest / 2 + 1,
+            _ => count,
+        }
     }
 }
 
