@@ -24,6 +24,8 @@ pub struct SharedHistory {
     inner: Arc<Mutex<Recorded>>,
     started_at: Instant,
     ring: Arc<RingTable>,
+    /// If N changes during this history, the lower of its values.
+    lower_replicas: Option<usize>,
 }
 
 /// The history and statistics recorded so far.
@@ -107,7 +109,7 @@ impl Recorded {
 impl SharedHistory {
     /// An empty history for a cluster with this ring.
     pub fn new(ring: Arc<RingTable>) -> SharedHistory {
-        SharedHistory { inner: Arc::default(), started_at: Instant::now(), ring }
+        SharedHistory { inner: Arc::default(), started_at: Instant::now(), ring, lower_replicas: None }
     }
 
     /// Starts a new history for the same cluster, carrying over the known dots and the value counter.
@@ -116,7 +118,18 @@ impl SharedHistory {
         let (dots, next_value) = (std::mem::take(&mut recorded.dots), recorded.next_value);
         let next = Recorded { dots, next_value, ..Recorded::default() };
         drop(recorded);
-        SharedHistory { inner: Arc::new(Mutex::new(next)), started_at: self.started_at, ring: self.ring.clone() }
+        SharedHistory {
+            inner: Arc::new(Mutex::new(next)),
+            started_at: self.started_at,
+            ring: self.ring.clone(),
+            lower_replicas: None,
+        }
+    }
+
+    /// A handle that counts quorums out of `lower`, for a history in which N changes from or to that value. A majority of more
+    /// owners is recorded as a majority of these.
+    pub fn with_lower_replicas(&self, lower: usize) -> SharedHistory {
+        SharedHistory { lower_replicas: Some(lower), ..self.clone() }
     }
 
     /// A handle to the same history, after the ring has changed.
@@ -153,8 +166,13 @@ impl SharedHistory {
         self.inner.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// The effective replication factor N.
+    /// The N out of which this history counts quorums.
     pub fn replicas(&self) -> usize {
+        self.lower_replicas.unwrap_or(self.ring_replicas())
+    }
+
+    /// The effective replication factor N of the ring.
+    pub fn ring_replicas(&self) -> usize {
         usize::from(self.ring.replicas).min(self.ring.members.len())
     }
 
@@ -250,6 +268,7 @@ impl SharedHistory {
     }
 
     fn on_read(&self, mut read: Read, reply: Reply) -> Option<ReadResult> {
+        let fallbacks = if let Reply::Found(found) = &reply { found.stood_in } else { 0 };
         let (live, signed, owners, is_agreed, dots) = match reply {
             Reply::Found(found) => {
                 let owners = found.answered.saturating_sub(found.stood_in);
@@ -266,6 +285,10 @@ impl SharedHistory {
             }
         };
         read.ended = self.now();
+        if self.lower_replicas.is_some() {
+            // The quorum may have been larger than recorded, and fallback nodes may have completed it.
+            read.r = read.r.saturating_sub(usize::from(fallbacks));
+        }
         read.r = read.r.min(usize::from(owners));
         read.shown = live.clone();
         let (key, partition) = (read.key, self.partition(read.key));

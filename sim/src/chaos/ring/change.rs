@@ -1,7 +1,7 @@
 //! The kinds of ring changes, and the faults injected while each one runs.
 
 use super::operator::{Operator, Outcome};
-use super::{FOUNDERS, PEERS};
+use super::{FOUNDERS, PEERS, REPLICAS, REPLICAS_RAISED};
 use crate::chaos::cluster::name;
 use crate::chaos::nemesis::faults::{Kind, Step};
 use crate::chaos::nemesis::injector::Injector;
@@ -35,17 +35,24 @@ pub enum Change {
     Race,
     /// A joiner dies midway, is removed, and later returns.
     DeadJoiner,
+    /// N rises from 3 to 4 or 5, sometimes after a cancelled attempt.
+    RaiseReplicas,
+    /// A raised N falls back to 3, sometimes after a cancelled attempt.
+    LowerReplicas,
 }
 
 impl Change {
     pub(super) fn name(self) -> &'static str {
-        ["join", "leave", "set", "remove", "cancel", "race", "dead-joiner"][self as usize]
+        ["join", "leave", "set", "remove", "cancel", "race", "dead-joiner", "raise-replicas", "lower-replicas"][self as usize]
     }
 
     pub(super) fn is_possible(self, injector: &Injector<'_>) -> bool {
+        let replicas = injector.shared_history.ring_replicas();
         match self {
             Change::Set => true,
-            Change::Leave | Change::Remove => injector.members().len() > injector.shared_history.replicas(),
+            Change::Leave | Change::Remove => injector.members().len() > replicas,
+            Change::RaiseReplicas => replicas == REPLICAS && injector.members().len() > replicas,
+            Change::LowerReplicas => replicas > REPLICAS,
             Change::Join | Change::Cancel | Change::Race | Change::DeadJoiner => injector.members().len() < injector.cluster.len(),
         }
     }
@@ -63,6 +70,7 @@ impl Change {
         let spares = (0..injector.cluster.len()).filter(|peer| !members.contains(peer)).collect();
         let mut run = Execution {
             operator: Operator::at(injector, members[0]),
+            replicas: injector.shared_history.ring_replicas(),
             injector,
             members,
             spares,
@@ -79,6 +87,8 @@ impl Change {
             Change::Cancel => run.cancel().await,
             Change::Race => run.race().await,
             Change::DeadJoiner => run.lose_joiner().await,
+            Change::RaiseReplicas => run.set_replicas(run.members.len().min(REPLICAS_RAISED)).await,
+            Change::LowerReplicas => run.set_replicas(REPLICAS).await,
         }?;
         run.check_members().await?;
         Ok(run.members)
@@ -92,6 +102,8 @@ struct Execution<'a, 'b> {
     operator: Operator,
     /// The members expected after the change. The first three are members before it too.
     members: Vec<usize>,
+    /// The N expected after the change.
+    replicas: usize,
     spares: Vec<usize>,
     leavers: Vec<usize>,
     extra_faults: &'a [Kind],
@@ -108,7 +120,7 @@ impl Execution<'_, '_> {
     }
 
     async fn leave(&mut self) -> Result<(), String> {
-        self.leavers = self.members.split_off(FOUNDERS.min(self.members.len() - 1));
+        self.leavers = self.members.split_off(FOUNDERS.max(self.replicas).min(self.members.len() - 1));
         let names: Vec<String> = self.leavers.iter().copied().map(name).collect();
         self.commit(format!("leave {}", names.join(" "))).await?;
         self.finish_under(FAULTS_WITH_WIPE).await.map(drop)
@@ -119,6 +131,23 @@ impl Execution<'_, '_> {
         self.commit(command).await?;
         let config = self.finish_under(FAULTS_WITH_WIPE).await?;
         if has_zone(&config, &zone) { Ok(()) } else { Err(format!("no member has moved to {zone}")) }
+    }
+
+    async fn set_replicas(&mut self, replicas: usize) -> Result<(), String> {
+        let command = format!("set --replicas {replicas}");
+        self.commit(command.clone()).await?;
+        if self.injector.rng.chance(0.3) {
+            let phase = *self.injector.rng.pick(&Phase::ALL[..=Phase::Copy as usize]);
+            self.wait_for_phase(phase, "cancel".to_string()).await?;
+            if self.operator.attempt("cancel").await? == Outcome::Committed {
+                self.check_members().await?;
+                self.commit(command).await?;
+            } else {
+                self.injector.count("cancels too late");
+            }
+        }
+        self.replicas = replicas;
+        self.finish_under(FAULTS_WITH_WIPE).await.map(drop)
     }
 
     async fn remove(&mut self) -> Result<(), String> {
@@ -267,11 +296,15 @@ impl Execution<'_, '_> {
         cluster.links().for_each(|link| cluster.link_faults().delay(link, LINK_DELAY));
     }
 
-    /// Checks that every member has the expected member list, and that every other peer stops or has never joined.
+    /// Checks that every member has the expected members and N, and that every other peer stops or has never joined.
     async fn check_members(&mut self) -> Result<(), String> {
         let expected: BTreeSet<String> = self.members.iter().copied().map(name).collect();
         for peer in &self.members {
             let config = Operator::at(self.injector, *peer).wait_for_end().await?;
+            let replicas = config.replicas.map_or(REPLICAS, usize::from);
+            if replicas != self.replicas {
+                return Err(format!("{} has N = {replicas} instead of {}", name(*peer), self.replicas));
+            }
             let found: BTreeSet<String> = config.members.into_iter().map(|member| member.name).collect();
             if found != expected {
                 return Err(format!("{} has the members {found:?} instead of {expected:?}", name(*peer)));

@@ -34,6 +34,10 @@ use tokio::time::Instant;
 const PEERS: usize = 7;
 /// Members at formation. With `PEERS`, this leaves room for one change of every kind.
 const FOUNDERS: usize = 4;
+/// N at formation. It never falls below this, so that a disk may always be lost.
+const REPLICAS: usize = 3;
+/// N rises to this, or to the number of members.
+const REPLICAS_RAISED: usize = 5;
 
 /// Configuration of a run.
 #[derive(Clone, Debug)]
@@ -96,6 +100,7 @@ async fn run_cluster<S: Scenario>(
     let has_s3 = S::HAS_FRONTENDS && capabilities::s3(program).await.is_ok();
     let config = ClusterConfig {
         peers: PEERS,
+        replicas: REPLICAS as u8,
         partitions: options.partitions,
         has_frontends: S::HAS_FRONTENDS,
         has_s3,

@@ -1,6 +1,6 @@
 //! The workload around a ring change, and the checks after it.
 
-use super::{Change, PEERS, Scenario, adopt_ring};
+use super::{Change, PEERS, REPLICAS, Scenario, adopt_ring};
 use crate::chaos::checker::Allowances;
 use crate::chaos::cluster::name;
 use crate::chaos::counter::{self, Count};
@@ -38,6 +38,9 @@ pub(super) struct Rounds {
 impl Scenario for Rounds {
     async fn run(&mut self, injector: &mut Injector<'_>, change: Change, summary: &mut Summary) -> Result<(), String> {
         injector.shared_history = injector.shared_history.next_history();
+        if matches!(change, Change::RaiseReplicas | Change::LowerReplicas) {
+            injector.shared_history = injector.shared_history.with_lower_replicas(REPLICAS);
+        }
         injector.shared_history.lock().is_ring_changing = true;
         injector.allowances = Allowances::default();
         self.workload.switch_history(&injector.shared_history);
