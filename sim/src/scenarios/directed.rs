@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 134] = [
+pub const DIRECTED: [Directed; 136] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -76,6 +76,8 @@ pub const DIRECTED: [Directed; 134] = [
     Directed { rule: Rule::AbortedScriptWrites, name: "a script is stopped", run: ordering::scripts_race },
     Directed { rule: Rule::ScriptGuardsTypes, name: "scripts race", run: ordering::scripts_race },
     Directed { rule: Rule::LockDigestUnread, name: "a stale owner has a slow clock", run: ordering::stale_owner_with_slow_clock },
+    Directed { rule: Rule::DelegationWithoutClock, name: "a stale delegate has a slow clock", run: ordering::slow_delegate },
+    Directed { rule: Rule::DelegateKeepsClock, name: "a delegate has a fast clock", run: ordering::fast_delegate },
     Directed { rule: Rule::UnconfirmedSnapshot, name: "blocks run at a stale owner", run: ordering::blocks_at_a_stale_owner },
     Directed { rule: Rule::LockFirstKeyOnly, name: "a block races on each of its keys", run: ordering::block_races_on_each_key },
     Directed {

@@ -5,6 +5,7 @@
 use super::directed::{SECOND, exchange_partition, start, wait};
 use super::redis::{block_writes, cut_off};
 use super::ring_changes::{begin_change, block, expect, finish, reshape};
+use super::sites;
 use super::transactions::{self, MOMENT, sever};
 use crate::oracle::Violation;
 use crate::oracle::redis::Outcome;
@@ -127,6 +128,39 @@ pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<V
         race(&mut world, PLAIN, &[(first, missed)]);
         race(&mut world, PLAIN, &[(stale, next)]);
         race(&mut world, PLAIN, &[(first, "GET $;PTTL $;GET %")]);
+    }
+    finish(world)
+}
+
+/// Starts three distant sites, in which the clock of the last owner is off by this many milliseconds.
+fn start_with_delegate(seed: u64, print_trace: bool, offset_ms: i64) -> (World, [usize; 3]) {
+    let mut world = start(sites::plan(seed, RedisPlan { is_healthy: true, ..RedisPlan::default() }), print_trace);
+    // The round trips must have been measured.
+    wait(&mut world, SECOND);
+    let owners @ [.., delegate] = owners(&world, PLAIN);
+    world.clocks_jumped = true;
+    world.nodes[delegate].clock.set_wall_offset(world.time, offset_ms);
+    (world, owners)
+}
+
+/// A peer without a replica writes through the owner of its site, which has missed the previous write.
+pub(super) fn slow_delegate(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, delegate]) = start_with_delegate(seed, print_trace, -5_000);
+    block_writes(&mut world, owners);
+    for (missed, next) in [("SET $ 1", "SET $ 2"), ("INCR %", "INCR %")] {
+        for (peer, command) in [(first, missed), (sites::neighbour(delegate), next), (first, "GET $;GET %")] {
+            race(&mut world, PLAIN, &[(peer, command)]);
+        }
+    }
+    finish(world)
+}
+
+/// The lock server misses such a write, and makes the next one.
+pub(super) fn fast_delegate(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, delegate]) = start_with_delegate(seed, print_trace, 5_000);
+    block_writes(&mut world, [delegate, second, first]);
+    for (peer, command) in [(sites::neighbour(delegate), "SET $ 1"), (first, "SET $ 2"), (second, "GET $")] {
+        race(&mut world, PLAIN, &[(peer, command)]);
     }
     finish(world)
 }

@@ -22,19 +22,23 @@ const MAJORITY: Quorums = Quorums { r: Quorum::Default, w: Quorum::Default };
 /// Longer than any of these runs (microseconds).
 const OUTAGE: u64 = 100 * SECOND;
 
+pub(super) fn plan(seed: u64, redis: RedisPlan) -> Plan {
+    let sites = Some(SitePlan { delays: [20_000, 30_000, 40_000], has_outages: false, is_calm: true, clients: 0 });
+    let mut plan = Plan { zones: 3, sites, redis: Some(redis), ..transactions::plan(seed, PEERS) };
+    plan.make_calm();
+    plan
+}
+
 /// Returns the owners of the keys.
 fn start_sites(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
-    let sites = Some(SitePlan { delays: [20_000, 30_000, 40_000], has_outages: false, is_calm: true, clients: 0 });
-    let mut plan = Plan { zones: 3, sites, redis: Some(RedisPlan::default()), ..transactions::plan(seed, PEERS) };
-    plan.make_calm();
-    let mut world = start(plan, print_trace);
+    let mut world = start(plan(seed, RedisPlan::default()), print_trace);
     world.faults_active = true;
     let owners = world.owners_of(world.partition_of(TAG.as_bytes())).try_into().expect("there are three owners");
     (world, owners)
 }
 
 /// The other peer of the same zone.
-fn neighbour(peer: usize) -> usize {
+pub(super) fn neighbour(peer: usize) -> usize {
     (peer + PEERS / 2) % PEERS
 }
 
