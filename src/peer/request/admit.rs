@@ -15,7 +15,7 @@ use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, STARTUP_LINKS_MS, TTL_MS_MAX,
 };
-use crate::message::{Failure, FailureKind, Get, List, Lsn, Reply, Request};
+use crate::message::{Failure, FailureKind, Get, List, Lsn, Quorum, Reply, Request};
 use crate::peer::Now;
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
