@@ -29,7 +29,8 @@ def test_an_outage_hints_and_a_ring_change_are_visible(page: Page, start_peer: C
 
     fourth.kill()
     expect(verdict).to_contain_text(re.compile("Degraded1 peer down.*peer-4 is down.*Next: restart it"))
-    expect(zones).to_contain_text(re.compile(r'with 1 peer down.*loss of "<i>a" or "<i>c".*majority lost in \d+ of 32 partitions'))
+    expect(zones).to_contain_text('with 1 peer down, the cluster does not survive the loss of "<i>a" or "<i>c"')
+    expect(zones).to_contain_text(re.compile(r"majority lost in \d+ of 32 partitions"))
     assert first.henge("status").startswith("Health: DEGRADED (1 peer down")
     expect(ring.locator(".peer.bad")).to_contain_text("peer-4 (down)")
     expect(ring.locator(".tracks .down")).to_have_count(1)
