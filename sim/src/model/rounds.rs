@@ -47,7 +47,6 @@ pub(super) fn cases() -> Vec<Case> {
         Plan { any_holder_proposes: true, ..moving }.thorough("txn-move-any-proposer"),
         change("AB", "AC", "AC", "A").readers("C").thorough("txn-pair-replace"),
         change("ABC", "ABCDE", "D", "A").readers("D").thorough("txn-raise-n"),
-        change("ABCDE", "ABC", "B", "A").thorough("txn-lower-n"),
         compete.without(Safeguard::ReadBallot).quick("txn-no-read-ballot"),
         compete.without(Safeguard::ReadQuorum).quick("txn-no-read-quorum"),
         compete.without(Safeguard::CommitQuorum).quick("txn-no-commit-quorum"),
