@@ -24,7 +24,15 @@ from contextlib import contextmanager
 from pathlib import Path
 from statistics import median, quantiles
 
-from peers import Cluster, Peer, build, from_environment, require, temporary_cluster, wait_until
+from peers import (
+    Cluster,
+    Peer,
+    build,
+    from_environment,
+    require,
+    temporary_cluster,
+    wait_until,
+)
 from redis_load import VALUE, Client, Sample
 
 ZONES = 3
