@@ -1,7 +1,7 @@
 //! The quorums of plain commands.
 //!
-//! With W of at least a majority, writes hold locks and read a majority, whatever R is. With a smaller W, the next holder's read could
-//! miss a write anyway. So writes take no lock, whose server may be far away, and they read with the listener's R.
+//! With W of at least a majority, writes hold locks and read a majority, whatever R is. With a smaller W, the next holder's read
+//! could miss a write anyway. So writes take no lock, whose server may be far away, and they read with the listener's R.
 
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};

@@ -45,8 +45,8 @@ pub(super) const DATABASE: &str = "ERR there is one database, 0: prefix your key
 pub(super) const BITS: &str = "ERR bit operations and LCS are not supported: GET the value and write it back with SET IFEQ, or \
      keep flags in a set (SADD)";
 /// Waiting for replicas.
-pub(super) const WAIT: &str = "ERR WAIT is not supported: each write has been acknowledged by a majority of its replicas, or by --resp-w of them, \
-     before the reply is sent";
+pub(super) const WAIT: &str =
+    "ERR WAIT is not supported: each write has been acknowledged by --resp-w replicas, by default a majority, before its reply";
 /// Server administration.
 pub(super) const SERVER: &str =
     "ERR not supported: every peer keeps its own log at all times. See `henge status` and docs/operations.md for how to run one";

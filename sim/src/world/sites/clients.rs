@@ -151,8 +151,8 @@ impl World {
     }
 }
 
-/// Stores the first addition as a string. Clients get the key only if all owners have it, since a SET may replace the increments that
-/// are concurrent with it.
+/// Stores the first addition as a string. Clients get the key only if all owners have it, since a SET may replace the increments
+/// that are concurrent with it.
 async fn set_base(task: Task, key: Rc<SharedKey>) {
     let (frontend, command) = (Frontend::new(task), format!("SET {} {}", key.name, Additions::amount(0)));
     if send_checked(&frontend, Quorums { w: Quorum::All, ..LOCAL }, command).await == OK && !frontend.has_written_hint() {
