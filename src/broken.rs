@@ -467,10 +467,10 @@ pub enum Rule {
     MinorityChangesExpiry = 135,
     /// The read inside an ordered write has the R of its connection.
     LockedReadOfOne = 136,
-    /// An unordered increment of a string is an ordinary amount, and so conflicts with it.
-    IncrementHidesBase = 137,
-    /// An unordered increment of a string does not take over its expiry.
-    IncrementOutlivesBase = 138,
+    /// The transaction of an increment runs although only the local site has the string.
+    IncrementMissesLocalString = 137,
+    /// DEL removes only the versions of its read, although too few owners have answered that.
+    DeleteTrustsSloppyRead = 138,
     // changes of N
     /// A placement is reused for a layout with the same members and another N.
     PlacementReused = 185,
@@ -706,8 +706,8 @@ impl Rule {
         ("minority_write_locked", "ops", Rule::MinorityWriteLocked),
         ("minority_changes_expiry", "ops", Rule::MinorityChangesExpiry),
         ("locked_read_of_one", "ops", Rule::LockedReadOfOne),
-        ("increment_hides_base", "ops", Rule::IncrementHidesBase),
-        ("increment_outlives_base", "ops", Rule::IncrementOutlivesBase),
+        ("increment_misses_local_string", "ops", Rule::IncrementMissesLocalString),
+        ("delete_trusts_sloppy_read", "ops", Rule::DeleteTrustsSloppyRead),
         ("placement_reused", "membership", Rule::PlacementReused),
         ("replicas_unswapped", "membership", Rule::ReplicasUnswapped),
         ("replicas_change_is_removal", "membership", Rule::ReplicasChangeIsRemoval),

@@ -270,7 +270,6 @@ pub(super) fn check_seen(view: View<'_>, signed: Option<&SignedContext>) -> Resu
 /// because no other peer or earlier generation can have reissued them under new dots (mutants `folds_others`, `folds_older`). No
 /// other amount is superseded, and replicas report no siblings.
 fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, signed: Option<&SignedContext>) -> Draft {
-    let path = if path.is_root() { offset_path(view).unwrap_or(path) } else { path };
     let at_path = || versions_at(view.entry, path);
     let (mut sum, mut superseded) = (amount, Dots::new());
     let (expired, active): (Vec<Version>, Vec<Version>) =
@@ -318,13 +317,6 @@ fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, 
         remaining,
         expiry_ms: None,
     }
-}
-
-/// The path of the key's offsets, if it has any. Further increments go there too, so that they share a TTL, and add to the string
-/// also at a replica that has missed the earlier ones.
-fn offset_path(view: View<'_>) -> Option<&Path> {
-    let mut offsets = view.entry.versions().iter().filter(|version| version.is_offset());
-    offsets.find(|offset| !view.entry.expiries().has_expired(offset, view.wall_ms)).map(|offset| &offset.path)
 }
 
 /// Rewrites all live versions with new dots and their original timestamps. Counters get a TTL version (`Kind::Term`) instead,

@@ -26,7 +26,6 @@ mod typed;
 mod varint;
 
 pub use compat::*;
-pub(crate) use counter::OFFSET_PATH;
 pub use counter::counter_add;
 pub(crate) use document::normalize as normalize_json;
 pub use document::{

@@ -47,17 +47,13 @@ async fn a_lone_peer_serves_plain_commands_and_loses_no_addition() {
             ("MSET a 1 b text", "+OK"),
             ("SET c 1 EXAT 4000000000", "+OK"),
             ("SET c 2 KEEPTTL", "+OK"),
-            ("INCR c", ":3"),
-            ("INCR c", ":4"),
             ("EXPIRETIME c", ":4000000000"),
             ("TYPE c", "+string"),
-            ("MGET a missing b c", "[1 nil text 4]"),
-            ("INCR b", "-ERR value is not an integer or out of range"),
-            ("INCRBY a 9223372036854775807", "-ERR increment or decrement would overflow"),
+            ("MGET a missing b c", "[1 nil text 2]"),
             ("DEL b c missing", ":2"),
             ("EXISTS a b c", ":1"),
-            ("INCR base", ":101"),
             ("INCR count", ":1"),
+            ("INCRBY count 9223372036854775807", "-ERR increment or decrement would overflow"),
             ("SADD set x gone", ":2"),
             ("SREM set gone", ":1"),
             ("HSET hash x 1 gone 1", ":2"),
@@ -73,18 +69,16 @@ async fn a_lone_peer_serves_plain_commands_and_loses_no_addition() {
     signal(&mut peers, &[0], Signal::STOP);
     signal(&mut peers, &[1], Signal::CONT);
     let mut other = Redis::connect(&peers.addresses[1]).await;
-    for command in ["INCRBY base 10", "INCRBY count 10", "SADD set y", "HSET hash y 2"] {
+    for command in ["INCRBY count 10", "SADD set y", "HSET hash y 2"] {
         let reply = other.call(command).await;
         assert!(reply.starts_with(':'), "{command}: {reply}");
     }
     signal(&mut peers, &[0, 2], Signal::CONT);
     for address in &peers.addresses {
-        for (command, expected) in [("MGET base count", "[111 11]"), ("SMEMBERS set", "[x y]"), ("HVALS hash", "[1 2]")] {
+        for (command, expected) in [("MGET base count", "[100 11]"), ("SMEMBERS set", "[x y]"), ("HVALS hash", "[1 2]")] {
             await_reply(address, command, expected).await;
         }
     }
-    let response = peers.http(2, "GET /kv/base", "", "").await;
-    assert!(response.contains(" 200 ") && response.contains("111"), "{response}");
     assert_eq!(peers.unordered(0..3).await, 0, "no command has asked for a lock");
 }
 
@@ -98,16 +92,17 @@ async fn other_commands_still_need_a_majority() {
     await_reply(&peers.addresses[0], "GET n", "70").await;
     assert_replies(&mut redis, &[("INCR n", ":71"), ("INCR id:n", ":1"), ("GET id:n", "1")]).await;
 
+    await_reply(&peers.addresses[0], "GET n", "71").await;
     for peer in &mut peers.cluster.peers[1..] {
         peer.kill().await;
     }
     peers.cluster.linked().await;
-    let scripts = ["EXPIRE n 5000", "PERSIST n", "SET lock 1 NX", "HINCRBY h f 1", "MULTI; GET n; EXEC", "WATCH n"];
+    let scripts = ["INCR n", "EXPIRE n 5000", "PERSIST n", "SET lock 1 NX", "HINCRBY h f 1", "MULTI; GET n; EXEC", "WATCH n"];
     assert_unavailable(&mut redis, &scripts).await;
     assert_unavailable(&mut redis, &["GET id:n", "MGET n id:n", "SET id:n 1", "INCR id:n", "DEL id:n", "SADD id:s x"]).await;
     let reply = redis.call_args(&["EVAL", "return redis.call('GET', KEYS[1])", "1", "n"]).await;
     assert!(reply.starts_with("-UNAVAILABLE "), "{reply}");
-    assert_replies(&mut redis, &[("INCR n", ":72")]).await;
+    assert_replies(&mut redis, &[("GET n", "71"), ("INCR count", ":1")]).await;
 }
 
 #[tokio::test]

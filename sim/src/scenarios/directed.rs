@@ -111,12 +111,12 @@ pub const DIRECTED: [Directed; 136] = [
         name: "an owner notices a cut first",
         run: sites::owner_notices_the_cut_first,
     },
-    Directed { rule: Rule::IncrementHidesBase, name: "both sides add to a string", run: sites::both_sides_add_to_a_string },
     Directed {
-        rule: Rule::IncrementOutlivesBase,
-        name: "an incremented string expires",
-        run: sites::string_expires_with_its_increments,
+        rule: Rule::IncrementMissesLocalString,
+        name: "only one site has a string",
+        run: sites::increment_of_a_local_string,
     },
+    Directed { rule: Rule::DeleteTrustsSloppyRead, name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner },
     Directed {
         rule: Rule::MinorityChangesExpiry,
         name: "a cut-off site has missed an expiry",

@@ -75,6 +75,24 @@ pub(super) fn watch_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violat
     finish(world)
 }
 
+/// The client's peer has missed a write and lost its links to the other owners, so a fallback node completes the read of a DEL.
+pub(super) fn delete_at_a_cut_off_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, stale]) = start_owners(seed, print_trace);
+    let run = |world: &mut World, peer: usize, command: &'static str| {
+        world.run_task(peer, async move |task| Connection::new(&Frontend::new(task)).send(command.replace('$', &key("text"))).await)
+    };
+    run(&mut world, first, "SET $ 1");
+    wait(&mut world, SECOND);
+    block_writes(&mut world, owners);
+    run(&mut world, first, "SET $ 2");
+    block_applies(&mut world, |_, _, _| false);
+    cut_off(&mut world, owners);
+    wait(&mut world, SECOND);
+    let reply = run(&mut world, stale, "DEL $");
+    expect(&mut world, "s", matches!(reply, Some(Response::Error(_))), &format!("a DEL that missed a SET got {reply:?}"));
+    world.violations
+}
+
 /// Another client runs `add` before the read under a WATCH, and `remove` after it.
 fn undo_after_read(world: &mut World, peer: usize, key: &str, [add, read, remove]: [String; 3]) {
     begin_watch(world, peer, key.into(), read);

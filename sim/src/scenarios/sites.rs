@@ -3,7 +3,7 @@
 use super::directed::{SECOND, start, wait};
 use super::redis::block_writes;
 use super::ring_changes::{expect, finish};
-use super::transactions;
+use super::transactions::{self, block_applies};
 use crate::oracle::Violation;
 use crate::oracle::redis::OK;
 use crate::plan::Plan;
@@ -61,17 +61,11 @@ fn lose_zone_of(world: &mut World, peer: usize, loss: Loss) {
     world.lose_zone(world.plan.zone_of(peer), loss, OUTAGE, SimRng::new(world.plan.seed, 0));
 }
 
-fn heal(world: &mut World) {
-    world.network.heal();
-    world.wait_until("the zones are linked again", World::is_fully_connected);
-    world.poll_until(OUTAGE, "c", "replicas converge", World::roots_are_equal);
-}
-
 /// Every peer takes reads, writes and scans.
 pub(super) fn commands_stay_in_their_site(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, _) = start_sites(seed, print_trace);
     for peer in 0..PEERS {
-        run(&mut world, peer, LOCAL, "SET #a 1; INCR #a; MGET #a #b; SADD #s 1; SREM #s 1; HSET #h 1 x; HDEL #h 1; DEL #a; SCAN 0");
+        run(&mut world, peer, LOCAL, "SET #a 1; INCR #n; MGET #a #b; SADD #s 1; SREM #s 1; HSET #h 1 x; HDEL #h 1; DEL #a; SCAN 0");
     }
     finish(world)
 }
@@ -93,27 +87,13 @@ pub(super) fn owner_notices_the_cut_first(seed: u64, print_trace: bool) -> Vec<V
     finish(world)
 }
 
-/// Both sides of a cut add to a string from before it, and one of them also with a transaction.
-pub(super) fn both_sides_add_to_a_string(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [first, second, third]) = start_sites(seed, print_trace);
-    expect_reply(&mut world, first, Quorums { w: Quorum::All, ..LOCAL }, "SET #n 1000", OK);
-    lose_zone_of(&mut world, third, Loss::Cut);
-    run(&mut world, third, LOCAL, "INCR #n; INCR #n");
-    wait(&mut world, SECOND);
-    run(&mut world, first, MAJORITY, "INCRBY #n 100");
-    run(&mut world, neighbour(second), LOCAL, "INCRBY #n 10");
-    run(&mut world, first, MAJORITY, "INCRBY #n 100");
-    heal(&mut world);
-    expect_reply(&mut world, third, LOCAL, "GET #n", Response::Bulk("1212".into()));
-    finish(world)
-}
-
-pub(super) fn string_expires_with_its_increments(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [peer, ..]) = start_sites(seed, print_trace);
-    expect_reply(&mut world, peer, LOCAL, "SET #n 5 EX 2; INCR #n; INCR #n", Response::Integer(7));
-    wait(&mut world, 3 * SECOND);
-    expect_reply(&mut world, peer, LOCAL, "GET #n", Response::Null);
-    expect_reply(&mut world, peer, LOCAL, "INCR #n", Response::Integer(1));
+/// A string has yet to leave its site when it is incremented, which takes a transaction.
+pub(super) fn increment_of_a_local_string(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [.., third]) = start_sites(seed, print_trace);
+    block_applies(&mut world, move |from, _, _| from == third);
+    expect_reply(&mut world, neighbour(third), LOCAL, "SET #n 100", OK);
+    block_applies(&mut world, |_, _, _| false);
+    expect_reply(&mut world, neighbour(third), LOCAL, "INCR #n", Response::Integer(101));
     finish(world)
 }
 

@@ -3,20 +3,19 @@
 //! A missing key becomes a counter. Each increment is a separate version, so none is lost across peers or network partitions. The
 //! response is a majority read plus this increment, both under the key's lock.
 //!
-//! A number that was written as a string stays a string, and each increment is a transaction. A listener that writes without locks
-//! cannot wait for one. It writes offsets instead, which merge like other increments.
+//! A number that was written as a string stays a string, and each increment is a transaction.
 
 use super::backend::RedisBackend;
 use super::database::{Database, Mode};
-use super::expiry::kept_expiry;
 use super::hashes::is_hash;
+use super::quorums::Quorums;
 use super::response::{CommandResult, Response, wrong_type};
 use super::strings::parse_integer;
 use super::update::Update;
 use crate::broken::mutant;
-use crate::message::{Condition, Found, KeyOperation, Mutation, Value};
+use crate::message::{Condition, KeyOperation, Mutation, Value};
 use crate::ops::{Change, unexpected_reply};
-use crate::vclock::{OFFSET_PATH, counter_add};
+use crate::vclock::counter_add;
 use bytes::Bytes;
 
 /// `INCR key`.
@@ -43,9 +42,6 @@ pub(super) async fn decrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
 /// The write of an [`Update::Add`]. Returns the number before it.
 pub(super) async fn add_to_key(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
     // Neither the value nor the other path may enlarge the future, of which thousands are in flight.
-    if matches!(db.mode, Mode::Unordered) {
-        return Box::pin(add_unordered(db, key, amount)).await;
-    }
     let before = match db.get(key).await?.map(|found| found.value) {
         Some(Some(value)) if is_hash(&value) => return Err(wrong_type()),
         Some(Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_))) => None,
@@ -57,34 +53,13 @@ pub(super) async fn add_to_key(db: &Database<impl RedisBackend>, key: &Bytes, am
     }
 }
 
-async fn add_unordered(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
-    let found = db.get(key).await?;
-    match found.as_ref().and_then(|found| Some((found, found.value.as_ref()?))) {
-        Some((_, value)) if is_hash(value) => Err(wrong_type()),
-        Some((found, Value::Bytes(digits))) => add_to_base(db, key, found, parse_integer(digits)?, amount).await,
-        Some((_, Value::Typed(_) | Value::Json(_))) => add_to_string(db, key, amount).await,
-        _ => add_to_counter(db, key, sum(found.map(|found| found.value))?, amount).await,
-    }
-}
-
-/// Adds to the string `found`, whose number is `base`. Later increments see a counter, and their coordinators store them likewise.
-async fn add_to_base(
-    db: &Database<impl RedisBackend>,
-    key: &Bytes,
-    found: &Found,
-    base: i64,
-    amount: i64,
-) -> Result<i128, Response> {
-    base.checked_add(amount).ok_or_else(overflow)?;
-    let mut expiry = kept_expiry(Some(found))?;
-    mutant!(IncrementOutlivesBase, expiry = crate::message::Expiry::Never);
-    let mut path = OFFSET_PATH;
-    mutant!(IncrementHidesBase, path = "");
-    db.write_until(key, Change::Increment { path: path.into(), amount }, expiry).await?;
-    Ok(base.into())
-}
-
 async fn add_to_string(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
+    let mut may_be_local = matches!(db.mode, Mode::Unordered);
+    mutant!(IncrementMissesLocalString, may_be_local = false);
+    if may_be_local {
+        // The transaction reads any majority. A majority read from here first repairs those that lack this site's string.
+        db.unordered(Quorums::default()).get(key).await?;
+    }
     // If the string is gone by now, other clients may be incrementing a counter. A new string would conflict with it.
     let conditions = vec![Condition::Present, Condition::NotACounter, Condition::NotASet];
     let operation = KeyOperation { conditions, ..KeyOperation::new(key.clone()) };

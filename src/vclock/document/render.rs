@@ -69,7 +69,6 @@ pub(crate) enum ExpiryOf {
 ///   from its JSON and listed separately. An empty object does not conflict with a non-empty one.
 /// * Counter increments at a path render as their exact sum; any that is not eight bytes long counts as 0. A counter TTL hides the
 ///   increments that it expires and is not shown itself.
-/// * At the root, a counter that a Redis listener has started from a string of digits includes that number.
 /// * Set elements are children of the set's path. In JSON they render as an array of distinct strings, in hex if not UTF-8.
 /// * Bytes at the root render as `Value::Bytes`, or `Value::Typed` with a content type. Clients cannot write bytes elsewhere; there
 ///   they would render as a string, in hex if not UTF-8. A typed value with a malformed content type renders entirely as bytes.
@@ -164,7 +163,6 @@ fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Vec<Candidate<'a>> 
         let shape = match version.kind {
             Kind::Element if !below.is_empty() && is_child => Shape::Set,
             Kind::EmptyMap => Shape::Map,
-            Kind::Amount if depth == 0 && version.is_offset() => Shape::Counter,
             _ if !below.is_empty() => Shape::Map,
             Kind::Amount => Shape::Counter,
             Kind::Bytes | Kind::Scalar | Kind::Array | Kind::Element | Kind::Term | Kind::Typed => Shape::Leaf,
@@ -201,13 +199,7 @@ impl Renderer {
             self.expiry_ms = leaf.expiry_ms;
             return Some(Value::Json(leaf.value.clone()));
         }
-        let candidates = candidates(versions, depth);
-        if depth == 0
-            && let Some(sum) = self.sum_with_base(&candidates, last_writer_wins)
-        {
-            return Some(sum);
-        }
-        let Some(candidate) = self.resolve(candidates, depth, last_writer_wins) else {
+        let Some(candidate) = self.resolve(candidates(versions, depth), depth, last_writer_wins) else {
             self.expiry_ms = self.expiry_of(versions, self.expiry);
             return None;
         };
@@ -215,18 +207,6 @@ impl Renderer {
         let expiry = if candidate.shape == Shape::Leaf { ExpiryOf::WholeValue } else { self.expiry };
         self.expiry_ms = self.expiry_of(&candidate.versions, expiry);
         Some(self.value(&candidate, depth, last_writer_wins))
-    }
-
-    /// The sum of a key's counter and its string, if the counter has offsets and the string is an integer.
-    fn sum_with_base(&mut self, candidates: &[Candidate<'_>], last_writer_wins: bool) -> Option<Value> {
-        let counter = candidates.iter().find(|candidate| candidate.versions.last().is_some_and(|last| last.is_offset()))?;
-        let others = || candidates.iter().filter(|other| other.shape != Shape::Counter);
-        let string = others().max_by_key(|other| other.newest()).filter(|_| last_writer_wins || candidates.len() == 2)?;
-        let base = string.versions[0].base().filter(|_| string.shape == Shape::Leaf)?;
-        let hidden = others().map(|other| other.versions.len()).sum::<usize>() - string.versions.len();
-        self.hidden = u32::try_from(hidden).unwrap_or(u32::MAX);
-        self.expiry_ms = self.expiry_of(&[&string.versions[..], &counter.versions[..]].concat(), self.expiry);
-        Some(Value::Counter((i128::from(base) + sum(&counter.versions)).to_string().into()))
     }
 
     /// Unix milliseconds; 0 for never.

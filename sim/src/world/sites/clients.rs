@@ -3,15 +3,12 @@
 use super::{LOCAL, send_checked};
 use crate::oracle::Violation;
 use crate::oracle::redis::additions::Additions;
-use crate::oracle::redis::{OK, Outcome};
 use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
 use crate::workload::redis::expiry::KeyType;
 use crate::world::redis::Frontend;
-use crate::world::tasks::Task;
 use crate::world::{Event, World};
-use henge::message::Quorum;
-use henge::unstable::redis::{Quorums, Response};
+use henge::unstable::redis::Quorums;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -28,7 +25,7 @@ const PLAIN: [&str; 22] = [
     "SET #text 2 EX 100000",
     "SET #text 3 KEEPTTL",
     "MSET #text 4 #other 5",
-    "INCR #text",
+    "INCR #count",
     "GET #text",
     "MGET #text #other",
     "STRLEN #text",
@@ -48,28 +45,13 @@ const PLAIN: [&str; 22] = [
     "SCAN 0 MATCH sites* TYPE set",
 ];
 /// Commands that need a majority on any listener.
-const ATOMIC: [&str; 3] = ["SET #lock 1 NX", "GETDEL #lock", "EXPIRE #other 100000"];
+const ATOMIC: [&str; 4] = ["INCR #text", "SET #lock 1 NX", "GETDEL #lock", "EXPIRE #other 100000"];
 
-/// What a shared key is made by.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Origin {
-    /// Its first addition, which may happen at several sites at once.
-    Addition(KeyType),
-    /// A SET that all owners have acknowledged.
-    String,
-}
-
-/// A key to which all clients add.
+/// A key to which all clients add. Several sites may create it at once.
 pub(super) struct SharedKey {
     name: String,
-    origin: Origin,
+    key_type: KeyType,
     additions: RefCell<Additions>,
-}
-
-impl Origin {
-    fn key_type(self) -> KeyType {
-        if let Origin::Addition(key_type) = self { key_type } else { KeyType::String }
-    }
 }
 
 impl World {
@@ -107,13 +89,10 @@ impl World {
             let command = command.replace('#', &format!("{{site{}}}", rng.below(TAGS)));
             return self.spawn_then(node, async move |task| _ = send_checked(&Frontend::new(task), quorums, command).await, on_end);
         }
-        let origin = if rng.chance(0.3) { Origin::String } else { Origin::Addition(*rng.pick(&KeyType::ALL)) };
-        let open = self.sites.keys.iter().find(|key| key.origin == origin && !key.additions.borrow().is_full()).cloned();
-        let key = open.unwrap_or_else(|| self.name_site_key(origin));
+        let key_type = *rng.pick(&KeyType::ALL);
+        let open = self.sites.keys.iter().find(|key| key.key_type == key_type && !key.additions.borrow().is_full()).cloned();
+        let key = open.unwrap_or_else(|| self.name_site_key(key_type));
         let number = key.additions.borrow_mut().begin();
-        if origin == Origin::String && number == 0 {
-            return self.spawn_then(node, async move |task| set_base(task, key).await, on_end);
-        }
         let add = async move |task| {
             let command = key.additions.borrow().command(&key.name, number);
             let response = send_checked(&Frontend::new(task), quorums, command).await;
@@ -122,13 +101,11 @@ impl World {
         self.spawn_then(node, add, on_end);
     }
 
-    fn name_site_key(&mut self, origin: Origin) -> Rc<SharedKey> {
+    fn name_site_key(&mut self, key_type: KeyType) -> Rc<SharedKey> {
         self.sites.names += 1;
-        let additions = RefCell::new(Additions::new(origin.key_type()));
-        let key = Rc::new(SharedKey { name: format!("sites{}", self.sites.names), origin, additions });
-        if origin != Origin::String {
-            self.sites.keys.push(key.clone());
-        }
+        let additions = RefCell::new(Additions::new(key_type));
+        let key = Rc::new(SharedKey { name: format!("sites{}", self.sites.names), key_type, additions });
+        self.sites.keys.push(key.clone());
         key
     }
 
@@ -141,22 +118,12 @@ impl World {
         // A write with W = 1 may have had no other copy.
         let may_be_lost = self.disks_lost > 0 || self.plan.ring.as_ref().is_some_and(|ring| ring.loses_members());
         for key in self.sites.keys.clone() {
-            if let Some(response) = self.read_converged(&key.name, key.origin.key_type())
+            if let Some(response) = self.read_converged(&key.name, key.key_type)
                 && !may_be_lost
                 && let Err(what) = key.additions.borrow().check(&response, false)
             {
-                self.violations.push(Violation::new("z", format!("{} of {:?}: {what}", key.name, key.origin)));
+                self.violations.push(Violation::new("z", format!("{} of {:?}: {what}", key.name, key.key_type)));
             }
         }
-    }
-}
-
-/// Stores the first addition as a string. Clients get the key only if all owners have it, since a SET may replace the increments
-/// that are concurrent with it.
-async fn set_base(task: Task, key: Rc<SharedKey>) {
-    let (frontend, command) = (Frontend::new(task), format!("SET {} {}", key.name, Additions::amount(0)));
-    if send_checked(&frontend, Quorums { w: Quorum::All, ..LOCAL }, command).await == OK && !frontend.has_written_hint() {
-        key.additions.borrow_mut().end(0, Outcome::Replied(Response::Integer(1)));
-        frontend.task.effect(move |world| world.sites.keys.push(key));
     }
 }

@@ -202,31 +202,3 @@ fn concurrent_updates_conflict_only_on_overlapping_paths() {
     let conflict = ("a".to_owned(), vec!["7".to_owned(), r#"{"x":10}"#.to_owned()]);
     assert_eq!(overlapping.value_and_conflicts(""), (Some(r#"{"b":3}"#.into()), vec![conflict]));
 }
-
-#[test]
-fn only_offsets_add_to_a_string() {
-    use crate::vclock::{Dot, Kind, Leaf, OFFSET_PATH, Timestamp};
-    let string = |text: &'static str| Leaf { path: Path::ROOT, kind: Kind::Bytes, value: text.into() };
-    let amount =
-        |path, by: i64| Leaf { path: Path::parse(path).unwrap(), kind: Kind::Amount, value: by.to_le_bytes().to_vec().into() };
-    let offset = |by| amount(OFFSET_PATH, by);
-    let (counter, bytes) =
-        (|sum: &'static str| Some(Value::Counter(sum.into())), |text: &'static str| Some(Value::Bytes(text.into())));
-    // The leaves are concurrent, and the oldest is first. A value that hides others is a conflict without last-writer-wins.
-    for (leaves, value, hidden) in [
-        (vec![string("10"), offset(1), offset(2)], counter("13"), 0),
-        (vec![offset(1), amount("", 2), string("10"), string("10")], counter("13"), 0),
-        (vec![string("12345678"), offset(1)], counter("12345679"), 0),
-        (vec![string("10"), string("20"), offset(1)], counter("21"), 1),
-        (vec![offset(1), amount("", 2)], counter("3"), 0),
-        (vec![amount("", 2), string("10")], bytes("10"), 1),
-        (vec![offset(1), string("010")], bytes("010"), 1),
-        (vec![string("text"), offset(1)], counter("1"), 1),
-    ] {
-        let version = |(n, leaf): (u64, Leaf)| leaf.into_version(Dot { actor: Actor(n), counter: 1 }, Timestamp(n), 0);
-        let entry = Entry::new(Vec::from_iter((1..).zip(leaves).map(version)), DotSet::new());
-        let [strict, resolved] = [false, true].map(|lww| render(&entry, &Path::ROOT, 0, lww).unwrap());
-        assert_eq!((&resolved.value, resolved.hidden), (&value, hidden), "{entry:?}");
-        assert_eq!(strict.value, value.filter(|_| hidden == 0), "{entry:?}");
-    }
-}
