@@ -18,6 +18,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -109,6 +110,8 @@ def majority(program: Path, arguments: argparse.Namespace) -> bool:
             worst = max(quantiles(peer, n=10)[-1] for peer in by_peer)
             trips = int(worst // (2 * arguments.delay))
             figures = f"median {median(times):.0f} ms, p90 {worst:.0f} ms at the slowest peer"
+            shares = sorted(Counter(int(ms // (2 * arguments.delay)) for ms in times).items())
+            figures += " (" + ", ".join(f"{count / len(times):.0%} in {trips}" for trips, count in shares) + ")"
             results.append(judge(trips <= target, f"{command}: {figures}: {trips} round trips; the target is {target}"))
     return all(results)
 
@@ -191,7 +194,7 @@ def repair(program: Path, arguments: argparse.Namespace) -> bool:
         records = near.cluster.directory / "records.jsonl"
         records.write_text("".join(json.dumps({"key": f"key:{key}", "value": VALUE}) + "\n" for key in range(arguments.keys)))
         for each in (distant, near):
-            each.cluster.run("load", str(records), "--concurrency", "1024")
+            each.cluster.run("load", str(records))
         rates = [[rebuild(each.cluster, each.cluster.members[run]) for each in (distant, near)] for run in range(3)]
     return compare_rates("repair", "keys/s", *zip(*rates, strict=True))
 

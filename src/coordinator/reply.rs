@@ -24,9 +24,15 @@ pub fn found_or_missing(
     render_reply((&merged.entry, replicas), key, Target::Path(path, signing_keys), wall_ms, lww)
 }
 
-/// The response to a read of a [sample](crate::vclock::Selection::sample_path).
-pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool) -> Reply {
-    render_reply((&merged.entry, [merged.answered, merged.agreed, merged.stood_in]), key, Target::Sample, wall_ms, lww)
+/// The response to a read of a [sample](crate::vclock::Selection::sample_path). Pass signing keys only for a whole entry.
+pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool, signing_keys: Option<SigningKeys>) -> Reply {
+    render_reply(
+        (&merged.entry, [merged.answered, merged.agreed, merged.stood_in]),
+        key,
+        Target::Sample(signing_keys),
+        wall_ms,
+        lww,
+    )
 }
 
 /// The subject of a read.
@@ -34,8 +40,8 @@ pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool)
 pub(super) enum Target<'a> {
     /// A path, with a context if there are keys to sign it.
     Path(&'a Path, Option<SigningKeys>),
-    /// A sample. It has no context, which would let a write supersede the members that it omits.
-    Sample,
+    /// A sample. One that omits members must have no context, which would let a write supersede them.
+    Sample(Option<SigningKeys>),
 }
 
 /// Like [`found_or_missing`], for an entry and the replica counts of [`Found`].
@@ -49,7 +55,7 @@ pub(super) fn render_reply(
 ) -> Reply {
     let (path, signing_keys, expiry) = match target {
         Target::Path(path, signing_keys) => (path, signing_keys, ExpiryOf::FirstPart),
-        Target::Sample => (&Path::ROOT, None, ExpiryOf::WholeValue),
+        Target::Sample(signing_keys) => (&Path::ROOT, signing_keys, ExpiryOf::WholeValue),
     };
     let rendered = render_with(entry, path, wall_ms, lww, expiry);
     let context = signing_keys.map(|signing_keys| {

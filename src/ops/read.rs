@@ -34,7 +34,7 @@ pub(crate) enum Part {
     /// The subtree at a dotted path; the whole value if that is empty.
     Path(String),
     /// The whole value, except that it may omit what is not at or below these paths. It has the key's type, and the time at which
-    /// all of the key has expired. It has no context.
+    /// all of the key has expired. It has a context only if nothing is omitted.
     Sample(Vec<Path>),
     /// A sample with a page of members and a [cardinality](Found::cardinality), or else the whole value. Only for plain reads.
     Cardinality(PageRequest),

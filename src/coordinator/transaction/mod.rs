@@ -194,7 +194,7 @@ impl<'a> Evaluator<'a> {
             Some(sample) => Current::sampled(entry, sample, wall_ms),
             None => Current::at(entry, &path, wall_ms),
         };
-        let target = if sample.is_some() { Target::Sample } else { Target::Path(&path, Some(self.env.signing_keys)) };
+        let target = if sample.is_some() { Target::Sample(None) } else { Target::Path(&path, Some(self.env.signing_keys)) };
         // Each operation renders the whole key, so its versions count against the round like a result.
         changes.reserve(entry.versions().len() * DOT_BYTES)?;
         let searched = |version: &Version| match version.kind {

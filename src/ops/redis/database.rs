@@ -161,6 +161,22 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
+    /// Like [`Database::peek`] for a summary. Under a lock it asks for a context, which all but large collections then have.
+    pub(super) async fn peek_before_delete(&self, key: &Bytes) -> Result<Option<Found>, Failure> {
+        if !matches!(self.mode, Mode::Locked(_)) {
+            return self.peek(key, Part::SUMMARY).await;
+        }
+        let mut read = Read { part: Part::SUMMARY, wants_context: true, ..read_of(key) };
+        read.set_quorum(self.quorums.r);
+        Ok(read.send(self).await?.into_found())
+    }
+
+    /// Deletes the versions of a context. Requires: the mode is not [`Mode::Staged`].
+    pub(super) async fn delete_seen(&self, key: &Bytes, context: Bytes) -> Result<Written, Failure> {
+        let options = WriteOptions { context, w: self.quorums.w, ..WriteOptions::default() };
+        Written::of(self.call(Write { key: key.clone(), change: Change::DELETE_KEY, options }.into_request()).await)
+    }
+
     /// Like [`Database::peek`], but from one replica, which may be stale.
     pub(super) async fn peek_one_replica(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Failure> {
         match &self.mode {

@@ -7,9 +7,9 @@ use super::hashes::is_hash;
 use super::response::{CommandResult, Response};
 use super::strings::Failures;
 use super::update::Update;
+use crate::broken::mutant;
 use crate::concurrent::for_each_concurrent;
-use crate::limits::KEY_BYTES_MAX;
-use crate::limits::RESP_CONCURRENT_KEYS;
+use crate::limits::{CONTEXT_BYTES_MAX, KEY_BYTES_MAX, RESP_CONCURRENT_KEYS};
 use crate::message::{Expiry, FailureKind, Found, Value};
 use crate::ops::{Change, Part};
 use crate::vclock::PageRequest;
@@ -47,7 +47,10 @@ pub(super) async fn remove(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
 /// The write of an [`Update::Delete`].
 pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<bool, Response> {
     // Read first, because the receipt also lists expired versions that are not yet reclaimed.
-    let was_missing = match db.peek(key, Part::SUMMARY).await {
+    let was_missing = match db.peek_before_delete(key).await {
+        Ok(Some(found)) if has_all_versions(&found) => {
+            return Ok(!db.delete_seen(key, found.context).await?.into_receipt()?.covered.is_empty());
+        }
         // A key can be too large for a majority read, and must then be deleted all the same.
         Err(failure) if failure.kind == FailureKind::Unavailable => {
             Box::pin(db.peek_one_replica(key, Part::SUMMARY)).await.ok().flatten().ok_or(failure)?;
@@ -56,6 +59,14 @@ pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
         read => matches!(read, Ok(None)),
     };
     Ok(!db.write(key, Change::DELETE_KEY, Expiry::Never).await?.into_receipt()?.covered.is_empty() && !was_missing)
+}
+
+/// True if a delete can take the versions from this read, and save the round trip in which it would collect them. A counter needs
+/// that round, which also keeps its coordinator from compacting the amounts.
+fn has_all_versions(found: &Found) -> bool {
+    let mut is_current = found.require_owners().is_ok();
+    mutant!(DeleteTrustsSloppyRead, is_current = true);
+    is_current && (1..=CONTEXT_BYTES_MAX).contains(&found.context.len()) && !matches!(found.value, Some(Value::Counter(_)))
 }
 
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.

@@ -46,7 +46,7 @@ impl Requests {
 pub(super) fn reply_with_cardinality(cx: &mut Cx<'_>, params: &ReadParams, local: LocalCardinality, answered: u8) {
     let LocalCardinality { cardinality, sample: LocalRead { entry, .. }, after } = local;
     let merged = Merged { entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-    let mut reply = sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins);
+    let mut reply = sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins, None);
     if let Reply::Found(found) = &mut reply {
         found.add_cardinality(cardinality);
     }

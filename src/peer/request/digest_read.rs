@@ -351,9 +351,13 @@ pub(super) fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &
     let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
     let signing_keys = params.wants_context.then(|| cx.cluster.signing_keys());
     let reply = match params.mode {
-        ReadMode::Sample(_) | ReadMode::Cardinality { .. } => {
-            sample_reply(&merged, &params.key, cx.now.wall_ms, params.last_writer_wins)
-        }
+        ReadMode::Sample(_) | ReadMode::Cardinality { .. } => sample_reply(
+            &merged,
+            &params.key,
+            cx.now.wall_ms,
+            params.last_writer_wins,
+            signing_keys.filter(|_| selection.is_none()),
+        ),
         ReadMode::Value => {
             found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys)
         }

@@ -174,7 +174,9 @@ impl Requests {
                 let lww = options.last_writer_wins;
                 let signing_keys = operation.wants_context.then(|| cx.cluster.signing_keys());
                 let reply = match options.mode {
-                    ReadMode::Sample(_) | ReadMode::Cardinality { .. } => sample_reply(merged, read.key(), cx.now.wall_ms, lww),
+                    ReadMode::Sample(_) | ReadMode::Cardinality { .. } => {
+                        sample_reply(merged, read.key(), cx.now.wall_ms, lww, signing_keys.filter(|_| options.partial.is_none()))
+                    }
                     ReadMode::Value => found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys),
                     ReadMode::Snapshot { bytes_max } => {
                         snapshot_reply(merged, cx.now.wall_ms, bytes_max).reporting_clients(cx.stats.has_clients(cx.now))
