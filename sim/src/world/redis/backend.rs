@@ -75,11 +75,6 @@ impl Frontend {
         Frontend { task, fallbacks: Rc::default(), stall: 0 }
     }
 
-    /// True if a fallback node has counted towards one of its writes.
-    pub fn has_written_hint(&self) -> bool {
-        self.fallbacks.in_write.get()
-    }
-
     /// Notes the part of fallback nodes in the reply to a request that writes `key`, or reads.
     fn observe(&self, key: Option<Bytes>, reply: Reply) -> Reply {
         match &reply {
