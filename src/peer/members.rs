@@ -124,7 +124,9 @@ impl Peer {
     }
 
     pub(super) fn on_heartbeat(&mut self, now: Now, from: MemberId, heartbeat: Heartbeat, outbox: &mut Vec<Effect>) {
-        if self.env.cluster.on_heartbeat(from, heartbeat, now.monotonic_ms) {
+        let has_changed = self.env.cluster.on_heartbeat(from, heartbeat, now.monotonic_ms);
+        self.env.latency.set_round_trip(from, self.env.cluster.round_trip_ms(from).unwrap_or(0));
+        if has_changed {
             self.avoid_impaired_members(now, outbox);
         }
     }

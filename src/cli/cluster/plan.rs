@@ -94,6 +94,9 @@ impl Plan {
         plan.check_capacity(survey, joiners)?;
         plan.warn_about_command(survey);
         plan.warn_about_layout();
+        if !survives_any_zone(after) && survives_any_zone(before) {
+            plan.warnings.push("the cluster will no longer keep a majority of every partition if one zone is lost".to_string());
+        }
         Ok(plan)
     }
 
@@ -200,6 +203,14 @@ impl Shape {
             zone_spread: placement.partition_ids().map(zones).min().unwrap_or(0),
         }
     }
+}
+
+/// True if no zone has half of a partition's owners or more.
+fn survives_any_zone(placement: &Placement) -> bool {
+    placement.partition_ids().all(|id| {
+        let zones = Vec::from_iter(placement.owners(id).iter().map(|owner| &placement.member(*owner).zone));
+        zones.iter().all(|zone| 2 * zones.iter().filter(|other| *other == zone).count() < zones.len())
+    })
 }
 
 fn owners(placement: &Placement, partition: PartitionId) -> BTreeSet<MemberId> {

@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::coordinator::{RankedOwners, Responsiveness};
 use crate::hedging::{Budget, Latency};
-use crate::limits::{SLOW_MS_MAX, SLOW_MS_MIN, SLOW_PROBE_INTERVAL_MS};
+use crate::limits::{NEARBY_ROUND_TRIP_MS, SLOW_MS_MAX, SLOW_MS_MIN, SLOW_PROBE_INTERVAL_MS};
 use crate::message::OperationId;
 use crate::peer::CHECK_MS;
 use crate::ring::MemberId;
@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 pub(in crate::peer) struct LatencyTracker {
     is_enabled: bool,
     members: BTreeMap<MemberId, Member>,
+    /// The longest `Member::round_trip_ms`.
+    longest_ms: u64,
     budget: Budget,
     /// Hedge timers. Those of finished reads are removed lazily.
     timers: BinaryHeap<Reverse<(u64, OperationId)>>,
@@ -27,9 +29,11 @@ struct Member {
     latency: Latency,
     /// The latency of reads forwarded to this member.
     forwards: Latency,
-    /// When the first read request since its last response was sent (monotonic milliseconds).
+    /// The round trip to it, or 0 if it is nearby. No wait counts against it until that has passed.
+    round_trip_ms: u64,
+    /// When the first read request since its last response could have been answered (monotonic milliseconds).
     read_pending_since: Option<u64>,
-    /// When the first write since its last ack was sent (monotonic milliseconds).
+    /// When the first write since its last ack could have been answered (monotonic milliseconds).
     write_pending_since: Option<u64>,
     /// When it was last probed while slow.
     probed_ms: u64,
@@ -49,7 +53,14 @@ impl Member {
 
 impl LatencyTracker {
     pub fn new(is_enabled: bool) -> LatencyTracker {
-        LatencyTracker { is_enabled, members: BTreeMap::new(), budget: Budget::default(), timers: BinaryHeap::new(), hedges: 0 }
+        LatencyTracker {
+            is_enabled,
+            members: BTreeMap::new(),
+            longest_ms: 0,
+            budget: Budget::default(),
+            timers: BinaryHeap::new(),
+            hedges: 0,
+        }
     }
 
     /// The next hedge timer (monotonic milliseconds).
@@ -60,21 +71,40 @@ impl LatencyTracker {
     /// Discards all measurements after a process pause, during which the machine may even have moved.
     pub fn forget(&mut self) {
         self.members.clear();
+        self.longest_ms = 0;
     }
 
     /// Resets a member's state, since requests on a closed link get no response.
     pub fn on_link_down(&mut self, member: MemberId) {
+        self.set_round_trip(member, 0);
         self.members.remove(&member);
+    }
+
+    /// Records the round trip to a member (milliseconds).
+    pub fn set_round_trip(&mut self, member: MemberId, ms: u64) {
+        let ms = if ms < NEARBY_ROUND_TRIP_MS { 0 } else { ms };
+        if self.members.get(&member).map_or(0, |known| known.round_trip_ms) != ms {
+            self.members.entry(member).or_default().round_trip_ms = ms;
+            self.longest_ms = self.members.values().map(|known| known.round_trip_ms).max().unwrap_or(0);
+        }
+    }
+
+    /// The time that a forwarded request may spend between its coordinator and the other owners: a read and a write (milliseconds).
+    #[inline]
+    pub fn forward_allowance_ms(&self) -> u64 {
+        2 * self.longest_ms
     }
 
     /// Records that a read request was sent to a member.
     pub fn on_read_sent(&mut self, member: MemberId, now_ms: u64) {
-        self.members.entry(member).or_default().read_pending_since.get_or_insert(now_ms);
+        let member = self.members.entry(member).or_default();
+        member.read_pending_since.get_or_insert(now_ms + member.round_trip_ms);
     }
 
     /// Records that a write was sent to a member.
     pub fn on_write_sent(&mut self, member: MemberId, now_ms: u64) {
-        self.members.entry(member).or_default().write_pending_since.get_or_insert(now_ms);
+        let member = self.members.entry(member).or_default();
+        member.write_pending_since.get_or_insert(now_ms + member.round_trip_ms);
     }
 
     /// Records a write ack.
@@ -103,25 +133,31 @@ impl LatencyTracker {
         match took_ms {
             Some(ms) => member.latency.record(ms),
             // A fast response to a probe clears the member's latency history.
-            None if id == OperationId(0) && now_ms < member.probed_ms + SLOW_MS_MIN => member.latency = Latency::default(),
+            None if id == OperationId(0) && now_ms < member.probed_ms + member.round_trip_ms + SLOW_MS_MIN => {
+                member.latency = Latency::default()
+            }
             None => {}
         }
     }
 
-    fn hedge_at(&self, sent_ms: u64, latency: Option<&Latency>) -> u64 {
-        sent_ms + latency.map_or_else(|| Latency::default().hedge_ms(), Latency::hedge_ms)
+    /// No response can beat the round trip, whatever the samples so far and the usual bounds say.
+    fn hedge_at(&self, member: MemberId, sent_ms: u64, samples: fn(&Member) -> &Latency) -> u64 {
+        let delay_ms = |known: &Member| samples(known).hedge_ms().max(known.round_trip_ms * 5 / 4);
+        sent_ms + self.members.get(&member).map_or_else(|| Latency::default().hedge_ms(), delay_ms)
     }
 
     /// Credits the hedging budget for one request to `members`, and returns the earliest of their hedge times (monotonic
     /// milliseconds).
     pub fn plan_shared_hedge(&mut self, members: &[MemberId], now_ms: u64) -> u64 {
-        let late_ms = now_ms + CHECK_MS;
+        let late_ms = now_ms + CHECK_MS + self.longest_ms;
         if !self.is_enabled {
             return late_ms;
         }
         self.budget.deposit();
-        let due_ms = |member: &MemberId| self.hedge_at(now_ms, self.members.get(member).map(|known| &known.latency));
-        members.iter().map(due_ms).min().unwrap_or(late_ms)
+        let due_ms = |member: &MemberId| self.read_hedge_at(*member, now_ms);
+        // A round ends only with the answer of its farthest member.
+        let longest_ms = members.iter().filter_map(|member| self.members.get(member)).map(|known| known.round_trip_ms).max();
+        members.iter().map(due_ms).min().unwrap_or(late_ms).max(now_ms + longest_ms.unwrap_or(0) * 5 / 4)
     }
 
     /// Takes one hedge from the budget, if available.
@@ -212,12 +248,12 @@ impl LatencyTracker {
 
     /// When to hedge a replica read sent to `member` at `sent_ms` (monotonic milliseconds).
     pub fn read_hedge_at(&self, member: MemberId, sent_ms: u64) -> u64 {
-        self.hedge_at(sent_ms, self.members.get(&member).map(|known| &known.latency))
+        self.hedge_at(member, sent_ms, |known| &known.latency)
     }
 
     /// When to hedge a read forwarded to `member` at `sent_ms` (monotonic milliseconds).
     pub fn forward_hedge_at(&self, member: MemberId, sent_ms: u64) -> u64 {
-        self.hedge_at(sent_ms, self.members.get(&member).map(|known| &known.forwards))
+        self.hedge_at(member, sent_ms, |known| &known.forwards)
     }
 
     pub fn set_timer(&mut self, due_ms: u64, id: OperationId) {
@@ -232,5 +268,25 @@ impl LatencyTracker {
         }
         self.timers.pop();
         Some(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distant_member_is_neither_hedged_nor_late_within_its_round_trip() {
+        let (mut tracker, [near, far]) = (LatencyTracker::new(true), [MemberId(1), MemberId(2)]);
+        for (member, ms) in [(near, 1), (far, 280)] {
+            tracker.set_round_trip(member, ms);
+            tracker.on_read_sent(member, 0);
+        }
+        assert_eq!([near, far].map(|member| tracker.read_hedge_at(member, 0)), [Latency::default().hedge_ms(), 350]);
+        assert_eq!(tracker.plan_shared_hedge(&[near, far], 0), 350);
+        assert_eq!([300, 280 + SLOW_MS_MAX].map(|now_ms| tracker.is_late(far, now_ms)), [false, true]);
+        assert!(tracker.is_late(near, 300));
+        tracker.on_link_down(far);
+        assert_eq!(tracker.forward_allowance_ms(), 0);
     }
 }

@@ -119,10 +119,11 @@ impl Outgoing {
                 Message::ApplyAll(_) => Some(false),
                 _ => None,
             };
+            let since_ms = now_ms + if matches!(message, Message::Forward(_)) { latency.forward_allowance_ms() } else { 0 };
             for member in &to {
                 match is_read {
-                    Some(true) => latency.on_read_sent(*member, now_ms),
-                    Some(false) => latency.on_write_sent(*member, now_ms),
+                    Some(true) => latency.on_read_sent(*member, since_ms),
+                    Some(false) => latency.on_write_sent(*member, since_ms),
                     None => {}
                 }
             }
