@@ -404,6 +404,8 @@ pub const WALK_LOCAL_ONLY_KEYS_MAX: usize = 64;
 pub const FETCH_KEYS_MAX: usize = 128;
 /// Approximate maximum size of a response to `FetchEntries` (bytes). One entry is always allowed.
 pub const FETCH_RESPONSE_BYTES: usize = 1 << 20;
+/// The same for a request of more than `FETCH_KEYS_MAX` keys, so that more of those fit the window of a distant peer.
+pub(crate) const WIDE_FETCH_RESPONSE_BYTES: usize = 256 << 10;
 /// Approximate size of one page of explicit contexts (bytes).
 pub const CONTEXT_PAGE_BYTES: usize = 256 << 10;
 /// Maximum context snapshots held for pulling peers. Each copies one partition's explicit contexts.

@@ -38,3 +38,10 @@ pub use responder::PullResponder;
 pub use scheduler::{PartnerStatus, PullResult, PullScheduler};
 pub(crate) use throttle::Throttle;
 pub(crate) use transfer::Transfer;
+
+use crate::limits::{FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, WIDE_FETCH_RESPONSE_BYTES};
+
+/// The approximate limit on the response to a fetch of this many keys (bytes).
+fn response_bytes_max(keys: usize) -> usize {
+    if keys > FETCH_KEYS_MAX { WIDE_FETCH_RESPONSE_BYTES } else { FETCH_RESPONSE_BYTES }
+}

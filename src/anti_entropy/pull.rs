@@ -13,6 +13,7 @@
 //!
 //! One request is in flight at a time and is resent on timeout. Responses to any other request are ignored.
 
+use super::response_bytes_max;
 use super::walk::{self, Differences};
 use crate::broken::mutant;
 use crate::limits::{
@@ -197,7 +198,7 @@ impl Pull {
     pub(super) fn window_bytes(&self) -> usize {
         match self.request.as_ref().map(|request| &request.message) {
             None => 0,
-            Some(ExchangeMessage::FetchEntries(_)) => FETCH_RESPONSE_BYTES,
+            Some(ExchangeMessage::FetchEntries(fetch)) => response_bytes_max(fetch.keys.len()),
             Some(_) => (FETCH_RESPONSE_BYTES / self.window_factor).max(CONTEXT_PAGE_BYTES),
         }
     }

@@ -1,10 +1,10 @@
 //! The responding side of a pull. Responses are independent of each other, except that explicit contexts must be read atomically
 //! with the clock. Contexts that do not fit in one response are therefore paged from a snapshot.
 
+use super::response_bytes_max;
 use super::walk;
 use crate::limits::{
-    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX,
-    WINDOW_FACTOR_MAX,
+    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX, WINDOW_FACTOR_MAX,
 };
 use crate::message::{Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
@@ -42,6 +42,7 @@ struct PendingResponse {
     omit_clock: bool,
     entries: Vec<(u16, Bytes)>,
     bytes: usize,
+    bytes_max: usize,
     unreadable: Vec<u16>,
     pending_reads: usize,
 }
@@ -123,9 +124,10 @@ impl PullResponder {
         let clock = store.clock(PartitionId(request.partition)).clone();
         let digest = clock_digest(&clock);
         let mut keys = request.keys;
+        let bytes_max = response_bytes_max(keys.len());
         keys.truncate(WINDOW_FACTOR_MAX * FETCH_KEYS_MAX);
         // The others are requested again, so reading them now would cost memory and disk time for nothing.
-        keys.truncate(store.count_fitting(PartitionId(request.partition), &keys, FETCH_RESPONSE_BYTES).max(1));
+        keys.truncate(store.count_fitting(PartitionId(request.partition), &keys, bytes_max).max(1));
         self.last_response_id += 1;
         let response = PendingResponse {
             to: from,
@@ -136,6 +138,7 @@ impl PullResponder {
             omit_clock: digest == request.known,
             entries: Vec::new(),
             bytes: 0,
+            bytes_max,
             unreadable: Vec::new(),
             pending_reads: keys.len(),
         };
@@ -157,9 +160,9 @@ impl PullResponder {
             return;
         };
         // Entries that do not fit are requested again. The first is always included.
-        if response.bytes < FETCH_RESPONSE_BYTES {
+        if response.bytes < response.bytes_max {
             let packed = pack(entry);
-            if response.entries.is_empty() || response.bytes + packed.len() <= FETCH_RESPONSE_BYTES {
+            if response.entries.is_empty() || response.bytes + packed.len() <= response.bytes_max {
                 response.bytes += packed.len();
                 response.entries.push((index, packed));
             }

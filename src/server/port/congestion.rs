@@ -12,14 +12,17 @@ const LATENCY_TOLERATED: Duration = Duration::from_millis(8);
 #[derive(Debug)]
 pub(super) struct CongestionWindow {
     size: usize,
-    size_max: usize,
+    /// See `Peer::window_factor`.
+    factor: usize,
+    /// Late chunks since the window last shrank.
+    late: usize,
     /// The latency without queueing.
     base: Duration,
 }
 
 impl CongestionWindow {
     pub fn new() -> CongestionWindow {
-        CongestionWindow { size: 1, size_max: IN_FLIGHT_MAX, base: Duration::ZERO }
+        CongestionWindow { size: 1, factor: 1, late: 0, base: Duration::ZERO }
     }
 
     /// The number of chunks that may be in flight.
@@ -28,17 +31,19 @@ impl CongestionWindow {
     }
 
     pub fn set_factor(&mut self, factor: usize) {
-        self.size_max = factor * IN_FLIGHT_MAX;
+        self.factor = factor;
     }
 
     /// Records the latency of a chunk that was sent while `ahead` others were in flight.
     pub fn record(&mut self, latency: Duration, ahead: usize) {
         self.base = if ahead == 0 { latency } else { self.base.min(latency) };
         if latency > (self.base * 3 / 2).max(LATENCY_TOLERATED) {
-            self.size = (self.size - 1).max(1);
+            // One slow sync delays every chunk in flight, and a long path would take many round trips to refill.
+            self.late = (self.late + 1) % self.factor;
+            self.size = (self.size - usize::from(self.late == 0)).max(1);
         } else if ahead + 1 >= self.size {
             // A window that is not used must not grow, or the next burst would fill it.
-            self.size = (self.size + 1).min(self.size_max);
+            self.size = (self.size + 1).min(self.factor * IN_FLIGHT_MAX);
         }
     }
 }
@@ -63,5 +68,14 @@ mod tests {
             window.set_factor(factor);
             assert_eq!(settle(window, |_| 80), factor * IN_FLIGHT_MAX);
         }
+    }
+
+    #[test]
+    fn a_stall_costs_a_long_path_only_a_part_of_its_window() {
+        let window = &mut CongestionWindow::new();
+        window.set_factor(7);
+        let size = settle(window, |_| 80);
+        (0..size).for_each(|_| window.record(Duration::from_millis(300), size - 1));
+        assert_eq!(window.size(), size - IN_FLIGHT_MAX);
     }
 }
