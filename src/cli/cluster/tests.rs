@@ -19,6 +19,10 @@ fn unformed(id: u128) -> RingReport {
 
 /// A cluster of `count` members, of which the first `live` respond. Each replica takes 1,000 bytes of disk and 100 of memory.
 fn survey(count: u128, live: u128) -> Survey {
+    survey_of(count, live, founder)
+}
+
+fn survey_of(count: u128, live: u128, founder: fn(u128) -> Founder) -> Survey {
     let founders = (1..=count).map(founder).collect();
     let formed =
         Change::Formed { cluster: ClusterId(1), secret: [0; 16], partitions: PARTITIONS, replicas: 3, placement_rule: 1, founders };
@@ -84,6 +88,15 @@ fn a_change_of_n_warns_about_numeric_quorums() {
     let lowered = set_replicas(survey(5, 5), 1, Consent::default()).unwrap();
     assert!(["above 1 will be refused", "a lost disk"].iter().all(|part| lowered.warnings.concat().contains(part)));
     assert!(!lowered.is_covered_by(&raised));
+}
+
+#[test]
+fn a_plan_warns_if_a_zone_could_no_longer_be_lost() {
+    for (replicas, warns) in [(4, true), (5, false), (6, false)] {
+        let in_three_zones = survey_of(6, 6, |id| Founder { zone: format!("zone-{}", id % 3), ..founder(id) });
+        let warnings = set_replicas(in_three_zones, replicas, Consent::default()).unwrap().warnings.concat();
+        assert_eq!(warnings.contains("if one zone is lost"), warns, "N = {replicas}: {warnings}");
+    }
 }
 
 #[test]
