@@ -47,6 +47,8 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
     ("cursors are issued by a peer", "SCAN 12345", "[0 ", "-ERR invalid cursor"),
     ("cursors are issued by a peer", "SSCAN a -1", "[0 ", "-ERR invalid cursor"),
     ("one database", "SELECT 1", "+OK", "-ERR DB index is out of range"),
+    ("every peer is a replica", "READONLY", "-ERR This instance has cluster support disabled", "+OK"),
+    ("every peer is a replica", "READWRITE", "-ERR This instance has cluster support disabled", "+OK"),
     ("no runtime configuration", "CONFIG SET timeout 0", "+OK", "-ERR only CONFIG GET"),
     ("few configuration options", "CONFIG GET hz", "[hz ", "[]"),
     ("no control over clients", "CLIENT UNPAUSE", "+OK", "-ERR CLIENT UNPAUSE is not supported"),
@@ -60,6 +62,8 @@ const INTENDED: &[(&str, &str, &str, &str)] = &[
 
 /// Commands that Redis 7.0 lacks. `atomic.rs` tests them, and SET's IFEQ and IFNE; `json.rs` tests those of the RedisJSON module.
 const NEWER: [&str; 5] = ["delex", "delifeq", "json.del", "json.get", "json.set"];
+/// Commands that Redis runs only in a cluster. `quorums.rs` tests them.
+const CLUSTER_ONLY: [&str; 2] = ["readonly", "readwrite"];
 
 const KEYS: [&str; 5] = ["a", "b.c[0]", "d@e/f", "{g}h", "{g}i"];
 
@@ -461,6 +465,7 @@ async fn check_every_command(mut pair: Pair) {
     }
     pair.compare("QUIT").await;
     assert!(pair.mismatches.is_empty(), "seed {seed}:\n{}", pair.mismatches.join("\n"));
+    pair.covered.extend(CLUSTER_ONLY.map(String::from));
     assert_eq!(pair.covered, supported, "every supported command needs a template or a script");
     pair.cluster.check_events();
 }

@@ -102,7 +102,7 @@ async fn other_commands_still_need_a_majority() {
     assert_unavailable(&mut redis, &["GET id:n", "MGET n id:n", "SET id:n 1", "INCR id:n", "DEL id:n", "SADD id:s x"]).await;
     let reply = redis.call_args(&["EVAL", "return redis.call('GET', KEYS[1])", "1", "n"]).await;
     assert!(reply.starts_with("-UNAVAILABLE "), "{reply}");
-    assert_replies(&mut redis, &[("GET n", "71"), ("INCR count", ":1")]).await;
+    assert_replies(&mut redis, &[("UNWATCH", "+OK"), ("GET n", "71"), ("INCR count", ":1")]).await;
 }
 
 #[tokio::test]

@@ -74,7 +74,10 @@ const HTTP: &[(Need, &str, &str, &str)] = &[
 /// Commands are separated by commas. A key that starts with `both:` is open to every token, and must not change either.
 const RESP: &[(Need, &str)] = &[
     (Need::Nothing, "quit, reset"),
-    (Need::AnyToken, "hello 2, client list, command count, config get port, echo x, info, ping, select 0, time"),
+    (
+        Need::AnyToken,
+        "hello 2, client list, command count, config get port, echo x, info, ping, readonly, readwrite, select 0, time",
+    ),
     (
         Need::Read,
         "get a:k, getrange a:k 0 1, substr a:k 0 1, strlen a:k, mget both:k a:k, exists both:k a:k, touch both:k a:k, type a:k",

@@ -89,11 +89,15 @@ pub(super) fn owner_notices_the_cut_first(seed: u64, print_trace: bool) -> Vec<V
 
 /// A string has yet to leave its site when it is incremented, which takes a transaction.
 pub(super) fn increment_of_a_local_string(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [.., third]) = start_sites(seed, print_trace);
-    block_applies(&mut world, move |from, _, _| from == third);
-    expect_reply(&mut world, neighbour(third), LOCAL, "SET #n 100", OK);
+    let (mut world, [proposer, second, third]) = start_sites(seed, print_trace);
+    // The proposer's majority is itself and the nearer one.
+    let far = std::cmp::max_by_key(second, third, |owner| world.plan.distance(proposer, *owner));
+    block_applies(&mut world, move |from, _, _| from == far);
+    expect_reply(&mut world, neighbour(far), LOCAL, "SET #n 100", OK);
     block_applies(&mut world, |_, _, _| false);
-    expect_reply(&mut world, neighbour(third), LOCAL, "INCR #n", Response::Integer(101));
+    let increment = async |task| Connection::with_quorums(&Frontend::new(task), LOCAL).send(format!("INCR {TAG}n")).await;
+    let reply = world.run_task(neighbour(far), increment);
+    expect(&mut world, "z", reply == Some(Response::Integer(101)), &format!("INCR after SET 100 got {reply:?}"));
     finish(world)
 }
 
