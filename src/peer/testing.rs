@@ -235,9 +235,13 @@ impl TestCluster {
         self.sent_log.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// Delivers all pending messages.
+    /// Delivers all pending messages. Extensions go first: on a link, a lock message precedes the requests of its batch.
     pub fn run(&mut self) {
-        while (0..self.machines.len()).any(|node| self.deliver_extensions(node)) || !self.network.is_empty() {
+        loop {
+            while (0..self.machines.len()).any(|node| self.deliver_extensions(node)) {}
+            if self.network.is_empty() {
+                return;
+            }
             while let Some((to, (from, start), message)) = self.network.pop_front() {
                 self.step(to, received(from, start, message));
             }
