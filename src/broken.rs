@@ -471,6 +471,8 @@ pub enum Rule {
     IncrementMissesLocalString = 137,
     /// DEL removes only the versions of its read, although too few owners have answered that.
     DeleteTrustsSloppyRead = 138,
+    /// A replica reclaims an expired counter although it may have missed a change of the TTL.
+    StaleCounterReclaimed = 139,
     // changes of N
     /// A placement is reused for a layout with the same members and another N.
     PlacementReused = 185,
@@ -708,6 +710,7 @@ impl Rule {
         ("locked_read_of_one", "ops", Rule::LockedReadOfOne),
         ("increment_misses_local_string", "ops", Rule::IncrementMissesLocalString),
         ("delete_trusts_sloppy_read", "ops", Rule::DeleteTrustsSloppyRead),
+        ("stale_counter_reclaimed", "peer", Rule::StaleCounterReclaimed),
         ("placement_reused", "membership", Rule::PlacementReused),
         ("replicas_unswapped", "membership", Rule::ReplicasUnswapped),
         ("replicas_change_is_removal", "membership", Rule::ReplicasChangeIsRemoval),

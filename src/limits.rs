@@ -236,6 +236,9 @@ pub const DEDUP_ENTRIES_MAX: usize = 262_144;
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600 * 1_000;
 /// Replicas and hints retain expired versions, hidden, for this long (milliseconds). Well above the expected clock skew.
 pub const EXPIRY_GRACE_MS: u64 = 60_000;
+/// A counter is reclaimed only after pulls that began this long after its TTL ended, to allow for clock skew and for changes of the
+/// TTL in flight (milliseconds). The rest of the grace period is the interval between such pulls.
+pub(crate) const COUNTER_TTL_SETTLE_MS: u64 = EXPIRY_GRACE_MS / 2;
 /// Expired keys reclaimed per batch of inputs. Well above [`INPUTS_PER_BATCH_MAX`], so that reclaiming outpaces writes.
 pub const EXPIRED_PER_BATCH: usize = 256;
 /// Maximum keys per scan page.

@@ -35,6 +35,7 @@ pub use orphans::OrphanDetector;
 pub use pull::{Pull, PullAction, PullMetrics, PulledItem};
 pub(crate) use pull_table::Pulls;
 pub use responder::PullResponder;
+pub(crate) use scheduler::PullStart;
 pub use scheduler::{PartnerStatus, PullResult, PullScheduler};
 pub(crate) use throttle::Throttle;
 pub(crate) use transfer::Transfer;

@@ -80,6 +80,9 @@ impl Pulls {
             }
         }
         let partner_is_complete = pull.partner_is_complete();
+        if partner_is_complete {
+            rounds.record_complete_pull(partition, partner);
+        }
         self.pending_sync.push_back(FinishedPull { after, partition, partner, began, partner_is_complete });
     }
 

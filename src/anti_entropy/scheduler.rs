@@ -49,6 +49,16 @@ struct PairState {
     finished_ms: Option<u64>,
     /// Time of the follow-up pull, if the pair was out of sync.
     follow_up_ms: Option<u64>,
+    /// Of the latest pull, and of the last that has finished with a complete partner.
+    start: Option<PullStart>,
+    complete_start: Option<PullStart>,
+}
+
+/// When a pull began.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PullStart {
+    pub monotonic_ms: u64,
+    pub wall_ms: u64,
 }
 
 /// The result of a pull.
@@ -154,6 +164,19 @@ impl PullScheduler {
     /// The highest ticket from `request` for which a pull has since started and become durable; 0 for none.
     pub fn finished(&self, partition: PartitionId, partner: MemberId) -> u64 {
         self.pairs.get(&(partition, partner)).map_or(0, |state| state.finished)
+    }
+
+    pub(crate) fn record_start(&mut self, partition: PartitionId, partner: MemberId, start: PullStart) {
+        self.pairs.entry((partition, partner)).and_modify(|state| state.start = Some(start));
+    }
+
+    /// Records that the latest pull has applied everything from a complete partner.
+    pub(super) fn record_complete_pull(&mut self, partition: PartitionId, partner: MemberId) {
+        self.pairs.entry((partition, partner)).and_modify(|state| state.complete_start = state.start);
+    }
+
+    pub(crate) fn last_complete_pull(&self, partition: PartitionId, partner: MemberId) -> Option<PullStart> {
+        self.pairs.get(&(partition, partner))?.complete_start
     }
 
     /// True if an on-demand pull of this pair is pending.
@@ -262,7 +285,7 @@ impl PullScheduler {
     pub fn forget(&mut self, partition: PartitionId) {
         let range = (partition, MemberId(0))..=(partition, MemberId(u128::MAX));
         for (_, state) in self.pairs.range_mut(range) {
-            (state.known_digest, state.in_sync) = (0, false);
+            (state.known_digest, state.in_sync, state.complete_start) = (0, false, None);
         }
     }
 

@@ -150,4 +150,9 @@ fn expired_version_is_delivered_as_its_dot_only() {
     assert_eq!(unpack(&remaining).expect("an entry"), entry(&[(1, 0), (3, 100_000)], &[2, 9]));
     let dots_only = without_expired(&pack(&entry(&[(2, 1_000)], &[])), 61_000).expect("the version has expired");
     assert_eq!(unpack(&dots_only).expect("an entry"), entry(&[], &[2]));
+    let amount = Version { kind: Kind::Amount, value: Bytes::from_static(&[1; 8]), ..version(1, 0) };
+    let ttl = Version { kind: Kind::Term, value: Bytes::new(), ..version(2, 1_000) };
+    let counter = pack(&Entry::new(vec![amount, ttl], DotSet::new()));
+    assert!(unpack(&counter).is_ok());
+    assert_eq!(without_expired(&counter, 61_000), None, "the owners may have a later TTL for the same amounts");
 }

@@ -213,7 +213,11 @@ impl Peer {
             self.advance_requests(now, outbox);
         }
         let cx = &mut self.env.cx(now, outbox);
-        self.replica.reclaim_expired(cx);
+        let anti_entropy = &mut self.repair.anti_entropy;
+        self.replica.reclaim_expired(cx, |cluster, store, partition| anti_entropy.caught_up_ms(now, cluster, store, partition));
+        while let Some(partition) = self.replica.expiry.lagging.pop_first() {
+            anti_entropy.catch_up(cx, partition);
+        }
         if self.replica.store().is_memory_accounting_due() {
             self.replica.account_memory(self.requests.dedup_table().bytes());
         }

@@ -72,6 +72,7 @@ pub use recovery::scan::Recovered;
 pub(crate) use store::collections::Slice;
 pub use store::collections::{Part, Work};
 pub use store::exchange::clock_digest;
+pub(crate) use store::expiry::Cutoffs;
 pub use store::hints::{HintBacklog, LostHint, PendingHint};
 pub use store::jobs::{DiskEvent, ReadFailure};
 pub use store::open::{RecoverySummary, StoreBounds, StoreOpenError, StoreOptions};

@@ -1,6 +1,6 @@
 //! The range of counters.
 
-use super::Version;
+use super::{Kind, Version};
 
 /// The value of a counter after an increment, or `None` if the increment must be refused.
 ///
@@ -8,6 +8,13 @@ use super::Version;
 /// counter no further from zero is always allowed.
 pub fn counter_add(sum: i128, amount: i64) -> Option<i128> {
     sum.checked_add(amount.into()).filter(|after| i64::try_from(*after).is_ok() || after.unsigned_abs() <= sum.unsigned_abs())
+}
+
+impl Kind {
+    /// True for the versions of a counter: its amounts and its TTLs.
+    pub(crate) fn is_counter(self) -> bool {
+        matches!(self, Kind::Amount | Kind::Term)
+    }
 }
 
 impl Version {

@@ -41,6 +41,8 @@ pub(crate) struct Totals {
     members: MemberCounts,
     /// Versions at the root, other than empty objects.
     root_values: usize,
+    /// Amounts and counter TTLs.
+    counter_versions: usize,
     /// The paths of sets, once per element.
     sets: Multiset<Path>,
     /// The versions' own expiry times, except 0.
@@ -84,6 +86,7 @@ impl Totals {
         }
         for version in versions {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
+            self.counter_versions = step(self.counter_versions, usize::from(version.kind.is_counter()));
             if version.kind == Kind::Element
                 && let Some(set) = version.path.parent()
             {
@@ -109,6 +112,10 @@ impl Totals {
     /// The latest of the versions' own expiry times; 0 if none has one.
     pub fn last_expiry_ms(&self) -> u64 {
         self.expiries.keys().next_back().copied().unwrap_or(0)
+    }
+
+    pub fn has_counters(&self) -> bool {
+        self.counter_versions > 0
     }
 
     /// True if a set at this path has elements.

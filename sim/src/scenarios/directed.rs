@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 136] = [
+pub const DIRECTED: [Directed; 137] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -116,6 +116,7 @@ pub const DIRECTED: [Directed; 136] = [
         name: "only one site has a string",
         run: sites::increment_of_a_local_string,
     },
+    Directed { rule: Rule::StaleCounterReclaimed, name: "a cut-off site has an old TTL", run: sites::counter_outlives_its_old_ttl },
     Directed { rule: Rule::DeleteTrustsSloppyRead, name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner },
     Directed {
         rule: Rule::MinorityChangesExpiry,

@@ -19,7 +19,7 @@ use henge::unstable::redis::{Quorums, Response};
 const PEERS: usize = 6;
 const TAG: &str = "{site}";
 const MAJORITY: Quorums = Quorums { r: Quorum::Default, w: Quorum::Default };
-/// Longer than any of these runs (microseconds).
+/// The length of an outage (microseconds).
 const OUTAGE: u64 = 100 * SECOND;
 
 pub(super) fn plan(seed: u64, redis: RedisPlan) -> Plan {
@@ -111,6 +111,19 @@ pub(super) fn persist_at_a_cut_off_site(seed: u64, print_trace: bool) -> Vec<Vio
     let persist = async |task| Connection::with_quorums(&Frontend::new(task), LOCAL).send(format!("PERSIST {TAG}a")).await;
     let reply = world.run_task(third, persist);
     expect(&mut world, "z", matches!(reply, Some(Response::Error(_))), &format!("PERSIST without a majority got {reply:?}"));
+    finish(world)
+}
+
+/// A counter loses its TTL while a site is cut off, which lasts beyond that TTL and the grace period.
+pub(super) fn counter_outlives_its_old_ttl(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, _, third]) = start_sites(seed, print_trace);
+    expect_reply(&mut world, first, MAJORITY, "INCRBY #n 100; EXPIRE #n 8", Response::Integer(1));
+    wait(&mut world, SECOND);
+    lose_zone_of(&mut world, third, Loss::Cut);
+    wait(&mut world, SECOND);
+    expect_reply(&mut world, first, MAJORITY, "PERSIST #n", Response::Integer(1));
+    wait(&mut world, OUTAGE + 30 * SECOND);
+    expect_reply(&mut world, third, MAJORITY, "INCR #n", Response::Integer(101));
     finish(world)
 }
 

@@ -1,7 +1,7 @@
 //! Anti-entropy: connects outgoing and incoming pulls to messages, the store and timers.
 
 use super::AntiEntropy;
-use crate::anti_entropy::{Pull, PullAction, PullResponder, PulledItem};
+use crate::anti_entropy::{Pull, PullAction, PullResponder, PullStart, PulledItem};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::{Declined, ExchangeMessage, Lsn, Message, OperationId};
 use crate::peer::cluster::Cluster;
@@ -251,6 +251,11 @@ impl AntiEntropy {
         for (partition, partner, known_digest) in started {
             let Some(generation) = cx.cluster.links().get(&partner).map(|link| link.generation) else { continue };
             let id = cx.next_operation_id();
+            self.scheduler.record_start(
+                partition,
+                partner,
+                PullStart { monotonic_ms: cx.now.monotonic_ms, wall_ms: cx.now.wall_ms },
+            );
             let pull = Pull::new(id, partition, partner, generation, known_digest);
             self.pulls.insert(id, pull.with_window_factor(cx.cluster.window_factor(partner)));
         }

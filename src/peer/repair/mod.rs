@@ -1,5 +1,6 @@
 //! Replica repair: hinted handoff, anti-entropy, clock-gap sealing, and recovery from corruption and data loss.
 
+mod catch_up;
 pub(super) mod clock_gaps;
 pub(super) mod completeness;
 pub(super) mod corruption;

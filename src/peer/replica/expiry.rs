@@ -4,34 +4,46 @@
 //! It does need a correct wall clock, because a replica that runs hours ahead would delete live data everywhere. So a peer reclaims
 //! only while its clock is close to those it has measured at other members.
 //!
+//! Counters are the exception. Their amounts keep their dots when the TTL changes, so a replica that has missed the change would
+//! delete them everywhere. They wait until it has caught up with the other owners (see `repair::catch_up`).
+//!
 //! A sweep walks the expiry index and reclaims one batch per batch of inputs. Its batches are the larger ones, so its rate rises
 //! with the load and writes cannot outrun it.
 
 use super::{Replica, Task};
 use crate::broken::mutant;
-use crate::limits::{EXPIRED_PER_BATCH, EXPIRY_GRACE_MS};
+use crate::limits::{COUNTER_TTL_SETTLE_MS, EXPIRED_PER_BATCH, EXPIRY_GRACE_MS};
 use crate::peer::Now;
+use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::ring::PartitionId;
+use crate::storage::{Cutoffs, Store};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// Shortest interval between sweeps. Frequent small sweeps disturb request latency less than rare large ones.
 const SWEEP_INTERVAL_MS_MIN: u64 = 250;
 /// Longest interval between sweeps: the wall clock may have been corrected in the meantime.
 const SWEEP_INTERVAL_MS_MAX: u64 = 60_000;
+/// Longest interval between the checks of a counter that has to wait.
+const RETRY_INTERVAL_MS_MAX: u64 = 600_000;
 
 #[derive(Debug)]
 pub(in crate::peer) struct ExpirySweep {
+    /// When the peer started (monotonic milliseconds).
+    started_ms: u64,
     last_sweep: Now,
     /// Where the running sweep continues in the expiry index. The cursor keeps unreadable keys from blocking later ones.
     cursor: Option<(u64, PartitionId, Bytes)>,
     /// Expired keys that are waiting for a disk read.
     reading: Vec<(PartitionId, Bytes)>,
+    /// Partitions whose expired counters wait for pulls that have yet to be requested.
+    pub lagging: BTreeSet<PartitionId>,
 }
 
 impl ExpirySweep {
     pub fn new(now: Now) -> ExpirySweep {
-        ExpirySweep { last_sweep: now, cursor: None, reading: Vec::new() }
+        ExpirySweep { started_ms: now.monotonic_ms, last_sweep: now, cursor: None, reading: Vec::new(), lagging: BTreeSet::new() }
     }
 
     /// Starts a sweep unless one is running or the last one was too recent.
@@ -44,8 +56,8 @@ impl ExpirySweep {
 }
 
 impl Replica {
-    /// Reclaims the next batch of the running sweep.
-    pub fn reclaim_expired(&mut self, cx: &mut Cx<'_>) {
+    /// Reclaims the next batch of the running sweep. A replica has all majority writes from before its `caught_up_ms`.
+    pub fn reclaim_expired(&mut self, cx: &mut Cx<'_>, caught_up_ms: impl Fn(&Cluster, &Store, PartitionId) -> u64) {
         let Some(mut cursor) = self.expiry.cursor.take() else { return };
         if !cx.cluster.is_clock_trusted(cx.now) {
             return;
@@ -64,7 +76,9 @@ impl Replica {
             if self.expiry.reading.contains(&key_id) || self.store.postpone_expiry_check(key_id.0, &key_id.1, cutoff_ms) {
                 continue;
             }
-            self.expire(cx, key_id.0, key_id.1.clone(), cutoff_ms);
+            let mut settled_ms = caught_up_ms(cx.cluster, &self.store, key_id.0).saturating_sub(COUNTER_TTL_SETTLE_MS);
+            mutant!(StaleCounterReclaimed, settled_ms = cutoff_ms);
+            self.expire(cx, key_id.0, key_id.1.clone(), Cutoffs { values_ms: cutoff_ms, counters_ms: cutoff_ms.min(settled_ms) });
             if self.is_held(&key_id) {
                 self.expiry.reading.push(key_id);
             }
@@ -74,7 +88,7 @@ impl Replica {
 
     /// When reclaiming continues if no other input arrives (monotonic milliseconds).
     pub fn next_reclaim(&self, now: Now) -> Option<u64> {
-        let ExpirySweep { last_sweep, cursor, reading } = &self.expiry;
+        let ExpirySweep { last_sweep, cursor, reading, .. } = &self.expiry;
         if cursor.is_some() {
             // A finished disk read is an input, so it continues the sweep.
             return (reading.len() < EXPIRED_PER_BATCH).then_some(now.monotonic_ms + 1);
@@ -84,12 +98,18 @@ impl Replica {
         Some(last_sweep.monotonic_ms.saturating_add(wait_ms))
     }
 
-    /// Drops the key's versions that expired by `by_ms`.
-    pub fn expire(&mut self, cx: &mut Cx<'_>, partition: PartitionId, key: Bytes, by_ms: u64) {
+    /// Drops the key's versions that expired by the cutoffs.
+    pub fn expire(&mut self, cx: &mut Cx<'_>, partition: PartitionId, key: Bytes, cutoffs: Cutoffs) {
         let ready = self.check_ready(partition, &key);
-        if let Err(blocked) = ready.and_then(|()| Ok(self.store.expire(partition, &key, by_ms)?)) {
+        if let Err(blocked) = ready.and_then(|()| Ok(self.store.reclaim(partition, &key, cutoffs)?)) {
             // After a failure the expired version stays hidden, and a later sweep retries.
-            let _ = self.defer(cx, partition, Task::Expire(key, by_ms), blocked);
+            let _ = self.defer(cx, partition, Task::Expire(key, cutoffs), blocked);
+        } else if let Some(first_ms) = self.store.first_expiry(partition, &key).filter(|ms| *ms <= cutoffs.values_ms) {
+            // Each check may cost a disk read, so they back off while a site is cut off.
+            let waited_ms = (cutoffs.values_ms - first_ms).min(cx.now.monotonic_ms.saturating_sub(self.expiry.started_ms));
+            let retry_ms = cutoffs.values_ms + waited_ms.clamp(SWEEP_INTERVAL_MS_MIN, RETRY_INTERVAL_MS_MAX);
+            self.store.retry_expiry_check(partition, &key, retry_ms);
+            self.expiry.lagging.insert(partition);
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::anti_entropy::PulledItem;
 use crate::broken::mutant;
 use crate::message::{Apply, Fetch, Lsn, Message, OperationId, ScanAsk, is_internal_key};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{ApplyOutcome, DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
+use crate::storage::{ApplyOutcome, Cutoffs, DedupEntry, DiskJob, Location, Replacement, Store, StoreError};
 use crate::vclock::{DotSet, Selection};
 use bytes::Bytes;
 use expiry::ExpirySweep;
@@ -42,7 +42,7 @@ pub(super) struct Replica {
     started_ms: u64,
     /// Scans waiting for a partition's index to load.
     deferred_scans: Vec<(MemberId, ScanAsk)>,
-    expiry: ExpirySweep,
+    pub expiry: ExpirySweep,
     maintenance: Maintenance,
     losses: Losses,
     steps: Steps,
@@ -66,7 +66,7 @@ pub(super) enum Task {
     /// Deliver a hint under this operation id.
     DeliverHint(Bytes, OperationId),
     /// Drop the versions that expired by this time (Unix milliseconds).
-    Expire(Bytes, u64),
+    Expire(Bytes, Cutoffs),
     /// Apply a pulled entry or context.
     ApplyPulled(OperationId, PulledItem),
     /// Read an entry for a pull: the key, the response id and the slot in the response.

@@ -49,8 +49,8 @@ pub type ExpiryCheck = (u64, PartitionId, Bytes);
 
 /// Every key with an expiring version, by key and by time.
 ///
-/// A key's check is never later than its first expiry, but may be earlier. Extending a TTL, which sessions do on every request,
-/// leaves the check where it is, and the sweep postpones it when it gets there.
+/// A key's check may be earlier than its first expiry. Extending a TTL, which sessions do on every request, leaves the check where
+/// it is, and the sweep postpones it when it gets there. It is later only if the sweep could not reclaim a counter yet.
 #[derive(Debug, Default)]
 pub struct Expiries {
     partitions: Vec<PartitionExpiries>,
@@ -189,13 +189,15 @@ impl Expiries {
 
     /// Moves a key's check to its first expiry, if that is after `by_ms`. Returns whether it is.
     pub fn postpone(&mut self, partition: PartitionId, key: &[u8], by_ms: u64) -> bool {
-        match self.partitions[usize::from(partition.0)].keys.get_mut(key) {
-            Some((key, (expiry, check_ms))) if expiry.first_ms > by_ms => {
-                self.checks.remove(&(std::mem::replace(check_ms, expiry.first_ms), partition, key.clone()));
-                self.checks.insert((expiry.first_ms, partition, key.clone()));
-                true
-            }
-            _ => false,
+        let Some(expiry) = self.get(partition, key).filter(|expiry| expiry.first_ms > by_ms) else { return false };
+        self.move_check(partition, key, expiry.first_ms);
+        true
+    }
+
+    pub fn move_check(&mut self, partition: PartitionId, key: &[u8], to_ms: u64) {
+        if let Some((key, (_, check_ms))) = self.partitions[usize::from(partition.0)].keys.get_mut(key) {
+            self.checks.remove(&(std::mem::replace(check_ms, to_ms), partition, key.clone()));
+            self.checks.insert((to_ms, partition, key.clone()));
         }
     }
 

@@ -3,6 +3,7 @@
 
 pub(super) mod collections;
 pub(super) mod exchange;
+pub(super) mod expiry;
 pub(super) mod hints;
 pub(super) mod jobs;
 mod maintenance;
@@ -405,62 +406,6 @@ impl Store {
         unpack(incoming).ok().filter(Entry::is_empty)?;
         let (entry, position) = self.read_only_dots(partition, key).ok()?;
         Some(ApplyOutcome { position, held: key_state(entry), newest: Timestamp::default() })
-    }
-
-    /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
-    pub fn expired(&self, by_ms: u64, limit: usize) -> Vec<(PartitionId, Bytes)> {
-        let checks = self.index.expiries().checks().take_while(|(check, _)| check.0 <= by_ms);
-        checks.filter(|(_, first_ms)| *first_ms <= by_ms).take(limit).map(|(check, _)| (check.1, check.2.clone())).collect()
-    }
-
-    /// The next key to check for expired versions after `cursor`, in the order of time, partition and key.
-    pub(crate) fn expiry_check_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
-        self.index.expiries().check_after(cursor)
-    }
-
-    /// If no version of the key has expired by `by_ms`, moves its check to when one will, and returns true.
-    pub(crate) fn postpone_expiry_check(&mut self, partition: PartitionId, key: &[u8], by_ms: u64) -> bool {
-        self.index.expiries_mut().postpone(partition, key, by_ms)
-    }
-
-    /// A time before which no version expires, in Unix milliseconds. Unlike [`Store::next_expiry`], it takes no search.
-    pub(crate) fn next_expiry_check(&self) -> Option<u64> {
-        self.index.expiries().next_check_ms()
-    }
-
-    /// When the next version expires, in Unix milliseconds.
-    pub fn next_expiry(&self) -> Option<u64> {
-        let mut next = None;
-        for (check, first_ms) in self.index.expiries().checks() {
-            if next.is_some_and(|next| next <= check.0) {
-                break;
-            }
-            next = Some(first_ms.min(next.unwrap_or(u64::MAX)));
-        }
-        next
-    }
-
-    /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
-    /// key's context is unchanged.
-    pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
-        if self.index.expiries().get(partition, key).is_none_or(|expiry| expiry.first_ms > by_ms) {
-            return Ok(());
-        }
-        if let Some(gone) = self.expired_collection(partition, key, by_ms)? {
-            self.put(partition, key, &self.read_context(partition, key), &gone, None);
-            return Ok(());
-        }
-        // A plain version's dot is in its slot, so it needs no disk read.
-        let (entry, _) = self.read_dots(partition, key)?;
-        let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
-        let expiries = entry.expiries();
-        let is_gone = |version: &&Version| is_plain || expiries.has_expired(version, by_ms);
-        let mut gone: DotSet = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
-        mutant!(ExpireAll, gone = entry.versions().iter().map(|version| version.dot).collect());
-        let (mut kept, context) = entry.into_parts();
-        kept.retain(|version| !gone.contains(version.dot));
-        self.put(partition, key, &Entry::new(kept, context), &gone, None);
-        Ok(())
     }
 
     /// Logs a key's state and updates the index.

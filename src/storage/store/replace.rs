@@ -141,21 +141,4 @@ impl Store {
         self.keep_collection(partition, key, collection);
         Some(ApplyOutcome { position, held: KeyState::Absent, newest })
     }
-
-    /// The dots of a collection, if all of its versions have expired by `by_ms`.
-    pub(super) fn expired_collection(
-        &mut self,
-        partition: PartitionId,
-        key: &[u8],
-        by_ms: u64,
-    ) -> Result<Option<DotSet>, StoreError> {
-        if self.index.expiries().get(partition, key).is_none_or(|expiry| !(1..=by_ms).contains(&expiry.hidden_ms)) {
-            return Ok(None);
-        }
-        // A counter's TTL can outlive its amounts.
-        Ok(self
-            .collection_dots(partition, key)?
-            .filter(|live| live.last_expiry_ms <= by_ms)
-            .map(|live| live.dots.into_iter().collect()))
-    }
 }

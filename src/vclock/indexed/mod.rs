@@ -86,7 +86,11 @@ impl IndexedEntry {
     /// Decodes no version.
     pub fn live_dots(&self) -> LiveDots {
         let in_base = self.base_dots.iter().filter(|(_, leaf)| self.is_live(*leaf as usize)).map(|(dot, _)| dot);
-        LiveDots { dots: in_base.chain(self.added_paths.keys()).copied().collect(), last_expiry_ms: self.totals.last_expiry_ms() }
+        LiveDots {
+            dots: in_base.chain(self.added_paths.keys()).copied().collect(),
+            last_expiry_ms: self.totals.last_expiry_ms(),
+            has_counters: self.totals.has_counters(),
+        }
     }
 
     /// The selected versions, sorted, and the size of the others. `None` if the selection needs all, or costs more than all.

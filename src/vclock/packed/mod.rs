@@ -158,13 +158,15 @@ pub(crate) struct LiveDots {
     pub dots: Vec<Dot>,
     /// The latest of their own expiry times, in Unix milliseconds; 0 if none has one.
     pub last_expiry_ms: u64,
+    pub has_counters: bool,
 }
 
 /// Reads them from an entry in the general form, without decoding its versions.
 pub(crate) fn live_dots(packed: &Bytes) -> Result<LiveDots, PackError> {
-    let mut live = LiveDots { dots: Vec::new(), last_expiry_ms: 0 };
-    Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, expiry_ms, .. }| {
+    let mut live = LiveDots { dots: Vec::new(), last_expiry_ms: 0, has_counters: false };
+    Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, kind, expiry_ms, .. }| {
         live.dots.push(dot);
+        live.has_counters |= kind.is_counter();
         live.last_expiry_ms = live.last_expiry_ms.max(expiry_ms);
     })?;
     Ok(live)

@@ -1,7 +1,7 @@
 //! Counters: no increment is lost, and none is counted twice.
 
 use super::*;
-use crate::limits::SIBLINGS_MAX;
+use crate::limits::{EXPIRY_GRACE_MS, SIBLINGS_MAX};
 use crate::message::{Attempt, Expire, FailureKind, Reply};
 
 fn increment(key: &str, path: &str, amount: i64) -> Request {
@@ -329,7 +329,7 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"), "a new TTL does not resurrect expired amounts");
     written(cluster.request(owners[2], Request::Expire(Expire::of(bytes("k"), 0))));
     assert_eq!(cluster.found(owners[0], "k").expiry_ms, 0);
-    cluster.wait(crate::limits::EXPIRY_GRACE_MS + 3_000);
+    cluster.wait(EXPIRY_GRACE_MS + 3_000);
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"));
     assert_eq!(cluster.found(owners[0], "k").dots.len(), 1, "expired versions are reclaimed");
 }
@@ -348,7 +348,7 @@ fn increment_with_a_ttl_sets_the_counter_ttl() {
     assert_eq!((found.value, found.expiry_ms), (json(r#"{"n":4}"#), cluster.now.wall_ms + 4_000));
     cluster.wait(4_000);
     assert!(matches!(cluster.get(node, "k"), Reply::Missing(_)));
-    cluster.wait(crate::limits::EXPIRY_GRACE_MS + 3_000);
+    cluster.wait(EXPIRY_GRACE_MS + 3_000);
     assert!((0..3).all(|node| cluster.peer(node).store().keys() == 0));
 }
 
@@ -359,4 +359,39 @@ fn an_increment_during_a_delete_does_not_carry_the_old_total_over() {
     written(cluster.request(0, increment(1_000)));
     submit_batch(&mut cluster, 0, [remove("k", "", &NONE), increment(1)]);
     assert_eq!(cluster.found(1, "k").value, Some(Value::Counter(bytes("1"))));
+}
+
+#[test]
+fn an_owner_that_missed_a_change_of_the_ttl_does_not_reclaim_the_counter() {
+    // The second key is a large collection.
+    for fields in [1, 600] {
+        let mut cluster = TestCluster::new(3);
+        let paths = || (0..fields).map(|field| format!("field{field}"));
+        paths().for_each(|path| drop(written(cluster.request(0, increment("k", &path, 7)))));
+        cluster.put(0, "text", "1", &Bytes::new());
+        let (before, expiry_ms) = (cluster.found(0, "k").value, cluster.now.wall_ms + 5_000);
+        for key in ["k", "text"] {
+            written(cluster.request(0, Request::Expire(Expire::of(bytes(key), expiry_ms))));
+        }
+        cluster.filter =
+            Box::new(|to, message| to != 2 || !matches!(message, Message::Comparing(_)) && message.applies().is_empty());
+        written(cluster.request(0, Request::Expire(Expire::of(bytes("k"), 0))));
+        cluster.wait(EXPIRY_GRACE_MS + 10_000);
+        assert_eq!(cluster.peer(2).store().keys(), 1, "only the other value is reclaimed");
+        cluster.filter = Box::new(|_, _| true);
+        cluster.wait(2 * EXPIRY_GRACE_MS);
+        assert_eq!(cluster.found(2, "k").value, before);
+    }
+}
+
+#[test]
+fn expired_counters_are_reclaimed_on_time_while_an_owner_is_down() {
+    let mut cluster = TestCluster::new(3);
+    cluster.kill(2);
+    for number in 0..20 {
+        let Request::Update(update) = increment(&format!("k{number}"), "", 1) else { unreachable!() };
+        written(cluster.request(0, Request::Update(Update { ttl_ms: 5_000, ..update })));
+    }
+    cluster.wait(EXPIRY_GRACE_MS + 6_000);
+    assert_eq!([0, 1].map(|node| cluster.peer(node).store().keys()), [0, 0]);
 }

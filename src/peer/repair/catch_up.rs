@@ -1,0 +1,53 @@
+//! How current each local replica is. Once it has pulled from enough owners to overlap every majority, it has all majority writes
+//! from before those pulls began. Expired counters wait for that.
+
+use super::AntiEntropy;
+use crate::limits::{COUNTER_TTL_SETTLE_MS, EXPIRY_GRACE_MS};
+use crate::peer::Now;
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::Store;
+use smallvec::SmallVec;
+
+impl AntiEntropy {
+    /// The time before which the local replica has all majority writes (Unix milliseconds); 0 if that is unknown.
+    pub fn caught_up_ms(&self, now: Now, cluster: &Cluster, store: &Store, partition: PartitionId) -> u64 {
+        let pulled_ms = |owner: &MemberId| {
+            if *owner == cluster.me() && store.is_complete(partition) {
+                now.wall_ms
+            } else {
+                self.pulled_ms(now, partition, *owner)
+            }
+        };
+        let mut times: SmallVec<[u64; 7]> = cluster.owners_of(partition).iter().map(pulled_ms).collect();
+        times.sort_unstable();
+        times.get(times.len() / 2).copied().unwrap_or(0)
+    }
+
+    /// Requests the pulls that a partition's expired counters wait for.
+    pub fn catch_up(&mut self, cx: &mut Cx<'_>, partition: PartitionId) {
+        // A future owner first copies the partition from one source.
+        let has_copy =
+            cx.cluster.other_owners(partition).any(|owner| self.scheduler.last_complete_pull(partition, owner).is_some());
+        if !(cx.cluster.is_owner(partition) || cx.cluster.is_writer(partition) && has_copy) {
+            return;
+        }
+        let needed_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS - COUNTER_TTL_SETTLE_MS);
+        for owner in cx.cluster.other_owners(partition).filter(|owner| cx.cluster.is_live(*owner)) {
+            if self.pulled_ms(cx.now, partition, owner) < needed_ms && !self.scheduler.is_requested(partition, owner) {
+                self.scheduler.add_pair(partition, owner);
+                self.scheduler.request(partition, owner);
+            }
+        }
+        self.begin_pulls(cx);
+    }
+
+    /// When the last finished pull from a complete owner began (Unix milliseconds); 0 for never.
+    fn pulled_ms(&self, now: Now, partition: PartitionId, owner: MemberId) -> u64 {
+        self.scheduler.last_complete_pull(partition, owner).map_or(0, |start| {
+            // The wall clock may have been set back since, and the monotonic one stops while a machine is suspended.
+            start.wall_ms.min(now.wall_ms.saturating_sub(now.monotonic_ms.saturating_sub(start.monotonic_ms)))
+        })
+    }
+}
