@@ -26,6 +26,8 @@ pub fn found_or_missing(
 
 /// The response to a read of a [sample](crate::vclock::Selection::sample_path). Pass signing keys only for a whole entry.
 pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool, signing_keys: Option<SigningKeys>) -> Reply {
+    // DEL uses the context. That of a counter is outdated by the next increment, which compacts the amounts under a new dot.
+    let signing_keys = signing_keys.filter(|_| !merged.entry.versions().iter().any(|version| version.kind.is_counter()));
     render_reply(
         (&merged.entry, [merged.answered, merged.agreed, merged.stood_in]),
         key,

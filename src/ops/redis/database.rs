@@ -161,7 +161,7 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
-    /// Like [`Database::peek`] for a summary. Under a lock it asks for a context, which all but large collections then have.
+    /// Like [`Database::peek`] for a summary. Under a lock it asks for a context, which counters and large collections lack.
     pub(super) async fn peek_before_delete(&self, key: &Bytes) -> Result<Option<Found>, Failure> {
         if !matches!(self.mode, Mode::Locked(_)) {
             return self.peek(key, Part::SUMMARY).await;

@@ -61,12 +61,12 @@ pub(super) async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Res
     Ok(!db.write(key, Change::DELETE_KEY, Expiry::Never).await?.into_receipt()?.covered.is_empty() && !was_missing)
 }
 
-/// True if a delete can take the versions from this read, and save the round trip in which it would collect them. A counter needs
-/// that round, which also keeps its coordinator from compacting the amounts.
+/// True if a delete can take the versions from this read, and save the round trip in which it would collect them. A key with a
+/// counter has no context: it needs that round, which also keeps its coordinator from compacting the amounts.
 fn has_all_versions(found: &Found) -> bool {
     let mut is_current = found.require_owners().is_ok();
     mutant!(DeleteTrustsSloppyRead, is_current = true);
-    is_current && (1..=CONTEXT_BYTES_MAX).contains(&found.context.len()) && !matches!(found.value, Some(Value::Counter(_)))
+    is_current && (1..=CONTEXT_BYTES_MAX).contains(&found.context.len())
 }
 
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.

@@ -395,3 +395,14 @@ fn expired_counters_are_reclaimed_on_time_while_an_owner_is_down() {
     cluster.wait(EXPIRY_GRACE_MS + 6_000);
     assert_eq!([0, 1].map(|node| cluster.peer(node).store().keys()), [0, 0]);
 }
+
+#[test]
+fn a_sample_has_no_context_if_any_part_is_a_counter() {
+    let mut cluster = TestCluster::new(3);
+    cluster.put(0, "k", r#"{"name":"a"}"#, &Bytes::new());
+    for has_context in [true, false] {
+        let reply = cluster.request(0, get("k", &crate::vclock::Selection::sample_path([])));
+        assert!(matches!(&reply, Reply::Found(found) if found.context.is_empty() != has_context), "{reply:?}");
+        written(cluster.request(0, increment("k", "visits", 1)));
+    }
+}
