@@ -4,6 +4,7 @@ use super::backend::RedisBackend;
 use super::database::Database;
 use super::glob::Pattern;
 use super::keys::{remove, type_name};
+use super::quorums::Quorums;
 use super::response::{CommandResult, Response, syntax_error};
 use super::strings::{Failures, parse_integer, response_too_large};
 use crate::concurrent::for_each_concurrent;
@@ -158,9 +159,11 @@ pub(super) async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes]) -> C
         _ => return Err(syntax_error()),
     }
     tracing::info!(by = db.backend.user(), "deleting all keys for a Redis client");
+    // Like the read inside any other write, the scan ignores READONLY.
+    let reader = db.unordered(if db.writes_to_minority().await { db.shared.policy.quorums } else { Quorums::default() });
     let (mut scan, mut failures) = (Scan::of(Bytes::new()), Failures::default());
     loop {
-        let page = match fetch_page(db, &scan).await {
+        let page = match fetch_page(&reader, &scan).await {
             Err(Response::Error(error)) if !scan.after.is_empty() => {
                 return Err(Response::error(format!("UNKNOWN the flush stopped halfway, so repeat it: {error}")));
             }
@@ -189,6 +192,19 @@ async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Pag
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::{FailureKind, Quorum};
+    use crate::ops::redis::{Policy, Shared};
+    use crate::ops::testing::{backend, run};
+
+    #[test]
+    fn flush_scans_one_replica_only_if_it_also_writes_to_one() {
+        for w in [Quorum::Default, Quorum::Exactly(1)] {
+            let backend = backend([Reply::Failed(Failure::new(FailureKind::BadRequest, "refused"))], []);
+            let policy = Policy { quorums: Quorums { r: Quorum::Exactly(1), w }, ..Policy::default() };
+            assert!(run(flush(&Database::new(backend.clone(), Shared::new(policy, 0).into()), &["FLUSHDB".into()])).is_err());
+            assert!(matches!(&backend.requests.borrow()[..], [Request::List(list)] if list.r == w));
+        }
+    }
 
     fn parse(text: &str) -> Result<ScanOptions, Response> {
         ScanOptions::parse(&text.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect::<Vec<_>>())
