@@ -12,10 +12,12 @@ async fn a_peer_is_ready_only_while_it_reaches_quorums() {
     }
     cluster.peers[0].start().await;
     endpoint.get("/readyz").await.assert_status(503, "not-ready");
+    endpoint.get("/readyz?r=1").await.assert_status(200, "");
     endpoint.get("/healthz").await.assert_status(200, "");
 
     cluster.peers[1].start().await;
     until("readiness", async || (endpoint.get("/readyz").await.status == 200).then_some(())).await;
+    endpoint.get("/readyz?r=all").await.assert_status(503, "not-ready");
     endpoint.put("/kv/a", "1").await.assert_status(201, "");
 
     cluster.peers[1].kill().await;

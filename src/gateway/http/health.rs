@@ -5,8 +5,9 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::routes::HandlerResult;
 use super::state::AppState;
+use crate::coordinator::capped_quorum_size;
 use crate::membership::{Phase, RingConfig};
-use crate::message::{RingTable, Status, ViewState};
+use crate::message::{Quorum, RingTable, Status, ViewState};
 use crate::ring::MemberId;
 use axum::extract::{Extension, Request};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -20,9 +21,9 @@ pub(super) async fn alive(request: Request) -> HandlerResult {
     Ok(text_response("ok\n"))
 }
 
-/// Readiness: succeeds if this peer can reach a majority of every partition's owners.
+/// Readiness: succeeds if this peer can reach `r` owners of every partition, by default a majority.
 pub(super) async fn ready(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
-    Query::parse(request.uri().query(), &[])?;
+    let r = Query::parse(request.uri().query(), &["r"])?.quorum("r")?;
     if state.is_stopping().await {
         return Err(Problem::new(Kind::NotReady, "the peer is stopping").retry_after(1));
     }
@@ -34,10 +35,11 @@ pub(super) async fn ready(Extension(state): Extension<AppState>, request: Reques
     if status.member.cluster.is_none() {
         return Err(Problem::new(Kind::NotFormed, "the peer is waiting for a cluster to be formed or joined").retry_after(1));
     }
-    match unavailable_partitions(&status, &fetch_ring(&state).await?) {
+    match unavailable_partitions(&status, &fetch_ring(&state).await?, r) {
         0 => Ok(text_response("ready\n")),
         unavailable => {
-            let detail = format!("{unavailable} partitions have no majority of owners that this peer can reach");
+            let lack = if r == Quorum::Default { "no majority of" } else { "too few" };
+            let detail = format!("{unavailable} partitions have {lack} owners that this peer can reach");
             Err(Problem::new(Kind::NotReady, detail).retry_after(1))
         }
     }
@@ -48,16 +50,16 @@ fn is_departing(config: &RingConfig, member: MemberId) -> bool {
     !config.is_participant(member) || (config.is_leaving(member) && config.phase() >= Some(Phase::Switch))
 }
 
-/// Counts the partitions without a reachable majority of owners. As for the coordinator, reachable means linked and not declared
+/// Counts the partitions with fewer than R reachable owners. As for the coordinator, reachable means linked and not declared
 /// dead: gossip alone presumes every member alive after a restart.
-fn unavailable_partitions(status: &Status, table: &RingTable) -> usize {
+fn unavailable_partitions(status: &Status, table: &RingTable, r: Quorum) -> usize {
     let dead: BTreeSet<MemberId> =
         status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).map(|view| view.member).collect();
     let linked = status.links.iter().filter(|link| link.up && !dead.contains(&link.member)).map(|link| link.member);
     let reachable: BTreeSet<MemberId> = linked.chain([status.member.member]).collect();
     let is_reachable =
         |owner: &&u16| table.members.get(usize::from(**owner)).is_some_and(|founder| reachable.contains(&founder.member));
-    table.owners.iter().filter(|owners| 2 * owners.iter().filter(is_reachable).count() <= owners.len()).count()
+    table.owners.iter().filter(|owners| owners.iter().filter(is_reachable).count() < capped_quorum_size(r, owners.len())).count()
 }
 
 fn text_response(text: &'static str) -> Response {
