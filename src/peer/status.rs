@@ -123,10 +123,11 @@ impl Peer {
         cluster.members().iter().filter(|known| cluster.is_live(known.member) && cluster.is_stuck(known.member)).count()
     }
 
-    /// The measured round trips of this peer's links.
+    /// The measured round trips to the members that respond.
     pub(crate) fn round_trips(&self) -> RoundTrips {
         let cluster = &self.env.cluster;
-        cluster.members().iter().filter_map(|known| Some((known.member, cluster.round_trip_ms(known.member)?))).collect()
+        let responsive = cluster.members().iter().filter(|known| cluster.is_responsive(known.member));
+        responsive.filter_map(|known| Some((known.member, cluster.round_trip_ms(known.member)?))).collect()
     }
 
     /// The number of hints delivered to a member since startup.

@@ -157,3 +157,22 @@ fn problems_fit_the_width_with_any_names_and_the_peer_count_comes_last() {
         }
     }
 }
+
+#[test]
+fn the_minority_side_of_a_cut_counts_as_down_although_it_responds() {
+    let mut reports = cluster("peer", "127.0.0.1");
+    for report in &mut reports {
+        let across = (1..=5).filter(|other| (*other <= 2) != (report.member.0 <= 2));
+        let dead = |id| MemberView {
+            member: MemberId(id),
+            state: ViewState::Dead,
+            since_ms: 9_000,
+            start: Generation(1),
+            incarnation: 0,
+            incomplete: 0,
+            wall_offset_ms: None,
+        };
+        report.response.as_mut().unwrap().gossip.others.extend(across.map(dead));
+    }
+    assert_eq!([1, 2, 3, 4, 5].map(|id| super::zones::is_cut_off(MemberId(id), &reports)), [true, true, false, false, false]);
+}

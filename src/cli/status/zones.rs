@@ -5,6 +5,8 @@ use crate::cli::layout;
 use crate::client::{Admin, Client};
 use crate::gateway::zones::Zones;
 use crate::membership::{AdminReply, AdminRequest, PROTOCOL_ROUND_TRIPS, RingReport, RoundTrips, Snapshot, Topology};
+use crate::message::ViewState;
+use crate::ring::MemberId;
 use comfy_table::{ContentArrangement, Table};
 
 /// Empty if the peer is down or predates heartbeats.
@@ -23,7 +25,14 @@ pub(super) fn assess(view: &RingReport, reports: &[Report]) -> Option<Zones> {
     let topology = Topology::new(formed, config.clone(), None).ok()?;
     // Another peer may have taken the address of a member that is down.
     let up = reports.iter().filter_map(|report| Some((report.response.as_ref().ok()?.member.member, &report.round_trips)));
-    Zones::of(&topology, &up.collect())
+    Zones::of(&topology, &up.filter(|(member, _)| !is_cut_off(*member, reports)).collect())
+}
+
+/// True if at least half of the peers that respond have declared a member dead. This client may reach it all the same.
+pub(super) fn is_cut_off(member: MemberId, reports: &[Report]) -> bool {
+    let statuses = || reports.iter().filter_map(|report| report.response.as_ref().ok());
+    let views = statuses().flat_map(|status| &status.gossip.others);
+    2 * views.filter(|view| view.member == member && view.state == ViewState::Dead).count() >= statuses().count()
 }
 
 pub(super) fn table(zones: &Zones, wide: bool) -> Table {
