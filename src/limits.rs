@@ -415,7 +415,8 @@ pub const CONTEXT_PAGE_BYTES: usize = 256 << 10;
 pub const SNAPSHOTS_MAX: usize = 4;
 /// Idle timeout of a context snapshot (milliseconds).
 pub const SNAPSHOT_IDLE_TIMEOUT_MS: u64 = 15_000;
-/// Maximum `FetchEntries` requests served concurrently. They may be waiting for the disk.
+/// Maximum `FetchEntries` requests served concurrently. They may be waiting for the disk. Those with smaller responses count as a
+/// fraction.
 pub const FETCHES_SERVED_MAX: usize = 16;
 /// Maximum keys tracked for refetching because they were written during a pull. Beyond it, the pull repeats its Merkle walk.
 pub const REFETCH_KEYS_MAX: usize = 16_384;

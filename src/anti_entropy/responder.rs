@@ -4,7 +4,8 @@
 use super::response_bytes_max;
 use super::walk;
 use crate::limits::{
-    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX, WINDOW_FACTOR_MAX,
+    CONTEXT_PAGE_BYTES, FETCH_KEYS_MAX, FETCH_RESPONSE_BYTES, FETCHES_SERVED_MAX, SNAPSHOT_IDLE_TIMEOUT_MS, SNAPSHOTS_MAX,
+    WINDOW_FACTOR_MAX,
 };
 use crate::message::{Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
@@ -118,7 +119,7 @@ impl PullResponder {
 
     /// Starts assembling an `Entries` response. Returns its id and the keys to read, or an error message if too many are pending.
     pub fn begin_entries(&mut self, from: MemberId, request: FetchEntries, store: &Store) -> Result<(u64, Vec<Bytes>), String> {
-        if self.responses.len() >= FETCHES_SERVED_MAX {
+        if self.responses.values().map(|response| response.bytes_max).sum::<usize>() >= FETCHES_SERVED_MAX * FETCH_RESPONSE_BYTES {
             return Err("too many exchanges are waiting for disk I/O".into());
         }
         let clock = store.clock(PartitionId(request.partition)).clone();

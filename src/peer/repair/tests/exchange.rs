@@ -375,3 +375,18 @@ fn nemesis_run(seed: u64) {
     }
     assert!(!merged.is_empty());
 }
+
+#[test]
+fn a_source_serves_the_whole_window_of_a_distant_peer() {
+    use crate::limits::{FETCH_KEYS_MAX, FETCHES_SERVED_MAX, PULLS_MAX};
+    let cluster = TestCluster::new(3);
+    for (count, served) in [(FETCH_KEYS_MAX, FETCHES_SERVED_MAX), (FETCH_KEYS_MAX + 1, 2 * PULLS_MAX)] {
+        let mut responder = crate::anti_entropy::PullResponder::default();
+        let fetch =
+            || crate::message::FetchEntries { pull: OperationId(1), ask: 1, partition: 0, known: 0, keys: vec![bytes("k"); count] };
+        assert_eq!(
+            (0..100).filter(|_| responder.begin_entries(cluster.id(1), fetch(), cluster.peer(0).store()).is_ok()).count(),
+            served
+        );
+    }
+}
