@@ -124,3 +124,12 @@ def test_unsupported_configurations_are_refused(s3, bucket):
         s3.create_bucket(Bucket=f"{bucket}-locked", ObjectLockEnabledForBucket=True)
     with fails(404):
         s3.head_bucket(Bucket=f"{bucket}-locked")
+
+
+@pytest.mark.parametrize("name", ["control\x01", "noncharacters\ufffe\uffff"])
+def test_a_name_that_xml_forbids_is_uploaded_in_parts(s3, bucket, name):
+    upload = {"Bucket": bucket, "Key": name}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+    etag = s3.upload_part(**upload, PartNumber=1, Body=b"value")["ETag"]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+    assert s3.get_object(Bucket=bucket, Key=name)["Body"].read() == b"value"
