@@ -473,6 +473,10 @@ pub enum Rule {
     DeleteTrustsSloppyRead = 138,
     /// A replica reclaims an expired counter although it may have missed a change of the TTL.
     StaleCounterReclaimed = 139,
+    /// The timeout of a forwarded write starts when it arrives, however late that is.
+    LateForwardRuns = 128,
+    /// A forwarded write ends when gossip declares its coordinator dead, although their link is open.
+    ForwardAbandonedEarly = 129,
     // changes of N
     /// A placement is reused for a layout with the same members and another N.
     PlacementReused = 185,
@@ -711,6 +715,8 @@ impl Rule {
         ("increment_misses_local_string", "ops", Rule::IncrementMissesLocalString),
         ("delete_trusts_sloppy_read", "ops", Rule::DeleteTrustsSloppyRead),
         ("stale_counter_reclaimed", "peer", Rule::StaleCounterReclaimed),
+        ("late_forward_runs", "peer", Rule::LateForwardRuns),
+        ("forward_abandoned_early", "peer", Rule::ForwardAbandonedEarly),
         ("placement_reused", "membership", Rule::PlacementReused),
         ("replicas_unswapped", "membership", Rule::ReplicasUnswapped),
         ("replicas_change_is_removal", "membership", Rule::ReplicasChangeIsRemoval),

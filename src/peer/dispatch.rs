@@ -4,11 +4,12 @@ use super::objects::check_access;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::Task;
+use super::request::forward::{arrived_late, is_late_write};
 use super::request::locked::{Locked, key_of};
-use super::request::operation::ReplyTo;
+use super::request::operation::{ReplyTo, send_reply};
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
-use crate::message::{FailureKind, Forward, Lsn, Message, Request, Transaction};
+use crate::message::{FailureKind, Forward, Lsn, Message, Reply, Request, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
 use crate::vclock::Generation;
@@ -145,7 +146,13 @@ impl Peer {
         }
         self.requests.on_forward(&mut self.env.cx(now, outbox), from, forward.operation);
         let to = ReplyTo::Peer(from, forward.operation);
-        match self.locks.delegations.take(from, forward.operation).zip(key_of(&forward.request)) {
+        let delegation = self.locks.delegations.take(from, forward.operation);
+        let cx = &mut self.env.cx(now, outbox);
+        if is_late_write(cx, from, &forward.request) {
+            // Another attempt of the same write may have been applied.
+            return send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
+        }
+        match delegation.zip(key_of(&forward.request)) {
             Some((delegation, key)) => {
                 let partition = self.env.cluster.partition_of(key);
                 let locked = Locked { partition, lookup, coordinator: None, digest: delegation.digest };

@@ -20,6 +20,8 @@ impl Peer {
         }
         if late_ms > PAUSE_MS {
             self.requests.end_overdue_operations(&mut self.env.cx(now, outbox), &mut self.replica);
+            // The backlog has old heartbeats. An echo of those would make the writes that this peer forwards next look late.
+            self.wake_heartbeats(now, outbox);
         }
         let is_stale = late_ms > STALE_MS;
         if is_stale {

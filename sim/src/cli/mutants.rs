@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 159] = [
+    const QUICK: [&str; 161] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -174,6 +174,8 @@ mod enabled {
         "delete_trusts_sloppy_read",
         "minority_changes_expiry",
         "locked_read_of_one",
+        "late_forward_runs",
+        "forward_abandoned_early",
         "stale_counter_reclaimed",
         "delta_unreplayed",
         "delta_keeps_removed",

@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 137] = [
+pub const DIRECTED: [Directed; 139] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -117,6 +117,8 @@ pub const DIRECTED: [Directed; 137] = [
         run: sites::increment_of_a_local_string,
     },
     Directed { rule: Rule::StaleCounterReclaimed, name: "a cut-off site has an old TTL", run: sites::counter_outlives_its_old_ttl },
+    Directed { rule: Rule::LateForwardRuns, name: "a proposer is frozen for long", run: s3::proposer_thaws_late },
+    Directed { rule: Rule::ForwardAbandonedEarly, name: "a proposer is frozen briefly", run: s3::proposer_thaws_at_once },
     Directed { rule: Rule::DeleteTrustsSloppyRead, name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner },
     Directed {
         rule: Rule::MinorityChangesExpiry,

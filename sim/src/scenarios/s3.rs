@@ -196,3 +196,30 @@ pub fn bucket_reaches_one_owner(seed: u64) -> Vec<Violation> {
     world.join(put);
     finish(world)
 }
+
+pub(super) fn proposer_thaws_late(seed: u64, print_trace: bool) -> Vec<Violation> {
+    proposer_thaws(seed, print_trace, 10 * SECOND)
+}
+
+pub(super) fn proposer_thaws_at_once(seed: u64, print_trace: bool) -> Vec<Violation> {
+    proposer_thaws(seed, print_trace, 0)
+}
+
+/// A DELETE is forwarded to a frozen proposer and ends as unknown. The proposer thaws this long after the client's next PUT.
+fn proposer_thaws(seed: u64, print_trace: bool, delay: u64) -> Vec<Violation> {
+    let (mut world, [a, b, _]) = start_owners(seed, print_trace);
+    // Gossip takes a random time to declare it dead.
+    for byte in b'a'..=b'e' {
+        world.nodes[a].paused_until = world.time + 30 * SECOND;
+        let delete = begin(&mut world, b, async |client| client.delete(NAME, Condition::Always).await);
+        let error = error_of(&mut world, delete);
+        expect(&mut world, "scenario", error == Some(Code::InternalError), &format!("the DELETE ended with {error:?}"));
+        run(&mut world, b, async move |client| client.put(NAME, Condition::Always, inline(byte)).await);
+        wait(&mut world, delay);
+        world.resume(a);
+        wait(&mut world, 10 * SECOND);
+        let exists = run(&mut world, b, async |client| client.get(NAME, 0..u64::MAX).await);
+        expect(&mut world, "o", exists == Some(true), "a DELETE took effect after its client's next PUT");
+    }
+    finish(world)
+}

@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Resumes a paused peer and delivers its deferred events.
-    fn resume(&mut self, n: usize) {
+    pub(crate) fn resume(&mut self, n: usize) {
         let until = self.nodes[n].paused_until;
         if until > self.time {
             self.nodes[n].paused_until = self.time;

@@ -20,6 +20,8 @@ pub(in crate::peer) struct Heartbeats {
     received_ms: BTreeMap<MemberId, u64>,
     /// The time in each member's last heartbeat, and when that arrived.
     stamps: BTreeMap<MemberId, (u64, u64)>,
+    /// For each such member, a time on this peer's clock before which its next message was not sent. The echo of a heartbeat is one.
+    sent_after_ms: BTreeMap<MemberId, u64>,
     silent: BTreeSet<MemberId>,
     /// The members whose last round trip was too long.
     late: BTreeSet<MemberId>,
@@ -59,6 +61,7 @@ impl Heartbeats {
         self.on_link_down(member, now_ms);
         if protocol >= PROTOCOL_HEARTBEATS {
             self.received_ms.insert(member, now_ms);
+            self.sent_after_ms.insert(member, now_ms);
         }
     }
 
@@ -66,11 +69,20 @@ impl Heartbeats {
         self.discount_pause(now_ms);
         self.received_ms.remove(&member);
         self.stamps.remove(&member);
+        self.sent_after_ms.remove(&member);
         self.silent.remove(&member);
         self.late.remove(&member);
         // Without a link that has heartbeats, nothing would update this peer's own entry.
         self.faults.retain(|other, _| *other != member && !self.received_ms.is_empty());
         (self.send_ms, self.wake_ms) = (now_ms, now_ms);
+    }
+
+    /// How much longer than on a healthy link a message that arrives now may have been under way, as it is when this peer was paused
+    /// or the link has stalled. 0 if the sender predates heartbeats.
+    #[inline]
+    pub fn delay_ms(&self, from: MemberId, now_ms: u64) -> u64 {
+        mutant!(LateForwardRuns, return 0);
+        self.sent_after_ms.get(&from).map_or(0, |after_ms| now_ms.saturating_sub(after_ms + HEARTBEAT_INTERVAL_MS + SILENCE_MS))
     }
 
     /// Any message ends a silence.
@@ -156,6 +168,13 @@ impl Cluster {
         self.is_stuck(member) || self.heartbeats.faults.get(&member).is_some_and(is_cut_off)
     }
 
+    /// True if a write that was forwarded to a member must wait for its deadline, although the member counts as down. It may only be
+    /// paused, and until then it would run the write after those that the client sends next.
+    pub fn may_run_forwards(&self, member: MemberId) -> bool {
+        mutant!(ForwardAbandonedEarly, return false);
+        self.heartbeats.sent_after_ms.contains_key(&member)
+    }
+
     /// Returns true if the sender's condition has changed.
     pub fn on_heartbeat(&mut self, from: MemberId, Heartbeat { time_ms, echo_ms, mut faults }: Heartbeat, now_ms: u64) -> bool {
         let round_trip_ms = echo_ms.map(|echo_ms| now_ms.saturating_sub(echo_ms));
@@ -164,6 +183,7 @@ impl Cluster {
         }
         let state = &mut self.heartbeats;
         state.stamps.insert(from, (time_ms, now_ms));
+        state.sent_after_ms.entry(from).and_modify(|after_ms| *after_ms = echo_ms.unwrap_or(0).max(*after_ms).min(now_ms));
         let mut is_late = round_trip_ms.is_some_and(|ms| ms >= SILENCE_MS);
         mutant!(LateMemberTrusted, is_late = false);
         if now_ms < state.excused_until_ms {

@@ -13,7 +13,7 @@ use super::write_request::WriteRequest;
 use crate::broken::mutant;
 use crate::coordinator::Responsiveness;
 use crate::limits::RETRY_AFTER_MS;
-use crate::message::{Attempt, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Quorum, Reply, Request, Retry};
+use crate::message::{Attempt, Failure, FailureKind, Forward, Forwarded, Lsn, Message, OperationId, Quorum, Reply, Request, Retry};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -374,6 +374,9 @@ impl Requests {
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
+        if forwarding.is_write() && cx.cluster.may_run_forwards(member) {
+            return;
+        }
         let is_waiting = forwarding.take(member).is_none() || forwarding.waits_for().next().is_some();
         if is_waiting {
             return;
@@ -385,6 +388,19 @@ impl Requests {
             self.end_without_quorum(cx, replica, id);
         }
     }
+}
+
+/// True for a forwarded write that its sender has given up, or is about to. It would replace what the client has written since.
+#[inline]
+pub(in crate::peer) fn is_late_write(cx: &Cx<'_>, from: MemberId, request: &Request) -> bool {
+    let delay_ms = cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms);
+    let timeout_ms = deadline(cx.now, deadline_of(request)) - cx.now.monotonic_ms;
+    delay_ms >= timeout_ms - timeout_ms / 8 && WriteRequest::from_request(request).is_some()
+}
+
+#[cold]
+pub(in crate::peer) fn arrived_late(cluster: &Cluster, kind: FailureKind) -> Failure {
+    Failure::new(kind, format!("the request reached {} too late for its timeout; try again", cluster.config().name))
 }
 
 /// Selects a write's coordinator when no owner is reachable: the first fallback node, which reads also query. Returns `None`

@@ -1,9 +1,9 @@
 //! Work that is in flight when a member falls silent, and pauses of the peer that judges.
 
 use super::*;
-use crate::limits::{HEARTBEAT_INTERVAL_MS, SILENCE_MS};
+use crate::limits::{HEARTBEAT_INTERVAL_MS, REQUEST_DEADLINE_MS, SILENCE_MS};
 use crate::membership::PROTOCOL;
-use crate::message::{KeyOperation, Transaction};
+use crate::message::{FailureKind, KeyOperation, Transaction};
 
 /// Four peers: the owners of `k` in order, and then one that is none.
 fn cluster(protocol: u16) -> (TestCluster, [usize; 4]) {
@@ -77,4 +77,31 @@ fn a_restarted_proposer_compares_clocks_at_once() {
         cluster.transact(proposer, transaction).unwrap();
         assert!(cluster.now.monotonic_ms <= before_ms + 100);
     }
+}
+
+#[test]
+fn a_forwarded_write_does_not_run_after_its_sender_has_given_up() {
+    let (mut cluster, [a, b, _, x]) = cluster(PROTOCOL);
+    cluster.step(x, requested(Origin { client: 1, request: 0 }, put("k", "2", &NONE)));
+    let (backlog, paused) = (std::mem::take(&mut cluster.network), cluster.machines[a].peer.take());
+    assert!(backlog.iter().any(|(to, _, message)| *to == a && matches!(message, Message::Forward(_))));
+    cluster.wait(REQUEST_DEADLINE_MS - 100);
+    assert!(!cluster.replies.contains_key(&0));
+    cluster.wait(400);
+    assert!(matches!(&cluster.replies[&0], Reply::Failed(failure) if failure.kind == FailureKind::Unknown));
+    cluster.put(x, "k", "3", &NONE);
+    cluster.wait(50);
+    (cluster.network, cluster.machines[a].peer) = (backlog, paused);
+    cluster.run();
+    cluster.wait(5_000);
+    assert_eq!(cluster.found(b, "k").value, json("3"));
+}
+
+#[test]
+fn a_write_that_is_forwarded_after_a_pause_is_not_late() {
+    let (mut cluster, [.., x]) = cluster(PROTOCOL);
+    let paused = cluster.machines[x].peer.take();
+    cluster.wait(2 * REQUEST_DEADLINE_MS);
+    cluster.machines[x].peer = paused;
+    assert!(matches!(cluster.request(x, put("k", "2", &NONE)), Reply::Written(_)));
 }

@@ -27,10 +27,11 @@ use super::repair::AntiEntropy;
 use super::replica::Replica;
 use super::request::Requests;
 use super::request::admit::deadline;
+use super::request::forward::arrived_late;
 use crate::broken::mutant;
 use crate::consensus::{ConsensusMessage, ReadResponse};
 use crate::membership::Phase;
-use crate::message::{Applied, Failure, OperationId, Transaction};
+use crate::message::{Applied, Failure, FailureKind, OperationId, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use crate::vclock::Generation;
@@ -106,8 +107,14 @@ impl Transactions {
         match message {
             ConsensusMessage::Forward { id, transaction } if self.router.is_new(from, (generation, id)) => {
                 requests.postpone_drain();
-                let deadline_ms = deadline(cx.now, transaction.deadline_ms);
+                // Once the sender has given up, its client may write again, and this write must not follow that one.
+                let delay_ms =
+                    if transaction.is_read_only() { 0 } else { cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms) };
+                let deadline_ms = deadline(cx.now, transaction.deadline_ms) - delay_ms;
                 let call = self.in_flight.open_call(Caller::Peer(from, id), transaction, deadline_ms);
+                if deadline_ms <= cx.now.monotonic_ms {
+                    return self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
+                }
                 let partition = validate(cx.cluster, (replica, requests), &self.in_flight, &call.transaction);
                 match partition.and_then(|partition| check_proposer(cx, replica, partition, &call.transaction).map(|()| partition))
                 {
@@ -212,7 +219,7 @@ impl Transactions {
     /// Fails over the reads that were forwarded to a member. A write may already have been proposed there.
     pub fn on_member_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, requests: &mut Requests, member: MemberId) {
         self.schedule.for_each(Rounds::resend);
-        for call in self.router.take_sent_to(member) {
+        for call in self.router.take_sent_to(cx.cluster, member) {
             match call.transaction.is_read_only() {
                 true => self.route(cx, replica, requests, call, None),
                 false => self.in_flight.give_up(

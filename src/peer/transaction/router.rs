@@ -74,9 +74,10 @@ impl Router {
         self.forwarded.remove(&id)
     }
 
-    /// Removes the transactions that were forwarded to a member.
-    pub fn take_sent_to(&mut self, member: MemberId) -> Vec<PendingCall> {
-        self.forwarded.extract_if(.., |_, call| call.tried.last() == Some(&member)).map(|(_, call)| call).collect()
+    /// Removes the transactions that were forwarded to a member that is down, except for writes that it may still run.
+    pub fn take_sent_to(&mut self, cluster: &Cluster, member: MemberId) -> Vec<PendingCall> {
+        let may_end = |call: &PendingCall| call.transaction.is_read_only() || !cluster.may_run_forwards(member);
+        self.forwarded.extract_if(.., |_, call| call.tried.last() == Some(&member) && may_end(call)).map(|(_, call)| call).collect()
     }
 
     /// Removes the forwarded reads whose proposer is impaired, if an owner that is not has yet to be tried.
