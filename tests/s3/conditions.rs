@@ -88,3 +88,16 @@ async fn a_copy_onto_itself_never_undoes_another_write() {
         assert!(clients[1].call("GET /bucket/key").body == "newer");
     }
 }
+
+#[tokio::test]
+async fn racing_deletions_do_not_report_objects_in_an_empty_bucket() {
+    let (_cluster, clients) = S3::cluster("s3-delete-race", 2, &[]).await;
+    clients[0].call("PUT /bucket").ok();
+    let mut outcomes = std::thread::scope(|scope| {
+        [&clients[0], &clients[1]]
+            .map(|s3| scope.spawn(move || s3.call("DELETE /bucket").outcome()))
+            .map(|racer| racer.join().unwrap())
+    });
+    outcomes.sort();
+    assert!(outcomes[0] == "204" && ["404 NoSuchBucket", "409 OperationAborted"].contains(&&*outcomes[1]), "{outcomes:?}");
+}

@@ -132,7 +132,7 @@ fn status_of(code: Code) -> StatusCode {
         | ObjectLockConfigurationNotFoundError
         | ServerSideEncryptionConfigurationNotFoundError => 404,
         MethodNotAllowed => 405,
-        BucketAlreadyOwnedByYou | BucketNotEmpty | ConditionalRequestConflict => 409,
+        BucketAlreadyOwnedByYou | BucketNotEmpty | ConditionalRequestConflict | OperationAborted => 409,
         MissingContentLength => 411,
         PreconditionFailed => 412,
         InvalidPartNumber | InvalidRange => 416,

@@ -152,7 +152,13 @@ impl<B: S3Backend> Bucket<B> {
         self.backend.runtime().sleep(wait).await;
         self.check_empty().await?;
         if let Verdict::ConditionFailed { .. } = swap(&self.backend, &self.name, unchanged(marked), None).await? {
-            read(&self.backend, &self.name, Consistency::Linearizable).await?.ok_or_else(|| no_such_bucket(&self.name))?;
+            let (stored, _) =
+                read(&self.backend, &self.name, Consistency::Linearizable).await?.ok_or_else(|| no_such_bucket(&self.name))?;
+            if stored.is_deleting {
+                return Err(
+                    Code::OperationAborted.because(format!("another request is changing the bucket {}; try again", self.name))
+                );
+            }
             return Err(Code::BucketNotEmpty.because(format!("the bucket {} was written to during its deletion", self.name)));
         }
         self.abort_uploads().await;

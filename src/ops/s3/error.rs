@@ -55,6 +55,7 @@ pub enum Code {
     NoSuchUpload,
     NotImplemented,
     ObjectLockConfigurationNotFoundError,
+    OperationAborted,
     PreconditionFailed,
     RequestTimeTooSkewed,
     RequestTimeout,
