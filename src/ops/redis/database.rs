@@ -163,7 +163,8 @@ impl<B: RedisBackend> Database<B> {
 
     /// Like [`Database::peek`] for a summary. Under a lock it asks for a context, which counters and large collections lack.
     pub(super) async fn peek_before_delete(&self, key: &Bytes) -> Result<Option<Found>, Failure> {
-        if !matches!(self.mode, Mode::Locked(_)) {
+        // A delete with a larger W must also remove the versions that a majority lacks.
+        if !matches!(self.mode, Mode::Locked(_)) || self.quorums.w != Quorum::Default {
             return self.peek(key, Part::SUMMARY).await;
         }
         let mut read = Read { part: Part::SUMMARY, wants_context: true, ..read_of(key) };
@@ -173,7 +174,7 @@ impl<B: RedisBackend> Database<B> {
 
     /// Deletes the versions of a context. Requires: the mode is not [`Mode::Staged`].
     pub(super) async fn delete_seen(&self, key: &Bytes, context: Bytes) -> Result<Written, Failure> {
-        let options = WriteOptions { context, w: self.quorums.w, ..WriteOptions::default() };
+        let options = WriteOptions { context, ..WriteOptions::default() };
         Written::of(self.call(Write { key: key.clone(), change: Change::DELETE_KEY, options }.into_request()).await)
     }
 

@@ -78,8 +78,19 @@ mod tests {
     use super::*;
     use crate::message::RingTable;
     use crate::ops::redis::{Policy, Shared};
-    use crate::ops::testing::{backend, run};
+    use crate::ops::testing::{backend, found, run};
     use crate::ring::ClusterId;
+
+    #[test]
+    fn only_a_majority_delete_takes_its_versions_from_a_majority_read() {
+        for (w, wants_context) in [(Quorum::Default, true), (Quorum::All, false)] {
+            let backend = backend([Reply::Found(found("1", 0))], []);
+            let policy = Policy { quorums: Quorums { w, ..Quorums::default() }, ..Policy::default() };
+            let db = Database::new(backend.clone(), Shared::new(policy, 0).into()).in_mode(Mode::Locked(Cell::new(None)));
+            run(db.peek_before_delete(&"k".into())).unwrap();
+            assert!(matches!(&backend.requests.borrow()[..], [Request::Get(get)] if get.wants_context == wants_context));
+        }
+    }
 
     #[test]
     fn a_number_is_a_minority_depending_on_the_ring_which_is_looked_up_once() {

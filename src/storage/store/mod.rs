@@ -50,8 +50,8 @@ use crate::storage::meta::identity::{Identity, IdentityState};
 use crate::storage::meta::members::Members;
 use crate::storage::trie::{LeafRef, Summary};
 use crate::vclock::{
-    Actor, Dot, DotSet, Entry, Generation, PackError, PlainHeader, Timestamp, Version, WithoutContext, pack, plain_with_context,
-    unpack, without_context,
+    Actor, Dot, DotSet, Entry, Generation, PackError, PlainHeader, Timestamp, WithoutContext, pack, plain_with_context, unpack,
+    without_context,
 };
 use bytes::Bytes;
 use collections::Work;
