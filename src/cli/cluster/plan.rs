@@ -135,7 +135,9 @@ impl Plan {
             warn(&format!("{} may lose acknowledged writes", plural(self.partitions_at_risk, "partition")));
         }
         match self.proposal.command {
-            Command::Remove(_) => warn("a removal is final, and hints that only a removed member holds are lost"),
+            Command::Remove(_) => {
+                warn("a removal is final, and hints and writes with W = 1 that only removed members hold are lost")
+            }
             // Not refused here: only the peers know whether a rebuilt member may vote yet.
             Command::Recover(_) if has_majority(survey) => {
                 warn("a majority is up, and will refuse a recovery if it can vote; use `henge cluster remove`");
