@@ -175,6 +175,10 @@ impl PullScheduler {
         self.pairs.entry((partition, partner)).and_modify(|state| state.complete_start = state.start);
     }
 
+    pub(crate) fn last_pull(&self, partition: PartitionId, partner: MemberId) -> Option<PullStart> {
+        self.pairs.get(&(partition, partner))?.start
+    }
+
     pub(crate) fn last_complete_pull(&self, partition: PartitionId, partner: MemberId) -> Option<PullStart> {
         self.pairs.get(&(partition, partner))?.complete_start
     }

@@ -10,6 +10,9 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
 use smallvec::SmallVec;
 
+/// Shortest interval between pulls that do not help, such as those from an incomplete owner.
+const PULL_INTERVAL_MS_MIN: u64 = 10_000;
+
 impl AntiEntropy {
     /// The time before which the local replica has all majority writes (Unix milliseconds); 0 if that is unknown.
     pub fn caught_up_ms(&self, now: Now, cluster: &Cluster, store: &Store, partition: PartitionId) -> u64 {
@@ -35,7 +38,11 @@ impl AntiEntropy {
         }
         let needed_ms = cx.now.wall_ms.saturating_sub(EXPIRY_GRACE_MS - COUNTER_TTL_SETTLE_MS);
         for owner in cx.cluster.other_owners(partition).filter(|owner| cx.cluster.is_live(*owner)) {
-            if self.pulled_ms(cx.now, partition, owner) < needed_ms && !self.scheduler.is_requested(partition, owner) {
+            let is_due = self
+                .scheduler
+                .last_pull(partition, owner)
+                .is_none_or(|start| cx.now.monotonic_ms >= start.monotonic_ms + PULL_INTERVAL_MS_MIN);
+            if is_due && self.pulled_ms(cx.now, partition, owner) < needed_ms && !self.scheduler.is_requested(partition, owner) {
                 self.scheduler.add_pair(partition, owner);
                 self.scheduler.request(partition, owner);
             }
