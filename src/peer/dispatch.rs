@@ -4,7 +4,7 @@ use super::objects::check_access;
 use super::repair::clock_gaps::{on_actor_query, on_fence_request};
 use super::repair::corruption::REPAIR_TICKET;
 use super::replica::Task;
-use super::request::forward::{arrived_late, is_late_write};
+use super::request::forward::{arrived_late, deduct_delay};
 use super::request::locked::{Locked, key_of};
 use super::request::operation::{ReplyTo, send_reply};
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
@@ -148,7 +148,7 @@ impl Peer {
         let to = ReplyTo::Peer(from, forward.operation);
         let delegation = self.locks.delegations.take(from, forward.operation);
         let cx = &mut self.env.cx(now, outbox);
-        if is_late_write(cx, from, &forward.request) {
+        if !deduct_delay(cx, from, &mut forward.request) {
             // Another attempt of the same write may have been applied.
             return send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
         }

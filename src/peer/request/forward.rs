@@ -302,10 +302,13 @@ impl Requests {
             return false;
         };
         let Some(another) = self.another_owner(cx, forwarding) else { return false };
-        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+        let Some(Operation { machine: Machine::Forward(forwarding), deadline_ms, .. }) = self.operations.get_mut(&id) else {
             return false;
         };
-        let Some(request) = forwarding.request.as_deref().cloned() else { return false };
+        let Some(mut request) = forwarding.request.as_deref().cloned() else { return false };
+        if let Some(timeout_ms) = write_timeout(&mut request) {
+            *timeout_ms = deadline_ms.saturating_sub(cx.now.monotonic_ms).max(1) as u32;
+        }
         if let (Some((session, number)), Some(link)) = (forwarding.write_id, cx.cluster.links().get(&another))
             && !self.dedup.redirect_forward(session, number, Attempt { member: another, start: link.generation })
         {
@@ -390,12 +393,25 @@ impl Requests {
     }
 }
 
-/// True for a forwarded write that its sender has given up, or is about to. It would replace what the client has written since.
+/// Deducts the delay of a forwarded write from its timeout. Returns false if its sender has given it up, or is about to: it would
+/// replace what the client has written since.
 #[inline]
-pub(in crate::peer) fn is_late_write(cx: &Cx<'_>, from: MemberId, request: &Request) -> bool {
+pub(in crate::peer) fn deduct_delay(cx: &Cx<'_>, from: MemberId, request: &mut Request) -> bool {
     let delay_ms = cx.cluster.heartbeats.delay_ms(from, cx.now.monotonic_ms);
-    let timeout_ms = deadline(cx.now, deadline_of(request)) - cx.now.monotonic_ms;
-    delay_ms >= timeout_ms - timeout_ms / 8 && WriteRequest::from_request(request).is_some()
+    let Some(timeout_ms) = write_timeout(request).filter(|_| delay_ms > 0) else { return true };
+    let whole_ms = deadline(cx.now, *timeout_ms) - cx.now.monotonic_ms;
+    *timeout_ms = (whole_ms - whole_ms / 8).saturating_sub(delay_ms) as u32;
+    *timeout_ms > 0
+}
+
+fn write_timeout(request: &mut Request) -> Option<&mut u32> {
+    match request {
+        Request::Put(put) => Some(&mut put.deadline_ms),
+        Request::Update(update) => Some(&mut update.deadline_ms),
+        Request::Remove(remove) => Some(&mut remove.deadline_ms),
+        Request::Expire(expire) => Some(&mut expire.deadline_ms),
+        _ => None,
+    }
 }
 
 #[cold]
