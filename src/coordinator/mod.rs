@@ -34,7 +34,6 @@ pub use reply::{found_or_missing, plain_found, receipt};
 pub(crate) use reply::{sample_reply, snapshot_reply};
 pub use scan::{Scan, ScanStep};
 pub(crate) use selection::{select_operation, select_scope};
-pub(crate) use tally::capped_quorum_size;
 pub use tally::{Tally, quorum_size};
 pub(crate) use transaction::{Changes, DryRun, Environment, Evaluator, MergedKey};
 pub use why::{WhyQuery, WhyReport};

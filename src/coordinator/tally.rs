@@ -19,16 +19,6 @@ pub fn quorum_size(quorum: Quorum, replicas: usize, name: &str) -> Result<usize,
     }
 }
 
-/// Like [`quorum_size`], but caps an explicit number. The two layouts of a ring change may have different numbers of replicas.
-#[inline]
-pub(crate) fn capped_quorum_size(quorum: Quorum, replicas: usize) -> usize {
-    match quorum {
-        Quorum::Default => replicas / 2 + 1,
-        Quorum::All => replicas,
-        Quorum::Exactly(n) => usize::from(n).min(replicas),
-    }
-}
-
 /// Tracks which members of a fixed group have responded. Duplicate responses count once.
 #[derive(Clone, Debug)]
 pub struct Tally {

@@ -51,6 +51,18 @@ pub enum Quorum {
     All,
 }
 
+impl Quorum {
+    /// The number of replicas that it asks for, but at most all. The two layouts of a ring change may have different numbers.
+    #[inline]
+    pub(crate) fn capped_size(self, replicas: usize) -> usize {
+        match self {
+            Quorum::Default => replicas / 2 + 1,
+            Quorum::All => replicas,
+            Quorum::Exactly(n) => usize::from(n).min(replicas),
+        }
+    }
+}
+
 impl From<u8> for Quorum {
     fn from(wire: u8) -> Quorum {
         match wire {

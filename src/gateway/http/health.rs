@@ -5,7 +5,6 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::routes::HandlerResult;
 use super::state::AppState;
-use crate::coordinator::capped_quorum_size;
 use crate::membership::{Phase, RingConfig};
 use crate::message::{Quorum, RingTable, Status, ViewState};
 use crate::ring::MemberId;
@@ -59,7 +58,7 @@ fn unavailable_partitions(status: &Status, table: &RingTable, r: Quorum) -> usiz
     let reachable: BTreeSet<MemberId> = linked.chain([status.member.member]).collect();
     let is_reachable =
         |owner: &&u16| table.members.get(usize::from(**owner)).is_some_and(|founder| reachable.contains(&founder.member));
-    table.owners.iter().filter(|owners| owners.iter().filter(is_reachable).count() < capped_quorum_size(r, owners.len())).count()
+    table.owners.iter().filter(|owners| owners.iter().filter(is_reachable).count() < r.capped_size(owners.len())).count()
 }
 
 fn text_response(text: &'static str) -> Response {

@@ -10,7 +10,7 @@ use super::read_mode::ReadMode;
 use super::retry::WriteId;
 use super::write_request::{WriteExpiry, WriteRequest};
 use crate::broken::mutant;
-use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern, capped_quorum_size};
+use crate::coordinator::{Intent, PrepareError, Scan, WriteConcern};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_FALLBACKS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_AFTER_MS, SCAN_PAGE_KEYS_MAX, STARTUP_LINKS_MS, TTL_MS_MAX,
@@ -130,7 +130,7 @@ impl Requests {
         let route = cx.cluster.route(partition);
         check_write_quorum(cx, partition, route.owners(), concern)?;
         if let Some(owners) = route.joint_owners() {
-            let concern = WriteConcern { w: capped_quorum_size(write.w, owners.len()), ..concern };
+            let concern = WriteConcern { w: write.w.capped_size(owners.len()), ..concern };
             check_write_quorum(cx, partition, owners, concern)?;
         }
         let is_expiry = matches!(intent, Intent::Expire { .. });

@@ -7,7 +7,7 @@
 use super::Requests;
 use super::operation::{Machine, send_reply};
 use crate::broken::mutant;
-use crate::coordinator::{RankedOwners, capped_quorum_size};
+use crate::coordinator::RankedOwners;
 use crate::limits::CUT_OFF_OWNER_MS;
 use crate::message::{FailureKind, Lsn, OperationId, Reply, Request};
 use crate::peer::env::Cx;
@@ -70,7 +70,7 @@ impl Requests {
         let partition = cx.cluster.partition_of(&get.key);
         let owners = cx.cluster.owners_of(partition);
         let may_coordinate = cx.cluster.is_confirmed() && !cx.cluster.is_departing() && cx.now.monotonic_ms < operation.deadline_ms;
-        if !may_coordinate || cx.cluster.count_live(owners) < capped_quorum_size(get.r, owners.len()) {
+        if !may_coordinate || cx.cluster.count_live(owners) < get.r.capped_size(owners.len()) {
             return false;
         }
         let (mut get, to, deadline_ms) = (get.clone(), operation.to, operation.deadline_ms);

@@ -10,9 +10,7 @@ use super::read_mode::ReadMode;
 use super::retry::plan_retry;
 use super::write::paces_uploads;
 use crate::broken::mutant;
-use crate::coordinator::{
-    Draft, DraftError, Intent, Plan, Planner, PrepareError, ReadFilter, View, Write, WriteConcern, capped_quorum_size,
-};
+use crate::coordinator::{Draft, DraftError, Intent, Plan, Planner, PrepareError, ReadFilter, View, Write, WriteConcern};
 use crate::limits::{OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, Mutation, OperationId, Reply, Transaction,
@@ -178,7 +176,7 @@ impl Requests {
                 let delete_id = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
                 // The ring may have changed since the write was admitted.
                 let route = cx.cluster.route(pending.partition);
-                let w = |owners: &[_]| capped_quorum_size(pending.quorum, owners.len());
+                let w = |owners: &[_]| pending.quorum.capped_size(owners.len());
                 let mut write = Write::new(plan, route.owners(), WriteConcern { w: w(route.owners()), ..pending.concern });
                 route.joint_owners().into_iter().for_each(|owners| write.require_joint_quorum(owners, w(owners)));
                 if is_blind_delete && matches!(pending.intent, Intent::Whole(_)) {
