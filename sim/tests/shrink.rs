@@ -23,7 +23,7 @@ fn failing(env_bug: EnvBug) -> impl Iterator<Item = Case> {
 /// Asserts that shrunk cases violate the same oracle with fewer faults, and pass with none.
 fn shrinks(env_bug: EnvBug) {
     let mut left = Vec::new();
-    for case in failing(env_bug).take(3) {
+    for case in failing(env_bug).take(5) {
         let before = case.run(TraceFilter::Nothing);
         let shrunk = shrink(&case, LIMIT).expect("the case fails");
         assert_eq!(shrunk.report.violations[0].oracle, before.violations[0].oracle);
@@ -39,9 +39,10 @@ fn shrinks(env_bug: EnvBug) {
         assert!(fault_free.schedule.iter().all(|occurrence| occurrence.name.0 == Kind::Client), "{:?}", fault_free.schedule);
     }
     println!("{env_bug:?}: {left:?}");
-    // A few cases need most of their faults, so check the median and the best case.
+    // A few cases need most of their faults, so check the shares that are halved and that become small.
     let halved = left.iter().filter(|(left, before)| left * 2 <= *before).count();
-    assert!(halved >= 2 && left.iter().any(|(left, _)| *left <= 16), "{env_bug:?}: {left:?}");
+    let small = left.iter().filter(|(left, _)| *left <= 16).count();
+    assert!(halved >= 4 && small >= 2, "{env_bug:?}: {left:?}");
 }
 
 #[test]
