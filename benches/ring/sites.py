@@ -194,7 +194,7 @@ def repair(program: Path, arguments: argparse.Namespace) -> bool:
         records = near.cluster.directory / "records.jsonl"
         records.write_text("".join(json.dumps({"key": f"key:{key}", "value": VALUE}) + "\n" for key in range(arguments.keys)))
         for each in (distant, near):
-            each.cluster.run("load", str(records), "--in-flight", "4096")
+            each.cluster.run("load", str(records))
         rates = [[rebuild(each.cluster, each.cluster.members[run]) for each in (distant, near)] for run in range(3)]
     return compare_rates("repair", "keys/s", *zip(*rates, strict=True))
 

@@ -9,7 +9,8 @@ mod write;
 
 use super::load_input::{self, Record};
 use super::request_flags::parse_quorum;
-use super::{Exit, GlobalArgs};
+use super::{Exit, GlobalArgs, round_trips};
+use crate::hedging::round_trip::window_factor;
 use crate::message::Quorum;
 use crate::system::wall_ms;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -22,6 +23,9 @@ use std::time::{Duration, Instant};
 use verify::Verify;
 use write::Load;
 
+/// The default of `--in-flight` within one site.
+const IN_FLIGHT_DEFAULT: usize = 256;
+
 /// The flags of `henge load`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "With --key, the file holds JSON Lines, a JSON array of objects, or CSV or TSV with a header. Without it, \
@@ -33,9 +37,9 @@ use write::Load;
 pub struct Args {
     /// Input file; - reads standard input
     file: PathBuf,
-    /// Number of concurrent requests
-    #[arg(long, default_value_t = 256, value_name = "REQUESTS", value_parser = clap::value_parser!(u16).range(1..=8_192))]
-    in_flight: u16,
+    /// Number of concurrent requests [default: 256, and up to 2048 between distant sites]
+    #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u16).range(1..=8_192))]
+    in_flight: Option<u16>,
     /// Replicas that must acknowledge each write: one, quorum, all, or a number
     #[arg(short, default_value = "quorum", value_parser = parse_quorum, help_heading = "Writing")]
     w: Quorum,
@@ -59,7 +63,11 @@ pub struct Args {
 pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let (input, length) = open(&args.file)?;
     let client = global.connect().await?;
-    let (started, bar, workers) = (Instant::now(), progress_bar(length), usize::from(args.in_flight));
+    let workers = match args.in_flight {
+        Some(requests) => usize::from(requests),
+        None => IN_FLIGHT_DEFAULT * window_factor(round_trips::longest_ms(&client, &global.peer).await),
+    };
+    let (started, bar) = (Instant::now(), progress_bar(length));
     let source = Source::start(input, args.input, bar.clone());
     if args.verify {
         let verify = Arc::new(Verify::new(client, source, args.r, args.paths as usize));

@@ -43,6 +43,7 @@ mod replace;
 mod request_flags;
 mod restore;
 mod ring;
+mod round_trips;
 mod scan;
 mod serve;
 mod shell;

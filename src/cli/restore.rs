@@ -11,7 +11,7 @@ use super::backup::summary::{self, Summary, quoted};
 use super::output;
 use super::patience::Patience;
 use super::why::time_text;
-use super::{Exit, GlobalArgs};
+use super::{Exit, GlobalArgs, round_trips};
 use crate::backup::{ReadError, Reader, Record, check_blocks};
 use crate::client::Client;
 use crate::message::{Failure, FailureKind, RestoreMode, Restored};
@@ -32,6 +32,8 @@ use tokio::task::JoinSet;
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// A slower batch narrows the window. It has waited in queues, and so have the requests of the cluster's other clients.
 const BATCH_LATENCY_TARGET: Duration = Duration::from_millis(500);
+/// The most round trips of a batch that waits in no queue: to the proposer, and the four of its first round.
+const BATCH_ROUND_TRIPS: u64 = 5;
 /// Generous, because a batch that times out may still be written, and is then read again in vain.
 const BATCH_DEADLINE_MS: u32 = 20_000;
 
@@ -66,6 +68,8 @@ struct Target {
     client: Client,
     mode: RestoreMode,
     patience: Patience,
+    /// [`BATCH_LATENCY_TARGET`] plus the time between the sites.
+    latency_target: Duration,
 }
 
 struct BatchDone {
@@ -94,7 +98,9 @@ pub async fn run(args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let file = if length.is_some() && !is_stdin { check_first(file, length, &name).await? } else { file };
     let progress = summary::progress(length);
     let mode = if args.overwrite { RestoreMode::Replace } else { RestoreMode::Keep };
-    let target = Target { client, mode, patience: Patience::new(args.patience, &progress) };
+    let round_trip_ms = round_trips::longest_ms(&client, &global.peer).await;
+    let latency_target = BATCH_LATENCY_TARGET + Duration::from_millis(round_trip_ms.saturating_mul(BATCH_ROUND_TRIPS));
+    let target = Target { client, mode, latency_target, patience: Patience::new(args.patience, &progress) };
     let mut input = Input::start(progress.wrap_read(file), prefix, partitions).map_err(|error| unreadable(&name, &error.into()))?;
     let mut tally = Tally::new(&progress);
     let ended = match target.restore_all(&mut input, &mut tally).await {
@@ -117,7 +123,7 @@ impl Target {
                 Some(done) = batches.join_next() => {
                     let BatchDone { results, took } = done.map_err(|error| Failure::new(FailureKind::Unknown, error.to_string()))??;
                     results.into_iter().for_each(|(key, result)| tally.add(&key, result));
-                    window = if took > BATCH_LATENCY_TARGET { window - 1 } else { window + 1 }.clamp(2, BATCHES_IN_FLIGHT_MAX);
+                    window = if took > self.latency_target { window - 1 } else { window + 1 }.clamp(2, BATCHES_IN_FLIGHT_MAX);
                 }
                 item = input.next(), if end.is_none() && batches.len() < window => match item {
                     Item::Batch(batch) => drop(batches.spawn(self.clone().restore_batch(batch))),

@@ -8,7 +8,7 @@ mod tests;
 mod zones;
 
 use super::cluster::survey::inspect;
-use super::{Exit, GlobalArgs, output};
+use super::{Exit, GlobalArgs, output, round_trips};
 use crate::auth::SecurityReport;
 use crate::client::Client;
 use crate::gateway::json::{RingChange, security_json, status_json};
@@ -104,7 +104,7 @@ async fn collect(client: &Client, json: bool) -> Result<(Vec<Report>, Ring), Exi
                     client.status_at(&address),
                     client.object_usage_at(&address),
                     security::fetch(&client, &address),
-                    zones::fetch_round_trips(&client, &address)
+                    round_trips::fetch(&client, &address)
                 );
                 Report { member, name, address, response, objects: objects.ok(), security, round_trips }
             })

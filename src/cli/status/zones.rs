@@ -2,22 +2,11 @@
 
 use super::Report;
 use crate::cli::layout;
-use crate::client::{Admin, Client};
 use crate::gateway::zones::Zones;
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL_ROUND_TRIPS, RingReport, RoundTrips, Snapshot, Topology};
+use crate::membership::{RingReport, Snapshot, Topology};
 use crate::message::ViewState;
 use crate::ring::MemberId;
 use comfy_table::{ContentArrangement, Table};
-
-/// Empty if the peer is down or predates heartbeats.
-pub(super) async fn fetch_round_trips(client: &Client, address: &str) -> RoundTrips {
-    let admin = Admin::connect_with(address, client.connector()).await.ok();
-    let Some(admin) = admin.filter(|admin| admin.protocol() >= PROTOCOL_ROUND_TRIPS) else { return RoundTrips::new() };
-    match admin.request(AdminRequest::RoundTrips).await {
-        Ok(AdminReply::RoundTrips(round_trips)) => round_trips,
-        _ => RoundTrips::new(),
-    }
-}
 
 /// `None` unless the cluster has several zones.
 pub(super) fn assess(view: &RingReport, reports: &[Report]) -> Option<Zones> {
