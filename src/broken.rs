@@ -473,6 +473,18 @@ pub enum Rule {
     DeleteTrustsSloppyRead = 138,
     /// A replica reclaims an expired counter although it may have missed a change of the TTL.
     StaleCounterReclaimed = 139,
+    /// A write with a small W keeps its site's expiry, even if the majority has extended that.
+    InheritedExpiryUnmarked = 94,
+    /// A replica reclaims a value with an inherited expiry although it may have missed an extension.
+    InheritedExpiryReclaimed = 95,
+    /// A key that is created again renews the members that expired with the old one.
+    NewKeyRenewsOld = 96,
+    /// A renewal trusts the local replica.
+    RenewalUnread = 97,
+    /// A transaction deletes an expired value that awaits its renewal.
+    TransactionDropsUnrenewed = 98,
+    /// A change of expiry rewrites each of the copies that concurrent ones have left.
+    ExpiryMultipliesCopies = 99,
     /// The timeout of a forwarded write starts when it arrives, however late that is.
     LateForwardRuns = 128,
     /// A forwarded write ends when gossip declares its coordinator dead, although their link is open.
@@ -715,6 +727,12 @@ impl Rule {
         ("increment_misses_local_string", "ops", Rule::IncrementMissesLocalString),
         ("delete_trusts_sloppy_read", "ops", Rule::DeleteTrustsSloppyRead),
         ("stale_counter_reclaimed", "peer", Rule::StaleCounterReclaimed),
+        ("inherited_expiry_unmarked", "ops", Rule::InheritedExpiryUnmarked),
+        ("inherited_expiry_reclaimed", "storage", Rule::InheritedExpiryReclaimed),
+        ("new_key_renews_old", "vclock", Rule::NewKeyRenewsOld),
+        ("renewal_unread", "peer", Rule::RenewalUnread),
+        ("transaction_drops_unrenewed", "coordinator", Rule::TransactionDropsUnrenewed),
+        ("expiry_multiplies_copies", "coordinator", Rule::ExpiryMultipliesCopies),
         ("late_forward_runs", "peer", Rule::LateForwardRuns),
         ("forward_abandoned_early", "peer", Rule::ForwardAbandonedEarly),
         ("placement_reused", "membership", Rule::PlacementReused),

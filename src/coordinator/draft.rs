@@ -1,5 +1,6 @@
 //! Prepares a write: the leaves it creates, the dots it supersedes, and the scope in which replicas report siblings.
 
+mod expiry;
 mod steps;
 
 pub(crate) use steps::Planner;
@@ -12,9 +13,10 @@ use crate::limits::{
 use crate::message::{Body, DotFilter, DotReport, PatchBody, Scope};
 use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Size, Timestamp,
-    Version, Versions, elements, increment_expiry, leaves_from_json, merge_patch, pack, prepare_edit, remove, set,
+    Version, Versions, elements, increment_expiry, leaves_from_json, merge_patch, pack, prepare_edit, remove, set, without_markers,
 };
 use bytes::Bytes;
+use expiry::draft_expiry;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
@@ -319,43 +321,9 @@ fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, 
     }
 }
 
-/// Rewrites all live versions with new dots and their original timestamps. Counters get a TTL version (`Kind::Term`) instead,
-/// because other actors' amounts must keep their dots.
-fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
-    check_seen(view, signed)?;
-    let expiries = view.entry.expiries();
-    let is_live = |version: &&Version| !expiries.has_expired(version, view.wall_ms);
-    let (mut leaves, mut times, mut superseded) = (Leaves::new(), Vec::new(), Dots::new());
-    for version in view.entry.versions().iter().filter(is_live) {
-        match version.kind {
-            Kind::Amount => {
-                let has_ttl = leaves.last().is_some_and(|last: &Leaf| last.path == version.path && last.kind == Kind::Term);
-                if !never && !has_ttl {
-                    leaves.push(ttl_leaf(&version.path));
-                    times.push(None);
-                }
-            }
-            Kind::Term => superseded.push(version.dot),
-            kind => {
-                leaves.push(Leaf { path: version.path.clone(), kind, value: version.value.clone() });
-                times.push(Some(version.time));
-                superseded.push(version.dot);
-            }
-        }
-    }
-    let context: DotSet = superseded.iter().copied().collect();
-    let mut receipt = context.clone();
-    if let Some(signed) = signed {
-        receipt.union_with(&signed.context);
-        receipt.union_with(&signed.live);
-    }
-    let remaining = signed.map(|signed| surviving_dots(view.entry, signed, &context)).unwrap_or_default();
-    Ok(Draft { leaves, times, context, superseded, scope: None, receipt, remaining, expiry_ms: None })
-}
-
 fn versions_at<'a>(entry: &'a Entry, path: &'a Path) -> impl Iterator<Item = &'a Version> {
     let from = entry.versions().partition_point(|version| version.path < *path);
-    entry.versions()[from..].iter().take_while(move |version| version.path == *path)
+    without_markers(&entry.versions()[from..]).take_while(move |version| version.path == *path)
 }
 
 fn counter_ttls<'a>(versions: impl Iterator<Item = &'a Version>) -> impl Iterator<Item = &'a Version> {
@@ -449,7 +417,7 @@ impl Draft {
         if view.entry.versions().len() == self.superseded.len() && !is_patch {
             return Ok(());
         }
-        let kept = || view.entry.versions().iter().filter(|version| !self.context.contains(version.dot));
+        let kept = || without_markers(view.entry.versions()).filter(|version| !self.context.contains(version.dot));
         let size = Size::of(kept());
         let leaves = omitted.leaves + size.leaves + self.leaves.len();
         let bytes = omitted.bytes

@@ -3,7 +3,7 @@
 use super::read::Merged;
 use super::write::{ReceiptContext, Written};
 use crate::message::{Attempt, Found, KeySnapshot, Missing, Receipt, Reply, Value};
-use crate::vclock::{DotSet, Dots, Entry, ExpiryOf, Path, PlainHeader, SignedContext, SigningKeys, render_with};
+use crate::vclock::{DotSet, Dots, Entry, ExpiryOf, Path, PlainHeader, SignedContext, SigningKeys, render_with, without_markers};
 use bytes::Bytes;
 use smallvec::smallvec;
 
@@ -27,7 +27,7 @@ pub fn found_or_missing(
 /// The response to a read of a [sample](crate::vclock::Selection::sample_path). Pass signing keys only for a whole entry.
 pub(crate) fn sample_reply(merged: &Merged, key: &[u8], wall_ms: u64, lww: bool, signing_keys: Option<SigningKeys>) -> Reply {
     // DEL uses the context. That of a counter is outdated by the next increment, which compacts the amounts under a new dot.
-    let signing_keys = signing_keys.filter(|_| !merged.entry.versions().iter().any(|version| version.kind.is_counter()));
+    let signing_keys = signing_keys.filter(|_| !without_markers(merged.entry.versions()).any(|version| version.kind.is_counter()));
     render_reply(
         (&merged.entry, [merged.answered, merged.agreed, merged.stood_in]),
         key,

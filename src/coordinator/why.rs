@@ -7,7 +7,7 @@ use crate::message::{
     Choice, Fate, Fetch, FetchMode, Fetched, Held, Judged, Manifest, Message, OperationId, ReplicaDiagnostics, Says, Would,
 };
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Typed, Version, unpack};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Kind, Path, Typed, Version, unpack, without_markers};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -143,7 +143,7 @@ impl WhyQuery {
         let responders = self.responders();
         let mut presence: BTreeMap<(&Path, Dot), VersionPresence<'_>> = BTreeMap::new();
         for (bit, (_, _, entry)) in responders.iter().enumerate() {
-            for version in entry.versions() {
+            for version in without_markers(entry.versions()) {
                 let slot = presence.entry((&version.path, version.dot));
                 slot.or_insert(VersionPresence { version, live: 0, superseded: 0 }).live |= 1 << bit;
             }

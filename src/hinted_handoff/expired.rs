@@ -5,14 +5,15 @@ use crate::vclock::{Dot, DotSet, Entry, pack, unpack};
 use bytes::Bytes;
 
 /// Drops the versions that expired at least `EXPIRY_GRACE_MS` before `wall_ms`, and adds their dots to the context. Without the
-/// dots, an owner that has such a version would keep it, and one that receives it late would treat it as new. Counters stay,
-/// because their TTL may have been replaced since.
+/// dots, an owner that has such a version would keep it, and one that receives it late would treat it as new. Counters and
+/// values with an inherited expiry stay, because the key's expiry may have changed since.
 ///
 /// Returns `None` if nothing has expired or the entry cannot be decoded. The entry is then delivered unchanged.
 pub fn without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
     let is_expired = |expiry_ms: u64| expiry_ms != 0 && expiry_ms.saturating_add(EXPIRY_GRACE_MS) <= wall_ms;
     let entry = unpack(packed).ok()?;
-    let values = entry.versions().iter().filter(|version| !version.kind.is_counter());
+    let marked: DotSet = entry.marked_dots().collect();
+    let values = entry.versions().iter().filter(|version| !version.kind.is_counter() && !marked.contains(version.dot));
     let expired: Vec<Dot> = values.filter(|version| is_expired(version.expiry_ms)).map(|version| version.dot).collect();
     if expired.is_empty() {
         return None;

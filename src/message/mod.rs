@@ -48,6 +48,7 @@ pub use reply::{
     MemberStatus, MemberView, Members, Missing, Receipt, Reply, RequestCounts, RingTable, Status, StoodIn, SyncMode, Typed,
     TypedError, Value, ViewState,
 };
+pub(crate) use request::TTL_INHERITED;
 pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, Update};
 #[doc(hidden)]
 pub use snapshot::{KeySnapshot, PROTOCOL_SNAPSHOTS, SnapshotError};

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 ///
 /// An increment with this flag fails with `BadRequest`, as does any flagged write sent to a coordinator that predates the flag.
 pub const TTL_ABSOLUTE: u64 = 1 << 63;
+/// With [`TTL_ABSOLUTE`]: the time is the key's expiry as a minority has it, and the values follow if that has been extended.
+pub(crate) const TTL_INHERITED: u64 = 1 << 62;
 
 /// A client request. Any peer accepts any request.
 #[derive(Clone, PartialEq, Debug)]

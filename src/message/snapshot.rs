@@ -1,7 +1,9 @@
 //! The lossless form of one key, which a backup reads from one cluster and restores into another.
 
 use super::{Found, Get, Manifest, Quorum, Reply, Value};
-use crate::vclock::{DotSet, Entry, Kind, PackError, Timestamp, Typed, Version, Versions, is_leaf_text, pack, unpack};
+use crate::vclock::{
+    DotSet, Entry, Kind, PackError, Timestamp, Typed, Version, Versions, is_leaf_text, pack, unpack, without_markers,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::{Hasher128, SipHasher13};
@@ -76,7 +78,7 @@ impl KeySnapshot {
     pub fn of(entry: &Entry, wall_ms: u64) -> KeySnapshot {
         let expiries = entry.expiries();
         let is_live = |version: &&Version| !expiries.has_expired(version, wall_ms);
-        let versions: Versions = entry.versions().iter().filter(is_live).map(writable).collect();
+        let versions: Versions = without_markers(entry.versions()).filter(is_live).map(writable).collect();
         if versions.iter().all(|version| version.kind == Kind::Term) { KeySnapshot::default() } else { KeySnapshot::new(versions) }
     }
 

@@ -3,7 +3,7 @@
 use super::{Backend, invalid, unexpected, unexpected_reply};
 use crate::message::{
     Body, Condition, ETag, Expire, Expiry, Failure, KeyOperation, Mutation, PatchBody, Put, Quorum, Receipt, Remove, Reply,
-    Request, TTL_ABSOLUTE, Transaction, TransactionOutcome, Update,
+    Request, TTL_ABSOLUTE, TTL_INHERITED, Transaction, TransactionOutcome, Update,
 };
 use bytes::Bytes;
 
@@ -171,7 +171,8 @@ impl Write {
         let ttl_ms = match expiry {
             Expiry::Never | Expiry::Keep => 0,
             Expiry::After(ms) => ms,
-            Expiry::At(ms) => ms | TTL_ABSOLUTE,
+            // A time that would reach into the flags is still refused as too distant.
+            Expiry::At(ms) => ms.min(TTL_INHERITED - 1) | TTL_ABSOLUTE,
         };
         // A client that can retry adds its own token.
         let retry = None;
@@ -189,6 +190,15 @@ impl Write {
             Change::Elements { path, add, remove } => PatchBody::Elements { path, add, remove },
         };
         Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
+    }
+
+    /// Like [`Write::into_request`], for an [`Expiry::At`] that was copied from the key at a replica that may be stale.
+    pub(super) fn into_inheriting_request(self) -> Request {
+        let mut request = self.into_request();
+        if let Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) = &mut request {
+            *ttl_ms |= TTL_INHERITED;
+        }
+        request
     }
 
     fn into_transaction(self) -> Result<Transaction, Failure> {

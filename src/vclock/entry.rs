@@ -1,6 +1,6 @@
 //! Entries: the replicated state of a key, and its merge function.
 
-use super::{Dot, DotSet, Path, Timestamp};
+use super::{Dot, DotSet, Path, Timestamp, without_markers};
 use crate::broken::mutant;
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -40,7 +40,7 @@ pub enum Kind {
     Element = 5,
     /// A counter TTL, with no bytes: increments at this path written before `Version::expiry_ms` expire at that time. It is a
     /// separate version because reissuing other actors' increments under new dots would double-count them after a concurrent
-    /// counter compaction.
+    /// counter compaction. Directly after a value of the same write, it only marks the expiry of that value as inherited.
     Term = 6,
     /// Bytes with a content type: the type's length (1 byte, 1 to 127), the type in ASCII, then the data. See [`super::Typed`].
     Typed = 7,
@@ -222,7 +222,7 @@ pub(crate) struct Expiries {
 impl Expiries {
     /// `versions` must be sorted by path.
     pub fn new(versions: &[Version]) -> Expiries {
-        Expiries { counter_ttls: versions.iter().filter(|version| version.kind == Kind::Term).cloned().collect() }
+        Expiries { counter_ttls: without_markers(versions).filter(|version| version.kind == Kind::Term).cloned().collect() }
     }
 
     /// Unix milliseconds; 0 for never.
@@ -250,7 +250,7 @@ pub fn effective_expiry(versions: &[Version], version: &Version) -> u64 {
 /// The expiry of an increment written at this path and time, in Unix milliseconds; 0 for never.
 pub fn increment_expiry(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
     let from = versions.partition_point(|other| other.path < *path);
-    let at_path = versions[from..].iter().take_while(|other| other.path == *path);
+    let at_path = without_markers(&versions[from..]).take_while(|other| other.path == *path);
     let ttls = at_path.filter(|other| other.kind == Kind::Term && other.expiry_ms > time.wall_ms());
     ttls.map(|ttl| ttl.expiry_ms).min().unwrap_or(0)
 }

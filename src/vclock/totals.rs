@@ -1,6 +1,6 @@
 //! Facts about a whole entry that can be kept up to date one path at a time.
 
-use super::{Entry, Expiries, Kind, Path, Version};
+use super::{Entry, Expiries, Kind, Path, Version, end_ms, marked_values, without_markers};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -38,10 +38,12 @@ pub(super) struct MemberCounts {
 #[derive(Default, Debug)]
 pub(crate) struct Totals {
     size: Size,
+    /// The same without the markers of inherited expiries.
+    data_size: Size,
     members: MemberCounts,
     /// Versions at the root, other than empty objects.
     root_values: usize,
-    /// Amounts and counter TTLs.
+    /// Amounts, counter TTLs and markers.
     counter_versions: usize,
     /// The paths of sets, once per element.
     sets: Multiset<Path>,
@@ -49,6 +51,8 @@ pub(crate) struct Totals {
     expiries: Multiset<u64>,
     /// The effective expiry times of all versions but counter TTLs.
     lifetimes: Multiset<u64>,
+    /// Those of them that are inherited.
+    inherited: Multiset<u64>,
 }
 
 type Multiset<T> = BTreeMap<T, usize>;
@@ -71,8 +75,13 @@ impl Totals {
     }
 
     fn count(&mut self, versions: &[Version], step: fn(usize, usize) -> usize) {
-        let (size, expiries) = (Size::of(versions), Expiries::new(versions));
-        self.size = Size { leaves: step(self.size.leaves, size.leaves), bytes: step(self.size.bytes, size.bytes) };
+        let expiries = Expiries::new(versions);
+        for (total, size) in [(&mut self.size, Size::of(versions)), (&mut self.data_size, Size::of(without_markers(versions)))] {
+            *total = Size { leaves: step(total.leaves, size.leaves), bytes: step(total.bytes, size.bytes) };
+        }
+        for [value, _] in marked_values(versions) {
+            count_in(&mut self.inherited, end_ms(value.expiry_ms), step);
+        }
         let values = || versions.iter().filter(|version| version.kind != Kind::Term);
         match values().max_by_key(|version| (version.time, version.dot)).map(|newest| (newest, newest.path.depth())) {
             None | Some((_, 0)) => {}
@@ -105,6 +114,16 @@ impl Totals {
         self.size
     }
 
+    /// The size that counts towards the document limits.
+    pub fn data_size(&self) -> Size {
+        self.data_size
+    }
+
+    /// False if the entry has no [`Entry::due_renewal`].
+    pub fn may_need_renewal(&self) -> bool {
+        self.inherited.keys().next().zip(self.expiry_ms()).is_some_and(|(first_ms, (_, last_ms))| *first_ms < end_ms(last_ms))
+    }
+
     pub(super) fn members(&self) -> MemberCounts {
         self.members
     }
@@ -125,7 +144,7 @@ impl Totals {
 
     /// True for one set or one object, all of which expires at once. Any of its members then shows its type and expiry.
     pub fn is_uniform(&self) -> bool {
-        let has_one_type = self.sets.get(&Path::ROOT).map_or(self.root_values == 0, |elements| *elements == self.size.leaves);
+        let has_one_type = self.sets.get(&Path::ROOT).map_or(self.root_values == 0, |elements| *elements == self.data_size.leaves);
         has_one_type && self.lifetimes.len() <= 1
     }
 
@@ -137,7 +156,7 @@ impl Totals {
 
     /// The number of map entries, for memory accounting.
     pub fn rows(&self) -> usize {
-        self.sets.len() + self.expiries.len() + self.lifetimes.len()
+        self.sets.len() + self.expiries.len() + self.lifetimes.len() + self.inherited.len()
     }
 }
 

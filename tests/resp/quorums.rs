@@ -2,8 +2,10 @@
 
 use super::metered::Metered;
 use super::{WRONG_TYPE, assert_replies, last_reply};
-use crate::harness::{Folder, Process, free_base_port, until};
+use crate::harness::{Folder, Process, free_base_port, get, until};
 use crate::resp_client::Redis;
+use henge::client::Read;
+use henge::message::{Get, Quorum};
 use rustix::process::Signal;
 
 const LOCAL: [&str; 4] = ["--resp-r", "1", "--resp-w", "one"];
@@ -80,6 +82,40 @@ async fn a_lone_peer_serves_plain_commands_and_loses_no_addition() {
         }
     }
     assert_eq!(peers.unordered(0..3).await, 0, "no command has asked for a lock");
+}
+
+#[tokio::test]
+async fn additions_follow_an_expiry_that_their_peer_has_missed() {
+    let mut peers = Metered::start("resp-local-expiry", 3, &LOCAL).await;
+    let mut redis = Redis::connect(&peers.addresses[1]).await;
+    let large = String::from_iter((0..5_000).map(|member| format!(" {member}")));
+    last_reply(&mut redis, &format!("SADD set{large}; HSET hash old 1; SET text old")).await;
+    for key in ["set", "hash", "text"] {
+        assert_eq!(redis.call(&format!("EXPIREAT {key} 4000000000")).await, ":1");
+        await_reply(&peers.addresses[0], &format!("EXPIRETIME {key}"), ":4000000000").await;
+    }
+    peers.cluster.peers[0].stop().await;
+    assert_replies(&mut redis, &[("EXPIREAT set 4100000000", ":1"), ("PERSIST hash", ":1"), ("PERSIST text", ":1")]).await;
+
+    signal(&mut peers, &[1, 2], Signal::STOP);
+    peers.cluster.peers[0].start().await;
+    await_reply(&peers.addresses[0], "EXPIRETIME set", ":4000000000").await;
+    let mut lone = Redis::connect(&peers.addresses[0]).await;
+    assert_replies(&mut lone, &[("SADD set new", ":1"), ("HSET hash new 1", ":1"), ("SET text new KEEPTTL", "+OK")]).await;
+    signal(&mut peers, &[1, 2], Signal::CONT);
+
+    for (command, expected) in [("SCARD set", ":5001"), ("HLEN hash", ":2"), ("GET text", "new")] {
+        await_reply(&peers.addresses[1], command, expected).await;
+    }
+    // A native read reports the earliest expiry of any part.
+    let client = peers.cluster.client().await;
+    for (key, expiry_ms) in [("set", 4_100_000_000_000), ("hash", 0), ("text", 0)] {
+        until(&format!("the renewal of {key}"), async || {
+            let reply = client.get(Get { r: Quorum::All, ..get(key) }).await;
+            matches!(reply, Ok(Read::Found(found)) if found.expiry_ms == expiry_ms).then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 161] = [
+    const QUICK: [&str; 167] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -177,6 +177,12 @@ mod enabled {
         "late_forward_runs",
         "forward_abandoned_early",
         "stale_counter_reclaimed",
+        "inherited_expiry_unmarked",
+        "inherited_expiry_reclaimed",
+        "new_key_renews_old",
+        "renewal_unread",
+        "transaction_drops_unrenewed",
+        "expiry_multiplies_copies",
         "delta_unreplayed",
         "delta_keeps_removed",
         "delta_unhashed",

@@ -6,6 +6,7 @@ mod objects;
 mod ordering;
 mod prior_reads;
 mod redis;
+mod renewals;
 mod replica_repair;
 mod replication_factor;
 mod rewrites;

@@ -17,10 +17,10 @@ use henge::message::Quorum;
 use henge::unstable::redis::{Quorums, Response};
 
 const PEERS: usize = 6;
-const TAG: &str = "{site}";
-const MAJORITY: Quorums = Quorums { r: Quorum::Default, w: Quorum::Default };
+pub(super) const TAG: &str = "{site}";
+pub(super) const MAJORITY: Quorums = Quorums { r: Quorum::Default, w: Quorum::Default };
 /// The length of an outage (microseconds).
-const OUTAGE: u64 = 100 * SECOND;
+pub(super) const OUTAGE: u64 = 100 * SECOND;
 
 pub(super) fn plan(seed: u64, redis: RedisPlan) -> Plan {
     let sites = Some(SitePlan { delays: [20_000, 30_000, 40_000], has_outages: false, is_calm: true, clients: 0 });
@@ -30,7 +30,7 @@ pub(super) fn plan(seed: u64, redis: RedisPlan) -> Plan {
 }
 
 /// Returns the owners of the keys.
-fn start_sites(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+pub(super) fn start_sites(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
     let mut world = start(plan(seed, RedisPlan::default()), print_trace);
     world.faults_active = true;
     let owners = world.owners_of(world.partition_of(TAG.as_bytes())).try_into().expect("there are three owners");
@@ -43,7 +43,7 @@ pub(super) fn neighbour(peer: usize) -> usize {
 }
 
 /// Runs commands, in which `#` is the hash tag. Returns the last reply.
-fn run(world: &mut World, peer: usize, quorums: Quorums, commands: &str) -> Option<Response> {
+pub(super) fn run(world: &mut World, peer: usize, quorums: Quorums, commands: &str) -> Option<Response> {
     let commands = commands.replace('#', TAG);
     let send = |command: &str| {
         let command = command.to_string();
@@ -52,12 +52,12 @@ fn run(world: &mut World, peer: usize, quorums: Quorums, commands: &str) -> Opti
     Vec::from_iter(commands.split("; ").map(send)).pop().flatten()
 }
 
-fn expect_reply(world: &mut World, peer: usize, quorums: Quorums, commands: &str, expected: Response) {
+pub(super) fn expect_reply(world: &mut World, peer: usize, quorums: Quorums, commands: &str, expected: Response) {
     let reply = run(world, peer, quorums, commands);
     expect(world, "z", reply.as_ref() == Some(&expected), &format!("{commands} got {reply:?} instead of {expected:?}"));
 }
 
-fn lose_zone_of(world: &mut World, peer: usize, loss: Loss) {
+pub(super) fn lose_zone_of(world: &mut World, peer: usize, loss: Loss) {
     world.lose_zone(world.plan.zone_of(peer), loss, OUTAGE, SimRng::new(world.plan.seed, 0));
 }
 

@@ -293,6 +293,22 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
+    /// Like [`Database::write_until`], for the expiry that the key had in a sample. Without the lock, that may be outdated.
+    pub(super) async fn write_keeping(&self, key: &Bytes, change: Change, expiry: Expiry) -> Result<(), Failure> {
+        let mut may_be_outdated = matches!((&self.mode, expiry), (Mode::Unordered, Expiry::At(_)));
+        mutant!(InheritedExpiryUnmarked, may_be_outdated = false);
+        if may_be_outdated {
+            let options = WriteOptions { expiry, w: self.quorums.w, ..WriteOptions::default() };
+            let request = Write { key: key.clone(), change: change.clone(), options }.into_inheriting_request();
+            match Written::of(self.call(request).await) {
+                // The coordinator may predate inherited expiries. Nothing was written.
+                Err(failure) if failure.kind == FailureKind::BadRequest => {}
+                result => return result.map(drop),
+            }
+        }
+        self.write_until(key, change, expiry).await
+    }
+
     /// Runs one operation as a transaction.
     pub(super) async fn apply(&self, operation: KeyOperation) -> Result<Outcome, Failure> {
         let conditions = operation.conditions.clone();

@@ -102,7 +102,7 @@ pub(super) async fn write_fields(
     let found = db.sample(key, fields.keys()).await?;
     let (expiry, hash) = (kept_expiry(found.as_ref())?, Hash::of(found)?);
     let patch: serde_json::Value = fields.iter().map(|(name, value)| (element_name(name), to_json(value))).collect();
-    db.write_until(key, Change::Merge(patch.to_string().into()), expiry).await?;
+    db.write_keeping(key, Change::Merge(patch.to_string().into()), expiry).await?;
     Ok(fields.keys().filter(|name| !hash.fields.contains_key(*name)).cloned().collect())
 }
 

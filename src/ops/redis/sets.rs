@@ -45,7 +45,7 @@ pub(super) async fn sadd(db: &Database<impl RedisBackend>, args: &[Bytes]) -> Co
 pub(super) async fn add_members(db: &Database<impl RedisBackend>, key: &Bytes, added: &Members) -> Result<Members, Response> {
     let found = db.sample(key, added).await?;
     let (expiry, existing) = (kept_expiry(found.as_ref())?, as_set(found)?);
-    db.write_until(key, change(added, &Members::new()), expiry).await?;
+    db.write_keeping(key, change(added, &Members::new()), expiry).await?;
     Ok(added - &existing)
 }
 

@@ -227,8 +227,12 @@ async fn put(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expir
 
 /// The write of an [`Update::Put`].
 pub(super) async fn store(db: &Database<impl RedisBackend>, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Response> {
-    let expiry = if expiry == Expiry::Keep { expiry::kept_expiry(db.sample(key, &[]).await?.as_ref())? } else { expiry };
-    Ok(db.write_until(key, Change::Put(Body::Bytes(value.clone())), expiry).await?)
+    let change = Change::Put(Body::Bytes(value.clone()));
+    if expiry == Expiry::Keep {
+        let kept = expiry::kept_expiry(db.sample(key, &[]).await?.as_ref())?;
+        return Ok(db.write_keeping(key, change, kept).await?);
+    }
+    Ok(db.write_until(key, change, expiry).await?)
 }
 
 /// `STRLEN key`.

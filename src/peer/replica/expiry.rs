@@ -5,7 +5,8 @@
 //! only while its clock is close to those it has measured at other members.
 //!
 //! Counters are the exception. Their amounts keep their dots when the TTL changes, so a replica that has missed the change would
-//! delete them everywhere. They wait until it has caught up with the other owners (see `repair::catch_up`).
+//! delete them everywhere. They wait until it has caught up with the other owners (see `repair::catch_up`). So do values with an
+//! inherited expiry, which such a change renews.
 //!
 //! A sweep walks the expiry index and reclaims one batch per batch of inputs. Its batches are the larger ones, so its rate rises
 //! with the load and writes cannot outrun it.
@@ -78,7 +79,7 @@ impl Replica {
             }
             let mut settled_ms = caught_up_ms(cx.cluster, &self.store, key_id.0).saturating_sub(COUNTER_TTL_SETTLE_MS);
             mutant!(StaleCounterReclaimed, settled_ms = cutoff_ms);
-            self.expire(cx, key_id.0, key_id.1.clone(), Cutoffs { values_ms: cutoff_ms, counters_ms: cutoff_ms.min(settled_ms) });
+            self.expire(cx, key_id.0, key_id.1.clone(), Cutoffs { values_ms: cutoff_ms, extensible_ms: cutoff_ms.min(settled_ms) });
             if self.is_held(&key_id) {
                 self.expiry.reading.push(key_id);
             }

@@ -2,7 +2,7 @@
 
 use super::Requests;
 use super::forward::Purpose;
-use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
+use super::operation::{Caller, ExpirySource, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
 use super::quorum::{read_quorum, write_quorum};
 use super::read::avoided_by_scans;
@@ -164,6 +164,11 @@ impl Requests {
             quorum: write.w,
             concern,
             expiry_ms,
+            expiry_source: if matches!(write.expiry, WriteExpiry::Inherited(_)) {
+                ExpirySource::Inherited
+            } else {
+                ExpirySource::Client
+            },
             id,
             caught_up: None,
             expiry_rewrite: None,
@@ -307,7 +312,7 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
         WriteExpiry::Unset => return Ok(0),
         WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(rejection(PrepareError::TtlTooLong)),
         WriteExpiry::After(ttl_ms) => cx.now.wall_ms.saturating_add(ttl_ms),
-        WriteExpiry::At(time_ms) => time_ms,
+        WriteExpiry::At(time_ms) | WriteExpiry::Inherited(time_ms) => time_ms,
         WriteExpiry::Clear => 0,
     };
     // A skewed coordinator could expire values early on every replica, and cannot tell which values have already expired and must

@@ -3,7 +3,7 @@
 //! The write holds its key meanwhile. If the collection changes nevertheless or leaves the cache, or the write is unusual in any
 //! way, it is prepared in one step like any other.
 
-use super::operation::PendingWrite;
+use super::operation::{ExpirySource, PendingWrite};
 use super::prepare::as_view;
 use crate::coordinator::{Draft, Intent, Planner, ReadFilter};
 use crate::message::Manifest;
@@ -39,7 +39,8 @@ pub(super) fn rewrite_in_steps(
 ) -> Result<Option<Box<Planner>>, Blocked> {
     let partition = pending.partition;
     let is_plain = pending.signed.is_none() && pending.first_attempt.is_none() && cx.cluster.is_holder(partition);
-    if !is_plain || (1..=cx.now.wall_ms).contains(&pending.expiry_ms) || !matches!(pending.intent, Intent::Expire { .. }) {
+    let rewrites_all = matches!(pending.intent, Intent::Expire { .. }) && pending.expiry_source == ExpirySource::Client;
+    if !is_plain || !rewrites_all || (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
         return Ok(None);
     }
     let current = replica.store().collection_digest(partition, &pending.key);

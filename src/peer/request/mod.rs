@@ -18,6 +18,7 @@ mod prepare;
 mod quorum;
 mod read;
 mod read_mode;
+mod renewal;
 mod retry;
 pub(super) mod table;
 #[cfg(test)]
@@ -46,6 +47,7 @@ use drain::Drain;
 use operation::{Caller, Machine};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
+use renewal::Renewals;
 use retry::recorded_write;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use table::OperationTable;
@@ -69,6 +71,7 @@ pub(super) struct Requests {
     batch_salt: u128,
     rng: ChaCha8Rng,
     drain: Drain,
+    renewals: Renewals,
     cut_off: CutOffOwners,
     /// Deletes in their probe round, with the dedup entries to log when they take effect.
     probes: BTreeMap<(Bytes, OperationId), Option<DedupEntry>>,
@@ -99,6 +102,7 @@ impl Requests {
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
+            renewals: Renewals::default(),
             cut_off: CutOffOwners::default(),
             probes: BTreeMap::new(),
             diverted: Vec::new(),
@@ -125,7 +129,7 @@ impl Requests {
         });
     }
 
-    /// The next operation check or digest read timeout (monotonic milliseconds).
+    /// The next operation check, digest read timeout or renewal (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         self.checks
             .front()
@@ -134,6 +138,7 @@ impl Requests {
             .chain(self.digest_reads.next_wake())
             .chain(self.value_reads.next_wake())
             .chain(self.waiting_reads.next_wake())
+            .chain(self.renewals.next_wake())
             .min()
     }
 

@@ -1,7 +1,7 @@
 //! A uniform view of puts, deletes, updates and expiry changes.
 
 use crate::broken::mutant;
-use crate::message::{Body, Expire, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, Update};
+use crate::message::{Body, Expire, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, TTL_INHERITED, Update};
 use bytes::Bytes;
 use std::hash::Hasher;
 
@@ -28,12 +28,14 @@ pub(in crate::peer) enum WriteExpiry {
     After(u64),
     /// At this time, in Unix milliseconds.
     At(u64),
+    /// The same, unless the key turns out to live longer.
+    Inherited(u64),
     /// The key's current expiry is removed.
     Clear,
 }
 
 impl WriteExpiry {
-    /// On the wire, the top bit of a TTL marks an absolute time, and 0 stands for none.
+    /// On the wire, the top bit of a TTL marks an absolute time, the next an inherited one, and 0 stands for none.
     #[inline]
     fn decode(request: &Request) -> WriteExpiry {
         match request {
@@ -44,6 +46,7 @@ impl WriteExpiry {
             Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) => match *ttl_ms {
                 0 => WriteExpiry::Unset,
                 1..=TTL_ABSOLUTE => WriteExpiry::After(*ttl_ms),
+                ms if ms > TTL_ABSOLUTE + TTL_INHERITED => WriteExpiry::Inherited(ms - TTL_ABSOLUTE - TTL_INHERITED),
                 _ => WriteExpiry::At(absolute_expiry(*ttl_ms)),
             },
             _ => WriteExpiry::Unset,
@@ -52,7 +55,7 @@ impl WriteExpiry {
 
     /// True if the written values will expire.
     pub fn is_set(self) -> bool {
-        matches!(self, WriteExpiry::After(_) | WriteExpiry::At(_))
+        matches!(self, WriteExpiry::After(_) | WriteExpiry::At(_) | WriteExpiry::Inherited(_))
     }
 }
 

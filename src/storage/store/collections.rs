@@ -224,6 +224,9 @@ impl Store {
         let packed = pack(&Entry::new(added, after.into_parts().1));
         let entry = unpack(&Bytes::copy_from_slice(&packed)).expect("a locally packed entry is valid");
         collection.versions.change(&removed, entry.versions());
+        if !entry.versions().is_empty() && collection.versions.totals().may_need_renewal() {
+            self.index.request_renewal(partition, key);
+        }
         let (plus, minus) = (self.hash_sum(key, entry.versions()), self.hash_sum(key, &removed));
         collection.hash_sum = collection.hash_sum.wrapping_add(plus).wrapping_sub(minus);
         Delta { entry, packed, gone: gone.into_iter().collect() }

@@ -10,13 +10,14 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cutoffs {
     pub values_ms: u64,
-    /// For amounts and their TTLs. At most `values_ms`.
-    pub counters_ms: u64,
+    /// For the versions that a change of expiry extends without replacing them: counters, and values with an inherited expiry.
+    /// At most `values_ms`.
+    pub extensible_ms: u64,
 }
 
 impl Cutoffs {
-    fn ms(self, is_counter: bool) -> u64 {
-        if is_counter { self.counters_ms } else { self.values_ms }
+    fn ms(self, is_extensible: bool) -> u64 {
+        if is_extensible { self.extensible_ms } else { self.values_ms }
     }
 }
 
@@ -47,6 +48,17 @@ impl Store {
         self.index.expiries().get(partition, key).map(|expiry| expiry.first_ms)
     }
 
+    /// True if a version of the key expires before the key does.
+    pub(crate) fn expires_in_part(&self, partition: PartitionId, key: &[u8]) -> bool {
+        self.index.expiries().get(partition, key).is_some_and(|expiry| expiry.first_ms != expiry.hidden_ms)
+    }
+
+    /// Takes a key that may have come to need a [renewal](Entry::due_renewal).
+    #[inline]
+    pub(crate) fn take_unrenewed(&mut self) -> Option<(PartitionId, Bytes)> {
+        self.index.unrenewed.pop_first()
+    }
+
     /// The time of the earliest check, in Unix milliseconds. Unlike [`Store::next_expiry`], it takes no search.
     pub(crate) fn next_expiry_check(&self) -> Option<u64> {
         self.index.expiries().next_check_ms()
@@ -67,10 +79,10 @@ impl Store {
     /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
     /// key's context is unchanged.
     pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
-        self.reclaim(partition, key, Cutoffs { values_ms: by_ms, counters_ms: by_ms })
+        self.reclaim(partition, key, Cutoffs { values_ms: by_ms, extensible_ms: by_ms })
     }
 
-    /// Like [`Store::expire`], with a separate cutoff for counters.
+    /// Like [`Store::expire`], with a separate cutoff for extensible versions.
     pub(crate) fn reclaim(&mut self, partition: PartitionId, key: &Bytes, cutoffs: Cutoffs) -> Result<(), StoreError> {
         if self.first_expiry(partition, key).is_none_or(|first_ms| first_ms > cutoffs.values_ms) {
             return Ok(());
@@ -82,8 +94,17 @@ impl Store {
         // A plain version's dot is in its slot, so it needs no disk read.
         let (entry, _) = self.read_dots(partition, key)?;
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
+        if entry.due_renewal().is_some() {
+            // The request may have been lost in a restart.
+            self.index.request_renewal(partition, key);
+            return Ok(());
+        }
         let expiries = entry.expiries();
-        let is_gone = |version: &&Version| is_plain || expiries.has_expired(version, cutoffs.ms(version.kind.is_counter()));
+        let mut marked: DotSet = entry.marked_dots().collect();
+        mutant!(InheritedExpiryReclaimed, marked = DotSet::new());
+        let is_gone = |version: &&Version| {
+            is_plain || expiries.has_expired(version, cutoffs.ms(version.kind.is_counter() || marked.contains(version.dot)))
+        };
         let mut gone: DotSet = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
         mutant!(ExpireAll, gone = entry.versions().iter().map(|version| version.dot).collect());
         if gone.is_empty() {

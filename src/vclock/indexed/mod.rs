@@ -13,7 +13,7 @@ pub(crate) use cardinality::{Cardinality, member_position};
 pub(crate) use indexer::Indexer;
 
 use super::packed::{BLOCK_LEAVES, Blocks, Run};
-use super::{Dot, DotSet, Entry, Kind, LiveDots, Path, Selection, Size, Totals, Version};
+use super::{Dot, DotSet, Entry, Kind, LiveDots, Path, Selection, Size, Totals, Version, without_markers};
 use bytes::Bytes;
 use cardinality::Positions;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,7 +129,7 @@ impl IndexedEntry {
         }
         versions.sort_by(|a, b| (&a.path, a.dot).cmp(&(&b.path, b.dot)));
         versions.dedup_by_key(|version| version.dot);
-        let (all, selected) = (self.totals.size(), Size::of(&versions));
+        let (all, selected) = (self.totals.data_size(), Size::of(without_markers(&versions)));
         Some((versions, Size { leaves: all.leaves - selected.leaves, bytes: all.bytes - selected.bytes }))
     }
 

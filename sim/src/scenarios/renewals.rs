@@ -1,0 +1,91 @@
+//! Directed runs in which changes of expiry race with writes that have W = 1, in the layout of `sites`.
+
+use super::directed::{SECOND, wait};
+use super::ring_changes::{expect, finish};
+use super::sites::{MAJORITY, OUTAGE, TAG, expect_reply, lose_zone_of, neighbour, run, start_sites};
+use super::transactions::block_applies;
+use crate::oracle::Violation;
+use crate::world::redis::{Connection, Frontend};
+use crate::world::sites::{LOCAL, Loss};
+use henge::message::FetchMode;
+use henge::unstable::redis::Response::{Bulk, Integer};
+
+/// A cut-off site writes to keys whose expiry the majority extends. The cut lasts beyond the old one and the grace period.
+pub(super) fn cut_outlasts_the_old_expiry(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, _, third]) = start_sites(seed, print_trace);
+    run(&mut world, first, MAJORITY, "HSET #h a old; EXPIRE #h 8; SADD #s a; EXPIRE #s 8; SET #t old EX 8; SADD #u a; EXPIRE #u 8");
+    wait(&mut world, SECOND);
+    lose_zone_of(&mut world, third, Loss::Cut);
+    wait(&mut world, SECOND);
+    expect_reply(&mut world, first, MAJORITY, "PERSIST #h; PERSIST #t; EXPIRE #s 150", Integer(1));
+    run(&mut world, neighbour(third), LOCAL, "HSET #h a new b 1; SADD #s b c; SREM #s c; SET #t new KEEPTTL; SADD #u b");
+    wait(&mut world, OUTAGE + 30 * SECOND);
+    let new = || Bulk("new".into());
+    for (command, reply) in
+        [("HLEN #h", Integer(2)), ("HGET #h a", new()), ("GET #t", new()), ("SCARD #s", Integer(2)), ("EXISTS #u", Integer(0))]
+    {
+        expect_reply(&mut world, first, MAJORITY, command, reply);
+    }
+    wait(&mut world, 30 * SECOND);
+    expect_reply(&mut world, first, MAJORITY, "EXISTS #s", Integer(0));
+    finish(world)
+}
+
+/// The old members are still stored when the key is created again.
+pub(super) fn expired_key_is_created_again(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, ..]) = start_sites(seed, print_trace);
+    expect_reply(&mut world, first, MAJORITY, "SADD #s a; EXPIRE #s 2", Integer(1));
+    run(&mut world, first, LOCAL, "SADD #s b");
+    wait(&mut world, 2 * SECOND);
+    run(&mut world, first, LOCAL, "SADD #s c");
+    wait(&mut world, 3 * SECOND);
+    expect_reply(&mut world, first, MAJORITY, "SCARD #s", Integer(1));
+    finish(world)
+}
+
+/// To an owner that gets a member but not the EXPIRE before it, the key looks as if it had been made permanent.
+pub(super) fn owner_misses_an_expiry(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, stale]) = start_sites(seed, print_trace);
+    run(&mut world, first, MAJORITY, "SADD #s a");
+    wait(&mut world, SECOND);
+    block_applies(&mut world, move |from, to, _| to == stale && ![second, stale].contains(&from));
+    expect_reply(&mut world, first, MAJORITY, "EXPIRE #s 5", Integer(1));
+    run(&mut world, second, LOCAL, "SADD #s b");
+    wait(&mut world, 6 * SECOND);
+    expect_reply(&mut world, first, MAJORITY, "SCARD #s", Integer(0));
+    finish(world)
+}
+
+/// A transaction is the first to see both the new expiry and a field whose old one has passed.
+pub(super) fn transaction_precedes_the_renewal(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [proposer, second, _]) = start_sites(seed, print_trace);
+    run(&mut world, second, MAJORITY, "HSET #h n 1; EXPIRE #h 3");
+    wait(&mut world, SECOND);
+    block_applies(&mut world, move |from, to, _| (from == proposer) != (to == proposer));
+    expect_reply(&mut world, second, MAJORITY, "PERSIST #h", Integer(1));
+    run(&mut world, proposer, LOCAL, "HSET #h a 1");
+    wait(&mut world, 3 * SECOND);
+    block_applies(&mut world, |_, _, _| false);
+    expect_reply(&mut world, proposer, MAJORITY, "HINCRBY #h n 1", Integer(2));
+    world.stop_intercepting();
+    wait(&mut world, 10 * SECOND);
+    expect_reply(&mut world, second, MAJORITY, "HLEN #h", Integer(2));
+    finish(world)
+}
+
+/// Without locks, each site rewrites the same versions.
+pub(super) fn all_sites_extend_one_expiry(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners) = start_sites(seed, print_trace);
+    run(&mut world, owners[0], MAJORITY, "SET #t 1");
+    for _ in 0..3 {
+        for owner in owners {
+            let extend =
+                async |task| Connection::with_quorums(&Frontend::new(task), LOCAL).send(format!("EXPIRE {TAG}t 9000")).await;
+            world.spawn(owner, extend);
+        }
+        wait(&mut world, SECOND);
+    }
+    let copies = world.fetch_entry(owners[0], &format!("{TAG}t").into(), FetchMode::Full).map_or(0, |entry| entry.versions().len());
+    expect(&mut world, "z", (1..=owners.len()).contains(&copies), &format!("the value has {copies} copies"));
+    finish(world)
+}
