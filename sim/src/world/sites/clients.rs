@@ -84,6 +84,7 @@ impl World {
             world.sites.busy_clients -= 1;
             world.schedule_site_client(client);
         };
+        self.advance_expiring_key(node, &mut SimRng::new(self.plan.seed, self.time));
         if rng.chance(0.6) {
             let command = if quorums != LOCAL && rng.chance(0.4) { *rng.pick(&ATOMIC) } else { *rng.pick(&PLAIN) };
             let command = command.replace('#', &format!("{{site{}}}", rng.below(TAGS)));
@@ -117,6 +118,9 @@ impl World {
     pub(in crate::world) fn audit_site_keys(&mut self) {
         // A write with W = 1 may have had no other copy.
         let may_be_lost = self.disks_lost > 0 || self.plan.ring.as_ref().is_some_and(|ring| ring.loses_members());
+        if !may_be_lost {
+            self.audit_extended_keys();
+        }
         for key in self.sites.keys.clone() {
             if let Some(response) = self.read_converged(&key.name, key.key_type)
                 && !may_be_lost

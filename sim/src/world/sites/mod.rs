@@ -1,6 +1,7 @@
 //! Distant zones: their outages, and Redis clients that rely on one site. Oracle z judges the replies.
 
 mod clients;
+mod extensions;
 mod outages;
 mod replies;
 
@@ -9,6 +10,7 @@ pub(crate) use replies::{LOCAL, send_checked};
 
 use crate::rng::SimRng;
 use clients::SharedKey;
+use extensions::ExpiringKey;
 use outages::Outage;
 use std::rc::Rc;
 
@@ -21,6 +23,7 @@ pub(super) struct Sites {
     /// The clients whose task has not ended.
     busy_clients: usize,
     keys: Vec<Rc<SharedKey>>,
+    expiring_keys: Vec<Rc<ExpiringKey>>,
     /// The number of keys that have been named.
     names: usize,
 }

@@ -56,8 +56,9 @@ impl World {
         // When a long cut heals, each side learns that the other has declared its members dead, and avoids them until they refute.
         let is_healing =
             |outage: &Outage| outage.loss == Loss::Cut && self.time >= outage.end && sent.start < outage.end + RECOVERY;
-        let is_slow =
-            nearest.is_some_and(|delay| self.time - sent.start >= 2 * delay) && !self.sites.outages.iter().any(is_healing);
+        let is_slow = nearest.is_some_and(|delay| self.time - sent.start >= 2 * delay)
+            && !self.sites.outages.iter().any(is_healing)
+            && !self.may_wait_for_steps(&sent.command);
         if matches!(sent.response, Response::Error(_)) || is_slow {
             self.report_reply(sent, "its site has an owner");
         }
