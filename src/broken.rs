@@ -485,6 +485,8 @@ pub enum Rule {
     TransactionDropsUnrenewed = 98,
     /// A change of expiry rewrites each of the copies that concurrent ones have left.
     ExpiryMultipliesCopies = 99,
+    /// A member that gossip reports dead is not used, although its heartbeats arrive.
+    DeathOutweighsHeartbeats = 124,
     /// The timeout of a forwarded write starts when it arrives, however late that is.
     LateForwardRuns = 128,
     /// A forwarded write ends when gossip declares its coordinator dead, although their link is open.
@@ -733,6 +735,7 @@ impl Rule {
         ("renewal_unread", "peer", Rule::RenewalUnread),
         ("transaction_drops_unrenewed", "coordinator", Rule::TransactionDropsUnrenewed),
         ("expiry_multiplies_copies", "coordinator", Rule::ExpiryMultipliesCopies),
+        ("death_outweighs_heartbeats", "peer", Rule::DeathOutweighsHeartbeats),
         ("late_forward_runs", "peer", Rule::LateForwardRuns),
         ("forward_abandoned_early", "peer", Rule::ForwardAbandonedEarly),
         ("placement_reused", "membership", Rule::PlacementReused),

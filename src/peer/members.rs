@@ -126,6 +126,7 @@ impl Peer {
     pub(super) fn on_heartbeat(&mut self, now: Now, from: MemberId, heartbeat: Heartbeat, outbox: &mut Vec<Effect>) {
         let has_changed = self.env.cluster.on_heartbeat(from, heartbeat, now.monotonic_ms);
         self.env.latency.set_round_trip(from, self.env.cluster.round_trip_ms(from).unwrap_or(0));
+        self.refresh_reachability(now, from, outbox);
         if has_changed {
             self.avoid_impaired_members(now, outbox);
         }
@@ -133,6 +134,9 @@ impl Peer {
 
     pub(super) fn wake_heartbeats(&mut self, now: Now, outbox: &mut Vec<Effect>) {
         if self.env.cluster.wake_heartbeats(now.monotonic_ms, self.replica.store().is_full(), outbox) {
+            for member in Vec::from_iter(self.members().iter().map(|known| known.member)) {
+                self.refresh_reachability(now, member, outbox);
+            }
             self.avoid_impaired_members(now, outbox);
         }
     }

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 167] = [
+    const QUICK: [&str; 168] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -183,6 +183,7 @@ mod enabled {
         "renewal_unread",
         "transaction_drops_unrenewed",
         "expiry_multiplies_copies",
+        "death_outweighs_heartbeats",
         "delta_unreplayed",
         "delta_keeps_removed",
         "delta_unhashed",

@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 145] = [
+pub const DIRECTED: [Directed; 146] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -117,6 +117,7 @@ pub const DIRECTED: [Directed; 145] = [
         run: sites::increment_of_a_local_string,
     },
     Directed { rule: Rule::StaleCounterReclaimed, name: "a cut-off site has an old TTL", run: sites::counter_outlives_its_old_ttl },
+    Directed { rule: Rule::DeathOutweighsHeartbeats, name: "a long cut heals", run: sites::long_cut_heals },
     Directed {
         rule: Rule::InheritedExpiryUnmarked,
         name: "a cut-off site adds to keys with a TTL",

@@ -87,6 +87,24 @@ pub(super) fn owner_notices_the_cut_first(seed: u64, print_trace: bool) -> Vec<V
     finish(world)
 }
 
+/// A site returns after it has declared all others dead, and tells them so.
+pub(super) fn long_cut_heals(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, third]) = start_sites(seed, print_trace);
+    lose_zone_of(&mut world, third, Loss::Cut);
+    wait(&mut world, OUTAGE);
+    for peer in [first, neighbour(second), second, neighbour(first)].into_iter().cycle().take(600) {
+        world.spawn(peer, async |task| {
+            let frontend = Frontend::new(task);
+            send_checked(&frontend, LOCAL, format!("EXISTS {TAG}a")).await;
+            let reply = send_checked(&frontend, MAJORITY, format!("EXISTS {TAG}a")).await;
+            frontend.task.effect(move |world| expect(world, "z", reply == Response::Integer(0), &format!("EXISTS got {reply:?}")));
+        });
+        wait(&mut world, SECOND / 100);
+    }
+    wait(&mut world, SECOND);
+    finish(world)
+}
+
 /// A string has yet to leave its site when it is incremented, which takes a transaction.
 pub(super) fn increment_of_a_local_string(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [proposer, second, third]) = start_sites(seed, print_trace);

@@ -117,7 +117,7 @@ impl Tasks {
 
 impl Task {
     /// Queues an effect.
-    pub(super) fn effect(&self, effect: impl FnOnce(&mut World) + 'static) {
+    pub(crate) fn effect(&self, effect: impl FnOnce(&mut World) + 'static) {
         self.shared.effects.borrow_mut().push(Box::new(effect));
     }
 

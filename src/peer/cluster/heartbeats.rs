@@ -2,6 +2,7 @@
 //!
 //! Gossip takes seconds to declare a member dead, because that has costs: hints, failed requests and repair. Heartbeats only decide
 //! which owner a request prefers, so they can judge quickly and be wrong. An impaired member is still used if there is no other.
+//! They also outweigh a death that gossip reports, which may be the view from the other side of a cut that has just healed.
 
 use super::Cluster;
 use crate::broken::mutant;
@@ -117,6 +118,17 @@ impl Heartbeats {
         self.silent.contains(&member) || self.late.contains(&member)
     }
 
+    /// True if a member's heartbeats arrive in time.
+    fn is_prompt(&self, member: MemberId) -> bool {
+        mutant!(DeathOutweighsHeartbeats, return false);
+        self.stamps.contains_key(&member) && !self.is_silent_or_late(member)
+    }
+
+    #[inline]
+    fn is_unreachable_from(&self, member: MemberId, me: MemberId) -> bool {
+        self.faults.get(&member).is_some_and(|faults| faults.unreachable.contains(&me))
+    }
+
     /// Returns true if they differ from the member's last.
     fn record(&mut self, member: MemberId, faults: &Faults) -> bool {
         if *faults == Faults::default() {
@@ -140,9 +152,12 @@ impl Cluster {
     /// True if a member is live, and messages flow promptly in both directions.
     #[inline]
     pub fn is_responsive(&self, member: MemberId) -> bool {
-        self.is_live(member)
-            && !self.heartbeats.is_silent_or_late(member)
-            && self.heartbeats.faults.get(&member).is_none_or(|faults| !faults.unreachable.contains(&self.me))
+        self.is_live(member) && !self.heartbeats.is_silent_or_late(member) && !self.heartbeats.is_unreachable_from(member, self.me)
+    }
+
+    /// True if heartbeats flow promptly in both directions, whatever gossip reports.
+    pub(super) fn exchanges_heartbeats_with(&self, member: MemberId) -> bool {
+        self.heartbeats.is_prompt(member) && !self.heartbeats.is_unreachable_from(member, self.me)
     }
 
     /// True if every member is live and none is impaired, the common case, which needs no per-member lookup.
@@ -212,7 +227,8 @@ impl Cluster {
         }
         // On a full disk, the log may stop at any record.
         let is_stalled = is_disk_full || now_ms < state.slow_until_ms || state.writing_since_ms.is_some_and(is_overdue);
-        let members = self.members.iter().map(|known| known.member);
+        // Two members that are dead to each other must not each wait for the other's report to change.
+        let members = self.members.iter().map(|known| known.member).filter(|member| !self.heartbeats.is_prompt(*member));
         let unreachable = members.filter(|member| !self.is_live(*member) || self.heartbeats.is_silent_or_late(*member)).collect();
         let (state, faults) = (&mut self.heartbeats, Faults { is_stalled, unreachable });
         let has_news = state.record(self.me, &faults);

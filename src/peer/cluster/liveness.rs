@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub(in crate::peer) struct Liveness {
     swim: Swim,
-    /// Members whose link is up and that are not marked dead. The rest of the peer uses this set for liveness.
+    /// Members whose link is up, unless they are marked dead and exchange no heartbeats. The rest of the peer uses this set.
     reachable: BTreeSet<MemberId>,
     /// This peer's address in an earlier generation, if it was different.
     former_address: Option<String>,
@@ -205,7 +205,8 @@ impl Cluster {
 
     /// Recomputes whether a member is reachable. Returns the new value if it has changed.
     pub fn update_reachability(&mut self, member: MemberId) -> Option<bool> {
-        let is_reachable = self.links.contains_key(&member) && !self.gossip.swim.is_dead(member);
+        let is_reachable =
+            self.links.contains_key(&member) && (!self.gossip.swim.is_dead(member) || self.exchanges_heartbeats_with(member));
         let has_changed = if is_reachable { self.gossip.reachable.insert(member) } else { self.gossip.reachable.remove(&member) };
         has_changed.then_some(is_reachable)
     }

@@ -1,6 +1,6 @@
 //! Oracle z: which commands must succeed in a calm run with a fixed ring, and how soon.
 
-use super::outages::{Loss, Outage, RECOVERY};
+use super::outages::{Loss, RECOVERY};
 use crate::oracle::Violation;
 use crate::world::World;
 use crate::world::redis::{Connection, Frontend};
@@ -53,12 +53,7 @@ impl World {
         self.stats.cut_off_commands += u64::from(outages().any(|outage| (outage.start..outage.end).contains(&sent.start)));
         self.stats.local_commands += 1;
         let nearest = (0..self.nodes.len()).map(|other| self.plan.distance(sent.node, other)).filter(|delay| *delay > 0).min();
-        // When a long cut heals, each side learns that the other has declared its members dead, and avoids them until they refute.
-        let is_healing =
-            |outage: &Outage| outage.loss == Loss::Cut && self.time >= outage.end && sent.start < outage.end + RECOVERY;
-        let is_slow = nearest.is_some_and(|delay| self.time - sent.start >= 2 * delay)
-            && !self.sites.outages.iter().any(is_healing)
-            && !self.may_wait_for_steps(&sent.command);
+        let is_slow = nearest.is_some_and(|delay| self.time - sent.start >= 2 * delay) && !self.may_wait_for_steps(&sent.command);
         if matches!(sent.response, Response::Error(_)) || is_slow {
             self.report_reply(sent, "its site has an owner");
         }
