@@ -477,12 +477,12 @@ pub enum Rule {
     InheritedExpiryUnmarked = 94,
     /// A replica reclaims a value with an inherited expiry although it may have missed an extension.
     InheritedExpiryReclaimed = 95,
-    /// A key that is created again renews the members that expired with the old one.
-    NewKeyRenewsOld = 96,
-    /// A renewal trusts the local replica.
-    RenewalUnread = 97,
-    /// A transaction deletes an expired value that awaits its renewal.
-    TransactionDropsUnrenewed = 98,
+    /// A key that is created again extends the members that expired with the old one.
+    NewKeyExtendsOld = 96,
+    /// A part of a collection is read without the extensions of its expiry.
+    PartLacksExtension = 97,
+    /// An extension starts anew with each change of the expiry.
+    ExtensionRestarts = 98,
     /// A change of expiry rewrites each of the copies that concurrent ones have left.
     ExpiryMultipliesCopies = 99,
     /// A member that gossip reports dead is not used, although its heartbeats arrive.
@@ -731,9 +731,9 @@ impl Rule {
         ("stale_counter_reclaimed", "peer", Rule::StaleCounterReclaimed),
         ("inherited_expiry_unmarked", "ops", Rule::InheritedExpiryUnmarked),
         ("inherited_expiry_reclaimed", "storage", Rule::InheritedExpiryReclaimed),
-        ("new_key_renews_old", "vclock", Rule::NewKeyRenewsOld),
-        ("renewal_unread", "peer", Rule::RenewalUnread),
-        ("transaction_drops_unrenewed", "coordinator", Rule::TransactionDropsUnrenewed),
+        ("new_key_extends_old", "vclock", Rule::NewKeyExtendsOld),
+        ("part_lacks_extension", "vclock", Rule::PartLacksExtension),
+        ("extension_restarts", "coordinator", Rule::ExtensionRestarts),
         ("expiry_multiplies_copies", "coordinator", Rule::ExpiryMultipliesCopies),
         ("death_outweighs_heartbeats", "peer", Rule::DeathOutweighsHeartbeats),
         ("late_forward_runs", "peer", Rule::LateForwardRuns),

@@ -239,12 +239,6 @@ pub const EXPIRY_GRACE_MS: u64 = 60_000;
 /// A counter is reclaimed only after pulls that began this long after its TTL ended, to allow for clock skew and for changes of the
 /// TTL in flight (milliseconds). The rest of the grace period is the interval between such pulls.
 pub(crate) const COUNTER_TTL_SETTLE_MS: u64 = EXPIRY_GRACE_MS / 2;
-/// Interval between batches of renewals of inherited expiries, and the least that one waits for writes in flight (milliseconds).
-pub(crate) const RENEWAL_INTERVAL_MS: u64 = 50;
-/// Renewals per batch. Even if all time out, they fill less than half of [`REQUESTS_IN_FLIGHT_MAX`].
-pub(crate) const RENEWALS_PER_INTERVAL: usize = 40;
-/// How long an owner leaves a renewal to each live owner before it (milliseconds).
-pub(crate) const RENEWAL_TURN_MS: u64 = 500;
 /// Expired keys reclaimed per batch of inputs. Well above [`INPUTS_PER_BATCH_MAX`], so that reclaiming outpaces writes.
 pub const EXPIRED_PER_BATCH: usize = 256;
 /// Maximum keys per scan page.

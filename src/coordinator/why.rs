@@ -113,8 +113,13 @@ impl WhyQuery {
     /// The result so far. `author` maps an actor to its member.
     pub fn report(&self, author: impl Fn(Actor) -> Option<MemberId>) -> WhyReport {
         let presence = self.version_presence();
-        let shown: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| self.filter.selects(presence.version)).collect();
+        let is_needed = |version: &Version| self.filter.selects(version) || version.is_extension();
+        let mut shown: Vec<&VersionPresence<'_>> = presence.iter().filter(|presence| is_needed(presence.version)).collect();
         let state = live_state(&shown);
+        // Markers show only in the expiries of their values.
+        let all = state_of(shown.iter().map(|presence| presence.version));
+        let data: DotSet = without_markers(all.versions()).map(|version| version.dot).collect();
+        shown.retain(|presence| data.contains(presence.version.dot));
         let statuses = statuses(&shown, &state, self.filter.wall_ms);
         let listed = shown.iter().zip(statuses);
         let versions: Vec<Judged> =
@@ -143,7 +148,7 @@ impl WhyQuery {
         let responders = self.responders();
         let mut presence: BTreeMap<(&Path, Dot), VersionPresence<'_>> = BTreeMap::new();
         for (bit, (_, _, entry)) in responders.iter().enumerate() {
-            for version in without_markers(entry.versions()) {
+            for version in entry.versions() {
                 let slot = presence.entry((&version.path, version.dot));
                 slot.or_insert(VersionPresence { version, live: 0, superseded: 0 }).live |= 1 << bit;
             }
@@ -261,7 +266,7 @@ fn replica_state(response: &Response) -> Held {
     Held {
         is_readable: response.entry.is_some(),
         complete: response.complete,
-        versions: response.entry.as_ref().map_or(0, |entry| entry.versions().len() as u32),
+        versions: response.entry.as_ref().map_or(0, |entry| without_markers(entry.versions()).count() as u32),
         context_intervals: response.diagnostics.context_intervals,
         owed: response.diagnostics.owed.clone(),
     }

@@ -78,7 +78,10 @@ impl KeySnapshot {
     pub fn of(entry: &Entry, wall_ms: u64) -> KeySnapshot {
         let expiries = entry.expiries();
         let is_live = |version: &&Version| !expiries.has_expired(version, wall_ms);
-        let versions: Versions = without_markers(entry.versions()).filter(is_live).map(writable).collect();
+        // Without the markers, an inherited expiry must be what they have made of it.
+        let expiry_ms = |version: &Version| if version.kind == Kind::Amount { version.expiry_ms } else { expiries.of(version) };
+        let copy = |version: &Version| Version { expiry_ms: expiry_ms(version), ..writable(version) };
+        let versions: Versions = without_markers(entry.versions()).filter(is_live).map(copy).collect();
         if versions.iter().all(|version| version.kind == Kind::Term) { KeySnapshot::default() } else { KeySnapshot::new(versions) }
     }
 

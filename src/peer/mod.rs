@@ -207,7 +207,6 @@ impl Peer {
         if self.ring.take_durable_config(self.replica.store().durable()) {
             self.release_joint_writes(now, outbox);
         }
-        self.requests.start_renewals(&mut self.env.cx(now, outbox), &mut self.replica);
         self.advance_requests(now, outbox);
         // A write that has just ended may have had a lock for which another waits.
         while self.env.outgoing.groups.ended_locks.has_durable(self.durable_lsn()) {
@@ -228,7 +227,6 @@ impl Peer {
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
             cx.outbox.push(Effect::Disk(job));
         }
-        self.requests.schedule_renewals(cx, &mut self.replica);
         self.requests.drop_idle_hedges(cx);
         cx.outgoing.flush_acks(cx.outbox);
         self.requests.drive_drain(cx, self.transactions.in_flight());

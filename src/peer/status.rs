@@ -41,12 +41,6 @@ impl Peer {
         }
     }
 
-    /// True while the peer may still write without any request, which the simulator waits out.
-    #[doc(hidden)]
-    pub fn has_queued_renewals(&self) -> bool {
-        self.requests.has_queued_renewals()
-    }
-
     /// Builds the status report.
     pub fn status(&self, now: Now) -> Status {
         let store = self.replica.store();

@@ -1,9 +1,11 @@
 //! Entries: the replicated state of a key, and its merge function.
 
-use super::{Dot, DotSet, Path, Timestamp, without_markers};
+use super::inherited::{inherited_expiry, value_expiry};
+use super::{Dot, DotSet, Path, Timestamp, marked_values, without_markers};
 use crate::broken::mutant;
 use bytes::Bytes;
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 
 /// One written leaf of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,7 +42,7 @@ pub enum Kind {
     Element = 5,
     /// A counter TTL, with no bytes: increments at this path written before `Version::expiry_ms` expire at that time. It is a
     /// separate version because reissuing other actors' increments under new dots would double-count them after a concurrent
-    /// counter compaction. Directly after a value of the same write, it only marks the expiry of that value as inherited.
+    /// counter compaction. The markers of inherited expiries have this kind too.
     Term = 6,
     /// Bytes with a content type: the type's length (1 byte, 1 to 127), the type in ASCII, then the data. See [`super::Typed`].
     Typed = 7,
@@ -217,17 +219,32 @@ pub(crate) fn strip_context(context: &mut DotSet, clock: &DotSet, live: impl FnO
 #[derive(Default)]
 pub(crate) struct Expiries {
     counter_ttls: Vec<Version>,
+    /// The versions that outlive their inherited expiry.
+    extended: BTreeMap<Dot, u64>,
 }
 
 impl Expiries {
     /// `versions` must be sorted by path.
     pub fn new(versions: &[Version]) -> Expiries {
-        Expiries { counter_ttls: without_markers(versions).filter(|version| version.kind == Kind::Term).cloned().collect() }
+        let mut extended = BTreeMap::new();
+        for [value, marker] in marked_values(versions) {
+            let expiry_ms = inherited_expiry(versions, value);
+            if expiry_ms != value.expiry_ms {
+                extended.extend([(value.dot, expiry_ms), (marker.dot, expiry_ms)]);
+            }
+        }
+        Expiries {
+            counter_ttls: without_markers(versions).filter(|version| version.kind == Kind::Term).cloned().collect(),
+            extended,
+        }
     }
 
     /// Unix milliseconds; 0 for never.
     pub fn of(&self, version: &Version) -> u64 {
-        effective_expiry(&self.counter_ttls, version)
+        match version.kind {
+            Kind::Amount => increment_expiry(&self.counter_ttls, &version.path, version.time),
+            _ => self.extended.get(&version.dot).copied().unwrap_or(version.expiry_ms),
+        }
     }
 
     /// True if the version has expired at `wall_ms` (Unix milliseconds).
@@ -239,11 +256,11 @@ impl Expiries {
 /// The effective expiry of `version` among `versions`, which must be sorted by path. Unix milliseconds; 0 for never.
 ///
 /// An increment expires with the earliest counter TTL at its path that ends after it was written. Increments written after a TTL
-/// has ended count from zero again.
+/// has ended count from zero again. An expiry that a value has inherited from its key follows that key's extensions.
 pub fn effective_expiry(versions: &[Version], version: &Version) -> u64 {
     match version.kind {
         Kind::Amount => increment_expiry(versions, &version.path, version.time),
-        _ => version.expiry_ms,
+        _ => value_expiry(versions, version),
     }
 }
 

@@ -1,23 +1,23 @@
 //! Inherited expiries: those that a write has copied from its key, at a replica that may have missed a change of the key's expiry.
 //!
-//! Such a value has a *marker*: a [`Kind::Term`] with the next dot, and the same path, timestamp and expiry. Whatever copies or
-//! supersedes the value does so with its marker. Releases without markers see the TTL of an empty counter.
+//! Two kinds of *marker* let such a value follow that change without being written again. Both are a [`Kind::Term`], which earlier
+//! releases take for the TTL of an empty counter.
 //!
-//! A value that was written before an inherited expiry, and outlives it, proves that the key does not end then. The marked value is
-//! then *renewed*: written again with the later expiry. A key that has expired and been created again has no such value.
+//! * The value's own has the next dot, and the same path, timestamp and expiry. Whatever copies or supersedes the value does so with
+//!   its marker.
+//! * An *extension* records that a set or document lives from its timestamp until its expiry. Each change of an existing expiry
+//!   writes one at [`EXTENSION_PATH`], and keeps the timestamp of the last. An inherited expiry within that span is outdated. One
+//!   from before it belongs to an earlier life of the key.
 
-use super::{Dot, Entry, Kind, Version};
+use super::{Dot, Entry, Kind, Path, Version};
 use crate::broken::mutant;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
-/// A new expiry for the marked values of an entry. Times are Unix milliseconds.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Renewal {
-    /// The inherited expiries that it replaces.
-    pub outdated_ms: Range<u64>,
-    /// 0 for never.
-    pub expiry_ms: u64,
+pub(crate) static EXTENSION_PATH: Path = Path::from_static(b"\x7fhenge:extension\x7f\0");
+
+impl Version {
+    pub(crate) fn is_extension(&self) -> bool {
+        self.kind == Kind::Term && self.path == EXTENSION_PATH
+    }
 }
 
 fn is_marker_of(value: &Version, marker: &Version) -> bool {
@@ -34,40 +34,57 @@ pub(crate) fn marked_values(versions: &[Version]) -> impl Iterator<Item = [&Vers
 
 /// All versions but the markers. `versions` must be sorted by path, then dot.
 pub(crate) fn without_markers(versions: &[Version]) -> impl Iterator<Item = &Version> {
-    let is_marker = |at: usize| at > 0 && is_marker_of(&versions[at - 1], &versions[at]);
+    let is_marker = |at: usize| versions[at].is_extension() || (at > 0 && is_marker_of(&versions[at - 1], &versions[at]));
     (0..versions.len()).filter(move |at| !is_marker(*at)).map(|at| &versions[at])
 }
 
 /// Orders expiry times, of which 0 is the latest.
-pub(crate) fn end_ms(expiry_ms: u64) -> u64 {
+pub(super) fn end_ms(expiry_ms: u64) -> u64 {
     if expiry_ms == 0 { u64::MAX } else { expiry_ms }
 }
 
+/// `versions` must be sorted by path.
+pub(crate) fn extensions(versions: &[Version]) -> impl Iterator<Item = &Version> + Clone {
+    let from = versions.partition_point(|version| version.path < EXTENSION_PATH);
+    versions[from..].iter().take_while(|version| version.path == EXTENSION_PATH).filter(|version| version.kind == Kind::Term)
+}
+
+/// What an inherited expiry becomes under extensions, each given as its start and its expiry. Times are Unix milliseconds.
+pub(super) fn extend(inherited_ms: u64, spans: impl Iterator<Item = (u64, u64)>) -> u64 {
+    let applies = |start_ms: u64| {
+        mutant!(NewKeyExtendsOld, return true);
+        start_ms < inherited_ms
+    };
+    let expiries = spans.filter(|(start_ms, _)| applies(*start_ms)).map(|(_, expiry_ms)| expiry_ms);
+    expiries.fold(inherited_ms, |a, b| std::cmp::max_by_key(a, b, |expiry_ms| end_ms(*expiry_ms)))
+}
+
+/// The effective expiry of a marked value and its marker. `versions` must be sorted by path.
+pub(super) fn inherited_expiry(versions: &[Version], value: &Version) -> u64 {
+    // A string gets no extension, so that it stays a single version. Its new expiry shows in the rewritten copy of the old value.
+    let siblings = versions.iter().take_while(|other| value.path.is_root() && other.path.is_root());
+    let replaced = siblings.filter(|other| !other.kind.is_counter() && other.time < value.time);
+    extend(value.expiry_ms, extensions(versions).chain(replaced).map(|other| (other.time.wall_ms(), other.expiry_ms)))
+}
+
+/// The effective expiry of any version but an amount. `versions` must be sorted by path, then dot.
+pub(super) fn value_expiry(versions: &[Version], version: &Version) -> u64 {
+    let at = versions.partition_point(|other| (&other.path, other.dot) < (&version.path, version.dot));
+    let neighbours = &versions[at.saturating_sub(1)..versions.len().min(at + 2)];
+    let pair = marked_values(neighbours).find(|pair| pair.iter().any(|other| other.dot == version.dot));
+    pair.map_or(version.expiry_ms, |[value, _]| inherited_expiry(versions, value))
+}
+
 impl Entry {
-    /// The dots of the marked values and their markers.
+    /// The dots of the marked values and of the markers on which they depend.
     pub(crate) fn marked_dots(&self) -> impl Iterator<Item = Dot> {
-        marked_values(self.versions()).flatten().map(|version| version.dot)
+        let mut marked = marked_values(self.versions()).flatten().peekable();
+        let is_needed = marked.peek().is_some();
+        marked.chain(extensions(self.versions()).filter(move |_| is_needed)).map(|version| version.dot)
     }
 
-    /// The renewal with the latest expiry that this entry needs. It ignores the present time: a replica may have missed further
-    /// changes, so even a past expiry can be a step towards the current one.
-    pub(crate) fn due_renewal(&self) -> Option<Renewal> {
-        let inherited: BTreeSet<u64> = marked_values(self.versions()).map(|[value, _]| end_ms(value.expiry_ms)).collect();
-        let (earliest_ms, expiries) = (*inherited.first()?, self.expiries());
-        // For each later expiry, when the first value with it was written.
-        let mut written_ms = BTreeMap::new();
-        for value in self.versions().iter().filter(|version| version.kind != Kind::Term) {
-            let expiry_ms = expiries.of(value);
-            if end_ms(expiry_ms) > earliest_ms {
-                let first_ms = written_ms.entry(expiry_ms).or_insert(u64::MAX);
-                *first_ms = value.time.wall_ms().min(*first_ms);
-                mutant!(NewKeyRenewsOld, *first_ms = 0);
-            }
-        }
-        written_ms
-            .into_iter()
-            .map(|(expiry_ms, first_ms)| Renewal { outdated_ms: first_ms + 1..end_ms(expiry_ms), expiry_ms })
-            .filter(|Renewal { outdated_ms, .. }| !outdated_ms.is_empty() && inherited.range(outdated_ms.clone()).next().is_some())
-            .max_by_key(|renewal| renewal.outdated_ms.end)
+    /// True if the last member has been removed and has left extensions, which may never expire.
+    pub(crate) fn has_only_extensions(&self) -> bool {
+        !self.versions().is_empty() && self.versions().iter().all(Version::is_extension)
     }
 }

@@ -43,7 +43,7 @@ pub(crate) use entry::{Expiries, strip_context};
 #[doc(hidden)]
 pub use indexed::PageRequest;
 pub(crate) use indexed::{Cardinality, IndexedEntry, Indexer, member_position};
-pub(crate) use inherited::{Renewal, end_ms, marked_values, without_markers};
+pub(crate) use inherited::{EXTENSION_PATH, extensions, marked_values, without_markers};
 pub(crate) use leaf_hash::{LeafHasher, version_hash};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
 pub(crate) use packed::{LiveDots, Packer, Unpacker, live_dots, pack_single};

@@ -89,6 +89,11 @@ impl Path {
     /// The path of the whole value.
     pub const ROOT: Path = Path(Bytes::new());
 
+    /// Requires: the encoding is valid.
+    pub(super) const fn from_static(encoded: &'static [u8]) -> Path {
+        Path(Bytes::from_static(encoded))
+    }
+
     /// Parses a path in the client syntax.
     pub fn parse(text: &str) -> Result<Path, PathError> {
         if text.is_empty() {

@@ -1,6 +1,6 @@
 //! The part of a document that a request needs.
 
-use super::{Path, PathError};
+use super::{EXTENSION_PATH, Path, PathError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -98,10 +98,11 @@ impl Selection {
         self.subtrees.contains(&Path::ROOT)
     }
 
-    /// True if the versions at this path are covered.
+    /// True if the versions at this path are covered. The extensions of the key's expiry always are.
     pub fn covers(&self, path: &Path) -> bool {
         let leads_to_one_of = |paths: &BTreeSet<Path>| paths.range(path..).next().is_some_and(|other| path.contains(other));
-        leads_to_one_of(&self.subtrees)
+        *path == EXTENSION_PATH
+            || leads_to_one_of(&self.subtrees)
             || leads_to_one_of(&self.objects)
             || path.ancestors().any(|ancestor| self.subtrees.contains(&ancestor))
     }

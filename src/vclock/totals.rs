@@ -1,6 +1,7 @@
 //! Facts about a whole entry that can be kept up to date one path at a time.
 
-use super::{Entry, Expiries, Kind, Path, Version, end_ms, marked_values, without_markers};
+use super::inherited::{end_ms, extend};
+use super::{Entry, Expiries, Kind, Path, Version, marked_values, without_markers};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -43,16 +44,18 @@ pub(crate) struct Totals {
     members: MemberCounts,
     /// Versions at the root, other than empty objects.
     root_values: usize,
-    /// Amounts, counter TTLs and markers.
+    /// Amounts, counter TTLs and the markers of values.
     counter_versions: usize,
     /// The paths of sets, once per element.
     sets: Multiset<Path>,
-    /// The versions' own expiry times, except 0.
+    /// The versions' own expiry times, except 0 and inherited ones.
     expiries: Multiset<u64>,
-    /// The effective expiry times of all versions but counter TTLs.
+    /// The effective expiry times of all values but those with an inherited one.
     lifetimes: Multiset<u64>,
-    /// Those of them that are inherited.
+    /// The inherited expiry times, before extensions.
     inherited: Multiset<u64>,
+    /// The start and the expiry of each extension.
+    extensions: Multiset<(u64, u64)>,
 }
 
 type Multiset<T> = BTreeMap<T, usize>;
@@ -80,7 +83,7 @@ impl Totals {
             *total = Size { leaves: step(total.leaves, size.leaves), bytes: step(total.bytes, size.bytes) };
         }
         for [value, _] in marked_values(versions) {
-            count_in(&mut self.inherited, end_ms(value.expiry_ms), step);
+            count_in(&mut self.inherited, expiries.of(value), step);
         }
         let values = || versions.iter().filter(|version| version.kind != Kind::Term);
         match values().max_by_key(|version| (version.time, version.dot)).map(|newest| (newest, newest.path.depth())) {
@@ -93,13 +96,21 @@ impl Totals {
             }
             Some(_) => self.members.nested_versions = step(self.members.nested_versions, values().count()),
         }
+        let mut marked = marked_values(versions).flatten().peekable();
         for version in versions {
             self.root_values = step(self.root_values, usize::from(version.path.is_root() && version.kind != Kind::EmptyMap));
-            self.counter_versions = step(self.counter_versions, usize::from(version.kind.is_counter()));
+            if version.is_extension() {
+                count_in(&mut self.extensions, (version.time.wall_ms(), version.expiry_ms), step);
+            } else if version.kind.is_counter() {
+                self.counter_versions = step(self.counter_versions, 1);
+            }
             if version.kind == Kind::Element
                 && let Some(set) = version.path.parent()
             {
                 count_in(&mut self.sets, set, step);
+            }
+            if marked.next_if(|marked| marked.dot == version.dot).is_some() {
+                continue;
             }
             if version.expiry_ms != 0 {
                 count_in(&mut self.expiries, version.expiry_ms, step);
@@ -119,9 +130,14 @@ impl Totals {
         self.data_size
     }
 
-    /// False if the entry has no [`Entry::due_renewal`].
-    pub fn may_need_renewal(&self) -> bool {
-        self.inherited.keys().next().zip(self.expiry_ms()).is_some_and(|(first_ms, (_, last_ms))| *first_ms < end_ms(last_ms))
+    /// The effective expiry times of the values with an inherited one.
+    fn extended(&self) -> impl Iterator<Item = u64> {
+        self.inherited.keys().map(|expiry_ms| extend(*expiry_ms, self.extensions.keys().copied()))
+    }
+
+    /// Effective expiry times of values, among which are the lowest and the highest.
+    fn outer_lifetimes(&self) -> impl Iterator<Item = u64> {
+        self.lifetimes.keys().take(1).chain(self.lifetimes.keys().next_back()).copied().chain(self.extended())
     }
 
     pub(super) fn members(&self) -> MemberCounts {
@@ -130,7 +146,11 @@ impl Totals {
 
     /// The latest of the versions' own expiry times; 0 if none has one.
     pub fn last_expiry_ms(&self) -> u64 {
-        self.expiries.keys().next_back().copied().unwrap_or(0)
+        self.expiries.keys().next_back().max(self.inherited.keys().next_back()).copied().unwrap_or(0)
+    }
+
+    pub fn has_extensions(&self) -> bool {
+        !self.extensions.is_empty()
     }
 
     pub fn has_counters(&self) -> bool {
@@ -145,18 +165,21 @@ impl Totals {
     /// True for one set or one object, all of which expires at once. Any of its members then shows its type and expiry.
     pub fn is_uniform(&self) -> bool {
         let has_one_type = self.sets.get(&Path::ROOT).map_or(self.root_values == 0, |elements| *elements == self.data_size.leaves);
-        has_one_type && self.lifetimes.len() <= 1
+        has_one_type && self.outer_lifetimes().min() == self.outer_lifetimes().max()
     }
 
     /// When the first version expires, and when the last visible one does (0: never). `None` if none expires.
     pub fn expiry_ms(&self) -> Option<(u64, u64)> {
-        let last_ms = if self.lifetimes.contains_key(&0) { 0 } else { self.lifetimes.keys().next_back().copied().unwrap_or(1) };
-        self.expiries.keys().next().map(|first_ms| (*first_ms, last_ms))
+        if self.data_size.leaves == 0 && !self.extensions.is_empty() {
+            return Some((1, 1));
+        }
+        let first_ms = self.expiries.keys().take(1).copied().chain(self.extended()).filter(|expiry_ms| *expiry_ms != 0).min()?;
+        Some((first_ms, self.outer_lifetimes().max_by_key(|expiry_ms| end_ms(*expiry_ms)).unwrap_or(1)))
     }
 
     /// The number of map entries, for memory accounting.
     pub fn rows(&self) -> usize {
-        self.sets.len() + self.expiries.len() + self.lifetimes.len() + self.inherited.len()
+        self.sets.len() + self.expiries.len() + self.lifetimes.len() + self.inherited.len() + self.extensions.len()
     }
 }
 

@@ -110,7 +110,7 @@ async fn additions_follow_an_expiry_that_their_peer_has_missed() {
     // A native read reports the earliest expiry of any part.
     let client = peers.cluster.client().await;
     for (key, expiry_ms) in [("set", 4_100_000_000_000), ("hash", 0), ("text", 0)] {
-        until(&format!("the renewal of {key}"), async || {
+        until(&format!("the new expiry of {key}"), async || {
             let reply = client.get(Get { r: Quorum::All, ..get(key) }).await;
             matches!(reply, Ok(Read::Found(found)) if found.expiry_ms == expiry_ms).then_some(())
         })

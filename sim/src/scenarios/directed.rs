@@ -4,7 +4,7 @@
 //! the previous loss has been repaired, so no data loss is acceptable.
 
 use super::{
-    isolation, objects, ordering, prior_reads, redis, renewals, replica_repair, replication_factor, rewrites, ring_changes, s3,
+    extensions, isolation, objects, ordering, prior_reads, redis, replica_repair, replication_factor, rewrites, ring_changes, s3,
     sites, transactions,
 };
 use crate::history::crdt::PLAIN;
@@ -121,21 +121,21 @@ pub const DIRECTED: [Directed; 146] = [
     Directed {
         rule: Rule::InheritedExpiryUnmarked,
         name: "a cut-off site adds to keys with a TTL",
-        run: renewals::cut_outlasts_the_old_expiry,
+        run: extensions::cut_outlasts_the_old_expiry,
     },
     Directed {
         rule: Rule::InheritedExpiryReclaimed,
         name: "a cut outlasts an old TTL",
-        run: renewals::cut_outlasts_the_old_expiry,
+        run: extensions::cut_outlasts_the_old_expiry,
     },
-    Directed { rule: Rule::NewKeyRenewsOld, name: "an expired key is created again", run: renewals::expired_key_is_created_again },
-    Directed { rule: Rule::RenewalUnread, name: "an owner misses an EXPIRE", run: renewals::owner_misses_an_expiry },
     Directed {
-        rule: Rule::TransactionDropsUnrenewed,
-        name: "a transaction precedes a renewal",
-        run: renewals::transaction_precedes_the_renewal,
+        rule: Rule::NewKeyExtendsOld,
+        name: "an expired key is created again",
+        run: extensions::expired_key_is_created_again,
     },
-    Directed { rule: Rule::ExpiryMultipliesCopies, name: "all sites extend one TTL", run: renewals::all_sites_extend_one_expiry },
+    Directed { rule: Rule::PartLacksExtension, name: "a large set is extended", run: extensions::large_set_is_extended },
+    Directed { rule: Rule::ExtensionRestarts, name: "a session slides beyond its first TTL", run: extensions::session_slides },
+    Directed { rule: Rule::ExpiryMultipliesCopies, name: "all sites extend one TTL", run: extensions::all_sites_extend_one_expiry },
     Directed { rule: Rule::LateForwardRuns, name: "a proposer is frozen for long", run: s3::proposer_thaws_late },
     Directed { rule: Rule::ForwardAbandonedEarly, name: "a proposer is frozen briefly", run: s3::proposer_thaws_at_once },
     Directed { rule: Rule::DeleteTrustsSloppyRead, name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner },

@@ -1,12 +1,12 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
 pub mod directed;
+mod extensions;
 mod isolation;
 mod objects;
 mod ordering;
 mod prior_reads;
 mod redis;
-mod renewals;
 mod replica_repair;
 mod replication_factor;
 mod rewrites;

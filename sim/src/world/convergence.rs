@@ -130,11 +130,8 @@ impl World {
     /// Whether all peers are up with no operations, pulls or hints, and with canonical hashes.
     pub(crate) fn is_idle(&self) -> bool {
         let is_idle = |load: Load| (load.operations, load.pulls, load.settling, load.hints, load.hint_bytes) == (0, 0, 0, 0, 0);
-        self.members().all(|node| {
-            node.peer
-                .as_ref()
-                .is_some_and(|peer| is_idle(peer.load()) && !peer.has_queued_renewals() && peer.store().next_rehash().is_none())
-        })
+        self.members()
+            .all(|node| node.peer.as_ref().is_some_and(|peer| is_idle(peer.load()) && peer.store().next_rehash().is_none()))
     }
 
     /// Oracle m: a peer's membership view never goes backwards.

@@ -5,7 +5,7 @@ mod tests;
 
 use super::{Draft, DraftError, Leaves, View, check_seen, ttl_leaf};
 use crate::broken::mutant;
-use crate::vclock::{DotSet, Dots, Entry, Kind, Leaf, Renewal, SignedContext, Timestamp, Version, end_ms, marked_values};
+use crate::vclock::{DotSet, Dots, EXTENSION_PATH, Kind, Leaf, SignedContext, Timestamp, Version, extensions};
 
 #[derive(Default)]
 struct Rewrite {
@@ -45,10 +45,12 @@ impl Rewrite {
 }
 
 /// Rewrites all live values. Counters get a TTL version (`Kind::Term`) instead, because other actors' amounts must keep their dots.
+/// An extension stands for the members that this replica lacks (see `vclock::inherited`).
 pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedContext>) -> Result<Draft, DraftError> {
     check_seen(view, signed)?;
     let (expiries, mut rewrite) = (view.entry.expiries(), Rewrite::default());
-    for version in view.entry.versions().iter().filter(|version| !expiries.has_expired(version, view.wall_ms)) {
+    let is_live = |version: &&Version| !expiries.has_expired(version, view.wall_ms);
+    for version in view.entry.versions().iter().filter(is_live) {
         match version.kind {
             Kind::Amount => {
                 let has_ttl = rewrite.leaves.last().is_some_and(|last| last.path == version.path && last.kind == Kind::Term);
@@ -64,32 +66,55 @@ pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedCo
             }
         }
     }
-    Ok(rewrite.into_draft().with_client_context(view.entry, signed))
+    let mut draft = rewrite.into_draft().with_client_context(view.entry, signed);
+    let mut start = extensions(view.entry.versions()).filter(is_live).map(|extension| extension.time).min();
+    mutant!(ExtensionRestarts, start = None);
+    let mut members = view.entry.versions().iter().filter(|version| version.kind != Kind::Term && !version.path.is_root());
+    // No write can have inherited anything before the key's first expiry.
+    if members.any(|member| is_live(&member) && (start.is_some() || expiries.of(member) != 0)) {
+        draft.add_extension(start.unwrap_or(Timestamp::from_wall_ms(view.wall_ms)));
+    }
+    Ok(draft)
+}
+
+fn is_extension(leaf: &Leaf) -> bool {
+    leaf.kind == Kind::Term && leaf.path == EXTENSION_PATH
 }
 
 impl Draft {
-    /// The write of a whole entry's [`Entry::due_renewal`].
-    pub(crate) fn renewal(entry: &Entry) -> Option<Draft> {
-        let Renewal { outdated_ms, expiry_ms } = entry.due_renewal()?;
-        let mut rewrite = Rewrite::default();
-        for siblings in entry.versions().chunk_by(|a, b| a.path == b.path) {
-            for [value, marker] in marked_values(siblings).filter(|[value, _]| outdated_ms.contains(&value.expiry_ms)) {
-                let is_copy = |other: &&Version| (other.time, other.kind, &other.value) == (value.time, value.kind, &value.value);
-                // Otherwise renewals would never end on a key whose expiry keeps changing.
-                if !siblings.iter().filter(is_copy).any(|copy| end_ms(copy.expiry_ms) >= outdated_ms.end) {
-                    rewrite.add(value);
-                }
-                rewrite.superseded.extend([value.dot, marker.dot]);
-            }
+    /// Adds an extension that starts at this time, unless there is one. Requires: each leaf has its entry in `times`.
+    fn add_extension(&mut self, start: Timestamp) {
+        let at = self.leaves.partition_point(|leaf| leaf.path <= EXTENSION_PATH);
+        if !self.leaves[..at].last().is_some_and(is_extension) {
+            self.leaves.insert(at, ttl_leaf(&EXTENSION_PATH));
+            self.times.insert(at, Some(start));
         }
-        let draft = Draft { expiry_ms: Some(expiry_ms), ..rewrite.into_draft() };
-        // The next change of the expiry may miss this write too.
-        Some(if expiry_ms == 0 { draft } else { draft.with_markers() })
+    }
+
+    fn take_extension(&mut self) -> Option<Timestamp> {
+        let at = self.leaves.partition_point(|leaf| leaf.path <= EXTENSION_PATH).checked_sub(1)?;
+        if !is_extension(&self.leaves[at]) {
+            return None;
+        }
+        self.leaves.remove(at);
+        self.times.remove(at)
+    }
+
+    /// Joins the expiry drafts of consecutive parts of an entry, for a write without a context. Each part has the extensions.
+    pub(crate) fn append(&mut self, mut next: Draft) {
+        let extension = self.take_extension().or(next.take_extension());
+        self.leaves.append(&mut next.leaves);
+        self.times.append(&mut next.times);
+        self.superseded.extend(next.superseded.into_iter().filter(|dot| !self.context.contains(*dot)));
+        self.context.union_with(&next.context);
+        self.receipt.union_with(&next.receipt);
+        if let Some(start) = extension {
+            self.add_extension(start);
+        }
     }
 
     /// Marks the expiry of each new value as inherited.
     pub(crate) fn with_markers(mut self) -> Draft {
-        self.times = self.times.into_iter().flat_map(|time| [time; 2]).collect();
         for leaf in std::mem::take(&mut self.leaves) {
             let marker = ttl_leaf(&leaf.path);
             self.leaves.extend([leaf, marker]);

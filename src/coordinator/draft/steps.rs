@@ -20,15 +20,6 @@ pub(crate) struct Planner {
 }
 
 impl Draft {
-    /// Joins the expiry drafts of consecutive parts of an entry, for a write without a context.
-    pub(crate) fn append(&mut self, mut next: Draft) {
-        self.leaves.append(&mut next.leaves);
-        self.times.append(&mut next.times);
-        self.superseded.append(&mut next.superseded);
-        self.context.union_with(&next.context);
-        self.receipt.union_with(&next.receipt);
-    }
-
     /// Begins [`Draft::plan`] for an expiry draft. `None` if it has fewer than two leaves.
     pub(crate) fn into_planner(mut self, time: Timestamp, expiry_ms: u64) -> Option<Planner> {
         let dots = Some(self.dots()).filter(|dots| *dots > 1)?;

@@ -6,7 +6,7 @@ use crate::limits::TTL_MS_MAX;
 use crate::message::{
     Body, Condition, ETag, Expiry, Failure, FailureKind, KeySnapshot, Manifest, Mutation, ObjectId, PatchBody, ValueType,
 };
-use crate::vclock::{Dot, Entry, ExpiryOf, Path, Rendered, Selection, Value, render_with};
+use crate::vclock::{Dot, Entry, ExpiryOf, Path, Rendered, Selection, Value, render_with, without_markers};
 use bytes::Bytes;
 use std::cell::OnceCell;
 
@@ -52,7 +52,7 @@ impl Current {
     /// was read, or on changes to its other members.
     pub fn sampled(entry: &Entry, sample: &Selection, wall_ms: u64) -> Current {
         let dots: Vec<Dot> =
-            entry.versions().iter().filter(|version| sample.covers(&version.path)).map(|version| version.dot).collect();
+            without_markers(entry.versions()).filter(|version| sample.covers(&version.path)).map(|version| version.dot).collect();
         Current { etags: [false, true].map(|lww| ETag::of(&dots, lww).into()), ..Current::at(entry, &Path::ROOT, wall_ms) }
     }
 

@@ -14,7 +14,7 @@ use crate::message::{
     TransactionOutcome, TransactionReply,
 };
 use crate::vclock::{
-    Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, Size, Version, marked_values, pack, unpack,
+    Dot, DotSet, Entry, HybridClock, Kind, Path, Selection, SignedContext, SigningKeys, Size, Version, pack, unpack,
 };
 use bytes::Bytes;
 use condition::{Current, Resolved};
@@ -168,15 +168,11 @@ impl<'a> Evaluator<'a> {
         entry.versions().iter().for_each(|version| _ = self.env.clock.observe(version.time, wall_ms, CLOCK_AHEAD_MS_MAX));
         // A counter's TTL stays, because it also hides amounts that this quorum lacks.
         let expiries = entry.expiries();
-        let has_expired = |version: &&Version| version.kind != Kind::Term && expiries.has_expired(version, wall_ms);
+        let marked: DotSet = entry.marked_dots().collect();
+        let is_counter_ttl =
+            |version: &Version| version.kind == Kind::Term && !version.is_extension() && !marked.contains(version.dot);
+        let has_expired = |version: &&Version| !is_counter_ttl(version) && expiries.has_expired(version, wall_ms);
         let mut expired: DotSet = entry.versions().iter().filter(has_expired).map(|version| version.dot).collect();
-        let mut awaits_renewal = !expired.is_empty() && entry.due_renewal().is_some();
-        mutant!(TransactionDropsUnrenewed, awaits_renewal = false);
-        if awaits_renewal {
-            expired.subtract(&entry.marked_dots().collect());
-        } else {
-            expired.extend(marked_values(entry.versions()).filter(|[value, _]| has_expired(value)).map(|[_, marker]| marker.dot));
-        }
         mutant!(ExpiredKept, expired = DotSet::new());
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
         if merged.is_divergent || !expired.is_empty() {

@@ -6,7 +6,7 @@
 //!
 //! Counters are the exception. Their amounts keep their dots when the TTL changes, so a replica that has missed the change would
 //! delete them everywhere. They wait until it has caught up with the other owners (see `repair::catch_up`). So do values with an
-//! inherited expiry, which such a change renews.
+//! inherited expiry.
 //!
 //! A sweep walks the expiry index and reclaims one batch per batch of inputs. Its batches are the larger ones, so its rate rises
 //! with the load and writes cannot outrun it.

@@ -2,7 +2,7 @@
 
 use super::Requests;
 use super::forward::Purpose;
-use super::operation::{Caller, ExpirySource, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
+use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
 use super::quorum::{read_quorum, write_quorum};
 use super::read::avoided_by_scans;
@@ -164,11 +164,7 @@ impl Requests {
             quorum: write.w,
             concern,
             expiry_ms,
-            expiry_source: if matches!(write.expiry, WriteExpiry::Inherited(_)) {
-                ExpirySource::Inherited
-            } else {
-                ExpirySource::Client
-            },
+            inherits_expiry: matches!(write.expiry, WriteExpiry::Inherited(_)),
             id,
             caught_up: None,
             expiry_rewrite: None,

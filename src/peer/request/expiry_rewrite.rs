@@ -3,7 +3,7 @@
 //! The write holds its key meanwhile. If the collection changes nevertheless or leaves the cache, or the write is unusual in any
 //! way, it is prepared in one step like any other.
 
-use super::operation::{ExpirySource, PendingWrite};
+use super::operation::PendingWrite;
 use super::prepare::as_view;
 use crate::coordinator::{Draft, Intent, Planner, ReadFilter};
 use crate::message::Manifest;
@@ -39,8 +39,7 @@ pub(super) fn rewrite_in_steps(
 ) -> Result<Option<Box<Planner>>, Blocked> {
     let partition = pending.partition;
     let is_plain = pending.signed.is_none() && pending.first_attempt.is_none() && cx.cluster.is_holder(partition);
-    let rewrites_all = matches!(pending.intent, Intent::Expire { .. }) && pending.expiry_source == ExpirySource::Client;
-    if !is_plain || !rewrites_all || (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
+    if !is_plain || (1..=cx.now.wall_ms).contains(&pending.expiry_ms) || !matches!(pending.intent, Intent::Expire { .. }) {
         return Ok(None);
     }
     let current = replica.store().collection_digest(partition, &pending.key);
@@ -63,7 +62,9 @@ pub(super) fn rewrite_in_steps(
         return Ok(None);
     };
     let is_visible = ReadFilter { path: Path::ROOT, wall_ms: cx.now.wall_ms }.any_visible(&entry);
-    if !is_visible || entry.versions().iter().any(|version| Manifest::of_version(version).is_some()) {
+    if !(is_visible || (drafted.is_some() && entry.has_only_extensions()))
+        || entry.versions().iter().any(|version| Manifest::of_version(version).is_some())
+    {
         return Ok(None);
     }
     let draft = match (drafted, pending.intent.draft(as_view(cx, replica, &entry, partition), None)) {

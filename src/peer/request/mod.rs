@@ -18,7 +18,6 @@ mod prepare;
 mod quorum;
 mod read;
 mod read_mode;
-mod renewal;
 mod retry;
 pub(super) mod table;
 #[cfg(test)]
@@ -47,7 +46,6 @@ use drain::Drain;
 use operation::{Caller, Machine};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
-use renewal::Renewals;
 use retry::recorded_write;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use table::OperationTable;
@@ -71,7 +69,6 @@ pub(super) struct Requests {
     batch_salt: u128,
     rng: ChaCha8Rng,
     drain: Drain,
-    renewals: Renewals,
     cut_off: CutOffOwners,
     /// Deletes in their probe round, with the dedup entries to log when they take effect.
     probes: BTreeMap<(Bytes, OperationId), Option<DedupEntry>>,
@@ -102,7 +99,6 @@ impl Requests {
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             drain: Drain::default(),
-            renewals: Renewals::default(),
             cut_off: CutOffOwners::default(),
             probes: BTreeMap::new(),
             diverted: Vec::new(),
@@ -129,7 +125,7 @@ impl Requests {
         });
     }
 
-    /// The next operation check, digest read timeout or renewal (monotonic milliseconds).
+    /// The next operation check or digest read timeout (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         self.checks
             .front()
@@ -138,7 +134,6 @@ impl Requests {
             .chain(self.digest_reads.next_wake())
             .chain(self.value_reads.next_wake())
             .chain(self.waiting_reads.next_wake())
-            .chain(self.renewals.next_wake())
             .min()
     }
 

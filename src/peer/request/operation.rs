@@ -35,7 +35,7 @@ pub(in crate::peer) enum ReplyTo {
     Scan(OperationId),
     /// To a write of this peer that needs to see the key first.
     Write(OperationId),
-    /// Nowhere: a read that is only for its read repair, or a renewal.
+    /// Nowhere: the read is only for its read repair.
     Repair,
 }
 
@@ -101,7 +101,8 @@ pub(in crate::peer) struct PendingWrite {
     pub concern: WriteConcern,
     /// The expiry time (Unix milliseconds), or 0 for none.
     pub expiry_ms: u64,
-    pub expiry_source: ExpirySource,
+    /// True if that time was copied from the key, at a replica that may be stale.
+    pub inherits_expiry: bool,
     /// Present if the client may retry the write.
     pub id: Option<WriteId>,
     /// The subtree that has been read from other owners to bring the local replica up to date.
@@ -110,16 +111,6 @@ pub(in crate::peer) struct PendingWrite {
     /// `waits_for_first_attempt` or `repeated_delete` applies.
     pub first_attempt: Option<Box<RecordedWrite>>,
     pub expiry_rewrite: Option<Box<ExpiryRewrite>>,
-}
-
-/// Where the expiry of a write comes from.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::peer) enum ExpirySource {
-    Client,
-    /// From the key, at a replica that may be stale.
-    Inherited,
-    /// From the key, once a majority has been read. The write is a renewal.
-    Renewal,
 }
 
 impl PendingWrite {
@@ -408,8 +399,7 @@ pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: R
             let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
             cx.outbox.push(Effect::send(member, message, after));
         }
-        ReplyTo::Repair => {}
-        ReplyTo::Scan(_) | ReplyTo::Write(_) => {
+        ReplyTo::Scan(_) | ReplyTo::Write(_) | ReplyTo::Repair => {
             unreachable!("local operations are completed by their own handlers")
         }
     }

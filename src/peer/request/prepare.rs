@@ -5,7 +5,7 @@
 use super::Requests;
 use super::admit::Rejection;
 use super::expiry_rewrite::rewrite_in_steps;
-use super::operation::{Caller, ExpirySource, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
+use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
 use super::retry::plan_retry;
 use super::write::paces_uploads;
@@ -49,8 +49,6 @@ enum NotPrepared {
     WaitsForFirstAttempt,
     /// It changes the expiry of a large object. A plain write could revive a deleted manifest whose chunks are being collected.
     NeedsTransaction,
-    /// It is a renewal that the key does not need.
-    Unneeded,
     /// It ends with this reply.
     Reply(Box<Reply>),
 }
@@ -67,7 +65,7 @@ impl PendingWrite {
         let (partition, key) = (self.partition, &self.key);
         let is_plain = is_holder && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
         if is_plain
-            && self.expiry_source == ExpirySource::Client
+            && !self.inherits_expiry
             && let Some(current) = store.plain_state(partition, key, lookup)
         {
             return Ok(LocalState::Plain(current.dot));
@@ -105,9 +103,7 @@ impl Requests {
         lookup: LookupHint,
     ) {
         let partition = pending.partition;
-        let mut is_expiry = matches!(pending.intent, Intent::Expire { .. });
-        mutant!(RenewalUnread, is_expiry &= pending.expiry_source != ExpirySource::Renewal);
-        if is_expiry && pending.first_attempt.is_none() {
+        if matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none() {
             // An expiry applies to every acknowledged write, so it reads a majority.
             return self.read_first(cx, replica, caller, pending, (Path::ROOT, cx.cluster.owners_of(partition).len() / 2 + 1));
         }
@@ -214,7 +210,6 @@ impl Requests {
                 self.reply_to_retried_delete(cx, replica, id);
             }
             Err(NotPrepared::NeedsTransaction) => self.diverted.push((caller, expiry_transaction(pending.key, pending.expiry_ms))),
-            Err(NotPrepared::Unneeded) => {}
             Err(NotPrepared::Reply(reply)) => send_reply(cx, caller.to, *reply, Lsn(0)),
         }
     }
@@ -235,11 +230,10 @@ impl Requests {
         if let Some(first_attempt) = pending.first_attempt.as_ref().filter(|_| !is_repeated) {
             return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, first_attempt)?, first_dot: None });
         }
-        let mut draft = match pending.expiry_source {
-            ExpirySource::Client => self.draft(cx, replica, pending, part, is_repeated)?,
-            ExpirySource::Inherited => self.draft(cx, replica, pending, part, is_repeated)?.with_markers(),
-            ExpirySource::Renewal => self.renewals.draft(cx.cluster, pending, entry).ok_or(NotPrepared::Unneeded)?,
-        };
+        let mut draft = self.draft(cx, replica, pending, part, is_repeated)?;
+        if pending.inherits_expiry {
+            draft = draft.with_markers();
+        }
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
         if is_increment && !draft.superseded().is_empty() {
             draft.extend_context(&self.counter_compaction.superseded_by(&pending.key, draft.superseded()));

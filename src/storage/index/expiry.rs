@@ -22,8 +22,12 @@ impl Expiry {
     /// The expiry times of an entry's live versions; `None` if none expires.
     #[must_use]
     pub fn from_entry(entry: &Entry) -> Option<Expiry> {
-        let first_ms = entry.versions().iter().map(|version| version.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min()?;
+        if entry.has_only_extensions() {
+            return Some(Expiry { first_ms: 1, hidden_ms: 1 });
+        }
         let expiries = entry.expiries();
+        let expiring = entry.versions().iter().filter(|version| version.expiry_ms != 0);
+        let first_ms = expiring.map(|version| expiries.of(version)).filter(|expiry_ms| *expiry_ms != 0).min()?;
         // A counter TTL version (`Kind::Term`) alone does not keep the key visible.
         let times = || entry.versions().iter().filter(|version| version.kind != Kind::Term).map(|version| expiries.of(version));
         let hidden_ms = if times().any(|expiry_ms| expiry_ms == 0) { 0 } else { times().max().unwrap_or(1) };

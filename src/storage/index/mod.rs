@@ -26,7 +26,7 @@ use hints::{Hint, Hints};
 use partition::Partition;
 use registers::Registers;
 use smallvec::SmallVec;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use usage::Usage;
 
 /// A store's in-memory index. Derived entirely from the log and rebuilt at startup.
@@ -39,8 +39,6 @@ pub(super) struct Index {
     /// Hints for owners that are down.
     hints: Hints,
     expiries: Expiries,
-    /// Keys that have changed and may need a renewal, until the coordinator takes them.
-    pub unrenewed: BTreeSet<(PartitionId, Bytes)>,
     authors: AuthorAliases,
     /// Bytes per segment that the tries reference.
     usage: Usage,
@@ -236,15 +234,7 @@ impl Index {
         };
         self.partition_mut(partition).set_context(key, entry.context().clone());
         self.expiries.set(partition, key, Expiry::from_entry(entry));
-        if entry.due_renewal().is_some() {
-            self.request_renewal(partition, key);
-        }
         self.release(partition, old)
-    }
-
-    #[cold]
-    pub fn request_renewal(&mut self, partition: PartitionId, key: &[u8]) {
-        self.unrenewed.insert((partition, Bytes::copy_from_slice(key)));
     }
 
     /// Like `update`, for an entry of several versions with this hash, explicit context and expiry.

@@ -25,8 +25,8 @@ use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
 use crate::storage::meta::dedup::DedupEntry;
 use crate::vclock::{
-    Cardinality, Dot, DotSet, Entry, IndexedEntry, LeafHasher, PageRequest, Path, Selection, Size, Version, pack, unpack,
-    version_hash,
+    Cardinality, Dot, DotSet, EXTENSION_PATH, Entry, IndexedEntry, LeafHasher, PageRequest, Path, Selection, Size, Version, pack,
+    unpack, version_hash,
 };
 use bytes::Bytes;
 
@@ -52,7 +52,7 @@ pub struct Part {
     pub position: Lsn,
 }
 
-/// All versions of some consecutive paths of a collection.
+/// All versions of some consecutive paths of a collection, and its extensions.
 #[derive(Debug)]
 pub(crate) struct Slice {
     pub entry: Entry,
@@ -155,7 +155,10 @@ impl Store {
     /// One step's worth of a collection that is in use, from a path on.
     pub(crate) fn read_slice(&mut self, partition: PartitionId, key: &[u8], from: &Path) -> Option<Slice> {
         let (key, collection) = self.collections.remove(partition, key)?;
-        let ((versions, next), digest) = (collection.versions.slice(from, self.steps.keys), collection.hash_sum);
+        let ((mut versions, next), digest) = (collection.versions.slice(from, self.steps.keys), collection.hash_sum);
+        if let Err(at) = versions.binary_search_by(|version| version.path.cmp(&EXTENSION_PATH)) {
+            versions.splice(at..at, collection.versions.extensions());
+        }
         let entry = Entry::from_sorted(versions, self.index.context(partition, &key));
         self.keep_collection(partition, key, collection);
         Some(Slice { entry, next, digest })
@@ -224,9 +227,6 @@ impl Store {
         let packed = pack(&Entry::new(added, after.into_parts().1));
         let entry = unpack(&Bytes::copy_from_slice(&packed)).expect("a locally packed entry is valid");
         collection.versions.change(&removed, entry.versions());
-        if !entry.versions().is_empty() && collection.versions.totals().may_need_renewal() {
-            self.index.request_renewal(partition, key);
-        }
         let (plus, minus) = (self.hash_sum(key, entry.versions()), self.hash_sum(key, &removed));
         collection.hash_sum = collection.hash_sum.wrapping_add(plus).wrapping_sub(minus);
         Delta { entry, packed, gone: gone.into_iter().collect() }

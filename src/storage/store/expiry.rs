@@ -48,17 +48,6 @@ impl Store {
         self.index.expiries().get(partition, key).map(|expiry| expiry.first_ms)
     }
 
-    /// True if a version of the key expires before the key does.
-    pub(crate) fn expires_in_part(&self, partition: PartitionId, key: &[u8]) -> bool {
-        self.index.expiries().get(partition, key).is_some_and(|expiry| expiry.first_ms != expiry.hidden_ms)
-    }
-
-    /// Takes a key that may have come to need a [renewal](Entry::due_renewal).
-    #[inline]
-    pub(crate) fn take_unrenewed(&mut self) -> Option<(PartitionId, Bytes)> {
-        self.index.unrenewed.pop_first()
-    }
-
     /// The time of the earliest check, in Unix milliseconds. Unlike [`Store::next_expiry`], it takes no search.
     pub(crate) fn next_expiry_check(&self) -> Option<u64> {
         self.index.expiries().next_check_ms()
@@ -94,16 +83,13 @@ impl Store {
         // A plain version's dot is in its slot, so it needs no disk read.
         let (entry, _) = self.read_dots(partition, key)?;
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
-        if entry.due_renewal().is_some() {
-            // The request may have been lost in a restart.
-            self.index.request_renewal(partition, key);
-            return Ok(());
-        }
         let expiries = entry.expiries();
         let mut marked: DotSet = entry.marked_dots().collect();
         mutant!(InheritedExpiryReclaimed, marked = DotSet::new());
+        let is_all_gone = is_plain || entry.has_only_extensions();
         let is_gone = |version: &&Version| {
-            is_plain || expiries.has_expired(version, cutoffs.ms(version.kind.is_counter() || marked.contains(version.dot)))
+            let is_extensible = (version.kind.is_counter() && !version.is_extension()) || marked.contains(version.dot);
+            is_all_gone || expiries.has_expired(version, cutoffs.ms(is_extensible))
         };
         let mut gone: DotSet = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
         mutant!(ExpireAll, gone = entry.versions().iter().map(|version| version.dot).collect());

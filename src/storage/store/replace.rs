@@ -134,9 +134,6 @@ impl Store {
         let packed = unpacker.with_context(&explicit);
         let (position, location) = self.append_entry(partition, key, &packed, &DotSet::new(), dedup_entry);
         let collection = Collection::clean(indexer.finish(packed).expect("the entry is in the general form"), hash_sum);
-        if collection.versions.totals().may_need_renewal() {
-            self.index.request_renewal(partition, key);
-        }
         let key = Bytes::copy_from_slice(key);
         let old = self.index.update_collection(partition, &key, (hasher.finish(), explicit, expiry_of(&collection)), location);
         self.collections.remove(partition, &key);

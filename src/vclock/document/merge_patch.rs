@@ -278,7 +278,7 @@ impl<'a> Editor<'a> {
             .take_while(|(version, _)| path.contains(&version.path));
         let implies_object = |at: &Path, kind: Kind| at != path || kind == Kind::EmptyMap;
         let mut written = self.writes.range(path..).take_while(|(at, _)| path.contains(at));
-        existing.any(|(version, superseded)| !superseded && implies_object(&version.path, version.kind))
+        existing.any(|(version, superseded)| !superseded && !version.is_extension() && implies_object(&version.path, version.kind))
             || written.any(|(at, leaf)| implies_object(at, leaf.kind))
     }
 

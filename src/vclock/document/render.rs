@@ -4,7 +4,7 @@ use super::json::write_string;
 use super::members::Members;
 use crate::broken::mutant;
 use crate::vclock::path::segment_name;
-use crate::vclock::{Dot, Dots, Entry, Expiries, Kind, Path, Timestamp, Typed, Version, element_member};
+use crate::vclock::{Dot, Dots, Entry, Expiries, Kind, Path, Timestamp, Typed, Version, element_member, without_markers};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
@@ -98,7 +98,12 @@ pub(crate) fn render_with(entry: &Entry, at: &Path, now_ms: u64, last_writer_win
     let arrays: Vec<&Version> = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version)).collect();
     let elements = array_elements(&arrays, at, last_writer_wins);
     let mut visible: Vec<&Version> = elements.iter().chain(below.filter(|version| is_live(version))).collect();
-    let dots = visible.iter().map(|version| version.dot).collect();
+    // The context of a path is these dots alone, so it needs the markers. That of the root has them anyway.
+    let dots = if at.is_root() {
+        without_markers(versions).filter(|version| is_live(version)).map(|version| version.dot).collect()
+    } else {
+        visible.iter().map(|version| version.dot).collect()
+    };
     visible.retain(|version| version.kind != Kind::Term);
     if visible.is_empty() {
         return None;

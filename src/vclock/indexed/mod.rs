@@ -13,7 +13,8 @@ pub(crate) use cardinality::{Cardinality, member_position};
 pub(crate) use indexer::Indexer;
 
 use super::packed::{BLOCK_LEAVES, Blocks, Run};
-use super::{Dot, DotSet, Entry, Kind, LiveDots, Path, Selection, Size, Totals, Version, without_markers};
+use super::{Dot, DotSet, EXTENSION_PATH, Entry, Kind, LiveDots, Path, Selection, Size, Totals, Version, without_markers};
+use crate::broken::mutant;
 use bytes::Bytes;
 use cardinality::Positions;
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,7 +103,8 @@ impl IndexedEntry {
         let check_cost = || (self.decoded.load(Ordering::Relaxed) <= decoded_max).then_some(());
         let parents: BTreeSet<Path> = selection.subtrees.iter().chain(&selection.objects).filter_map(Path::parent).collect();
         let above = parents.iter().flat_map(Path::ancestors).chain(parents.iter().cloned());
-        let mut versions = Vec::new();
+        let mut versions = self.extensions();
+        mutant!(PartLacksExtension, versions.clear());
         for path in above.chain(selection.objects.iter().cloned()).collect::<BTreeSet<Path>>() {
             check_cost()?;
             versions.extend(self.at(&path));
@@ -194,6 +196,11 @@ impl IndexedEntry {
         at_paths.sort_by(|a, b| (&a.path, a.dot).cmp(&(&b.path, b.dot)));
         at_paths.chunk_by(|a, b| a.path == b.path).for_each(|versions| self.totals.add(versions));
         self.nested_members += self.count_nested(&paths);
+    }
+
+    /// The versions that any part needs for its inherited expiries.
+    pub fn extensions(&self) -> Vec<Version> {
+        if self.totals.has_extensions() { self.at(&EXTENSION_PATH) } else { Vec::new() }
     }
 
     fn at(&self, path: &Path) -> Vec<Version> {

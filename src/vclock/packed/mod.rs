@@ -164,9 +164,9 @@ pub(crate) struct LiveDots {
 /// Reads them from an entry in the general form, without decoding its versions.
 pub(crate) fn live_dots(packed: &Bytes) -> Result<LiveDots, PackError> {
     let mut live = LiveDots { dots: Vec::new(), last_expiry_ms: 0, has_counters: false };
-    Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, kind, expiry_ms, .. }| {
+    Blocks::new(packed)?.for_each_leaf(|VersionRef { dot, path, kind, expiry_ms, .. }| {
         live.dots.push(dot);
-        live.has_counters |= kind.is_counter();
+        live.has_counters |= kind.is_counter() && path != super::EXTENSION_PATH.as_bytes();
         live.last_expiry_ms = live.last_expiry_ms.max(expiry_ms);
     })?;
     Ok(live)

@@ -4,7 +4,7 @@ use crate::hinted_handoff::without_expired;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::message::KeySnapshot;
 use crate::vclock::testing::check;
-use crate::vclock::{Actor, Dot, Path, Totals, elements, pack, unpack, without_markers};
+use crate::vclock::{Actor, Dot, Entry, IndexedEntry, Path, Selection, Totals, elements, pack, unpack, without_markers};
 use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -29,9 +29,9 @@ fn write(entry: &mut Entry, intent: Intent, wall_ms: u64, expiry_ms: u64, is_inh
 }
 
 #[test]
-fn renewals_end_with_every_member_at_the_last_expiry() {
+fn every_member_ends_at_the_last_expiry() {
     let steps = prop::collection::vec((0..4, 0..3_usize, 0..3_usize), 1..40);
-    check("renewals", 300, steps, |steps| {
+    check("extensions", 300, steps, |steps| {
         let mut first = Entry::default();
         write(&mut first, adding(0..1), 1, 1_000, false);
         let (mut replicas, mut members, mut last_ms) = ([(); 3].map(|()| first.clone()), 1, 1_000);
@@ -48,31 +48,50 @@ fn renewals_end_with_every_member_at_the_last_expiry() {
                     last_ms += 1;
                     write(&mut replicas[0], Intent::Expire { never: false }, now_ms, last_ms, false);
                 }
-                2 if let Some(draft) = Draft::renewal(entry) => apply(entry, draft, now_ms, 0),
                 _ => entry.merge(other),
             }
         }
         let mut merged = Entry::default();
         replicas.into_iter().for_each(|replica| merged.merge(replica));
-        if let Some(draft) = Draft::renewal(&merged) {
-            prop_assert!(Totals::of(&merged).may_need_renewal());
-            apply(&mut merged, draft, 100, 0);
+        for version in merged.versions() {
+            prop_assert_eq!([merged.expiry_of(version), merged.expiries().of(version)], [last_ms; 2]);
+            let (part, _) = IndexedEntry::new(pack(&merged), &merged).unwrap().select(&Selection::of(&version.path)).unwrap();
+            prop_assert_eq!(Entry::new(part, DotSet::new()).expiry_of(version), last_ms);
         }
-        prop_assert!(merged.versions().iter().all(|version| version.expiry_ms == last_ms));
+        prop_assert!(KeySnapshot::of(&merged, 100).versions().iter().all(|version| version.expiry_ms == last_ms));
+        prop_assert_eq!(Totals::of(&merged).expiry_ms(), Some((last_ms, last_ms)));
         prop_assert_eq!(BTreeSet::from_iter(without_markers(merged.versions()).map(|version| &version.path)).len(), members);
-        prop_assert!(Totals::of(&merged).is_uniform() && merged.due_renewal().is_none());
+        prop_assert!(Totals::of(&merged).is_uniform());
         Ok(())
     });
 }
 
 #[test]
-fn only_an_inherited_expiry_is_renewed_and_only_by_a_value_from_before_it() {
-    for (is_inherited, written_ms, is_due) in [(true, 99, true), (true, 100, false), (false, 99, false)] {
-        let mut entry = Entry::default();
+fn only_an_inherited_expiry_follows_and_only_an_extension_from_before_it() {
+    for (is_inherited, extended_ms, expected_ms) in
+        [(true, Some(99), 0), (true, Some(100), 100), (true, None, 100), (false, Some(99), 100)]
+    {
+        let (mut entry, mut other) = (Entry::default(), Entry::default());
         write(&mut entry, adding(0..1), 1, 100, is_inherited);
-        write(&mut entry, adding(1..2), written_ms, 0, false);
-        assert_eq!(entry.due_renewal().map(|renewal| renewal.expiry_ms), is_due.then_some(0));
+        write(&mut other, adding(1..2), 2, 200, false);
+        if let Some(wall_ms) = extended_ms {
+            write(&mut other, Intent::Expire { never: true }, wall_ms, 0, false);
+        }
+        entry.merge(other);
+        assert_eq!(entry.expiry_of(&entry.versions()[0]), expected_ms);
     }
+}
+
+#[test]
+fn an_extension_is_no_member() {
+    let mut entry = Entry::default();
+    write(&mut entry, adding(0..1), 1, 100, false);
+    write(&mut entry, Intent::Expire { never: true }, 2, 0, false);
+    let mut emptied = entry.clone();
+    write(&mut emptied, Intent::Changes(elements(&Path::ROOT, &[], &["0".into()]).unwrap()), 3, 0, false);
+    assert!(emptied.has_only_extensions() && Totals::of(&emptied).expiry_ms() == Some((1, 1)));
+    write(&mut entry, Intent::remove("0").unwrap(), 3, 0, false);
+    assert_eq!(entry.versions()[0].kind, Kind::EmptyMap);
 }
 
 #[test]

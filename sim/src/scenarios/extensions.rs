@@ -7,7 +7,8 @@ use super::transactions::block_applies;
 use crate::oracle::Violation;
 use crate::world::redis::{Connection, Frontend};
 use crate::world::sites::{LOCAL, Loss};
-use henge::message::FetchMode;
+use henge::message::{FetchMode, Quorum};
+use henge::unstable::redis::Quorums;
 use henge::unstable::redis::Response::{Bulk, Integer};
 
 /// A cut-off site writes to keys whose expiry the majority extends. The cut lasts beyond the old one and the grace period.
@@ -37,39 +38,42 @@ pub(super) fn expired_key_is_created_again(seed: u64, print_trace: bool) -> Vec<
     expect_reply(&mut world, first, MAJORITY, "SADD #s a; EXPIRE #s 2", Integer(1));
     run(&mut world, first, LOCAL, "SADD #s b");
     wait(&mut world, 2 * SECOND);
-    run(&mut world, first, LOCAL, "SADD #s c");
+    run(&mut world, first, MAJORITY, "SADD #s c; EXPIRE #s 8000; EXPIRE #s 9000");
     wait(&mut world, 3 * SECOND);
     expect_reply(&mut world, first, MAJORITY, "SCARD #s", Integer(1));
     finish(world)
 }
 
-/// To an owner that gets a member but not the EXPIRE before it, the key looks as if it had been made permanent.
-pub(super) fn owner_misses_an_expiry(seed: u64, print_trace: bool) -> Vec<Violation> {
-    let (mut world, [first, second, stale]) = start_sites(seed, print_trace);
-    run(&mut world, first, MAJORITY, "SADD #s a");
+/// The set is read in parts.
+pub(super) fn large_set_is_extended(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, _, third]) = start_sites(seed, print_trace);
+    let members = String::from_iter((0..100).map(|member| format!(" {member:x<80}")));
+    run(&mut world, first, MAJORITY, &format!("SADD #s{members}; EXPIRE #s 3"));
     wait(&mut world, SECOND);
-    block_applies(&mut world, move |from, to, _| to == stale && ![second, stale].contains(&from));
-    expect_reply(&mut world, first, MAJORITY, "EXPIRE #s 5", Integer(1));
-    run(&mut world, second, LOCAL, "SADD #s b");
-    wait(&mut world, 6 * SECOND);
-    expect_reply(&mut world, first, MAJORITY, "SCARD #s", Integer(0));
+    block_applies(&mut world, move |from, to, _| (from == third) != (to == third));
+    expect_reply(&mut world, first, MAJORITY, "PERSIST #s", Integer(1));
+    run(&mut world, third, LOCAL, "SADD #s new");
+    wait(&mut world, 3 * SECOND);
+    world.stop_intercepting();
+    expect_reply(&mut world, third, Quorums { r: Quorum::All, ..MAJORITY }, "SCARD #s", Integer(101));
+    wait(&mut world, SECOND);
+    expect_reply(&mut world, first, MAJORITY, "SISMEMBER #s new", Integer(1));
     finish(world)
 }
 
-/// A transaction is the first to see both the new expiry and a field whose old one has passed.
-pub(super) fn transaction_precedes_the_renewal(seed: u64, print_trace: bool) -> Vec<Violation> {
+/// The majority overwrites and extends a hash until nothing is left from before its first expiry.
+pub(super) fn session_slides(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [proposer, second, _]) = start_sites(seed, print_trace);
-    run(&mut world, second, MAJORITY, "HSET #h n 1; EXPIRE #h 3");
+    run(&mut world, second, MAJORITY, "HSET #h n 1; EXPIRE #h 5");
     wait(&mut world, SECOND);
-    block_applies(&mut world, move |from, to, _| (from == proposer) != (to == proposer));
-    expect_reply(&mut world, second, MAJORITY, "PERSIST #h", Integer(1));
-    run(&mut world, proposer, LOCAL, "HSET #h a 1");
-    wait(&mut world, 3 * SECOND);
-    block_applies(&mut world, |_, _, _| false);
-    expect_reply(&mut world, proposer, MAJORITY, "HINCRBY #h n 1", Integer(2));
-    world.stop_intercepting();
-    wait(&mut world, 10 * SECOND);
-    expect_reply(&mut world, second, MAJORITY, "HLEN #h", Integer(2));
+    lose_zone_of(&mut world, proposer, Loss::Cut);
+    run(&mut world, proposer, LOCAL, "HSET #h cart 1");
+    for seconds in [5, 5, 9_000] {
+        wait(&mut world, 2 * SECOND);
+        expect_reply(&mut world, second, MAJORITY, &format!("HSET #h n 1; EXPIRE #h {seconds}"), Integer(1));
+    }
+    wait(&mut world, OUTAGE + 5 * SECOND);
+    expect_reply(&mut world, proposer, MAJORITY, "HINCRBY #h n 1; HLEN #h", Integer(2));
     finish(world)
 }
 
