@@ -57,7 +57,9 @@ pub(super) fn large_set_is_extended(seed: u64, print_trace: bool) -> Vec<Violati
     world.stop_intercepting();
     expect_reply(&mut world, third, Quorums { r: Quorum::All, ..MAJORITY }, "SCARD #s", Integer(101));
     wait(&mut world, SECOND);
-    expect_reply(&mut world, first, MAJORITY, "SISMEMBER #s new", Integer(1));
+    for (peer, quorums) in [(first, MAJORITY), (first, LOCAL), (third, LOCAL)] {
+        expect_reply(&mut world, peer, quorums, "SISMEMBER #s new", Integer(1));
+    }
     finish(world)
 }
 

@@ -61,6 +61,14 @@ pub(super) fn lose_zone_of(world: &mut World, peer: usize, loss: Loss) {
     world.lose_zone(world.plan.zone_of(peer), loss, OUTAGE, SimRng::new(world.plan.seed, 0));
 }
 
+/// The links stay open.
+fn cut_from_other_zones(world: &mut World, peer: usize) {
+    for far in (0..PEERS).filter(|far| ![peer, neighbour(peer)].contains(far)) {
+        world.network.set_cut(peer, far, true);
+        world.network.set_cut(far, peer, true);
+    }
+}
+
 /// Every peer takes reads, writes and scans.
 pub(super) fn commands_stay_in_their_site(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, _) = start_sites(seed, print_trace);
@@ -74,10 +82,7 @@ pub(super) fn commands_stay_in_their_site(seed: u64, print_trace: bool) -> Vec<V
 pub(super) fn owner_notices_the_cut_first(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [.., owner]) = start_sites(seed, print_trace);
     for peer in [owner, neighbour(owner)] {
-        for far in (0..PEERS).filter(|far| ![owner, neighbour(owner)].contains(far)) {
-            world.network.set_cut(peer, far, true);
-            world.network.set_cut(far, peer, true);
-        }
+        cut_from_other_zones(&mut world, peer);
         wait(&mut world, SECOND / 5);
     }
     for count in 1..=50 {
@@ -90,9 +95,12 @@ pub(super) fn owner_notices_the_cut_first(seed: u64, print_trace: bool) -> Vec<V
 /// A site returns after it has declared all others dead, and tells them so.
 pub(super) fn long_cut_heals(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_sites(seed, print_trace);
-    lose_zone_of(&mut world, third, Loss::Cut);
-    wait(&mut world, OUTAGE);
-    for peer in [first, neighbour(second), second, neighbour(first)].into_iter().cycle().take(600) {
+    cut_from_other_zones(&mut world, third);
+    cut_from_other_zones(&mut world, neighbour(third));
+    wait(&mut world, 40 * SECOND);
+    world.network.heal();
+    wait(&mut world, SECOND / 2);
+    for peer in [first, neighbour(second), third].into_iter().cycle().take(300) {
         world.spawn(peer, async |task| {
             let frontend = Frontend::new(task);
             send_checked(&frontend, LOCAL, format!("EXISTS {TAG}a")).await;
