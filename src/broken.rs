@@ -401,6 +401,8 @@ pub enum Rule {
     DelegationWithoutClock = 253,
     /// That owner does not send its clock back before a receipt.
     DelegateKeepsClock = 254,
+    /// A transaction that follows the request for its lock runs although the lock is taken.
+    EarlyTransactionUnlocked = 110,
     /// A lock server that takes over is not sent the clock of the last one.
     LockServerClockStale = 251,
     /// A block that writes nothing replies from the one replica that it has read.
@@ -694,6 +696,7 @@ impl Rule {
         ("lock_digest_unread", "peer", Rule::LockDigestUnread),
         ("delegation_without_clock", "peer", Rule::DelegationWithoutClock),
         ("delegate_keeps_clock", "peer", Rule::DelegateKeepsClock),
+        ("early_transaction_unlocked", "peer", Rule::EarlyTransactionUnlocked),
         ("lock_server_clock_stale", "peer", Rule::LockServerClockStale),
         ("unconfirmed_snapshot", "ops", Rule::UnconfirmedSnapshot),
         ("impaired_owner_chosen", "peer", Rule::ImpairedOwnerChosen),

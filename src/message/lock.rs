@@ -1,6 +1,6 @@
 //! The advisory locks that order the Redis writes to a key: a frontend's requests, and the messages between peers.
 
-use super::{OperationId, Request};
+use super::{OperationId, Request, Transaction};
 use crate::ring::MemberId;
 use crate::vclock::Timestamp;
 use bytes::Bytes;
@@ -44,6 +44,8 @@ pub enum LockedCall {
     Acquire(LockRequest),
     /// Waits for the lock of a key, and then runs a request on that key.
     AcquireAndRun(LockRequest, Request),
+    /// Waits for the locks of a transaction. The peer may also run it, to save a round trip, and then responds with its reply.
+    AcquireFor(LockRequest, Transaction),
     /// Runs a request on a key whose lock the caller has.
     Run(Request),
 }
@@ -67,6 +69,8 @@ pub struct LockMessage {
     pub grants: Vec<Grant>,
     /// From a holder that is no owner, to the owner that coordinates for it.
     pub delegations: Vec<Delegation>,
+    /// To a lock server, which handles them after the releases.
+    pub preconditions: Vec<Precondition>,
 }
 
 /// Joins the queue of one lock.
@@ -102,12 +106,23 @@ pub struct Delegation {
     pub digest: Option<(MemberId, u64)>,
 }
 
+/// Announces a forwarded transaction, which the lock server must decline unless the sender holds this lock.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Precondition {
+    /// The sender's request.
+    pub id: LockId,
+    /// The lock.
+    pub name: LockName,
+    /// The id under which the transaction will be forwarded.
+    pub operation: OperationId,
+}
+
 impl LockedCall {
     /// The request that it runs.
     #[inline]
     pub(crate) fn request(&self) -> Option<&Request> {
         match self {
-            LockedCall::Acquire(_) => None,
+            LockedCall::Acquire(_) | LockedCall::AcquireFor(..) => None,
             LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) => Some(request),
         }
     }

@@ -143,6 +143,11 @@ impl RedisBackend for MockBackend {
         std::future::poll_fn(|_| if self.withholds_locks.get() { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 
+    async fn lock_for(&self, lock: LockRequest, _: &Transaction) -> Option<TransactionReply> {
+        self.lock(lock).await;
+        None
+    }
+
     async fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> Reply {
         if let Some(lock) = lock {
             self.lock(lock).await;

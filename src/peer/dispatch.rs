@@ -9,6 +9,7 @@ use super::request::locked::{Locked, key_of};
 use super::request::operation::{ReplyTo, send_reply};
 use super::{Call, Effect, Now, Origin, Peer, PeerMessage, State};
 use crate::membership::AdminRequest;
+use crate::message::lock::LockedCall;
 use crate::message::{FailureKind, Forward, Lsn, Message, Reply, Request, Transaction};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{LookupHint, ReadFailure};
@@ -34,7 +35,7 @@ impl Peer {
             Call::Admin(request) => self.on_ring_request(now, from, std::mem::replace(request, AdminRequest::Inspect), outbox),
             Call::Locked(_) => {
                 if let Call::Locked(call) = std::mem::replace(call, Call::Request(Request::Ring)) {
-                    self.locks.on_call(&mut self.env.cx(now, outbox), &mut self.replica, &mut self.requests, from, call, lookup);
+                    self.on_locked_call(now, from, call, lookup, outbox);
                 }
             }
             Call::Reads(keys) => {
@@ -47,6 +48,16 @@ impl Peer {
                 let transaction = std::mem::replace(transaction, Transaction::new([]));
                 self.transactions.on_request(&mut self.env.cx(now, outbox), &self.replica, &mut self.requests, from, transaction);
             }
+        }
+    }
+
+    #[inline]
+    fn on_locked_call(&mut self, now: Now, from: Origin, call: Box<LockedCall>, lookup: LookupHint, outbox: &mut Vec<Effect>) {
+        let cx = &mut self.env.cx(now, outbox);
+        let transaction_lock = if let LockedCall::AcquireFor(request, _) = &*call { Some(request.id) } else { None };
+        self.locks.on_call(cx, &mut self.replica, &mut self.requests, from, call, lookup);
+        if let Some(id) = transaction_lock {
+            self.transactions.forward_early(cx, &self.replica, &mut self.requests, &mut self.locks, id);
         }
     }
 
@@ -79,7 +90,8 @@ impl Peer {
             PeerMessage::Data(message) => message,
             PeerMessage::PartialFetch(partial) => return self.replica.on_fetch(cx, from, partial.fetch, Some(partial.selection)),
             PeerMessage::Consensus(message) => {
-                return self.transactions.on_message(cx, &mut self.replica, &mut self.requests, (from, generation), *message);
+                let Peer { transactions, replica, requests, locks, .. } = self;
+                return transactions.on_message(cx, replica, requests, locks, (from, generation), *message);
             }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
             PeerMessage::Lock(message) => return self.locks.on_message(cx, from, *message),

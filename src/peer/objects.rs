@@ -6,6 +6,7 @@ use super::{Call, Now, Origin, Peer};
 use crate::broken::mutant;
 use crate::consensus::PROTOCOL_TRANSACTIONS;
 use crate::limits::SCAN_PAGE_KEYS_MAX;
+use crate::message::lock::LockedCall;
 use crate::message::{
     Expire, Failure, FailureKind, Get, KeyOperation, Mutation, PROTOCOL_ATTRIBUTES, Remove, Request, Update, Why,
     check_no_manifest, check_unreserved,
@@ -65,6 +66,9 @@ pub(super) fn check_access(cluster: &Cluster, from: Origin, call: &Call) -> Resu
         Call::Transaction(_) if from.client == Origin::OBJECTS_CLIENT => check_links_support_objects(cluster),
         _ if from.client == Origin::OBJECTS_CLIENT => Ok(()),
         Call::Transaction(transaction) => transaction.operations.iter().try_for_each(check_operation),
+        Call::Locked(call) if let LockedCall::AcquireFor(_, transaction) = &**call => {
+            transaction.operations.iter().try_for_each(check_operation)
+        }
         Call::Reads(keys) => keys.iter().try_for_each(|key| check_unreserved(key, None)),
         Call::Writes(_, writes) => writes.iter().try_for_each(|write| check_unreserved(&write.key, None)),
         _ => call.request().map_or(Ok(()), check_request),

@@ -234,6 +234,17 @@ impl LocalClient {
         poll_fn(|context| ticket.poll(context)).await;
     }
 
+    /// Like [`LocalClient::acquire`], for the keys of a transaction. Returns its reply if it has ended.
+    pub(crate) async fn acquire_for(&self, lock: LockRequest, transaction: &Transaction) -> Option<TransactionReply> {
+        if let Err(denied) = self.principal().authorize_transaction(transaction) {
+            return Some(Err(denied));
+        }
+        let call = Box::new(LockedCall::AcquireFor(lock, transaction.clone()));
+        let mut ticket = self.port.submit(self.lock_lane, self.name, Work::Locked(call));
+        let completion = poll_fn(|context| ticket.poll(context)).await;
+        (!completion.is_locked()).then(|| completion.into_transaction_reply(true))
+    }
+
     /// The first of this many consecutive ids.
     #[inline]
     pub(crate) fn new_lock_ids(&self, count: usize) -> LockId {

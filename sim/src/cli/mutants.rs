@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 168] = [
+    const QUICK: [&str; 169] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -227,6 +227,7 @@ mod enabled {
         "lock_digest_unread",
         "delegation_without_clock",
         "delegate_keeps_clock",
+        "early_transaction_unlocked",
         "value_hashes_unread",
         "own_value_hash_unread",
         "aborted_script_writes",

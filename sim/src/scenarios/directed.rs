@@ -4,8 +4,8 @@
 //! the previous loss has been repaired, so no data loss is acceptable.
 
 use super::{
-    extensions, isolation, objects, ordering, prior_reads, redis, replica_repair, replication_factor, rewrites, ring_changes, s3,
-    sites, transactions,
+    distant_locks, extensions, isolation, objects, ordering, prior_reads, redis, replica_repair, replication_factor, rewrites,
+    ring_changes, s3, sites, transactions,
 };
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 146] = [
+pub const DIRECTED: [Directed; 147] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -78,6 +78,11 @@ pub const DIRECTED: [Directed; 146] = [
     Directed { rule: Rule::LockDigestUnread, name: "a stale owner has a slow clock", run: ordering::stale_owner_with_slow_clock },
     Directed { rule: Rule::DelegationWithoutClock, name: "a stale delegate has a slow clock", run: ordering::slow_delegate },
     Directed { rule: Rule::DelegateKeepsClock, name: "a delegate has a fast clock", run: ordering::fast_delegate },
+    Directed {
+        rule: Rule::EarlyTransactionUnlocked,
+        name: "a distant transaction finds its lock taken",
+        run: distant_locks::transaction_during_increment,
+    },
     Directed { rule: Rule::UnconfirmedSnapshot, name: "blocks run at a stale owner", run: ordering::blocks_at_a_stale_owner },
     Directed { rule: Rule::LockFirstKeyOnly, name: "a block races on each of its keys", run: ordering::block_races_on_each_key },
     Directed {

@@ -1,6 +1,7 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
 pub mod directed;
+mod distant_locks;
 mod extensions;
 mod isolation;
 mod objects;

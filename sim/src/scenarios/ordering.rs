@@ -25,7 +25,7 @@ use henge::unstable::redis::Response;
 use std::cell::Cell;
 use std::rc::Rc;
 
-const PLAIN: Group = Group { is_linearizable: false, number: 0 };
+pub(super) const PLAIN: Group = Group { is_linearizable: false, number: 0 };
 const LINEARIZABLE: Group = Group { is_linearizable: true, number: 0 };
 /// The time until a peer counts as silent, and some round trips (microseconds).
 const FAILOVER: u64 = 320_000;
@@ -53,7 +53,7 @@ fn begin(world: &mut World, group: Group, peer: usize, text: &str) -> Promise<Re
 }
 
 /// Lets an increment read, and delays its plain write by `stall` microseconds.
-fn begin_stalling_increment(world: &mut World, group: Group, peer: usize, stall: u64) -> Promise<Response> {
+pub(super) fn begin_stalling_increment(world: &mut World, group: Group, peer: usize, stall: u64) -> Promise<Response> {
     let (recording, increment) = (world.record_racing_connection(group), request(group, "INCR $"));
     let response = world.spawn(peer, async move |task| recording.connect_stalling(&task, stall).send(increment).await);
     wait(world, MOMENT);
@@ -61,7 +61,7 @@ fn begin_stalling_increment(world: &mut World, group: Group, peer: usize, stall:
 }
 
 /// Starts the commands together, each at its peer, and waits for them. Returns whether all have run.
-fn race(world: &mut World, group: Group, commands: &[(usize, &str)]) -> bool {
+pub(super) fn race(world: &mut World, group: Group, commands: &[(usize, &str)]) -> bool {
     let started = Vec::from_iter(commands.iter().map(|(peer, text)| begin(world, group, *peer, text)));
     let responses = Vec::from_iter(started.into_iter().map(|response| world.join(response)));
     responses.into_iter().all(|response| matches!(response.map(Outcome::from), Some(Outcome::Replied(_))))
@@ -133,7 +133,7 @@ pub(super) fn stale_owner_with_slow_clock(seed: u64, print_trace: bool) -> Vec<V
 }
 
 /// Starts three distant sites, in which the clock of the last owner is off by this many milliseconds.
-fn start_with_delegate(seed: u64, print_trace: bool, offset_ms: i64) -> (World, [usize; 3]) {
+pub(super) fn start_with_delegate(seed: u64, print_trace: bool, offset_ms: i64) -> (World, [usize; 3]) {
     let mut world = start(sites::plan(seed, RedisPlan { is_healthy: true, ..RedisPlan::default() }), print_trace);
     // The round trips must have been measured.
     wait(&mut world, SECOND);

@@ -81,8 +81,13 @@ pub fn lock(message: &LockMessage) -> String {
     let releases = message.releases.iter().map(|(id, name)| format!("release {} {:04x}", id.0, name.0 as u16));
     let grants = message.grants.iter().map(|it| format!("grant {}{}", it.id.0, if it.is_forced { " forced" } else { "" }));
     let delegations = message.delegations.iter().map(|it| format!("delegate {:x}", it.operation.0));
+    let preconditions = message.preconditions.iter().map(|it| format!("{:x} needs {}", it.operation.0, it.id.0));
     let pings = [("ping", message.ping), ("pong", message.pong)].into_iter().filter(|(_, number)| *number != 0);
-    let items =
-        acquires.chain(releases).chain(grants).chain(delegations).chain(pings.map(|(name, number)| format!("{name} {number}")));
+    let items = acquires
+        .chain(releases)
+        .chain(grants)
+        .chain(delegations)
+        .chain(preconditions)
+        .chain(pings.map(|(name, number)| format!("{name} {number}")));
     format!("locks at {:?}: {}", message.time, Vec::from_iter(items).join(", "))
 }

@@ -116,7 +116,7 @@ impl World {
         self.trace.event_in(&Category::Consensus, self.time, format_args!("ask {node} {origin:?}"), || {
             let summary = match &call {
                 PeerCall::Locked(call) => match &**call {
-                    LockedCall::Acquire(lock) => format!("{lock:?}"),
+                    LockedCall::Acquire(lock) | LockedCall::AcquireFor(lock, _) => format!("{lock:?}"),
                     LockedCall::AcquireAndRun(lock, request) => format!("{lock:?}, then {}", trace::request(request)),
                     LockedCall::Run(request) => format!("under its lock, {}", trace::request(request)),
                 },
@@ -124,7 +124,16 @@ impl World {
             };
             format!("client {}.{} ⇒ {}: {summary}", origin.client, origin.request, target.name)
         });
+        if matches!(&call, PeerCall::Locked(call) if matches!(**call, LockedCall::AcquireFor(..))) {
+            self.calls.unanswered.insert(origin);
+        }
         self.enqueue(node, PeerEvent::Call { from: origin, call });
+    }
+
+    /// Ends the wait for a lock. The peer must not also reply to a transaction that came with it.
+    pub(super) fn on_locked(&mut self, origin: Origin) {
+        self.calls.unanswered.remove(&origin);
+        self.end_call(origin, Response::Locked);
     }
 
     /// Releases a lock of a frontend in the peer's process.

@@ -192,7 +192,7 @@ impl World {
                 self.maybe_cut_power_after_ack(n, replies.contains(&BriefReply::Written));
                 self.end_call(to, calls::Response::Values(replies));
             }
-            Effect::Respond { to, response: Response::Locked, .. } => return self.end_call(to, calls::Response::Locked),
+            Effect::Respond { to, response: Response::Locked, .. } => return self.on_locked(to),
             Effect::Respond { to, response: Response::Admin(reply), .. } => return self.on_admin_reply(to, *reply),
             Effect::Removed => return self.on_removed(n),
             other => unreachable!("the simulated driver does not send {other:?}"),

@@ -169,6 +169,9 @@ impl Task {
                 PeerCall::Locked(call) if let LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) = &**call => {
                     world.named_keys.extend(written_key(request).cloned())
                 }
+                PeerCall::Locked(call) if let LockedCall::AcquireFor(lock, _) = &**call => {
+                    world.named_keys.extend(lock.keys.iter().cloned())
+                }
                 PeerCall::Writes(_, writes) => world.named_keys.extend(writes.iter().map(|write| write.key.clone())),
                 _ => {}
             }

@@ -3,7 +3,7 @@
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
 use crate::message::values::{BriefReply, ValueWrite};
-use crate::message::{Failure, Manifest, Reply, Request};
+use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{RedisBackend, Uploaded};
 use crate::server::{LocalClient, Source, Stored};
@@ -37,6 +37,10 @@ impl RedisBackend for LocalClient {
 
     fn lock(&self, lock: LockRequest) -> impl Future<Output = ()> {
         self.acquire(lock)
+    }
+
+    fn lock_for(&self, lock: LockRequest, transaction: &Transaction) -> impl Future<Output = Option<TransactionReply>> {
+        self.acquire_for(lock, transaction)
     }
 
     #[inline]

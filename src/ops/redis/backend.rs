@@ -3,7 +3,7 @@
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
 use crate::message::values::{BriefReply, ValueWrite};
-use crate::message::{Failure, Manifest, Reply, Request, TransactionOutcome};
+use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionOutcome, TransactionReply};
 use crate::object::Publication;
 use crate::ops::Backend;
 use bytes::Bytes;
@@ -27,6 +27,9 @@ pub trait RedisBackend: Backend + Clone + 'static {
 
     /// Waits for a lock, or until a fault makes that pointless.
     fn lock(&self, lock: LockRequest) -> impl Future<Output = ()>;
+
+    /// Like [`RedisBackend::lock`], for the keys of a transaction. Returns its reply if the peer has also run it.
+    fn lock_for(&self, lock: LockRequest, transaction: &Transaction) -> impl Future<Output = Option<TransactionReply>>;
 
     /// Like [`Backend::call`], under the lock of the request's key: one that the caller has, or else this one.
     fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply>;

@@ -75,10 +75,15 @@ impl<B: RedisBackend> Backend for Database<B> {
         // One with too many operations is refused.
         let mut needs_lock = !transaction.is_read_only() && transaction.operations.len() <= TRANSACTION_OPERATIONS_MAX;
         mutant!(TransactionUnlocked, needs_lock = false);
-        let _locked = match &self.mode {
+        let _guard = match &self.mode {
             Mode::Staged(stage) => return stage.transact(transaction),
             Mode::Direct | Mode::Watching(_) | Mode::Unordered if needs_lock => {
-                Some(self.lock(transaction.operations.iter().map(|operation| operation.key.clone()), LockMode::Shared).await)
+                let keys = transaction.operations.iter().map(|operation| operation.key.clone()).collect();
+                let (request, guard) = self.lock_request(keys, LockMode::Shared);
+                if let Some(reply) = self.backend.lock_for(request, &transaction).await {
+                    return reply;
+                }
+                Some(guard)
             }
             _ => None,
         };

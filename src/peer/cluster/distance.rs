@@ -16,6 +16,12 @@ pub(in crate::peer) struct Distance {
 }
 
 impl Distance {
+    /// True if it is in another zone that is not nearby.
+    #[inline]
+    pub fn is_other_site(self) -> bool {
+        self.is_other_zone && self.magnitude > 0
+    }
+
     /// True if its round trip is longer than another's. Zones alone may be racks.
     #[inline]
     pub fn takes_longer_than(self, other: Distance) -> bool {

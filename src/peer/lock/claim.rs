@@ -108,6 +108,13 @@ impl Claim {
         (self.missing_grants > 0).then(|| self.servers[self.asked - 1])
     }
 
+    /// Its only server, if that is the first owner and in another site, and the ring is stable.
+    #[inline]
+    pub fn distant_server(&self, cluster: &Cluster) -> Option<MemberId> {
+        let [server] = self.servers[..] else { return None };
+        (cluster.distance(server).is_other_site() && self.is_ordered && cluster.phase().is_none()).then_some(server)
+    }
+
     /// The key of the waiting read, if the server and this peer, or its delegate, are a majority of its owners.
     #[inline]
     pub fn digest_key(&self, cluster: &Cluster) -> Option<Bytes> {

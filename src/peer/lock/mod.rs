@@ -7,6 +7,7 @@
 mod claim;
 mod cohorts;
 mod delegation;
+mod precondition;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,7 @@ use claim::{Claim, PendingCall, is_responsive, is_stuck};
 use cohorts::Cohorts;
 use delegation::{Delegations, choose_coordinator};
 use server::{Granted, LockServer};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use unsent::Unsent;
 
 /// Waiters are told this often that their queue moves, so that they do not take a long one for a stalled one.
@@ -44,6 +45,8 @@ pub(super) struct Locks {
     server: LockServer,
     unsent: Unsent,
     pub delegations: Delegations,
+    /// Each member's last transaction whose precondition was false. It directly follows that on the link.
+    unlocked_transactions: BTreeMap<MemberId, OperationId>,
     /// By the number of their [`LockId`].
     claims: OperationTable<Claim>,
     /// The number of claims that began in this batch.
@@ -68,6 +71,7 @@ impl Locks {
             server: LockServer::default(),
             unsent: Unsent::default(),
             delegations: Delegations::default(),
+            unlocked_transactions: BTreeMap::new(),
             claims: OperationTable::new(),
             new_claims: 0,
             granted: Vec::new(),
@@ -107,7 +111,7 @@ impl Locks {
         lookup: LookupHint,
     ) {
         let request = match &mut *call {
-            LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) => request,
+            LockedCall::Acquire(request) | LockedCall::AcquireAndRun(request, _) | LockedCall::AcquireFor(request, _) => request,
             LockedCall::Run(request) => {
                 let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(key_of(request).unwrap_or_default()));
                 let coordinator = choose_coordinator(cx, requests, partition);
@@ -223,6 +227,7 @@ impl Locks {
         self.cohorts.on_pong(from, message.pong);
         message.acquires.drain(..).for_each(|acquire| self.server.acquire(from, acquire));
         message.releases.drain(..).for_each(|(id, name)| self.server.release(from, id, name));
+        message.preconditions.drain(..).for_each(|precondition| self.on_precondition(from, precondition));
         message.advanced.drain(..).for_each(|id| self.on_advanced(id));
         message.delegations.drain(..).for_each(|delegation| self.delegations.insert(cx, from, delegation));
         message.grants.drain(..).for_each(|grant| self.on_grant(cx.cluster, from, grant));
@@ -233,6 +238,7 @@ impl Locks {
         self.server.forget(member);
         self.unsent.forget(member);
         self.delegations.forget(member);
+        self.unlocked_transactions.remove(&member);
         self.cohorts.on_pong(member, u64::MAX);
         let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));
         Vec::from_iter(affected.map(|(id, _)| id)).into_iter().for_each(|id| self.lose_server(cluster, id, member));

@@ -1,4 +1,4 @@
-//! The lock messages of one batch: at most one for each other member.
+//! The lock messages of one batch: usually at most one for each other member.
 
 use crate::message::lock::LockMessage;
 use crate::peer::env::Cx;
@@ -44,6 +44,14 @@ impl Unsent {
     pub fn flush(&mut self, cx: &mut Cx<'_>) {
         self.batches += u64::from(!self.messages.is_empty());
         for (to, message) in self.messages.drain(..) {
+            let time = cx.clock.next(cx.now.wall_ms);
+            cx.send_lock_message(to, LockMessage { time, ..message });
+        }
+    }
+
+    /// Sends the message for one member before the batch ends.
+    pub fn flush_to(&mut self, cx: &mut Cx<'_>, member: MemberId) {
+        for (to, message) in self.messages.extract_if(.., |(to, _)| *to == member) {
             let time = cx.clock.next(cx.now.wall_ms);
             cx.send_lock_message(to, LockMessage { time, ..message });
         }

@@ -3,6 +3,7 @@
 use super::TransactionStats;
 use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, TRANSACTION_BYTES_IN_FLIGHT_MAX};
+use crate::message::lock::LockRequest;
 use crate::message::{Failure, FailureKind, Lsn, Missing, OperationId, Recipients, Reply, Transaction, TransactionReply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -19,7 +20,7 @@ pub(super) enum Caller {
     Request(ReplyTo),
 }
 
-/// A transaction in flight. It must end in [`InFlight::reply`] or [`InFlight::decline`].
+/// A transaction in flight. It must end in [`InFlight::reply`], [`InFlight::decline`] or [`InFlight::close_call`].
 #[derive(Debug)]
 pub(super) struct PendingCall {
     caller: Caller,
@@ -28,6 +29,8 @@ pub(super) struct PendingCall {
     pub deadline_ms: u64,
     /// The owners that this peer has asked to propose it, ending with the current one.
     pub tried: Recipients,
+    /// The request for its locks, if it was forwarded before their grant.
+    pub early_lock: Option<Box<LockRequest>>,
 }
 
 impl PendingCall {
@@ -55,7 +58,7 @@ impl InFlight {
     pub fn open_call(&mut self, caller: Caller, transaction: Transaction, deadline_ms: u64) -> PendingCall {
         self.calls += 1;
         self.call_bytes += transaction.bytes();
-        PendingCall { caller, transaction, deadline_ms, tried: Recipients::new() }
+        PendingCall { caller, transaction, deadline_ms, tried: Recipients::new(), early_lock: None }
     }
 
     pub fn len(&self) -> usize {
@@ -67,6 +70,10 @@ impl InFlight {
     }
 
     pub fn reply(&mut self, cx: &mut Cx<'_>, call: PendingCall, reply: TransactionReply) {
+        // It is counted only now, since a declined one is sent again.
+        if call.early_lock.is_some() {
+            cx.stats.count_transaction();
+        }
         match self.close_call(call) {
             Caller::Client(to) => {
                 self.stats.count(&reply);
@@ -106,7 +113,8 @@ impl InFlight {
         }
     }
 
-    fn close_call(&mut self, call: PendingCall) -> Caller {
+    /// Ends a call without a reply.
+    pub fn close_call(&mut self, call: PendingCall) -> Caller {
         self.calls -= 1;
         self.call_bytes -= call.transaction.bytes();
         call.caller

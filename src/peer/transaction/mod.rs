@@ -6,6 +6,7 @@
 mod acceptor;
 mod admit;
 mod commit;
+mod early;
 mod in_flight;
 mod queue;
 mod read;
@@ -23,6 +24,7 @@ pub use stats::TransactionStats;
 use super::cluster::Cluster;
 use super::env::Cx;
 use super::interface::{Now, Origin};
+use super::lock::Locks;
 use super::repair::AntiEntropy;
 use super::replica::Replica;
 use super::request::Requests;
@@ -101,6 +103,7 @@ impl Transactions {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         requests: &mut Requests,
+        locks: &mut Locks,
         (from, generation): (MemberId, Generation),
         message: ConsensusMessage,
     ) {
@@ -114,6 +117,9 @@ impl Transactions {
                 let call = self.in_flight.open_call(Caller::Peer(from, id), transaction, deadline_ms);
                 if deadline_ms <= cx.now.monotonic_ms {
                     return self.in_flight.decline(cx, call, arrived_late(cx.cluster, FailureKind::Unavailable));
+                }
+                if locks.lacks_lock(from, id) {
+                    return self.in_flight.decline(cx, call, Failure::new(FailureKind::Unavailable, "a key is locked"));
                 }
                 let partition = validate(cx.cluster, (replica, requests), &self.in_flight, &call.transaction);
                 match partition.and_then(|partition| check_proposer(cx, replica, partition, &call.transaction).map(|()| partition))
@@ -133,7 +139,7 @@ impl Transactions {
             }
             ConsensusMessage::Declined { id, failure } => {
                 if let Some(call) = self.router.take(id) {
-                    self.route(cx, replica, requests, call, Some(failure));
+                    self.on_declined(cx, replica, requests, locks, call, failure);
                 }
             }
             message => self.on_replica_message(cx, replica, from, message),

@@ -1,5 +1,6 @@
 //! Request metrics by kind, frontend and outcome, and the slow request log.
 
+use crate::message::lock::LockedCall;
 use crate::message::values::BriefReply;
 use crate::message::{Expire, Failure, Found, Get, List, OperationId, Put, Remove, Reply, Request, TransactionReply, Update, Why};
 use crate::peer::{Call, Origin, Response};
@@ -227,13 +228,21 @@ impl RequestMetrics {
             Call::Transaction(transaction) => {
                 ("transaction", transaction.operations.first().map(|operation| operation.key.clone()).unwrap_or_default())
             }
-            Call::Locked(call) if let Some(request) = call.request() => kind_and_key(request),
+            Call::Locked(call) => match &**call {
+                LockedCall::AcquireAndRun(_, request) | LockedCall::Run(request) => kind_and_key(request),
+                // These count only if the peer responds with the reply of a transaction.
+                LockedCall::Acquire(lock) | LockedCall::AcquireFor(lock, _) => {
+                    ("transaction", lock.keys.first().cloned().unwrap_or_default())
+                }
+            },
             Call::Reads(keys) => ("get", keys.first().cloned().unwrap_or_default()),
             Call::Writes(_, writes) => ("put", writes.first().map(|write| write.key.clone()).unwrap_or_default()),
-            Call::Admin(_) | Call::Locked(_) => return from,
+            Call::Admin(_) => return from,
         };
         let id = RequestId { member: self.me, operation };
-        tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
+        if !matches!(call, Call::Locked(call) if call.request().is_none()) {
+            tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
+        }
         let series = self.series_index(Labels { kind, door: frontend }) as u32;
         let tracked = InFlight { from, series, key, operation, started_ns: self.now, ready_ns: None };
         Origin { request: self.in_flight.insert(tracked).data().as_ffi(), ..from }
@@ -286,6 +295,7 @@ impl RequestMetrics {
                 }
                 Some(from)
             }
+            Response::Locked if is_tracked(origin) => self.in_flight.remove(slot_key(origin.request)).map(|tracked| tracked.from),
             _ => Some(origin),
         }
     }

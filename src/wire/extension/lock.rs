@@ -4,7 +4,7 @@
 
 use super::{ExtensionError, ExtensionKind};
 use crate::message::OperationId;
-use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
+use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName, Precondition};
 use crate::ring::MemberId;
 use crate::wire::frame::write_numbered_frame;
 use crate::wire::{Frame, WireError, positional, printable};
@@ -20,6 +20,7 @@ const HAS_DIGEST: u8 = 1;
 const IS_FORCED: u8 = 2;
 const DELEGATION: u8 = 8;
 const DELEGATION_WITH_DIGEST: u8 = 9;
+const PRECONDITION: u8 = 10;
 /// A tag and two numbers.
 const RECORD_BYTES: usize = 17;
 
@@ -28,7 +29,7 @@ const RECORD_BYTES: usize = 17;
 /// # Errors
 /// `FrameTooLarge`; the buffer's contents are unchanged.
 pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), WireError> {
-    let LockMessage { time, ping, pong, acquires, releases, advanced, grants, delegations } = message;
+    let LockMessage { time, ping, pong, acquires, releases, advanced, grants, delegations, preconditions } = message;
     let mut payload = Vec::with_capacity(RECORD_BYTES * (acquires.len() + releases.len() + grants.len()) + 2 * acquires.len());
     for Acquire { id, name, mode, digest_of } in acquires {
         put_record(&mut payload, if *mode == LockMode::Shared { ACQUIRE_SHARED } else { ACQUIRE_EXCLUSIVE }, *id, name.0);
@@ -51,6 +52,10 @@ pub fn encode_lock(message: &LockMessage, out: &mut BytesMut) -> Result<(), Wire
         } else {
             put_record(&mut payload, DELEGATION, id, 0);
         }
+    }
+    for Precondition { id, name, operation } in preconditions {
+        put_record(&mut payload, PRECONDITION, *id, name.0);
+        payload.put_u64(operation.0);
     }
     write_numbered_frame(out, ExtensionKind::Lock as u8, 0, 0, |out| positional::write(out, &(time, ping, pong)), &payload)
 }
@@ -101,6 +106,10 @@ fn take_record(payload: &mut &[u8], message: &mut LockMessage) -> Option<()> {
         DELEGATION_WITH_DIGEST => {
             let server = MemberId(payload.try_get_u128().ok()?);
             message.delegations.push(Delegation { operation: OperationId(id.0), digest: Some((server, number)) });
+        }
+        PRECONDITION => {
+            let operation = OperationId(payload.try_get_u64().ok()?);
+            message.preconditions.push(Precondition { id, name: LockName(number), operation });
         }
         _ => return None,
     }

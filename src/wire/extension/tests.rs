@@ -7,7 +7,7 @@ use crate::membership::{
     Command, Consent, MemberReport, PartitionUsage, Progress, Proposal, Resources, RingConfig, RingReport, Snapshot, Status,
 };
 use crate::message::heartbeat::Faults;
-use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName};
+use crate::message::lock::{Acquire, Delegation, Grant, LockId, LockMessage, LockMode, LockName, Precondition};
 use crate::message::values::{ValueAnswer, ValueMessage, ValueQuery};
 use crate::message::{Fetch, FetchMode, OperationId, PartialFetch};
 use crate::ring::PartitionId;
@@ -159,7 +159,8 @@ fn a_lock_message_matches_the_golden_file() {
     let header = LockMessage { time: Timestamp(1), ping: 2, pong: 3, ..LockMessage::default() };
     let samples = [
         LockMessage { acquires, releases: vec![(id, name)], advanced: vec![id], grants, ..header.clone() },
-        LockMessage { delegations, ..header },
+        LockMessage { delegations, ..header.clone() },
+        LockMessage { preconditions: vec![Precondition { id, name, operation: OperationId(9) }], ..header },
     ];
     assert_golden(ExtensionKind::Lock, &samples, encode_lock, decode_lock);
 }

@@ -2,7 +2,7 @@
 
 use crate::plan::Plan;
 use crate::workload::redis::races::LINEARIZABLE_PREFIX;
-use crate::world::calls::LOCAL_CLIENT;
+use crate::world::calls::{LOCAL_CLIENT, Response};
 use crate::world::tasks::{Task, written_key};
 use bytes::Bytes;
 use henge::auth::Action;
@@ -177,6 +177,13 @@ impl RedisBackend for Frontend {
 
     async fn lock(&self, lock: LockRequest) {
         self.task.call_locked(LockedCall::Acquire(lock)).await;
+    }
+
+    async fn lock_for(&self, lock: LockRequest, transaction: &Transaction) -> Option<TransactionReply> {
+        match self.task.call_locked(LockedCall::AcquireFor(lock, transaction.clone())).await {
+            Response::Locked | Response::Refused => None,
+            response => Some(response.into_transaction_reply()),
+        }
     }
 
     fn call_locked(&self, lock: Option<LockRequest>, request: Request) -> impl Future<Output = Reply> {
