@@ -403,6 +403,18 @@ pub enum Rule {
     DelegateKeepsClock = 254,
     /// A transaction that follows the request for its lock runs although the lock is taken.
     EarlyTransactionUnlocked = 110,
+    /// A lock server accepts an offered SET although its lock is taken.
+    OfferUnlocked = 111,
+    /// A lock server accepts an offered SET that was prepared against another state.
+    OfferDigestUnread = 112,
+    /// An owner commits its offer although it has received another write of the key since.
+    OfferOutdated = 113,
+    /// The write that replaces an offer does not supersede it.
+    OfferForgotten = 114,
+    /// A SET that was handed over times out while it waits for its lock.
+    HandoverTimesOut = 115,
+    /// A SET that was handed over runs after its sender has given it up.
+    LateHandoverRuns = 116,
     /// A lock server that takes over is not sent the clock of the last one.
     LockServerClockStale = 251,
     /// A block that writes nothing replies from the one replica that it has read.
@@ -697,6 +709,12 @@ impl Rule {
         ("delegation_without_clock", "peer", Rule::DelegationWithoutClock),
         ("delegate_keeps_clock", "peer", Rule::DelegateKeepsClock),
         ("early_transaction_unlocked", "peer", Rule::EarlyTransactionUnlocked),
+        ("offer_unlocked", "peer", Rule::OfferUnlocked),
+        ("offer_digest_unread", "peer", Rule::OfferDigestUnread),
+        ("offer_outdated", "peer", Rule::OfferOutdated),
+        ("offer_forgotten", "peer", Rule::OfferForgotten),
+        ("handover_times_out", "peer", Rule::HandoverTimesOut),
+        ("late_handover_runs", "peer", Rule::LateHandoverRuns),
         ("lock_server_clock_stale", "peer", Rule::LockServerClockStale),
         ("unconfirmed_snapshot", "ops", Rule::UnconfirmedSnapshot),
         ("impaired_owner_chosen", "peer", Rule::ImpairedOwnerChosen),

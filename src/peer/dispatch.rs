@@ -42,7 +42,8 @@ impl Peer {
                 self.requests.read_values(&mut self.env.cx(now, outbox), &mut self.replica, from, std::mem::take(keys))
             }
             Call::Writes(first_lock, writes) => {
-                self.locks.on_writes(&mut self.env.cx(now, outbox), from, *first_lock, std::mem::take(writes))
+                let cx = &mut self.env.cx(now, outbox);
+                self.locks.on_writes(cx, &mut self.replica, &mut self.requests, from, *first_lock, std::mem::take(writes))
             }
             Call::Transaction(transaction) => {
                 let transaction = std::mem::replace(transaction, Transaction::new([]));
@@ -74,6 +75,8 @@ impl Peer {
         let is_accepted = match message {
             PeerMessage::Data(_) | PeerMessage::PartialFetch(_) | PeerMessage::Values(_) => self.accepts_from(from, generation),
             PeerMessage::Consensus(_) => self.env.cluster.is_linked(from, generation) && self.accepts_from(from, generation),
+            // An offer is a write, so fences apply to it.
+            PeerMessage::Lock(ref locks) if !locks.offers.is_empty() && !self.accepts_from(from, generation) => false,
             PeerMessage::Control(_) | PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) => {
                 self.env.cluster.is_linked(from, generation)
             }
@@ -94,7 +97,7 @@ impl Peer {
                 return transactions.on_message(cx, replica, requests, locks, (from, generation), *message);
             }
             PeerMessage::Control(message) => return self.on_control_message(now, from, *message),
-            PeerMessage::Lock(message) => return self.locks.on_message(cx, from, *message),
+            PeerMessage::Lock(message) => return self.locks.on_message(cx, &mut self.replica, &mut self.requests, from, *message),
             PeerMessage::Values(message) => return self.requests.on_value_message(cx, &mut self.replica, from, message),
             PeerMessage::Heartbeat(heartbeat) => return self.on_heartbeat(now, from, *heartbeat, outbox),
         };
@@ -158,11 +161,18 @@ impl Peer {
         }
         self.requests.on_forward(&mut self.env.cx(now, outbox), from, forward.operation);
         let to = ReplyTo::Peer(from, forward.operation);
+        let is_handover = self.locks.take_handover(from, forward.operation);
         let delegation = self.locks.delegations.take(from, forward.operation);
         let cx = &mut self.env.cx(now, outbox);
         if !deduct_delay(cx, from, &mut forward.request) {
             // Another attempt of the same write may have been applied.
             return send_reply(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
+        }
+        if is_handover
+            && let Request::Put(put) = &forward.request
+            && self.locks.on_handover(cx, &mut self.replica, &self.requests, to, put)
+        {
+            return;
         }
         match delegation.zip(key_of(&forward.request)) {
             Some((delegation, key)) => {

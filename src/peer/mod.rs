@@ -229,7 +229,7 @@ impl Peer {
         }
         self.requests.drop_idle_hedges(cx);
         cx.outgoing.flush_acks(cx.outbox);
-        self.requests.drive_drain(cx, self.transactions.in_flight());
+        self.requests.drive_drain(cx, self.transactions.in_flight() + cx.outgoing.handover_locks.len());
     }
 
     /// Continues the calls that have their locks, and sends what requests and transactions have queued.

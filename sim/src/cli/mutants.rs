@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 169] = [
+    const QUICK: [&str; 175] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -228,6 +228,12 @@ mod enabled {
         "delegation_without_clock",
         "delegate_keeps_clock",
         "early_transaction_unlocked",
+        "offer_unlocked",
+        "offer_digest_unread",
+        "offer_outdated",
+        "offer_forgotten",
+        "handover_times_out",
+        "late_handover_runs",
         "value_hashes_unread",
         "own_value_hash_unread",
         "aborted_script_writes",

@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 147] = [
+pub const DIRECTED: [Directed; 153] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -82,6 +82,20 @@ pub const DIRECTED: [Directed; 147] = [
         rule: Rule::EarlyTransactionUnlocked,
         name: "a distant transaction finds its lock taken",
         run: distant_locks::transaction_during_increment,
+    },
+    Directed { rule: Rule::OfferUnlocked, name: "a distant SET finds its lock taken", run: distant_locks::set_during_increment },
+    Directed { rule: Rule::OfferDigestUnread, name: "a stale owner makes an offer", run: distant_locks::offer_from_a_stale_owner },
+    Directed { rule: Rule::OfferOutdated, name: "a write overtakes an offer", run: distant_locks::write_overtakes_an_offer },
+    Directed { rule: Rule::OfferForgotten, name: "offers arrive late", run: distant_locks::offers_arrive_late },
+    Directed {
+        rule: Rule::HandoverTimesOut,
+        name: "a handover waits in a long queue",
+        run: distant_locks::handover_in_a_long_queue,
+    },
+    Directed {
+        rule: Rule::LateHandoverRuns,
+        name: "a handover outlasts its sender",
+        run: distant_locks::handover_outlasts_its_sender,
     },
     Directed { rule: Rule::UnconfirmedSnapshot, name: "blocks run at a stale owner", run: ordering::blocks_at_a_stale_owner },
     Directed { rule: Rule::LockFirstKeyOnly, name: "a block races on each of its keys", run: ordering::block_races_on_each_key },

@@ -1,11 +1,15 @@
 //! Directed runs for the writes that travel with the request for their lock. Oracle s judges their histories.
 
-use super::directed::{SECOND, wait};
-use super::ordering::{PLAIN, begin_stalling_increment, race, start_with_delegate};
+use super::directed::{SECOND, start, wait};
+use super::ordering::{PLAIN, begin, begin_stalling_increment, owners, race, start_with_delegate};
+use super::redis::block_writes;
 use super::ring_changes::{expect, finish};
-use super::sites::neighbour;
+use super::sites::{self, neighbour};
 use crate::oracle::Violation;
+use crate::oracle::redis::OK;
+use crate::plan::redis::RedisPlan;
 use crate::world::World;
+use henge::unstable::redis::Response;
 
 /// More than the syncs and local messages of a command, and less than any round trip between sites (microseconds).
 const LOCAL_WORK: u64 = 20_000;
@@ -37,5 +41,98 @@ pub(super) fn transaction_during_increment(seed: u64, print_trace: bool) -> Vec<
         let time = measure(&mut world, peer, "APPEND % y");
         expect(&mut world, "z", time < limit, &format!("a transaction took {time} µs; the limit is {limit}"));
     }
+    finish(world)
+}
+
+fn expect_reply(world: &mut World, peer: usize, command: &str, expected: Response) {
+    let started = begin(world, PLAIN, peer, command);
+    let reply = world.join(started);
+    expect(world, "s", reply.as_ref() == Some(&expected), &format!("{command} got {reply:?} instead of {expected:?}"));
+}
+
+/// A SET waits for a lock that is taken. With a free one, it takes one round trip.
+pub(super) fn set_during_increment(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
+    interrupt_increment(&mut world, second, third, "SET $ 5");
+    for peer in [second, third, neighbour(second), neighbour(third)] {
+        let limit = 2 * world.plan.distance(first, peer) + LOCAL_WORK;
+        let time = measure(&mut world, peer, &format!("SET % {peer}"));
+        expect(&mut world, "z", time < limit, &format!("a SET took {time} µs; the limit is {limit}"));
+    }
+    finish(world)
+}
+
+/// An owner with a slow clock makes an offer, and has missed the previous write.
+pub(super) fn offer_from_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, owners @ [first, _, stale]) = start_with_delegate(seed, print_trace, -5_000);
+    block_writes(&mut world, owners);
+    for (peer, command) in [(first, "SET $ 1"), (stale, "SET $ 2"), (first, "GET $")] {
+        race(&mut world, PLAIN, &[(peer, command)]);
+    }
+    finish(world)
+}
+
+/// While an offer is on its way, an increment that the server misses reaches the offer's owner, and releases its lock.
+pub(super) fn write_overtakes_an_offer(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
+    block_writes(&mut world, [second, third, first]);
+    let slow = begin_stalling_increment(&mut world, PLAIN, second, SECOND);
+    wait(&mut world, SECOND - SECOND / 10);
+    // Only the offer is late, so the owner stays responsive.
+    world.nodes[third].link_delay = SECOND;
+    let set = begin(&mut world, PLAIN, third, "SET $ 5");
+    wait(&mut world, 1_000);
+    world.nodes[third].link_delay = 0;
+    world.join(slow);
+    world.join(set);
+    finish(world)
+}
+
+/// Returns the owners of the keys, in sites that will have a fault.
+fn start_unhealthy(seed: u64, print_trace: bool) -> (World, [usize; 3]) {
+    let mut world = start(sites::plan(seed, RedisPlan::default()), print_trace);
+    wait(&mut world, SECOND);
+    let owners = owners(&world, PLAIN);
+    (world, owners)
+}
+
+/// The server is frozen, and stores two offers after their SETs have succeeded and their keys were deleted.
+pub(super) fn offers_arrive_late(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, third]) = start_unhealthy(seed, print_trace);
+    world.nodes[first].paused_until = world.time + 3 * SECOND;
+    let have_run = race(&mut world, PLAIN, &[(second, "SET $ 1"), (neighbour(third), "SET % 1")]);
+    expect(&mut world, "s", have_run, "a SET has failed with a frozen lock server");
+    race(&mut world, PLAIN, &[(second, "DEL $"), (third, "DEL %")]);
+    wait(&mut world, 5 * SECOND);
+    for command in ["GET $", "GET %"] {
+        expect_reply(&mut world, first, command, Response::Null);
+    }
+    finish(world)
+}
+
+/// A SET that was handed over waits in a moving queue for longer than the timeout of a forwarded write.
+pub(super) fn handover_in_a_long_queue(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
+    let holders = [first, second, third].map(|peer| begin_stalling_increment(&mut world, PLAIN, peer, 5 * SECOND / 2));
+    wait(&mut world, SECOND / 5);
+    expect_reply(&mut world, neighbour(third), "SET $ 5", OK);
+    for holder in holders {
+        world.join(holder);
+    }
+    finish(world)
+}
+
+/// An owner freezes while a SET that was handed over waits there. Its client times out, and writes again.
+pub(super) fn handover_outlasts_its_sender(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, _, third]) = start_unhealthy(seed, print_trace);
+    let slow = begin_stalling_increment(&mut world, PLAIN, first, SECOND);
+    let late = begin(&mut world, PLAIN, neighbour(third), "SET $ 5");
+    wait(&mut world, SECOND / 5);
+    world.nodes[third].paused_until = world.time + 8 * SECOND;
+    world.join(slow);
+    world.join(late);
+    expect_reply(&mut world, neighbour(third), "SET $ 6", OK);
+    wait(&mut world, 10 * SECOND);
+    expect_reply(&mut world, third, "GET $", Response::Bulk("6".into()));
     finish(world)
 }

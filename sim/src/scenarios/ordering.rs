@@ -31,12 +31,14 @@ const LINEARIZABLE: Group = Group { is_linearizable: true, number: 0 };
 const FAILOVER: u64 = 320_000;
 /// Some round trips (microseconds).
 const NO_WAIT: u64 = 20_000;
+/// A SET that is not handed over, because of its absolute expiry. That is 100 days after the start of a run.
+const DELEGATED_SET: &str = "SET $ 3 EXAT 1808640000";
 
 fn plan(seed: u64, is_healthy: bool) -> Plan {
     Plan { redis: Some(RedisPlan { is_healthy, ..RedisPlan::default() }), ..transactions::plan(seed, 5) }
 }
 
-fn owners(world: &World, group: Group) -> [usize; 3] {
+pub(super) fn owners(world: &World, group: Group) -> [usize; 3] {
     world.owners_of(world.partition_of(group.prefix().as_bytes())).try_into().expect("there are three owners")
 }
 
@@ -47,7 +49,7 @@ fn request(group: Group, text: &str) -> Request {
     if text.contains(';') { Request::Block(text.split(';').map(String::from).collect()) } else { text.into() }
 }
 
-fn begin(world: &mut World, group: Group, peer: usize, text: &str) -> Promise<Response> {
+pub(super) fn begin(world: &mut World, group: Group, peer: usize, text: &str) -> Promise<Response> {
     let (recording, request) = (world.record_racing_connection(group), request(group, text));
     world.spawn(peer, async move |task| recording.connect(&task).send(request).await)
 }
@@ -147,7 +149,7 @@ pub(super) fn start_with_delegate(seed: u64, print_trace: bool, offset_ms: i64) 
 pub(super) fn slow_delegate(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, owners @ [first, _, delegate]) = start_with_delegate(seed, print_trace, -5_000);
     block_writes(&mut world, owners);
-    for (missed, next) in [("SET $ 1", "SET $ 2"), ("INCR %", "INCR %")] {
+    for (missed, next) in [("SET $ 1", DELEGATED_SET), ("SET $ 1", "SET $ 2"), ("INCR %", "INCR %")] {
         for (peer, command) in [(first, missed), (sites::neighbour(delegate), next), (first, "GET $;GET %")] {
             race(&mut world, PLAIN, &[(peer, command)]);
         }
@@ -159,8 +161,10 @@ pub(super) fn slow_delegate(seed: u64, print_trace: bool) -> Vec<Violation> {
 pub(super) fn fast_delegate(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, delegate]) = start_with_delegate(seed, print_trace, 5_000);
     block_writes(&mut world, [delegate, second, first]);
-    for (peer, command) in [(sites::neighbour(delegate), "SET $ 1"), (first, "SET $ 2"), (second, "GET $")] {
-        race(&mut world, PLAIN, &[(peer, command)]);
+    for set in [DELEGATED_SET, "SET $ 1"] {
+        for (peer, command) in [(sites::neighbour(delegate), set), (first, "SET $ 2"), (second, "GET $")] {
+            race(&mut world, PLAIN, &[(peer, command)]);
+        }
     }
     finish(world)
 }

@@ -8,8 +8,9 @@ use crate::message::values::ValueWrite;
 use crate::message::{OperationId, Request};
 use crate::peer::Origin;
 use crate::peer::cluster::Cluster;
-use crate::peer::outgoing::Part;
 use crate::peer::request::locked::key_of;
+use crate::peer::request::offered::OfferedWrite;
+use crate::peer::request::operation::ReplyTo;
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
 use siphasher::sip::SipHasher13;
@@ -40,6 +41,8 @@ pub(super) struct Claim {
     pub is_ordered: bool,
     /// The call until it continues, and its id in the log.
     pub waiting: Option<(PendingCall, OperationId)>,
+    /// The version that was sent with its acquire, until the call continues.
+    pub offered: Option<Box<OfferedWrite>>,
 }
 
 /// The call that runs once a claim has its locks, and the recipient of its reply.
@@ -48,7 +51,7 @@ pub(super) enum PendingCall {
     /// The frontend releases the locks.
     Locked(Origin, Box<LockedCall>),
     /// The peer releases the lock when the write ends.
-    Write(Part, ValueWrite),
+    Write(ReplyTo, ValueWrite),
 }
 
 impl PendingCall {
@@ -99,6 +102,7 @@ impl Claim {
             since_tick,
             is_ordered,
             waiting: None,
+            offered: None,
         }
     }
 

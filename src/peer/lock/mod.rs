@@ -5,8 +5,11 @@
 //! if the server or a holder is unresponsive, the command runs without it, and its write merges like any other.
 
 mod claim;
+mod claims;
 mod cohorts;
 mod delegation;
+mod handover;
+mod offer;
 mod precondition;
 mod server;
 #[cfg(test)]
@@ -17,9 +20,10 @@ use super::cluster::Cluster;
 use super::env::Cx;
 use super::replica::Replica;
 use super::request::Requests;
+use super::request::forward::arrived_late;
 use super::request::locked::{Locked, key_of};
+use super::request::offered::OfferedWrite;
 use super::request::operation::{ReplyTo, send_uncounted};
-use super::request::table::OperationTable;
 use super::{Effect, Origin, Response};
 use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, LOCK_LEAK_MS, LOCK_TICK_MS, LOCK_WAIT_MS_MAX, SILENCE_MS};
@@ -30,8 +34,10 @@ use crate::prefetch::{prefetch, prefetch_bytes};
 use crate::ring::MemberId;
 use crate::storage::LookupHint;
 use claim::{Claim, PendingCall, is_responsive, is_stuck};
+use claims::Claims;
 use cohorts::Cohorts;
 use delegation::{Delegations, choose_coordinator};
+use handover::Handovers;
 use server::{Granted, LockServer};
 use std::collections::{BTreeMap, BTreeSet};
 use unsent::Unsent;
@@ -47,8 +53,10 @@ pub(super) struct Locks {
     pub delegations: Delegations,
     /// Each member's last transaction whose precondition was false. It directly follows that on the link.
     unlocked_transactions: BTreeMap<MemberId, OperationId>,
-    /// By the number of their [`LockId`].
-    claims: OperationTable<Claim>,
+    handovers: Handovers,
+    claims: Claims,
+    /// The offers of the calls that were cancelled in this batch.
+    cancelled_offers: Vec<OfferedWrite>,
     /// The number of claims that began in this batch.
     new_claims: usize,
     /// Claims that wait for no further lock, and their cohorts.
@@ -72,7 +80,9 @@ impl Locks {
             unsent: Unsent::default(),
             delegations: Delegations::default(),
             unlocked_transactions: BTreeMap::new(),
-            claims: OperationTable::new(),
+            handovers: Handovers::default(),
+            claims: Claims::new(),
+            cancelled_offers: Vec::new(),
             new_claims: 0,
             granted: Vec::new(),
             cohorts: Cohorts::default(),
@@ -126,13 +136,28 @@ impl Locks {
     }
 
     /// Handles a frontend's writes, each of which takes the lock of its key.
-    pub fn on_writes(&mut self, cx: &mut Cx<'_>, from: Origin, first_lock: LockId, writes: Vec<ValueWrite>) {
+    pub fn on_writes(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        requests: &mut Requests,
+        from: Origin,
+        first_lock: LockId,
+        writes: Vec<ValueWrite>,
+    ) {
         let parts = cx.outgoing.groups.open(from, writes.len(), Some(first_lock), cx.outbox);
         let logged_as = cx.next_operation_id();
-        for ((to, write), id) in parts.zip(writes).zip(first_lock.0..) {
+        for ((to, write), id) in parts.map(ReplyTo::Part).zip(writes).zip(first_lock.0..) {
             let keys = std::slice::from_ref(&write.key);
             let claim = Claim::new(cx.cluster, keys, LockMode::Exclusive, self.unsent.current_ping(), self.ticks);
+            let is_distant = claim.distant_server(cx.cluster).is_some();
+            if is_distant && self.hand_over(cx, replica, requests, to, &write) {
+                continue;
+            }
             self.add_claim(cx.cluster, LockId(id), Claim { waiting: Some((PendingCall::Write(to, write), logged_as)), ..claim });
+            if is_distant {
+                self.offer(cx, replica, requests, LockId(id));
+            }
         }
     }
 
@@ -188,6 +213,7 @@ impl Locks {
     #[inline]
     pub fn unlock(&mut self, cx: &mut Cx<'_>, id: LockId, commands: u32) {
         let Some(claim) = self.claims.remove(&OperationId(id.0)) else { return };
+        cx.outgoing.rewriting_locks.remove(&id);
         for server in &claim.servers[..claim.asked] {
             for name in &claim.names {
                 if *server == cx.cluster.me() {
@@ -203,7 +229,13 @@ impl Locks {
                 let response = call.request().map_or(Response::Locked, |_| Response::Request(cancelled()));
                 cx.outbox.push(Effect::Respond { to, response, after: Lsn(0) });
             }
-            Some((PendingCall::Write(to, _), _)) => send_uncounted(cx, ReplyTo::Part(to), cancelled(), Lsn(0)),
+            Some((PendingCall::Write(to, _), _)) => {
+                let unknown = || Failure::new(FailureKind::Unknown, "the command was cancelled. It may or may not take effect");
+                // After any other failure, the sender of a handover would try the next owner.
+                let is_unknown = self.handovers.end_wait(id).is_some() || claim.offered.is_some();
+                send_uncounted(cx, to, if is_unknown { Reply::Failed(unknown()) } else { cancelled() }, Lsn(0));
+                self.cancelled_offers.extend(claim.offered.map(|offered| *offered));
+            }
             None if claim.is_ordered => {}
             None => self.unordered_commands += u64::from(commands),
         }
@@ -215,7 +247,14 @@ impl Locks {
         Vec::from_iter(waiting.map(|(id, _)| LockId(id.0))).into_iter().for_each(|id| self.unlock(cx, id, 0));
     }
 
-    pub fn on_message(&mut self, cx: &mut Cx<'_>, from: MemberId, mut message: LockMessage) {
+    pub fn on_message(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        requests: &mut Requests,
+        from: MemberId,
+        mut message: LockMessage,
+    ) {
         mutant!(LockWithoutClock, message.time = Default::default());
         if !cx.clock.observe(message.time, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) {
             // A write from here may get an older timestamp than those of earlier holders.
@@ -228,9 +267,17 @@ impl Locks {
         message.acquires.drain(..).for_each(|acquire| self.server.acquire(from, acquire));
         message.releases.drain(..).for_each(|(id, name)| self.server.release(from, id, name));
         message.preconditions.drain(..).for_each(|precondition| self.on_precondition(from, precondition));
+        message.offers.drain(..).for_each(|offer| self.on_offer(cx, replica, from, offer));
+        message.handovers.drain(..).for_each(|operation| self.handovers.announce(from, operation));
+        message.extensions.drain(..).for_each(|operation| requests.extend_forward(cx, from, operation));
         message.advanced.drain(..).for_each(|id| self.on_advanced(id));
         message.delegations.drain(..).for_each(|delegation| self.delegations.insert(cx, from, delegation));
-        message.grants.drain(..).for_each(|grant| self.on_grant(cx.cluster, from, grant));
+        for grant in message.grants {
+            self.on_grant(cx.cluster, from, grant);
+            if grant.digest.is_some() {
+                self.commit_offer(cx, replica, requests, grant.id);
+            }
+        }
     }
 
     /// Called when a link opens or closes. Both ends drop the locks that they had from each other.
@@ -238,6 +285,7 @@ impl Locks {
         self.server.forget(member);
         self.unsent.forget(member);
         self.delegations.forget(member);
+        self.handovers.forget(member);
         self.unlocked_transactions.remove(&member);
         self.cohorts.on_pong(member, u64::MAX);
         let affected = self.claims.iter().filter(|(_, claim)| claim.servers.contains(&member));
@@ -280,6 +328,7 @@ impl Locks {
         }
         self.ticks += 1;
         if self.ticks.is_multiple_of(PROGRESS_TICKS) {
+            self.extend_handovers(cx);
             for (member, id) in self.server.take_advanced() {
                 if member == cx.cluster.me() { self.on_advanced(id) } else { self.unsent.message_to(member).advanced.push(id) }
             }
@@ -312,6 +361,7 @@ impl Locks {
         while let Some(id) = cx.outgoing.groups.ended_locks.pop_durable(replica.store().durable()) {
             self.unlock(cx, id, 1);
         }
+        self.cancelled_offers.drain(..).for_each(|offered| offered.abandon(cx, replica));
         while !self.server.granted.is_empty() {
             self.deliver_grants(cx.cluster, replica);
         }
@@ -365,18 +415,29 @@ impl Locks {
         let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
         for (id, lookup) in self.cohorts.ready.drain(..).zip(lookups) {
             // It may have been released meanwhile, or have continued already.
-            let Some(&mut Claim { ref mut waiting, partition, digest, .. }) = self.claims.get_mut(&OperationId(id.0)) else {
+            let Some(&mut Claim { ref mut waiting, ref mut offered, partition, digest, .. }) =
+                self.claims.get_mut(&OperationId(id.0))
+            else {
                 continue;
             };
             let Some((pending, logged_as)) = waiting.take() else { continue };
             let name = |operation: OperationId| format!("{:?}-{:x}", cx.cluster.me(), operation.0);
-            let locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, requests, partition), digest };
+            let mut locked = Locked { partition, lookup, coordinator: choose_coordinator(cx, requests, partition), digest };
             if pending.key().is_some() {
                 tracing::debug!(request = %name(logged_as), goes_on_as = %name(cx.upcoming_operation()), "locked");
             }
             match pending {
                 PendingCall::Write(to, write) => {
-                    requests.admit_locked(cx, replica, ReplyTo::Part(to), &mut write.into_request(), locked)
+                    if let Some(offered) = offered.take() {
+                        offered.abandon(cx, replica);
+                        cx.outgoing.rewriting_locks.insert(id);
+                        locked.lookup = LookupHint::default();
+                    }
+                    if self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {
+                        send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
+                    } else {
+                        requests.admit_locked(cx, replica, to, &mut write.into_request(), locked);
+                    }
                 }
                 PendingCall::Locked(to, mut call) => match &mut *call {
                     LockedCall::AcquireAndRun(_, request) => {
@@ -396,7 +457,7 @@ impl Locks {
 
     pub fn has_claims_of_earlier_epochs(&mut self) -> bool {
         mutant!(LockOutlivesEpoch, return false);
-        self.earlier_epochs.retain(|id| self.claims.contains_key(id));
+        self.earlier_epochs.retain(|id| self.claims.get(id).is_some());
         !self.earlier_epochs.is_empty()
     }
 }

@@ -12,12 +12,13 @@ use super::cluster::latency::LatencyTracker;
 use super::{Effect, PeerMessage};
 use crate::consensus::{ConsensusMessage, PROTOCOL_TRANSACTIONS};
 use crate::coordinator::Effects;
+use crate::message::lock::LockId;
 use crate::message::{Lsn, Message, OperationId, PROTOCOL_PARTIAL_READS, Recipients, Request};
 use crate::ring::MemberId;
 use acks::PendingAck;
 use groups::Groups;
 use smallvec::smallvec;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// While this many votes wait for a stalled disk, further ones are dropped. Their requests will be repeated.
 const HELD_VOTES_MAX: usize = 16_384;
@@ -31,6 +32,10 @@ pub(super) struct Outgoing {
     pub groups: Groups,
     /// The members that have delegated locked requests over their current link. The clock precedes each receipt for them.
     pub delegating_holders: BTreeSet<MemberId>,
+    /// The locks that this peer has taken for forwarded SETs. Each is released with the reply.
+    pub handover_locks: BTreeMap<(MemberId, OperationId), LockId>,
+    /// The locks of the SETs that are written again after an offer.
+    pub rewriting_locks: BTreeSet<LockId>,
     /// The local replica's acks and read responses that wait for the WAL.
     held_loopback: DurabilityQueue<Message>,
     /// Write acks to send at the end of this batch.
@@ -45,6 +50,14 @@ impl Outgoing {
     #[inline]
     pub fn messages(&mut self) -> &mut Effects {
         &mut self.messages
+    }
+
+    /// Releases the lock of a forwarded request, if it has one, once the WAL is durable up to `after`.
+    #[inline]
+    pub fn end_handover(&mut self, member: MemberId, operation: OperationId, after: Lsn) {
+        if let Some(id) = self.handover_locks.remove(&(member, operation)) {
+            self.groups.ended_locks.push(after, id);
+        }
     }
 
     /// Sends a response to this peer itself, once the WAL is durable up to `after`.

@@ -3,10 +3,10 @@
 use super::Requests;
 use super::admit::{Rejection, deadline, read_params};
 use super::digest_read::reply_from_local;
-use super::operation::{ReadParams, ReplyTo, send_reply};
+use super::operation::{Machine, ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
 use crate::message::lock::{Delegation, LockMessage};
-use crate::message::{Expire, Get, Lsn, Put, Remove, Request, Update};
+use crate::message::{Expire, Get, Lsn, OperationId, Put, Remove, Request, Update};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
@@ -83,6 +83,16 @@ impl Requests {
             cx.send_lock_message(owner, message);
         }
         self.forward(cx, replica, to, owner, request);
+    }
+
+    /// Restarts the timeout of a write that was forwarded to this owner, and waits there for its lock.
+    pub fn extend_forward(&mut self, cx: &Cx<'_>, owner: MemberId, id: OperationId) {
+        mutant!(HandoverTimesOut, return);
+        if let Some(operation) = self.operations.get_mut(&id)
+            && matches!(&operation.machine, Machine::Forward(forwarding) if forwarding.target() == owner)
+        {
+            operation.deadline_ms = deadline(cx.now, 0);
+        }
     }
 
     /// If the lock server has the same state as this owner, its grant was the other response of a majority read.

@@ -4,6 +4,7 @@
 use super::Requests;
 use super::expiry_rewrite::ExpiryRewrite;
 use super::forward::Forwarding;
+use super::offered::correct_failure;
 use super::read::read_failure;
 use super::read_mode::ReadMode;
 use super::retry::WriteId;
@@ -376,8 +377,9 @@ impl Requests {
 }
 
 /// Sends an operation's result, and counts it if it is a failure.
-pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Lsn) {
-    if matches!(reply, Reply::Failed(_)) {
+pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, mut reply: Reply, after: Lsn) {
+    if let Reply::Failed(failure) = &mut reply {
+        correct_failure(cx, to, failure);
         cx.stats.counts_mut().failed += 1;
     }
     send_uncounted(cx, to, reply, after);
@@ -390,6 +392,7 @@ pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, mut reply: R
         ReplyTo::Client(origin) => cx.outbox.push(Effect::Respond { to: origin, response: Response::Request(reply), after }),
         ReplyTo::Part(part) => cx.outgoing.groups.reply(part, BriefReply::take(&mut reply), after, cx.outbox),
         ReplyTo::Peer(member, operation) => {
+            cx.outgoing.end_handover(member, operation, after);
             let mut needs_clock = matches!(reply, Reply::Written(_)) && cx.outgoing.delegating_holders.contains(&member);
             mutant!(DelegateKeepsClock, needs_clock = false);
             if needs_clock {
