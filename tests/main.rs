@@ -27,6 +27,7 @@ mod guide;
 mod handoff;
 mod http;
 mod import_export;
+mod inherited_expiry;
 mod isolation;
 mod kill;
 mod layers;

@@ -2,6 +2,7 @@
 
 use crate::harness::process::{CommandOutput, command, run};
 use crate::harness::{Cluster, Folder, Peer, Process, assert_contains, free_base_port, free_ports, henge, tools, until};
+use crate::resp_client::Redis;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -102,6 +103,22 @@ async fn up_delays_the_links_between_zones() {
     let pid = std::fs::read_to_string(local.folder.path().join("data/peer-5/LOCK")).unwrap();
     crate::harness::process::kill_grandchild(pid.trim().parse().unwrap(), up.id());
     until("the restart command", async || up.stderr().contains("--zone zone-2 --zone-delay 30ms").then_some(())).await;
+    stop(up).await;
+}
+
+/// Among the six peers are a key's lock server, distant owners, and distant peers that are no owners.
+#[tokio::test]
+async fn redis_writes_follow_each_other_through_every_peer() {
+    let local = Local::new("zones-redis");
+    let up = local.up("up", &format!("--zones 3 --zone-delay {DELAY_MS}ms"), "Ctrl-C").await;
+    measured_status(&local.address(1)).await;
+    for peer in 1..=6 {
+        let mut redis = Redis::connect(&local.address(200 + peer)).await;
+        for (command, reply) in [("SET k 1 NX", "+OK"), ("SET k 2", "+OK"), ("SET k 3 NX", "nil"), ("GET k", "2"), ("DEL k", ":1")]
+        {
+            assert_eq!(redis.call(command).await, reply, "{command} at peer {peer}");
+        }
+    }
     stop(up).await;
 }
 
