@@ -415,6 +415,8 @@ pub enum Rule {
     HandoverTimesOut = 115,
     /// A SET that was handed over runs after its sender has given it up.
     LateHandoverRuns = 116,
+    /// A SET whose lock server is silent writes a second version, although others may have seen its offer.
+    OfferWrittenTwice = 117,
     /// A lock server that takes over is not sent the clock of the last one.
     LockServerClockStale = 251,
     /// A block that writes nothing replies from the one replica that it has read.
@@ -713,6 +715,7 @@ impl Rule {
         ("offer_digest_unread", "peer", Rule::OfferDigestUnread),
         ("offer_outdated", "peer", Rule::OfferOutdated),
         ("offer_forgotten", "peer", Rule::OfferForgotten),
+        ("offer_written_twice", "peer", Rule::OfferWrittenTwice),
         ("handover_times_out", "peer", Rule::HandoverTimesOut),
         ("late_handover_runs", "peer", Rule::LateHandoverRuns),
         ("lock_server_clock_stale", "peer", Rule::LockServerClockStale),

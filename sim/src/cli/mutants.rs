@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 175] = [
+    const QUICK: [&str; 176] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -232,6 +232,7 @@ mod enabled {
         "offer_digest_unread",
         "offer_outdated",
         "offer_forgotten",
+        "offer_written_twice",
         "handover_times_out",
         "late_handover_runs",
         "value_hashes_unread",

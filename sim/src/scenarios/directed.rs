@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 153] = [
+pub const DIRECTED: [Directed; 154] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -137,6 +137,7 @@ pub const DIRECTED: [Directed; 153] = [
     },
     Directed { rule: Rule::StaleCounterReclaimed, name: "a cut-off site has an old TTL", run: sites::counter_outlives_its_old_ttl },
     Directed { rule: Rule::DeathOutweighsHeartbeats, name: "a long cut heals", run: sites::long_cut_heals },
+    Directed { rule: Rule::OfferWrittenTwice, name: "an offer is deleted", run: distant_locks::offer_is_deleted_before_its_grant },
     Directed {
         rule: Rule::InheritedExpiryUnmarked,
         name: "a cut-off site adds to keys with a TTL",

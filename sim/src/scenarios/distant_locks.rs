@@ -110,6 +110,24 @@ pub(super) fn offers_arrive_late(seed: u64, print_trace: bool) -> Vec<Violation>
     finish(world)
 }
 
+/// The server stores an offer, whose owner is cut off before the grant. Another client reads the value and deletes it.
+pub(super) fn offer_is_deleted_before_its_grant(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let (mut world, [first, second, third]) = start_unhealthy(seed, print_trace);
+    for other in [first, second] {
+        world.network.set_cut(other, third, true);
+    }
+    let set = begin(&mut world, PLAIN, third, "SET $ 1");
+    wait(&mut world, SECOND / 10);
+    sites::cut_from_other_zones(&mut world, third);
+    expect_reply(&mut world, first, "GET $", Response::Bulk("1".into()));
+    expect_reply(&mut world, first, "DEL $", Response::Integer(1));
+    world.network.heal();
+    world.join(set);
+    wait(&mut world, SECOND);
+    expect_reply(&mut world, third, "GET $", Response::Null);
+    finish(world)
+}
+
 /// A SET that was handed over waits in a moving queue for longer than the timeout of a forwarded write.
 pub(super) fn handover_in_a_long_queue(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, second, third]) = start_with_delegate(seed, print_trace, 0);
@@ -125,6 +143,9 @@ pub(super) fn handover_in_a_long_queue(seed: u64, print_trace: bool) -> Vec<Viol
 /// An owner freezes while a SET that was handed over waits there. Its client times out, and writes again.
 pub(super) fn handover_outlasts_its_sender(seed: u64, print_trace: bool) -> Vec<Violation> {
     let (mut world, [first, _, third]) = start_unhealthy(seed, print_trace);
+    // A SET of a counter makes no offer, so it gets its timestamp only when it runs.
+    expect_reply(&mut world, third, "INCR $", Response::Integer(1));
+    wait(&mut world, SECOND);
     let slow = begin_stalling_increment(&mut world, PLAIN, first, SECOND);
     let late = begin(&mut world, PLAIN, neighbour(third), "SET $ 5");
     wait(&mut world, SECOND / 5);

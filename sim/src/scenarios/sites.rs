@@ -62,7 +62,7 @@ pub(super) fn lose_zone_of(world: &mut World, peer: usize, loss: Loss) {
 }
 
 /// The links stay open.
-fn cut_from_other_zones(world: &mut World, peer: usize) {
+pub(super) fn cut_from_other_zones(world: &mut World, peer: usize) {
     for far in (0..PEERS).filter(|far| ![peer, neighbour(peer)].contains(far)) {
         world.network.set_cut(peer, far, true);
         world.network.set_cut(far, peer, true);

@@ -415,7 +415,7 @@ impl Locks {
         let lookups = lookups.into_iter().chain(std::iter::repeat(LookupHint::default()));
         for (id, lookup) in self.cohorts.ready.drain(..).zip(lookups) {
             // It may have been released meanwhile, or have continued already.
-            let Some(&mut Claim { ref mut waiting, ref mut offered, partition, digest, .. }) =
+            let Some(&mut Claim { ref mut waiting, ref mut offered, partition, digest, is_ordered, .. }) =
                 self.claims.get_mut(&OperationId(id.0))
             else {
                 continue;
@@ -428,12 +428,21 @@ impl Locks {
             }
             match pending {
                 PendingCall::Write(to, write) => {
+                    let is_late = self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms);
+                    mutant!(OfferForgotten, *offered = None);
                     if let Some(offered) = offered.take() {
+                        // After a fault, others may have read the offer and deleted it. A second version would undo that.
+                        let mut is_final = !is_ordered || offered.is_superseded(replica);
+                        mutant!(OfferWrittenTwice, is_final = false);
+                        if is_final && !is_late {
+                            requests.commit_offered(cx, replica, to, *offered);
+                            continue;
+                        }
                         offered.abandon(cx, replica);
                         cx.outgoing.rewriting_locks.insert(id);
                         locked.lookup = LookupHint::default();
                     }
-                    if self.handovers.end_wait(id).is_some_and(|due_ms| due_ms <= cx.now.monotonic_ms) {
+                    if is_late {
                         send_uncounted(cx, to, Reply::Failed(arrived_late(cx.cluster, FailureKind::Unknown)), Lsn(0));
                     } else {
                         requests.admit_locked(cx, replica, to, &mut write.into_request(), locked);

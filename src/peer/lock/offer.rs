@@ -2,7 +2,8 @@
 //!
 //! An owner prepares the version and *offers* it with its acquire. The server stores it if the lock is free and it has the state
 //! that the version replaces. If the owner still has that state at the grant, the version supersedes all that a majority had under
-//! the lock, whatever its timestamp. Otherwise the SET is written again once it has the lock, or has given up on it.
+//! the lock, whatever its timestamp. Otherwise the SET is written again once it has the lock. If it gives up on the lock, the
+//! offered version is the write.
 
 use super::Locks;
 use super::claim::PendingCall;

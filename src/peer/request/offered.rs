@@ -8,7 +8,7 @@ use crate::coordinator::{Plan, Write, WriteConcern};
 use crate::limits::{LOCK_OFFER_BYTES_MAX, TTL_MS_MAX};
 use crate::message::lock::{LockId, Offer};
 use crate::message::values::ValueWrite;
-use crate::message::{Apply, Failure, FailureKind, OperationId, Recipients};
+use crate::message::{Apply, Failure, FailureKind, OperationId, Quorum, Recipients};
 use crate::peer::env::Cx;
 use crate::peer::replica::{Method, Replica};
 use crate::ring::PartitionId;
@@ -41,10 +41,17 @@ impl OfferedWrite {
         digest == self.digest || state().is_some_and(|state| state.dot == Some(self.plan.dots[0]))
     }
 
+    /// True if the local replica has received a write that replaces this one, or has seen this one and cannot tell at once.
+    pub fn is_superseded(&self, replica: &mut Replica) -> bool {
+        let is_ready = replica.check_ready(self.partition, &self.plan.key).is_ok();
+        let (store, key, dot) = (replica.store_mut(), &self.plan.key, self.plan.dots[0]);
+        let is_seen = store.clock(self.partition).contains(dot) || store.read_context(self.partition, key).has_seen(dot);
+        is_seen && !(is_ready && store.read_dots(self.partition, key).is_ok_and(|(entry, _)| entry.is_live(dot)))
+    }
+
     /// Replicates the version without waiting for acks, so that the next local write supersedes it. If it were dropped, the
     /// server could still store it later, and its dot would be a gap in the owners' clocks.
     pub fn abandon(self, cx: &mut Cx<'_>, replica: &mut Replica) {
-        mutant!(OfferForgotten, return);
         let (me, apply) = (cx.cluster.me(), Apply::new(OperationId(0), self.plan.key, self.plan.entry));
         replica.apply_in_order(cx, me, (self.partition, LookupHint::default()), &apply, None, Method::Any);
         let mut others: Recipients = cx.cluster.owners_of(self.partition).iter().copied().filter(|owner| *owner != me).collect();
@@ -78,12 +85,18 @@ impl Requests {
         Some(OfferedWrite { partition, operation: cx.next_operation_id(), digest, plan })
     }
 
-    /// Replicates it like any other write. The lock server's ack is already on its way. Requires: the ring is stable.
+    /// Replicates it like any other write. If the lock server has just stored it, that ack is already on its way.
     pub fn commit_offered(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: ReplyTo, offered: OfferedWrite) {
         let OfferedWrite { partition, operation: id, plan, .. } = offered;
         cx.stats.counts_mut().puts += 1;
-        let concern = WriteConcern { w: QUORUM, strict: false, needs_owners: false };
-        let machine = Machine::Write { write: Write::new(plan, cx.cluster.owners_of(partition), concern), delete_id: None };
+        // A ring change may have begun since the offer.
+        let (route, majority) = (cx.cluster.route(partition), |owners: &[_]| Quorum::Default.capped_size(owners.len()));
+        let concern = WriteConcern { w: majority(route.owners()), strict: false, needs_owners: false };
+        let mut write = Write::new(plan, route.owners(), concern);
+        if let Some(owners) = route.joint_owners() {
+            write.require_joint_quorum(owners, majority(owners));
+        }
+        let machine = Machine::Write { write, delete_id: None };
         let operation = Operation { to, deadline_ms: deadline(cx.now, 0), machine, wants_context: false };
         self.replicate(cx, replica, (id, false), operation, (partition, LookupHint::default()), None);
     }
