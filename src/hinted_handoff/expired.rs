@@ -24,3 +24,18 @@ pub fn without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
     context.union_with(&expired);
     Some(pack(&Entry::new(versions, context)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vclock::{Actor, Kind, Leaf, Path, Timestamp};
+
+    #[test]
+    fn a_value_with_an_inherited_expiry_stays() {
+        let [value, marker] = [(Kind::Bytes, 1), (Kind::Term, 2)].map(|(kind, counter)| {
+            Leaf { path: Path::ROOT, kind, value: Bytes::new() }.into_version(Dot { actor: Actor(1), counter }, Timestamp(1), 100)
+        });
+        assert!(without_expired(&pack(&Entry::new(vec![value.clone()], DotSet::new())), u64::MAX).is_some());
+        assert_eq!(without_expired(&pack(&Entry::new(vec![value, marker], DotSet::new())), u64::MAX), None);
+    }
+}

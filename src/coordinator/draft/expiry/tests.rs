@@ -1,6 +1,5 @@
 use super::*;
 use crate::coordinator::Intent;
-use crate::hinted_handoff::without_expired;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::message::KeySnapshot;
 use crate::vclock::testing::check;
@@ -104,10 +103,9 @@ fn markers_do_not_count_towards_the_limits() {
 }
 
 #[test]
-fn a_marker_stays_in_hints_and_out_of_backups_and_ends_no_counter() {
+fn a_marker_stays_out_of_backups_and_ends_no_counter() {
     let mut entry = Entry::default();
     write(&mut entry, adding(0..1), 1, 100, true);
-    assert_eq!(without_expired(&pack(&entry), u64::MAX), None);
     assert_eq!(KeySnapshot::of(&entry, 2).versions(), &entry.versions()[..1]);
     let path = entry.versions()[0].path.clone();
     write(&mut entry, Intent::Increment { path, amount: 1, ends: false }, 2, 0, false);
