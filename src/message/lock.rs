@@ -139,6 +139,7 @@ pub struct Offer {
     pub entry: Bytes,
 }
 
+#[cfg(feature = "server")]
 impl Offer {
     /// The equivalent replicated write.
     pub fn into_apply(self) -> Apply {
