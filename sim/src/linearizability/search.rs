@@ -79,6 +79,14 @@ impl<O: Operation> Clone for Branch<'_, O> {
     }
 }
 
+/// True if the calls have their outcomes when each takes effect as it returns, and no unknown one does. With dozens of concurrent
+/// calls, a search can spend all its steps before it reaches that order.
+pub(crate) fn holds_in_reply_order<O: Operation>(group: &[O]) -> bool {
+    let mut returned = Vec::from_iter(group.iter().filter(|call| call.returned_at().is_some()));
+    returned.sort_by_key(|call| call.returned_at());
+    returned.into_iter().try_fold(O::State::default(), |state, call| call.apply(&state)).is_some()
+}
+
 /// A full search can spend all its steps on permuting unknown calls. It is then repeated with only short runs of them, which may
 /// find an order but cannot show that there is none.
 pub(crate) fn run(group: &[impl Operation], steps: u64) -> Verdict {

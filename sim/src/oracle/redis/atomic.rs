@@ -84,7 +84,11 @@ impl History {
             return Err(format!("request {id} started before an earlier one of its connection had ended\n{self}"));
         }
         let effects = self.calls.iter().flat_map(|call| self.parts_of(call).iter().map(move |&part| Effect { call, part }));
-        match search::run(&Vec::from_iter(effects), STEPS_MAX) {
+        let effects = Vec::from_iter(effects);
+        if search::holds_in_reply_order(&effects) {
+            return Ok(());
+        }
+        match search::run(&effects, STEPS_MAX) {
             Verdict::Linearizable => Ok(()),
             Verdict::Undecided => Err(format!("the linearizability check ran out of steps\n{self}")),
             Verdict::Violated { at } => Err(format!("not linearizable, at the reply at event {at}\n{self}")),
