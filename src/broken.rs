@@ -497,7 +497,7 @@ pub enum Rule {
     NewKeyExtendsOld = 96,
     /// A part of a collection is read without the extensions of its expiry.
     PartLacksExtension = 97,
-    /// An extension starts anew with each change of the expiry.
+    /// Each change of the expiry resets the extension's timestamp.
     ExtensionRestarts = 98,
     /// A change of expiry rewrites each of the copies that concurrent ones have left.
     ExpiryMultipliesCopies = 99,
