@@ -1,8 +1,12 @@
 //! Compatibility with releases 0.1.0 (commit 8fc7e31) and 0.2.0. A failure here means that an upgrade would break users.
 
+#[macro_use]
+mod shapes;
+
 mod client_program;
 mod data_directory;
 mod release_0_2;
+mod release_files;
 
 use crate::harness::{Folder, Peer};
 

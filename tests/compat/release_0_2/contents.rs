@@ -1,12 +1,13 @@
-//! The expected contents of the fixture, as written by tests/fixtures/release-0.2.0/generate.py.
+//! The expected contents of the fixture, as written by tests/fixtures/release_files.py. Those of later releases include them.
 
 use crate::harness::conflict;
+use henge::auth::{Grant, Rights};
 use henge::message::{Found, Members, Typed, Value};
 
 /// One hash tag for each of the four partitions.
 pub const GROUPS: [&str; 4] = ["{0}", "{1}", "{6}", "{2}"];
 pub const STAGES: [&str; 2] = ["base", "log"];
-const YEAR_2100_MS: u64 = 4_102_444_800_000;
+pub const YEAR_2100_MS: u64 = 4_102_444_800_000;
 const DOCUMENT: &str =
     r#"{"empty":{},"home":{"city":"Oslo"},"n":[1.0,-0,1e400,123456789012345678901234567890.10],"name":"Zoë","visits":5}"#;
 
@@ -42,6 +43,12 @@ pub fn keys(stages: &[&str]) -> Vec<(String, Expected)> {
     keys
 }
 
+/// The live tokens, by name.
+pub fn grants() -> Vec<(&'static str, Grant)> {
+    let shop = Grant { rights: Rights::Write, prefixes: vec!["cart:".into(), "order:".into()] };
+    vec![("admin", Grant::of(Rights::Admin)), ("reader", Grant::of(Rights::Read)), ("shop", shop)]
+}
+
 fn samples() -> Vec<(&'static str, Expected)> {
     let members = (1..=150).map(|number| format!("member-{number:03}-{}", "x".repeat(20)));
     vec![
@@ -75,7 +82,7 @@ fn bytes(text: &str) -> Expected {
     Expected::Value(Value::Bytes(text.to_string().into()))
 }
 
-fn json(text: &str) -> Value {
+pub fn json(text: &str) -> Value {
     Value::Json(text.to_string().into())
 }
 

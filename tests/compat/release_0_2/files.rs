@@ -1,181 +1,35 @@
 //! Opens the data directories, the backup and the tokens that the release wrote. See tests/fixtures/release-0.2.0/README.md.
 
-use super::contents::{self, Expected, GROUPS, STAGES};
-use crate::harness::process::run;
-use crate::harness::{Cluster, Folder, Peer, TIMEOUT, get, henge, tools, until};
-use henge::auth::{AccessReply, AccessRequest, Grant, Rights};
-use henge::client::{Admin, Connection, Options};
-use henge::membership::{AdminReply, AdminRequest};
-use henge::message::{Get, Quorum, Reply, Request};
-use henge::ring::partition_of;
-use henge::{CausalContext, Db, Error};
-use serde_json::Value as Json;
-use std::process::Command;
-use tokio::io::AsyncReadExt;
+use super::contents;
+use crate::compat::release_files::{self, Release, assert_restores, back_up_offline, unpack};
+use crate::harness::{Folder, Peer};
 
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/release-0.2.0");
-/// The peer that missed the stage `log`.
-const HINT_TARGET: &str = "peer-4";
+const RELEASE: Release = Release { version: "0.2.0", keys: contents::keys, grants: contents::grants };
 
-async fn unpack(name: &str) -> Option<Cluster> {
-    tools::available("tar", &["--version"]).then_some(())?;
-    let folder = Folder::new(name);
-    let unpacked = run(Command::new("tar").args(["-xzf", &format!("{FIXTURE}/cluster.tar.gz"), "-C"]).arg(folder.path())).await;
-    assert_eq!(unpacked.code, Some(0), "{unpacked:?}");
-    let peers = (1..=4).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-    Some(Cluster { peers, folder })
-}
-
-/// Something that the release gave to a client.
-fn saved(folder: &Folder, name: &str) -> Vec<u8> {
-    std::fs::read(folder.path().join(name)).unwrap()
-}
-
-async fn succeeds(arguments: &[&str]) -> Json {
-    let output = henge(&[&["--json"], arguments].concat()).await;
-    assert_eq!(output.code, Some(0), "{output:?}");
-    serde_json::from_str(&output.stdout).unwrap()
-}
-
-async fn pending_hints(peer: &Peer) -> u64 {
-    peer.status().await.expect("a status").member.debts.iter().map(|backlog| backlog.hints).sum()
-}
-
-/// Checks the peer's own copy (R = 1) of every key that it owns.
-async fn assert_replica(peer: &Peer, stages: &[&str]) {
-    let mut connection = Connection::open(&peer.address, &Options::default()).await.unwrap();
-    let Ok(Reply::Ring(ring)) = connection.request(&Request::Ring).await else { panic!("{} has no ring", peer.name) };
-    let me = ring.members.iter().position(|member| member.name == peer.name).unwrap() as u16;
-    let mut keys = contents::keys(stages);
-    keys.retain(|(key, _)| ring.owners[usize::from(partition_of(key.as_bytes(), 4).0)].contains(&me));
-    assert!(!keys.is_empty());
-    let db = henge::connect(&peer.address).timeout(TIMEOUT).await.unwrap();
-    for (key, expected) in keys {
-        if matches!(expected, Expected::Object) {
-            assert_object(&db, &key, Quorum::Exactly(1)).await;
-            continue;
-        }
-        match connection.request(&Request::Get(Get { r: Quorum::Exactly(1), ..get(&key) })).await.unwrap() {
-            Reply::Found(found) => expected.assert(&key, Some(found)),
-            Reply::Missing(_) => expected.assert(&key, None),
-            other => panic!("{key} at {}: {other:?}", peer.name),
-        }
-    }
-}
-
-async fn assert_object(db: &Db, key: &str, quorum: Quorum) {
-    let mut reader = db.get_stream(key).quorum(quorum).await.unwrap().expect(key);
-    let mut data = Vec::new();
-    reader.read_to_end(&mut data).await.unwrap();
-    assert!(reader.content_type() == Some("video/mp4") && data == contents::object(), "{key}");
-}
-
-/// Checks that the cluster has no other keys, and the bytes of the large objects.
-async fn assert_listing_and_objects(db: &Db) {
-    let mut keys = contents::keys(&STAGES);
-    keys.retain(|(_, expected)| !matches!(expected, Expected::Absent));
-    keys.sort_by(|a, b| a.0.cmp(&b.0));
-    let mut scan = db.scan("");
-    for (key, expected) in keys {
-        assert_eq!(scan.next().await.unwrap().unwrap(), key);
-        if matches!(expected, Expected::Object) {
-            assert_object(db, &key, Quorum::All).await;
-        }
-    }
-    assert_eq!(scan.next().await.unwrap(), None);
-}
-
-/// Each peer runs alone, so that repair cannot hide a loss.
 #[tokio::test]
 async fn each_directory_opens_with_all_its_data() {
-    let Some(mut cluster) = unpack("compat-0.2-open").await else { return };
-    for peer in &mut cluster.peers {
-        let released: Json = serde_json::from_slice(&saved(&cluster.folder, &format!("{}.json", peer.name))).unwrap();
-        let report = succeeds(&["check", &peer.dir.display().to_string()]).await;
-        for (field, expected) in released.as_object().unwrap() {
-            assert_eq!(&report["holds"][field], expected, "{field} of {}", peer.name);
-        }
-
-        peer.start().await;
-        assert_eq!(pending_hints(peer).await, released["hints"]);
-        assert_replica(peer, if peer.name == HINT_TARGET { &["base"] } else { &STAGES }).await;
-        let admin = Admin::connect(&peer.address, &Options::default()).await.unwrap();
-        let Ok(AdminReply::Report(report)) = admin.request(AdminRequest::Inspect).await else { panic!("expected a report") };
-        let config = report.ring.unwrap().config;
-        assert!(config.epoch > 0 && config.members.len() == 4 && config.transition.is_none(), "{config:?}");
-        assert!(peer.stop().await.success());
-    }
+    release_files::assert_directories(&RELEASE).await;
 }
 
 #[tokio::test]
 async fn the_cluster_delivers_its_hints_and_accepts_its_contexts_and_etags() {
-    let Some(mut cluster) = unpack("compat-0.2-cluster").await else { return };
-    let seeds = cluster.addresses().join(",");
-    for peer in &mut cluster.peers {
-        peer.arguments = vec!["--seeds".into(), seeds.clone()];
-        peer.start().await;
-    }
-    cluster.linked().await;
-    for peer in &cluster.peers {
-        until("hint delivery", async || (pending_hints(peer).await == 0).then_some(())).await;
-    }
-    let db = henge::connect(&seeds).timeout(TIMEOUT).await.unwrap();
-    assert_listing_and_objects(&db).await;
-
-    for key in GROUPS.iter().flat_map(|group| STAGES.map(|stage| format!("{group}{stage}:lock"))) {
-        let receipt: Json = serde_json::from_slice(&saved(&cluster.folder, &format!("receipts/{key}"))).unwrap();
-        let committed = db.put(&key, "bob").if_match(receipt["etag"].as_str().unwrap().parse().unwrap()).await.unwrap();
-        assert!(committed.fencing_token > receipt["fencing_token"].as_u64().unwrap(), "{key}");
-    }
-    let context = CausalContext::from_bytes(saved(&cluster.folder, "siblings.context"));
-    db.put("{0}base:siblings", "merged").context(&context).await.unwrap();
-    assert_eq!(db.get("{0}base:siblings").await.unwrap().unwrap(), "merged");
-    db.increment("{0}log:counter", 1).await.unwrap();
-    assert_eq!(db.get("{0}log:counter").await.unwrap().unwrap(), "43");
-    cluster.check_events();
+    release_files::assert_cluster(&RELEASE).await;
 }
 
 #[tokio::test]
 async fn each_token_file_keeps_its_grants_and_revocations() {
-    let Some(mut cluster) = unpack("compat-0.2-tokens").await else { return };
-    for peer in &mut cluster.peers {
-        peer.start().await;
-        let admin = Admin::connect(&peer.address, &Options::default()).await.unwrap();
-        let Ok(AccessReply::Tokens(mut tokens)) = admin.access(AccessRequest::List).await else { panic!("expected tokens") };
-        tokens.sort_by(|a, b| a.name.cmp(&b.name));
-        let grants: Vec<(&str, Grant)> = tokens.iter().map(|token| (&*token.name, token.grant.clone())).collect();
-        let shop = Grant { rights: Rights::Write, prefixes: vec!["cart:".into(), "order:".into()] };
-        assert_eq!(grants, [("admin", Grant::of(Rights::Admin)), ("reader", Grant::of(Rights::Read)), ("shop", shop)]);
-
-        let connect = |name: &str| henge::connect(&peer.address).token(saved(&cluster.folder, &format!("{name}.token")));
-        connect("admin").await.unwrap();
-        assert!(connect("reader").await.unwrap().put("cart:ada", "").await.unwrap_err().is_permission_denied());
-        assert!(connect("shop").await.unwrap().get("user:ada").await.unwrap_err().is_permission_denied());
-        assert!(matches!(connect("revoked").await, Err(Error::Connect(error)) if error.to_string().contains("revoked")));
-        assert!(peer.stop().await.success());
-    }
-}
-
-/// Restores into a new cluster of one peer, and checks all its contents.
-async fn assert_restores(folder: &Folder, backup: &str) {
-    let mut peer = Peer::new(folder.path(), "restored");
-    peer.start().await;
-    succeeds(&["form", "--partitions", "4", "--replicas", "1", &peer.address]).await;
-    assert_eq!(succeeds(&["restore", "--verify", backup]).await["state"], "whole");
-    succeeds(&["restore", backup, "--peer", &peer.address]).await;
-    assert_replica(&peer, &STAGES).await;
-    assert_listing_and_objects(&henge::connect(&peer.address).timeout(TIMEOUT).await.unwrap()).await;
+    release_files::assert_tokens(&RELEASE).await;
 }
 
 #[tokio::test]
 async fn the_backup_is_restored() {
-    assert_restores(&Folder::new("compat-0.2-backup"), &format!("{FIXTURE}/backup.henge")).await;
+    let folder = Folder::new("compat-0.2-backup");
+    assert_restores(&RELEASE, &mut Peer::new(folder.path(), "restored"), &RELEASE.file("backup.henge")).await;
 }
 
 #[tokio::test]
 async fn the_directories_are_backed_up_offline() {
-    let Some(cluster) = unpack("compat-0.2-offline").await else { return };
-    let backup = cluster.folder.path().join("offline.henge").display().to_string();
-    succeeds(&["backup", &backup, "--from-dir", &cluster.folder.path().display().to_string()]).await;
-    assert_restores(&cluster.folder, &backup).await;
+    let Some(cluster) = unpack(&RELEASE, "offline").await else { return };
+    let backup = back_up_offline(&cluster).await;
+    assert_restores(&RELEASE, &mut Peer::new(cluster.folder.path(), "restored"), &backup).await;
 }

@@ -1,6 +1,6 @@
 //! Compatibility with release 0.2.0, at commit 0969e6e.
 
-mod contents;
+pub mod contents;
 mod files;
 mod program;
 mod types;
