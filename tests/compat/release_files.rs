@@ -7,7 +7,7 @@ use crate::harness::{Cluster, Folder, Peer, TIMEOUT, get, henge, tools, until};
 use henge::auth::{AccessReply, AccessRequest, Grant};
 use henge::client::{Admin, Connection, Options};
 use henge::membership::{AdminReply, AdminRequest};
-use henge::message::{Get, Quorum, Reply, Request};
+use henge::message::{FailureKind, Get, Quorum, Reply, Request};
 use henge::ring::partition_of;
 use henge::{CausalContext, Db, Error};
 use serde_json::Value as Json;
@@ -89,6 +89,7 @@ async fn assert_replica(release: &Release, peer: &Peer, stages: &[&str]) {
         match connection.request(&Request::Get(Get { r: Quorum::Exactly(1), ..get(&key) })).await.unwrap() {
             Reply::Found(found) => expected.assert(&key, Some(found)),
             Reply::Missing(_) => expected.assert(&key, None),
+            Reply::Failed(failure) if matches!(expected, Expected::S3) => assert_eq!(failure.kind, FailureKind::TooLarge, "{key}"),
             other => panic!("{key} at {}: {other:?}", peer.name),
         }
     }

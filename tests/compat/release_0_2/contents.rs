@@ -17,8 +17,14 @@ pub enum Expected {
     Value(Value),
     ExpiresIn2100(Value),
     ExpiresAfter2100(Value),
-    Siblings { rest: Option<Value>, path: &'static str, values: [&'static str; 2] },
+    Siblings {
+        rest: Option<Value>,
+        path: &'static str,
+        values: [&'static str; 2],
+    },
     Object,
+    /// A bucket or one of its objects, whose contents are checked through S3.
+    S3,
 }
 
 /// The bytes of each large object.
@@ -72,7 +78,7 @@ fn samples() -> Vec<(&'static str, Expected)> {
 }
 
 /// The changes remove field 0, replace field 1 and add field 150.
-fn large_hash(is_changed: bool) -> Expected {
+pub fn large_hash(is_changed: bool) -> Expected {
     let field = |number| format!(r#""field-{number:03}":"{}""#, if is_changed && number == 1 { "y" } else { "x" }.repeat(20));
     let fields: Vec<String> = if is_changed { 1..151 } else { 0..150 }.map(field).collect();
     Expected::Value(json(&format!("{{{}}}", fields.join(","))))
@@ -100,6 +106,7 @@ impl Expected {
                 assert_eq!((actual, expiry_ms), (rest.as_ref(), 0), "{key}");
                 assert_eq!(conflict(&found, path), values, "{key}");
             }
+            Expected::S3 => assert_eq!((actual.is_some(), expiry_ms), (true, 0), "{key}"),
             Expected::Object => panic!("{key} must be read as a stream"),
         }
     }
