@@ -25,8 +25,10 @@ from peers import (
     wait_until,
 )
 
-COMMITS = {"0.1.0": "8fc7e31", "0.2.0": "0969e6e"}
+COMMITS = {"0.1.0": "8fc7e31", "0.2.0": "0969e6e", "0.3.0": "28a9865"}
 FIXED_RING_RELEASE = "0.1.0"
+# It has every protocol and storage format of this tree.
+SAME_FORMAT_RELEASE = "0.3.0"
 WRITERS = 4
 # Acknowledged writes that each client must add after every step.
 WRITES_PER_STEP = 100
@@ -189,7 +191,7 @@ def refuse_old_binary(cluster: Cluster, old: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--from", dest="release", choices=COMMITS, default="0.2.0", help="the old release (default: %(default)s)")
+    parser.add_argument("--from", dest="release", choices=COMMITS, default="0.3.0", help="the old release (default: %(default)s)")
     release = parser.parse_args().release
     has_fixed_ring = release == FIXED_RING_RELEASE
     old = from_environment("HENGE_OLD") or build_old(COMMITS[release])
@@ -202,6 +204,9 @@ def main() -> None:
             workload.report(f"formed 3 peers of release {release}")
             upgrade(cluster, workload, old, joiners[0], has_fixed_ring)
             resize(cluster, workload, joiners)
+            if release == SAME_FORMAT_RELEASE:
+                cluster.run("cluster", "upgrade", "--yes")
+                workload.report("required the newest protocol")
             if not has_fixed_ring:
                 restart(cluster, cluster.members[0], old)
                 workload.report(f"rolled back {cluster.members[0].name} after the ring changes")
