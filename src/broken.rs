@@ -501,6 +501,20 @@ pub enum Rule {
     ExtensionRestarts = 98,
     /// A change of expiry rewrites each of the copies that concurrent ones have left.
     ExpiryMultipliesCopies = 99,
+    /// An INCR whose TTL ends after its read starts the next count, but reports the last.
+    IncrementIgnoresRead = 71,
+    /// A counter's TTL does not apply to the amounts whose timestamps are beyond its expiry.
+    TtlMissesAmounts = 74,
+    /// An INCR that starts a counter again leaves its expired amounts, which slower clocks still count.
+    ExpiredCountKept = 87,
+    /// A peer whose clock is wrong still coordinates reads.
+    WrongClockCoordinates = 118,
+    /// The hybrid clock stays ahead after the wall clock has been corrected.
+    HybridClockStaysAhead = 119,
+    /// EXPIRE in a block or script counts from the frontend's clock instead of the proposer's.
+    BlockTtlByLocalClock = 125,
+    /// A script's TIME is the wall clock of its peer.
+    ScriptTimeLocal = 126,
     /// A member that gossip reports dead is not used, although its heartbeats arrive.
     DeathOutweighsHeartbeats = 124,
     /// The timeout of a forwarded write starts when it arrives, however late that is.
@@ -759,6 +773,13 @@ impl Rule {
         ("part_lacks_extension", "vclock", Rule::PartLacksExtension),
         ("extension_restarts", "coordinator", Rule::ExtensionRestarts),
         ("expiry_multiplies_copies", "coordinator", Rule::ExpiryMultipliesCopies),
+        ("increment_ignores_read", "ops", Rule::IncrementIgnoresRead),
+        ("ttl_misses_amounts", "vclock", Rule::TtlMissesAmounts),
+        ("expired_count_kept", "peer", Rule::ExpiredCountKept),
+        ("wrong_clock_coordinates", "peer", Rule::WrongClockCoordinates),
+        ("hybrid_clock_stays_ahead", "peer", Rule::HybridClockStaysAhead),
+        ("block_ttl_by_local_clock", "ops", Rule::BlockTtlByLocalClock),
+        ("script_time_local", "ops", Rule::ScriptTimeLocal),
         ("death_outweighs_heartbeats", "peer", Rule::DeathOutweighsHeartbeats),
         ("late_forward_runs", "peer", Rule::LateForwardRuns),
         ("forward_abandoned_early", "peer", Rule::ForwardAbandonedEarly),

@@ -1,6 +1,8 @@
 //! Prepares a write: the leaves it creates, the dots it supersedes, and the scope in which replicas report siblings.
 
 mod expiry;
+mod increment;
+mod limits;
 mod steps;
 
 pub(crate) use steps::Planner;
@@ -13,10 +15,11 @@ use crate::limits::{
 use crate::message::{Body, DotFilter, DotReport, PatchBody, Scope};
 use crate::vclock::{
     DocumentEdit, DocumentError, Dot, DotSet, Dots, Entry, Interval, Kind, Leaf, Path, PathError, SignedContext, Size, Timestamp,
-    Version, Versions, elements, increment_expiry, leaves_from_json, merge_patch, pack, prepare_edit, remove, set, without_markers,
+    Versions, elements, leaves_from_json, merge_patch, pack, prepare_edit, remove, set,
 };
 use bytes::Bytes;
 use expiry::draft_expiry;
+use increment::draft_increment;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
@@ -203,7 +206,7 @@ impl Intent {
         let draft = match self {
             Intent::Whole(leaves) => draft_whole(leaves, view, signed),
             Intent::Changes(changes) => draft_patch(changes, view, signed)?,
-            Intent::Increment { path, amount, ends: has_ttl } => draft_increment((path, *amount), *has_ttl, view, signed),
+            Intent::Increment { path, amount, ends: has_ttl } => draft_increment(path, *amount, *has_ttl, view, signed),
             // The value does not grow, so the size checks are skipped.
             Intent::Expire { never } => return draft_expiry(*never, view, signed),
         };
@@ -268,68 +271,6 @@ pub(super) fn check_seen(view: View<'_>, signed: Option<&SignedContext>) -> Resu
     if unseen.is_empty() { Ok(()) } else { Err(DraftError::Behind) }
 }
 
-/// Prepares a new amount that absorbs the live amounts issued by this copy of the partition. Only those are safe to compact,
-/// because no other peer or earlier generation can have reissued them under new dots (mutants `folds_others`, `folds_older`). No
-/// other amount is superseded, and replicas report no siblings.
-fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, signed: Option<&SignedContext>) -> Draft {
-    let at_path = || versions_at(view.entry, path);
-    let (mut sum, mut superseded) = (amount, Dots::new());
-    let (expired, active): (Vec<Version>, Vec<Version>) =
-        counter_ttls(at_path()).cloned().partition(|ttl| ttl.expiry_ms <= view.wall_ms);
-    if has_ttl {
-        superseded.extend(active.iter().map(|ttl| ttl.dot));
-    }
-    // Amounts with different expiry times must not be compacted together.
-    let kept_ttls: Vec<Version> = if has_ttl { expired } else { counter_ttls(at_path()).cloned().collect() };
-    let has_same_ttl =
-        |version: &Version| increment_expiry(&kept_ttls, path, version.time) == increment_expiry(&kept_ttls, path, view.time);
-    let is_own = |dot: Dot| {
-        let Some(bound) = view.folds else { return false };
-        mutant!(FoldsOlder, return dot.actor == bound.actor);
-        mutant!(FoldsOthers, return dot.actor != bound.actor || dot.counter > bound.counter);
-        dot.actor == bound.actor && dot.counter > bound.counter
-    };
-    for version in at_path().filter(|version| version.kind == Kind::Amount && is_own(version.dot) && has_same_ttl(version)) {
-        // An amount that would overflow the sum stays separate.
-        let amount = version.value[..].try_into().map(i64::from_le_bytes).ok();
-        if let Some(total) = amount.and_then(|amount| sum.checked_add(amount)) {
-            sum = total;
-            superseded.push(version.dot);
-        }
-    }
-    let amount = Leaf { path: path.clone(), kind: Kind::Amount, value: Bytes::copy_from_slice(&sum.to_le_bytes()) };
-    let ttl = has_ttl.then(|| ttl_leaf(path));
-    let context: DotSet = superseded.iter().copied().collect();
-    let mut receipt = context.clone();
-    let mut remaining = DotSet::new();
-    if let Some(signed) = signed {
-        // An increment does not depend on the client's context, which is only passed through to the receipt.
-        receipt.union_with(&signed.context);
-        receipt.union_with(&signed.live);
-        remaining = signed.live.clone();
-        remaining.subtract(&context);
-    }
-    Draft {
-        leaves: std::iter::once(amount).chain(ttl).collect(),
-        times: Vec::new(),
-        context,
-        superseded,
-        scope: None,
-        receipt,
-        remaining,
-        expiry_ms: None,
-    }
-}
-
-fn versions_at<'a>(entry: &'a Entry, path: &'a Path) -> impl Iterator<Item = &'a Version> {
-    let from = entry.versions().partition_point(|version| version.path < *path);
-    without_markers(&entry.versions()[from..]).take_while(move |version| version.path == *path)
-}
-
-fn counter_ttls<'a>(versions: impl Iterator<Item = &'a Version>) -> impl Iterator<Item = &'a Version> {
-    versions.filter(|version| version.kind == Kind::Term)
-}
-
 fn ttl_leaf(path: &Path) -> Leaf {
     Leaf { path: path.clone(), kind: Kind::Term, value: Bytes::new() }
 }
@@ -351,10 +292,11 @@ impl Draft {
         &self.context
     }
 
-    /// Also supersedes these dots, which were absorbed by earlier counter compactions that may not have reached the replicas.
-    pub fn extend_context(&mut self, compacted: &DotSet) {
-        self.context.union_with(compacted);
-        self.receipt.union_with(compacted);
+    /// Also supersedes these dots, without reporting them as replaced. They have expired, or were absorbed by earlier counter
+    /// compactions that may not have reached the replicas.
+    pub fn extend_context(&mut self, dots: &DotSet) {
+        self.context.union_with(dots);
+        self.receipt.union_with(dots);
     }
 
     /// Also supersedes the dots that an earlier attempt superseded.
@@ -410,36 +352,6 @@ impl Draft {
     /// The local versions that the write supersedes.
     pub fn superseded(&self) -> &[Dot] {
         &self.superseded
-    }
-
-    /// Enforces the size and sibling limits. They apply only to client writes, never to repair.
-    fn check(&self, view: View<'_>, is_patch: bool, omitted: Size) -> Result<(), DraftError> {
-        if view.entry.versions().len() == self.superseded.len() && !is_patch {
-            return Ok(());
-        }
-        let kept = || without_markers(view.entry.versions()).filter(|version| !self.context.contains(version.dot));
-        let size = Size::of(kept());
-        let leaves = omitted.leaves + size.leaves + self.leaves.len();
-        let bytes = omitted.bytes
-            + size.bytes
-            + self.leaves.iter().map(|leaf| leaf.path.as_bytes().len() + leaf.value.len()).sum::<usize>();
-        if is_patch && (leaves > DOCUMENT_LEAVES_MAX || bytes > DOCUMENT_BYTES_MAX) {
-            return Err(DraftError::DocumentTooLarge { leaves, bytes });
-        }
-        if bytes > KEY_STATE_BYTES_MAX {
-            return Err(DraftError::SiblingsTooLarge(bytes));
-        }
-        // Counter amounts and counter TTLs do not count as siblings.
-        let is_sibling = |version: &&Version| !matches!(version.kind, Kind::Amount | Kind::Term);
-        let mut siblings = kept().filter(is_sibling).map(|version| &version.path).peekable();
-        for leaf in &self.leaves {
-            while siblings.next_if(|path| **path < leaf.path).is_some() {}
-            let count = std::iter::from_fn(|| siblings.next_if(|path| **path == leaf.path)).count();
-            if count >= SIBLINGS_MAX {
-                return Err(DraftError::TooManySiblings(leaf.path.to_string()));
-            }
-        }
-        Ok(())
     }
 
     /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. `expiry_ms` is in milliseconds since

@@ -4,6 +4,7 @@
 
 mod cardinality;
 mod compat;
+mod counter_read;
 mod etag;
 mod exchange;
 mod extent;
@@ -23,6 +24,7 @@ mod why;
 pub(crate) use crate::vclock::PROTOCOL_ATTRIBUTES;
 #[doc(hidden)]
 pub use compat::*;
+pub(crate) use counter_read::CounterRead;
 pub use etag::{ETag, ParseETagError};
 #[doc(hidden)]
 pub use exchange::{

@@ -2,8 +2,8 @@
 
 use super::{Backend, invalid, unexpected, unexpected_reply};
 use crate::message::{
-    Body, Condition, ETag, Expire, Expiry, Failure, KeyOperation, Mutation, PatchBody, Put, Quorum, Receipt, Remove, Reply,
-    Request, TTL_ABSOLUTE, TTL_INHERITED, Transaction, TransactionOutcome, Update,
+    Body, Condition, CounterRead, ETag, Expire, Expiry, Failure, KeyOperation, Mutation, PatchBody, Put, Quorum, Receipt, Remove,
+    Reply, Request, TTL_ABSOLUTE, TTL_INHERITED, Transaction, TransactionOutcome, Update,
 };
 use bytes::Bytes;
 
@@ -197,6 +197,15 @@ impl Write {
         let mut request = self.into_request();
         if let Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) = &mut request {
             *ttl_ms |= TTL_INHERITED;
+        }
+        request
+    }
+
+    /// Like [`Write::into_request`], for an increment without a TTL that may be based on a read.
+    pub(super) fn into_increment_request(self, read: Option<CounterRead>) -> Request {
+        let mut request = self.into_request();
+        if let (Request::Update(update), Some(read)) = (&mut request, read) {
+            update.ttl_ms = read.encode();
         }
         request
     }

@@ -40,9 +40,9 @@ pub enum Kind {
     Amount = 4,
     /// A set element, encoded in the last path segment.
     Element = 5,
-    /// A counter TTL, with no bytes: increments at this path written before `Version::expiry_ms` expire at that time. It is a
-    /// separate version because reissuing other actors' increments under new dots would double-count them after a concurrent
-    /// counter compaction. The markers of inherited expiries have this kind too.
+    /// A counter TTL, with no bytes: increments at this path written before `Version::expiry_ms`, or no later than the TTL itself,
+    /// expire at that time. It is a separate version because reissuing other actors' increments under new dots would double-count
+    /// them after a concurrent counter compaction. The markers of inherited expiries have this kind too.
     Term = 6,
     /// Bytes with a content type: the type's length (1 byte, 1 to 127), the type in ASCII, then the data. See [`super::Typed`].
     Typed = 7,
@@ -111,6 +111,17 @@ impl Entry {
     /// Like [`Entry::expiry_of`], for a loop over the versions: that searches a counter's amounts for its TTLs each time.
     pub(crate) fn expiries(&self) -> Expiries {
         Expiries::new(&self.versions)
+    }
+
+    /// The versions that have expired at `wall_ms`. A counter's TTLs are left out: they also hide amounts that this entry lacks.
+    pub(crate) fn expired_dots(&self, wall_ms: u64) -> DotSet {
+        let expiries = self.expiries();
+        let marked: DotSet = self.marked_dots().collect();
+        let is_counter_ttl =
+            |version: &Version| version.kind == Kind::Term && !version.is_extension() && !marked.contains(version.dot);
+
+        let expired = self.versions.iter().filter(|version| !is_counter_ttl(version) && expiries.has_expired(version, wall_ms));
+        expired.map(|version| version.dot).collect()
     }
 
     /// True if a version of this dot is live here.
@@ -268,7 +279,7 @@ pub fn effective_expiry(versions: &[Version], version: &Version) -> u64 {
 pub fn increment_expiry(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
     let from = versions.partition_point(|other| other.path < *path);
     let at_path = without_markers(&versions[from..]).take_while(|other| other.path == *path);
-    let ttls = at_path.filter(|other| other.kind == Kind::Term && other.expiry_ms > time.wall_ms());
+    let ttls = at_path.filter(|other| other.kind == Kind::Term && time < other.ttl_bound());
     ttls.map(|ttl| ttl.expiry_ms).min().unwrap_or(0)
 }
 

@@ -19,6 +19,14 @@ impl Timestamp {
     pub fn wall_ms(self) -> u64 {
         self.0 >> 16
     }
+
+    pub(crate) fn successor(self) -> Timestamp {
+        Timestamp(self.0.saturating_add(1))
+    }
+
+    pub(crate) fn predecessor(self) -> Timestamp {
+        Timestamp(self.0.saturating_sub(1))
+    }
 }
 
 /// A store's hybrid logical clock. It is monotonic, and follows remote timestamps only a bounded distance ahead of the wall clock.
@@ -36,7 +44,7 @@ impl HybridClock {
 
     /// The timestamp that `issue` would return, without advancing the clock.
     pub fn next(&self, wall_ms: u64) -> Timestamp {
-        Timestamp::from_wall_ms(wall_ms).max(Timestamp(self.last.0.saturating_add(1)))
+        Timestamp::from_wall_ms(wall_ms).max(self.last.successor())
     }
 
     /// Advances to a remote timestamp. Ignores it and returns false if it is more than `ahead_ms_max` ahead of `wall_ms`, so that

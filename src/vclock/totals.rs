@@ -2,8 +2,10 @@
 
 use super::inherited::{end_ms, extend};
 use super::{Entry, Expiries, Kind, Path, Version, marked_values, without_markers};
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Add;
 
 /// The size of some versions, as the document limits count it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -21,6 +23,19 @@ impl Size {
             leaves: size.leaves + 1,
             bytes: size.bytes + version.path.as_bytes().len() + version.value.len(),
         })
+    }
+
+    /// True if it is within the limits of a set or document.
+    pub(crate) fn fits_document(self) -> bool {
+        self.leaves <= DOCUMENT_LEAVES_MAX && self.bytes <= DOCUMENT_BYTES_MAX
+    }
+}
+
+impl Add for Size {
+    type Output = Size;
+
+    fn add(self, other: Size) -> Size {
+        Size { leaves: self.leaves + other.leaves, bytes: self.bytes + other.bytes }
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedCo
                 let has_ttl = rewrite.leaves.last().is_some_and(|last| last.path == version.path && last.kind == Kind::Term);
                 if !never && !has_ttl {
                     rewrite.leaves.push(ttl_leaf(&version.path));
-                    rewrite.times.push(None);
+                    rewrite.times.push(Some(view.ttl_time(&version.path)));
                 }
             }
             Kind::Term => rewrite.superseded.push(version.dot),

@@ -166,13 +166,7 @@ impl<'a> Evaluator<'a> {
         let (merged, wall_ms) = (self.keys.get_mut(key).ok_or_else(too_large)?, self.env.wall_ms);
         let mut entry = merged.entry.clone();
         entry.versions().iter().for_each(|version| _ = self.env.clock.observe(version.time, wall_ms, CLOCK_AHEAD_MS_MAX));
-        // A counter's TTL stays, because it also hides amounts that this quorum lacks.
-        let expiries = entry.expiries();
-        let marked: DotSet = entry.marked_dots().collect();
-        let is_counter_ttl =
-            |version: &Version| version.kind == Kind::Term && !version.is_extension() && !marked.contains(version.dot);
-        let has_expired = |version: &&Version| !is_counter_ttl(version) && expiries.has_expired(version, wall_ms);
-        let mut expired: DotSet = entry.versions().iter().filter(has_expired).map(|version| version.dot).collect();
+        let mut expired = entry.expired_dots(wall_ms);
         mutant!(ExpiredKept, expired = DotSet::new());
         mutant!(ReadNotWrittenBack, merged.is_divergent = false);
         if merged.is_divergent || !expired.is_empty() {

@@ -1,7 +1,8 @@
 //! INCR and related commands.
 //!
 //! A missing key becomes a counter. Each increment is a separate version, so none is lost across peers or network partitions. The
-//! response is a majority read plus this increment, both under the key's lock.
+//! response is a majority read plus this increment, both under the key's lock. The increment takes effect at the instant of
+//! that read, so it ends with the count that it reports even if the TTL runs out before it is written.
 //!
 //! A number that was written as a string stays a string, and each increment is a transaction.
 
@@ -13,8 +14,8 @@ use super::response::{CommandResult, Response, wrong_type};
 use super::strings::parse_integer;
 use super::update::Update;
 use crate::broken::mutant;
-use crate::message::{Condition, KeyOperation, Mutation, Value};
-use crate::ops::{Change, unexpected_reply};
+use crate::message::{Condition, CounterRead, Found, KeyOperation, Mutation, Value};
+use crate::ops::unexpected_reply;
 use crate::vclock::counter_add;
 use bytes::Bytes;
 
@@ -42,13 +43,13 @@ pub(super) async fn decrby(db: &Database<impl RedisBackend>, args: &[Bytes]) -> 
 /// The write of an [`Update::Add`]. Returns the number before it.
 pub(super) async fn add_to_key(db: &Database<impl RedisBackend>, key: &Bytes, amount: i64) -> Result<i128, Response> {
     // Neither the value nor the other path may enlarge the future, of which thousands are in flight.
-    let before = match db.get(key).await?.map(|found| found.value) {
-        Some(Some(value)) if is_hash(&value) => return Err(wrong_type()),
-        Some(Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_))) => None,
-        current => Some(sum(current)?),
+    let counter = match db.get(key).await? {
+        Some(Found { value: Some(value), .. }) if is_hash(&value) => return Err(wrong_type()),
+        Some(Found { value: Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_)), .. }) => None,
+        found => Some(Counter::of_key(db, found)?),
     };
-    match before {
-        Some(before) => add_to_counter(db, key, before, amount).await,
+    match counter {
+        Some(counter) => counter.add(db, key, "", amount).await,
         None => Box::pin(add_to_string(db, key, amount)).await,
     }
 }
@@ -66,23 +67,53 @@ async fn add_to_string(db: &Database<impl RedisBackend>, key: &Bytes, amount: i6
     let outcome = db.apply(operation.then(Mutation::Add(amount)).returning_value()).await?;
     match outcome.failed {
         None => Ok(i128::from(outcome.number.ok_or_else(unexpected_reply)?) - i128::from(amount)),
-        Some(_) => add_to_counter(db, key, sum(outcome.previous.map(|found| found.value))?, amount).await,
+        Some(_) => Counter::of_key(db, outcome.previous)?.add(db, key, "", amount).await,
     }
 }
 
-async fn add_to_counter(db: &Database<impl RedisBackend>, key: &Bytes, before: i128, amount: i64) -> Result<i128, Response> {
-    counter_add(before, amount).ok_or_else(overflow)?;
-    db.write_briefly(key, Change::Increment { path: String::new(), amount }).await?;
-    Ok(before)
+/// A counter as a command has read it.
+pub(super) struct Counter {
+    sum: i128,
+    read: Option<CounterRead>,
 }
 
-/// The sum of a counter, or 0 if the key is missing.
-fn sum(current: Option<Option<Value>>) -> Result<i128, Response> {
-    match current {
-        None => Ok(0),
-        Some(Some(Value::Counter(sum))) => std::str::from_utf8(&sum).ok().and_then(|sum| sum.parse().ok()).ok_or_else(overflow),
-        Some(_) => Err(wrong_type()),
+impl Counter {
+    /// A missing counter is 0.
+    pub(super) fn of(found: Option<Found>) -> Result<Counter, Response> {
+        let Some(found) = found else { return Ok(Counter { sum: 0, read: None }) };
+        let Some(Value::Counter(digits)) = &found.value else { return Err(wrong_type()) };
+
+        let sum = std::str::from_utf8(digits).ok().and_then(|sum| sum.parse().ok()).ok_or_else(overflow)?;
+        let read = (found.expiry_ms != 0).then_some(CounterRead::LiveUntil(found.expiry_ms));
+        Ok(Counter { sum, read })
     }
+
+    /// Like [`Counter::of`], for the read of a whole key.
+    fn of_key(db: &Database<impl RedisBackend>, found: Option<Found>) -> Result<Counter, Response> {
+        // A read under the lock is that of a majority. A smaller one may have missed an extension of the TTL.
+        if found.is_none() && db.is_exclusive() {
+            return Ok(Counter { sum: 0, read: Some(CounterRead::Missing) });
+        }
+        Counter::of(found)
+    }
+
+    /// Writes an increment, and returns the number before it.
+    pub(super) async fn add(
+        self,
+        db: &Database<impl RedisBackend>,
+        key: &Bytes,
+        path: &str,
+        amount: i64,
+    ) -> Result<i128, Response> {
+        counter_add(self.sum, amount).ok_or_else(overflow)?;
+        db.increment(key, path, amount, self.read).await?;
+        Ok(self.sum)
+    }
+}
+
+/// The reply with a counter's new value. One that is on its way back into range does not fit a RESP integer yet.
+pub(super) fn reply(sum: i128) -> Response {
+    i64::try_from(sum).map_or_else(|_| Response::Bulk(sum.to_string().into()), Response::Integer)
 }
 
 pub(super) fn overflow() -> Response {

@@ -11,8 +11,8 @@ use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::message::lock::{LockMode, LockRequest};
 use crate::message::values::{BriefReply, value_read};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Quorum, Reply, Request, Transaction, TransactionOutcome,
-    TransactionReply,
+    Condition, CounterRead, Expiry, Failure, FailureKind, Found, KeyOperation, Quorum, Reply, Request, Transaction,
+    TransactionOutcome, TransactionReply,
 };
 use crate::ops::{Backend, Change, Consistency, Lookup, Part, Read, Runtime, Write, WriteOptions, Written, unexpected_reply};
 use crate::vclock::{PageRequest, Path, element_name};
@@ -266,21 +266,31 @@ impl<B: RedisBackend> Database<B> {
         }
     }
 
-    /// Like [`Database::write`], without an expiry or a receipt.
-    #[inline]
-    pub(super) fn write_briefly(&self, key: &Bytes, change: Change) -> impl Future<Output = Result<(), Failure>> {
-        let started = match &self.mode {
-            Mode::Locked(unsent) => {
-                let write =
-                    Write { key: key.clone(), change, options: WriteOptions { w: self.quorums.w, ..WriteOptions::default() } };
-                Ok(self.backend.write_locked(unsent.take(), write.into_request()))
-            }
-            _ => Err(Box::pin(self.write(key, change, Expiry::Never))),
+    /// Adds to the counter at a path, in the state in which the command has `read` it.
+    pub(super) async fn increment(
+        &self,
+        key: &Bytes,
+        path: &str,
+        amount: i64,
+        mut read: Option<CounterRead>,
+    ) -> Result<(), Failure> {
+        mutant!(IncrementIgnoresRead, read = None);
+        let write = || Write {
+            key: key.clone(),
+            change: Change::Increment { path: path.into(), amount },
+            options: WriteOptions { w: self.quorums.w, ..WriteOptions::default() },
         };
-        async move {
-            match started {
-                Ok(reply) => written(reply.await),
-                Err(write) => write.await.map(drop),
+
+        loop {
+            let reply = match &self.mode {
+                Mode::Staged(stage) => return stage.write(write()).map(drop),
+                Mode::Locked(unsent) => self.backend.write_locked(unsent.take(), write().into_increment_request(read)).await,
+                _ => BriefReply::take(&mut Box::pin(self.call(write().into_increment_request(read))).await),
+            };
+            match written(reply) {
+                // The coordinator may predate increments that carry their read. Nothing was written.
+                Err(failure) if failure.kind == FailureKind::BadRequest && read.is_some() => read = None,
+                result => return result,
             }
         }
     }

@@ -3,6 +3,7 @@
 //! Names and values that are not UTF-8 are escaped like set members. A member that is not a string reads as its JSON text.
 
 use super::backend::RedisBackend;
+use super::counters::{self, Counter};
 use super::database::Database;
 use super::expiry::kept_expiry;
 use super::lock::Swaps;
@@ -13,7 +14,7 @@ use super::strings::{bounded, parse_integer};
 use super::update::Update;
 use crate::limits::PATH_BYTES_MAX;
 use crate::message::{Condition, Expiry, Found, KeyOperation, Mutation, Value, ValueType};
-use crate::ops::{Change, unexpected_reply};
+use crate::ops::{Change, Part, unexpected_reply};
 use crate::vclock::{PageRequest, Path, element_member, element_name};
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -133,7 +134,7 @@ pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
         let db = swaps.next().await?;
         match shape.transact(db, key, vec![add.clone()]).await? {
             Attempt::Applied(sum) => return Ok(Response::Integer(sum.ok_or_else(unexpected_reply)?)),
-            Attempt::Unmet(_) if db.is_exclusive() => return add_to_counter_field(db, key, &args[2], amount).await,
+            Attempt::Unmet(_) if db.is_exclusive() => return add_to_counter_field(db, key, &path, amount).await,
             Attempt::Unmet(_) => swaps.stop_sharing(),
             Attempt::OtherShape(Shape::Leaf) => return Err(wrong_type()),
             Attempt::OtherShape(actual) => shape = actual,
@@ -141,11 +142,10 @@ pub(super) async fn hincrby(db: &Database<impl RedisBackend>, args: &[Bytes]) ->
     }
 }
 
-async fn add_to_counter_field(db: &Database<impl RedisBackend>, key: &Bytes, name: &Bytes, amount: i64) -> CommandResult {
-    let hash = Hash::part(db, key, std::slice::from_ref(name)).await?;
-    let before = hash.fields.get(name).map_or(Ok(0), |digits| parse_integer(digits))?;
-    db.write(key, Change::Increment { path: field_path(name)?, amount }, Expiry::Never).await?;
-    Ok(Response::Integer(before.checked_add(amount).ok_or_else(unexpected_reply)?))
+async fn add_to_counter_field(db: &Database<impl RedisBackend>, key: &Bytes, path: &str, amount: i64) -> CommandResult {
+    let counter = Counter::of(db.read(key, Part::Path(path.into())).await?)?;
+    let sum = counter.add(db, key, path, amount).await? + i128::from(amount);
+    Ok(counters::reply(sum))
 }
 
 /// `HDEL key field …`: returns the number of fields removed.

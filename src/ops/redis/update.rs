@@ -285,8 +285,7 @@ impl Update {
             (_, Effect::Stored) => Response::OK,
             (Update::Add(amount), Effect::Before(sum)) => {
                 *sum += i128::from(*amount);
-                // A counter on its way back into range does not fit a RESP integer yet.
-                i64::try_from(*sum).map_or_else(|_| Response::Bulk(sum.to_string().into()), Response::Integer)
+                counters::reply(*sum)
             }
             (Update::SetFields(fields), Effect::Changed(rest)) => {
                 Response::count(fields.keys().filter(|name| rest.remove(*name)).count())

@@ -165,6 +165,7 @@ impl Requests {
             concern,
             expiry_ms,
             inherits_expiry: matches!(write.expiry, WriteExpiry::Inherited(_)),
+            counter_read: write.expiry.counter_read(),
             id,
             caught_up: None,
             expiry_rewrite: None,
@@ -305,7 +306,7 @@ fn check_memory(
 #[inline]
 fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
     let expiry_ms = match expiry {
-        WriteExpiry::Unset => return Ok(0),
+        WriteExpiry::Unset | WriteExpiry::AsRead(_) => return Ok(0),
         WriteExpiry::After(ttl_ms) if ttl_ms > TTL_MS_MAX => return Err(rejection(PrepareError::TtlTooLong)),
         WriteExpiry::After(ttl_ms) => cx.now.wall_ms.saturating_add(ttl_ms),
         WriteExpiry::At(time_ms) | WriteExpiry::Inherited(time_ms) => time_ms,

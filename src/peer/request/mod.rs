@@ -9,6 +9,7 @@ mod cardinality;
 mod cut_off;
 mod digest_read;
 mod drain;
+mod expired;
 mod expiry_rewrite;
 pub(super) mod forward;
 mod hedge;

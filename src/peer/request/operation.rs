@@ -12,7 +12,7 @@ use crate::broken::mutant;
 use crate::coordinator::{Intent, PreferenceList, Read, RecordedWrite, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_AFTER_MS;
 use crate::message::values::BriefReply;
-use crate::message::{Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Quorum, Reply};
+use crate::message::{CounterRead, Failure, FailureKind, Forwarded, Lsn, Message, OperationId, Quorum, Reply};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::outgoing::Part;
@@ -104,6 +104,8 @@ pub(in crate::peer) struct PendingWrite {
     pub expiry_ms: u64,
     /// True if that time was copied from the key, at a replica that may be stale.
     pub inherits_expiry: bool,
+    /// For an increment, the read that decided its reply.
+    pub counter_read: Option<CounterRead>,
     /// Present if the client may retry the write.
     pub id: Option<WriteId>,
     /// The subtree that has been read from other owners to bring the local replica up to date.

@@ -4,6 +4,7 @@
 
 use super::Requests;
 use super::admit::Rejection;
+use super::expired;
 use super::expiry_rewrite::rewrite_in_steps;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::read_mode::ReadMode;
@@ -13,14 +14,14 @@ use crate::broken::mutant;
 use crate::coordinator::{Draft, DraftError, Intent, Plan, Planner, PrepareError, ReadFilter, View, Write, WriteConcern};
 use crate::limits::{OBJECT_LINGER_MS, RETRY_AFTER_MS};
 use crate::message::{
-    Condition, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, Mutation, OperationId, Reply, Transaction,
-    is_internal_key,
+    Condition, CounterRead, Expiry, Failure, FailureKind, KeyOperation, Lsn, Manifest, Missing, Mutation, OperationId, Reply,
+    Transaction, is_internal_key,
 };
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
 use crate::peer::replica::{Blocked, Replica, Task};
 use crate::ring::PartitionId;
-use crate::storage::{LookupHint, Part, Store, StoreError};
+use crate::storage::{LookupHint, Store, StoreError};
 use crate::vclock::{Dot, DotSet, Entry, Kind, PageRequest, Path, SignedContext, Size};
 use bytes::Bytes;
 
@@ -61,8 +62,9 @@ impl From<Rejection> for NotPrepared {
 
 impl PendingWrite {
     #[inline(always)]
-    fn read_state(&self, store: &mut Store, is_holder: bool, lookup: LookupHint) -> Result<LocalState, StoreError> {
+    fn read_state(&self, cx: &Cx<'_>, store: &mut Store, lookup: LookupHint) -> Result<LocalState, StoreError> {
         let (partition, key) = (self.partition, &self.key);
+        let is_holder = cx.cluster.is_holder(partition);
         let is_plain = is_holder && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
         if is_plain
             && !self.inherits_expiry
@@ -75,8 +77,10 @@ impl PendingWrite {
             && store.is_collection(partition, key)
             && let Some(selection) = self.intent.selection()
         {
-            let Part { entry, omitted, .. } = store.read_part(partition, key, Some(&selection))?;
-            return Ok(LocalState::Entry(Box::new((entry, omitted))));
+            let part = store.read_part(partition, key, Some(&selection))?;
+            if !expired::needs_whole_collection(cx, store, self, &part) {
+                return Ok(LocalState::Entry(Box::new((part.entry, part.omitted))));
+            }
         }
         let (entry, _) = match is_holder {
             // A patch needs the document's paths, and a retry replicates the values.
@@ -108,7 +112,7 @@ impl Requests {
             return self.read_first(cx, replica, caller, pending, (Path::ROOT, cx.cluster.owners_of(partition).len() / 2 + 1));
         }
         let ready = replica.check_ready(partition, &pending.key);
-        match ready.and_then(|()| Ok(pending.read_state(replica.store_mut(), cx.cluster.is_holder(partition), lookup)?)) {
+        match ready.and_then(|()| Ok(pending.read_state(cx, replica.store_mut(), lookup)?)) {
             Ok(state) => self.continue_write(cx, replica, caller, pending, (state, lookup)),
             Err(blocked) => {
                 let (key, id) = (pending.key.clone(), self.suspend(cx, caller, pending));
@@ -149,7 +153,7 @@ impl Requests {
         let lookup = LookupHint::default();
         let state = match rewrite_in_steps(cx, replica, pending)? {
             Some(planner) => LocalState::Encoded(planner),
-            None => pending.read_state(replica.store_mut(), cx.cluster.is_holder(pending.partition), lookup)?,
+            None => pending.read_state(cx, replica.store_mut(), lookup)?,
         };
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
             self.continue_write(cx, replica, caller, *pending, (state, lookup));
@@ -231,6 +235,7 @@ impl Requests {
             return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, first_attempt)?, first_dot: None });
         }
         let mut draft = self.draft(cx, replica, pending, part, is_repeated)?;
+        draft.extend_context(&expired::deleted_by(cx, replica.store(), pending, entry));
         if pending.inherits_expiry {
             draft = draft.with_markers();
         }
@@ -266,6 +271,12 @@ impl Requests {
         let compaction_bound =
             if matches!(intent, Intent::Increment { .. }) { self.compaction_bound(cx.cluster, replica, key, entry) } else { None };
         let view = View { folds: compaction_bound, ..as_view(cx, replica, entry, *partition) };
+        let view = match pending.counter_read {
+            Some(CounterRead::LiveUntil(expiry_ms)) => view.before(expiry_ms),
+            // Only a stale replica still has amounts to compact.
+            Some(CounterRead::Missing) => View { folds: None, ..view },
+            None => view,
+        };
         let drafted = match is_repeated {
             // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
             true => intent.draft(view, pending.signed.as_deref()).map_err(PrepareError::from),

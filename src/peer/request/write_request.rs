@@ -1,7 +1,9 @@
 //! A uniform view of puts, deletes, updates and expiry changes.
 
 use crate::broken::mutant;
-use crate::message::{Body, Expire, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, TTL_INHERITED, Update};
+use crate::message::{
+    Body, CounterRead, Expire, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, TTL_INHERITED, Update,
+};
 use bytes::Bytes;
 use std::hash::Hasher;
 
@@ -30,6 +32,8 @@ pub(in crate::peer) enum WriteExpiry {
     At(u64),
     /// The same, unless the key turns out to live longer.
     Inherited(u64),
+    /// An increment takes that of the counter that its client has read.
+    AsRead(CounterRead),
     /// The key's current expiry is removed.
     Clear,
 }
@@ -42,7 +46,9 @@ impl WriteExpiry {
             Request::Expire(Expire { expiry_ms: 0, .. }) => WriteExpiry::Clear,
             Request::Expire(expire) => WriteExpiry::At(expire.expiry_ms),
             // A counter's TTL hides only earlier amounts, so an increment would outlive a time in the past.
-            Request::Update(Update { patch: PatchBody::Increment { .. }, ttl_ms: ttl_ms @ 1.., .. }) => WriteExpiry::After(*ttl_ms),
+            Request::Update(Update { patch: PatchBody::Increment { .. }, ttl_ms: ttl_ms @ 1.., .. }) => {
+                CounterRead::decode(*ttl_ms).map_or(WriteExpiry::After(*ttl_ms), WriteExpiry::AsRead)
+            }
             Request::Put(Put { ttl_ms, .. }) | Request::Update(Update { ttl_ms, .. }) => match *ttl_ms {
                 0 => WriteExpiry::Unset,
                 1..=TTL_ABSOLUTE => WriteExpiry::After(*ttl_ms),
@@ -51,6 +57,10 @@ impl WriteExpiry {
             },
             _ => WriteExpiry::Unset,
         }
+    }
+
+    pub fn counter_read(self) -> Option<CounterRead> {
+        if let WriteExpiry::AsRead(read) = self { Some(read) } else { None }
     }
 
     /// True if the written values will expire.

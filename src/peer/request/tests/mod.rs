@@ -6,6 +6,7 @@ mod collections;
 mod counters;
 mod digest_reads;
 mod distance;
+mod expired;
 mod fallback_reads;
 mod overload;
 mod reads;

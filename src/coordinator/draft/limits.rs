@@ -1,0 +1,77 @@
+//! The size and sibling limits of a key. They apply only to client writes, never to repair.
+//!
+//! Concurrent writes can merge into a key beyond them. So they refuse only what makes it larger, and it can still be shrunk.
+
+use super::{Draft, DraftError, Intent, View};
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX};
+use crate::vclock::{DocumentEdit, Leaf, Path, Size, Version, without_markers};
+
+impl Intent {
+    /// The most that the write adds to a key.
+    pub(crate) fn size_max(&self) -> Size {
+        let empty_leaf = |path: &Path| Size { leaves: 1, bytes: path.as_bytes().len() };
+        let size_of_edit = |edit: &DocumentEdit| match edit {
+            DocumentEdit::Set { leaves, .. } => size_of_leaves(leaves),
+            DocumentEdit::Add { path } | DocumentEdit::Object { path } => empty_leaf(path),
+            DocumentEdit::Remove { .. } | DocumentEdit::Discard { .. } => Size::default(),
+        };
+
+        match self {
+            Intent::Whole(leaves) => size_of_leaves(leaves),
+            Intent::Changes(edits) => edits.iter().fold(Size::default(), |size, edit| size + size_of_edit(edit)),
+            // An amount and a TTL.
+            Intent::Increment { path, amount, .. } => Size { leaves: 2, bytes: 2 * path.as_bytes().len() + size_of_val(amount) },
+            Intent::Expire { .. } => Size::default(),
+        }
+    }
+}
+
+impl Draft {
+    /// Enforces the limits. `omitted` is the size of the versions outside the view, which count as live.
+    pub(super) fn check(&self, view: View<'_>, is_patch: bool, omitted: Size) -> Result<(), DraftError> {
+        if view.entry.versions().len() == self.superseded.len() && !is_patch {
+            return Ok(());
+        }
+
+        let expiries = view.entry.expiries();
+        let stored = || without_markers(view.entry.versions());
+        let live = || stored().filter(|version| !expiries.has_expired(version, view.wall_ms));
+        let is_kept = |version: &&Version| !self.context.contains(version.dot);
+        let added = size_of_leaves(&self.leaves);
+        let stored_after = omitted + Size::of(stored().filter(is_kept)) + added;
+
+        if is_patch && !stored_after.fits_document() {
+            let before = omitted + Size::of(live());
+            let Size { leaves, bytes } = omitted + Size::of(live().filter(is_kept)) + added;
+            if leaves > DOCUMENT_LEAVES_MAX.max(before.leaves) || bytes > DOCUMENT_BYTES_MAX.max(before.bytes) {
+                return Err(DraftError::DocumentTooLarge { leaves, bytes });
+            }
+        }
+
+        // The entry must fit in a frame, with its expired versions.
+        if stored_after.bytes > KEY_STATE_BYTES_MAX && stored_after.bytes > omitted.bytes + Size::of(stored()).bytes {
+            return Err(DraftError::SiblingsTooLarge(stored_after.bytes));
+        }
+
+        // Counter amounts and counter TTLs do not count as siblings.
+        self.check_siblings(live().filter(|version| is_kept(version) && !version.kind.is_counter()))
+    }
+
+    /// `kept` must be sorted by path.
+    fn check_siblings<'a>(&self, kept: impl Iterator<Item = &'a Version>) -> Result<(), DraftError> {
+        let mut paths = kept.map(|version| &version.path).peekable();
+        for leaf in &self.leaves {
+            while paths.next_if(|path| **path < leaf.path).is_some() {}
+
+            let count = std::iter::from_fn(|| paths.next_if(|path| **path == leaf.path)).count();
+            if count >= SIBLINGS_MAX {
+                return Err(DraftError::TooManySiblings(leaf.path.to_string()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn size_of_leaves(leaves: &[Leaf]) -> Size {
+    Size { leaves: leaves.len(), bytes: leaves.iter().map(|leaf| leaf.path.as_bytes().len() + leaf.value.len()).sum() }
+}
