@@ -8,6 +8,7 @@ mod anti_entropy_traffic;
 mod authentication;
 mod backup;
 mod client;
+mod clocks;
 #[allow(deprecated, reason = "it is written against the first release")]
 mod compat;
 mod console;

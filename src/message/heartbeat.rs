@@ -20,7 +20,7 @@ pub struct Heartbeat {
 /// A member's faults that others cannot observe. The default has none.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Faults {
-    /// True if a write to its log is overdue, or the last one was, or its disk is full.
+    /// True if a write to its log is overdue, or the last one was, or its disk is full, or its clock is wrong.
     pub is_stalled: bool,
     /// The members that are down, silent or late for it.
     pub unreachable: Vec<MemberId>,

@@ -1,6 +1,7 @@
 //! Responses from a peer to a client.
 
 use super::why::Explained;
+use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
 use crate::vclock::{Dots, Generation};
 use bytes::Bytes;
@@ -191,6 +192,16 @@ pub struct GossipStatus {
     pub clock_trouble: Option<String>,
     /// Every other member.
     pub others: Vec<MemberView>,
+}
+
+impl GossipStatus {
+    /// True if the peer's clock is over a minute from a majority of the known clocks, among which is its own. Of two peers that
+    /// disagree both have `clock_trouble`, but neither is known to be wrong.
+    pub(crate) fn has_wrong_clock(&self) -> bool {
+        let offsets = self.others.iter().filter_map(|view| view.wall_offset_ms);
+        let distant = offsets.clone().filter(|offset_ms| offset_ms.unsigned_abs() > CLOCK_AHEAD_MS_MAX).count();
+        self.clock_trouble.is_some() && 2 * distant > offsets.count() + 1
+    }
 }
 
 /// One member as seen by a peer's failure detector.

@@ -4,11 +4,14 @@ use super::cluster::{Cluster, Link};
 use super::repair::clock_gaps::is_fenced;
 use super::repair::completeness::incomplete;
 use super::{Effect, HandshakeVerdict, NodeIdentity, Now, Peer};
+use crate::broken::mutant;
 use crate::gossip::{ClockReading, Event, GossipOutput, Swim};
+use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::Gossip;
 use crate::message::heartbeat::Heartbeat;
 use crate::ring::{MemberId, MemberInfo};
 use crate::vclock::Generation;
+use crate::vclock::HybridClock;
 
 impl Peer {
     /// This peer's handshake identity.
@@ -159,6 +162,19 @@ impl Peer {
             swim.set_incomplete(now, incomplete);
             swim.on_wake(now, out);
         });
+    }
+
+    /// Notices that the wall clock has become wrong, or has been corrected.
+    pub(super) fn check_clock(&mut self, now: Now) {
+        self.env.cluster.check_clock(now);
+
+        // No other peer follows timestamps this far ahead. Until the wall clock caught up with them, this peer's writes would win
+        // against later ones, and its locks would order nothing.
+        let mut is_stranded = self.env.clock.next(now.wall_ms).wall_ms() > now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX);
+        mutant!(HybridClockStaysAhead, is_stranded = false);
+        if is_stranded && self.env.cluster.is_clock_trusted(now) {
+            self.env.clock = HybridClock::default();
+        }
     }
 
     /// A proposer waits until its clock has been compared with another, which would take up to a probe period after its start.

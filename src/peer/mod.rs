@@ -380,6 +380,7 @@ impl Peer {
         }
         self.take_step(now, outbox);
         self.wake_gossip(now, outbox);
+        self.check_clock(now);
         self.wake_heartbeats(now, outbox);
         let cx = &mut self.env.cx(now, outbox);
         while let Some(id) = self.requests.pop_due_check(now) {

@@ -20,7 +20,7 @@ pub(super) async fn alive(request: Request) -> HandlerResult {
     Ok(text_response("ok\n"))
 }
 
-/// Readiness: succeeds if this peer can reach `r` owners of every partition, by default a majority.
+/// Readiness: succeeds if this peer can reach `r` owners of every partition, by default a majority, and its clock is right.
 pub(super) async fn ready(Extension(state): Extension<AppState>, request: Request) -> HandlerResult {
     let r = Query::parse(request.uri().query(), &["r"])?.quorum("r")?;
     if state.is_stopping().await {
@@ -33,6 +33,9 @@ pub(super) async fn ready(Extension(state): Extension<AppState>, request: Reques
     let status = fetch_status(&state).await?;
     if status.member.cluster.is_none() {
         return Err(Problem::new(Kind::NotFormed, "the peer is waiting for a cluster to be formed or joined").retry_after(1));
+    }
+    if status.gossip.has_wrong_clock() {
+        return Err(Problem::new(Kind::NotReady, status.gossip.clock_trouble.unwrap_or_default()).retry_after(1));
     }
     match unavailable_partitions(&status, &fetch_ring(&state).await?, r) {
         0 => Ok(text_response("ready\n")),

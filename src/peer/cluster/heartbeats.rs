@@ -167,7 +167,8 @@ impl Cluster {
         silent.is_empty() && late.is_empty() && faults.is_empty() && self.are_all_live()
     }
 
-    /// True if a request to a member's replica may wait: it is unresponsive, or its disk is stalled or full.
+    /// True if a request to a member's replica may wait: it is unresponsive, or its disk is stalled or full. A member with a wrong
+    /// clock reports the same.
     #[inline]
     pub fn is_stuck(&self, member: MemberId) -> bool {
         !self.is_responsive(member) || self.heartbeats.faults.get(&member).is_some_and(|fault| fault.is_stalled)
@@ -227,6 +228,8 @@ impl Cluster {
         }
         // On a full disk, the log may stop at any record.
         let is_stalled = is_disk_full || now_ms < state.slow_until_ms || state.writing_since_ms.is_some_and(is_overdue);
+        // Others avoid a stalled member as a coordinator, which is also what a wrong clock calls for.
+        let is_stalled = is_stalled || self.has_wrong_clock;
         // Two members that are dead to each other must not each wait for the other's report to change.
         let members = self.members.iter().map(|known| known.member).filter(|member| !self.heartbeats.is_prompt(*member));
         let unreachable = members.filter(|member| !self.is_live(*member) || self.heartbeats.is_silent_or_late(*member)).collect();

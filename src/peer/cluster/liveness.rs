@@ -1,6 +1,7 @@
 //! Runs SWIM gossip over the peer's links, and derives from both which members are reachable.
 
 use super::Cluster;
+use crate::broken::mutant;
 use crate::gossip::{ClockReading, Event, GossipConfig, GossipOutput, MemberState, Swim, View};
 use crate::limits::ENDED_ACTORS_MAX;
 use crate::message::{GossipStatus, Lsn, MemberRecord, MemberView, Message, Rank, RetiredActor, ViewState};
@@ -133,6 +134,17 @@ impl Cluster {
     pub fn is_clock_trusted(&self, now: Now) -> bool {
         let is_alone = self.members().len() <= 1;
         self.clock_skew_warning(now).is_none() && (is_alone || self.gossip.swim.is_clock_in_sync(clock_reading(now)))
+    }
+
+    /// Records whether most members' clocks contradict this one. This peer would then take live keys for expired, or the reverse.
+    pub fn check_clock(&mut self, now: Now) {
+        mutant!(WrongClockCoordinates, return);
+        self.has_wrong_clock = self.clock_skew_warning(now).is_some() && self.gossip_status(now).has_wrong_clock();
+    }
+
+    /// The result of the last [`Cluster::check_clock`].
+    pub fn has_wrong_clock(&self) -> bool {
+        self.has_wrong_clock
     }
 
     /// Gives gossip the member list, and the persisted records of the members that are new to it.

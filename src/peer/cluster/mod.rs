@@ -44,6 +44,8 @@ pub(super) struct Cluster {
     is_confirmed: bool,
     /// True from the last phase of this peer's departure on.
     is_departing: bool,
+    /// See [`Cluster::check_clock`].
+    has_wrong_clock: bool,
     /// The protocol version of each member's latest link.
     protocols: BTreeMap<MemberId, u16>,
     /// The links that are up.
@@ -67,6 +69,7 @@ impl Cluster {
             roles: Vec::new(),
             is_confirmed: true,
             is_departing: false,
+            has_wrong_clock: false,
             protocols: BTreeMap::new(),
             links: BTreeMap::new(),
             generations: BTreeMap::new(),
@@ -103,6 +106,11 @@ impl Cluster {
     #[inline]
     pub fn is_confirmed(&self) -> bool {
         self.is_confirmed
+    }
+
+    /// False if this peer should leave the reads of its own keys to other owners.
+    pub fn is_fit_to_coordinate(&self) -> bool {
+        self.is_confirmed && !self.has_wrong_clock
     }
 
     pub fn set_confirmed(&mut self, is_confirmed: bool) {

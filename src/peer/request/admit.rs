@@ -108,6 +108,7 @@ impl Requests {
     ) -> Result<(), Rejection> {
         let write = &WriteRequest::from_request(request).expect("the request is a write");
         let partition = self.admit_key(cx.cluster, replica, write.key, lookup)?;
+        check_expiry_clock(cx, request)?;
         // A change of expiry reads a majority, whatever its W.
         let needed = if matches!(request, Request::Expire(_)) { Quorum::Default } else { write.w };
         let purpose = Purpose::of(cx.cluster, partition, needed, true);
@@ -185,7 +186,7 @@ impl Requests {
         lookup: LookupHint,
     ) -> Result<(), Rejection> {
         let partition = self.admit_key(cx.cluster, replica, &get.key, lookup)?;
-        if !(cx.cluster.is_owner(partition) && cx.cluster.is_confirmed())
+        if !(cx.cluster.is_owner(partition) && cx.cluster.is_fit_to_coordinate())
             && let Some(target) =
                 self.forward_to(cx, replica, to, partition, Purpose::of(cx.cluster, partition, get.r, false), None)?
         {
@@ -206,6 +207,9 @@ impl Requests {
         let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
         if !cx.cluster.is_confirmed() {
             return Err(unconfirmed(cx.cluster));
+        }
+        if cx.cluster.has_wrong_clock() {
+            check_clock(cx, "tell which keys have expired")?;
         }
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
@@ -314,11 +318,24 @@ fn resolve_expiry(cx: &Cx<'_>, expiry: WriteExpiry) -> Result<u64, Rejection> {
     };
     // A skewed coordinator could expire values early on every replica, and cannot tell which values have already expired and must
     // not get a new expiry.
-    if let Some(skew) = cx.cluster.clock_skew_warning(cx.now) {
-        let message = format!("{} cannot set an expiry: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
-        return Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS));
-    }
+    check_clock(cx, "set an expiry")?;
     if expiry_ms > cx.now.wall_ms.saturating_add(TTL_MS_MAX) { Err(rejection(PrepareError::TtlTooLong)) } else { Ok(expiry_ms) }
+}
+
+/// Rejects a change of expiry before it is forwarded, if a frontend may have computed its time from a skewed clock. One that is an
+/// hour behind would delete the key.
+pub(super) fn check_expiry_clock(cx: &Cx<'_>, request: &Request) -> Result<(), Rejection> {
+    match request {
+        // A retry may have been applied already, so it cannot be refused here. Frontends send none.
+        Request::Expire(expire) if expire.expiry_ms != 0 && expire.retry.is_none() => check_clock(cx, "set an expiry"),
+        _ => Ok(()),
+    }
+}
+
+fn check_clock(cx: &Cx<'_>, action: &str) -> Result<(), Rejection> {
+    let Some(skew) = cx.cluster.clock_skew_warning(cx.now) else { return Ok(()) };
+    let message = format!("{} cannot {action}: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
+    Err(Rejection(FailureKind::Unavailable, message, RETRY_AFTER_MS))
 }
 
 /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.

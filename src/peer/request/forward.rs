@@ -1,4 +1,4 @@
-//! Request forwarding, used when this peer does not own the key or its disk is full.
+//! Request forwarding, used when this peer does not own the key, its disk is full or its clock is wrong.
 //!
 //! A request goes to the nearest owner that is reachable, and neither impaired nor slow. A read that takes longer than usual is hedged
 //! to another owner (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do not share
@@ -193,6 +193,12 @@ impl Requests {
         // The forwarding peer may be on the other side of the switch from one layout to the next.
         if cx.cluster.is_owner(partition) || (was_forwarded && cx.cluster.is_writer(partition)) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
+            if cx.cluster.has_wrong_clock() && !was_forwarded && !was_tried {
+                let is_better = |owner| owner != cx.cluster.me() && !cx.cluster.is_impaired(owner, partition);
+                if let Some(other) = self.best_owner(cx, partition, purpose, is_better) {
+                    return Ok(Some(other));
+                }
+            }
             return match write.is_none_or(|write| replica.has_disk_space(!write.is_delete)) {
                 true => Ok(None),
                 false => self.other_coordinator(cx, partition, was_forwarded || was_tried),

@@ -1,7 +1,7 @@
 //! Requests that run under the lock of their key (see `peer::lock`).
 
 use super::Requests;
-use super::admit::{Rejection, deadline, read_params};
+use super::admit::{Rejection, check_expiry_clock, deadline, read_params};
 use super::digest_read::reply_from_local;
 use super::operation::{Machine, ReadParams, ReplyTo, send_reply};
 use crate::broken::mutant;
@@ -53,8 +53,9 @@ impl Requests {
         let admitted = match (locked.coordinator, &mut *request) {
             (Some(coordinator), _) => self
                 .admit_key(cx.cluster, replica, key_of(request).unwrap_or_default(), locked.lookup)
-                .map(|_| self.forward_locked(cx, replica, to, coordinator, request.clone(), locked.digest)),
-            (None, Request::Get(get)) if cx.cluster.is_owner(locked.partition) && cx.cluster.is_confirmed() => {
+                .and_then(|_| check_expiry_clock(cx, request))
+                .map(|()| self.forward_locked(cx, replica, to, coordinator, request.clone(), locked.digest)),
+            (None, Request::Get(get)) if cx.cluster.is_owner(locked.partition) && cx.cluster.is_fit_to_coordinate() => {
                 self.read_locked(cx, replica, to, get, locked)
             }
             // No Redis command uses the context of a receipt.

@@ -136,7 +136,10 @@ impl Requests {
         let owners = cx.cluster.owners_of(partition);
         let needed = owners.len() / 2 + 1 - usize::from(cx.cluster.is_owner(partition));
         let avoided_until_ms = self.value_reads.avoided_until_ms.get(usize::from(partition.0));
-        if needed == 0 || !cx.cluster.is_confirmed() || avoided_until_ms.is_some_and(|until_ms| cx.now.monotonic_ms < *until_ms) {
+        if needed == 0
+            || !cx.cluster.is_fit_to_coordinate()
+            || avoided_until_ms.is_some_and(|until_ms| cx.now.monotonic_ms < *until_ms)
+        {
             return None;
         }
         let targets = &self.value_reads.unsent.targets;

@@ -122,7 +122,7 @@ pub(in crate::server) fn render(
     scrape.registry.register_with_unit("step", help, Unit::Seconds, queues.steps.durations.clone());
     scrape.gauge(
         "members_stuck",
-        "Live members, including this one, that are silent or have a stalled or full disk",
+        "Live members, including this one, that are silent, or have a stalled or full disk or a wrong clock",
         peer.stuck_members(),
     );
     transactions(&mut scrape, peer.transaction_stats());
