@@ -83,7 +83,10 @@ async fn set(
     let base_ms = if from_now { i64::try_from(db.wall_ms()).unwrap_or(i64::MAX) } else { 0 };
     let at =
         parse_integer(&args[2])?.checked_mul(factor).and_then(|time| time.checked_add(base_ms)).ok_or_else(|| invalid(command))?;
-    if options != ExpireOptions::default() || db.is_linearizable(&args[1]) {
+    // The proposer's clock ends the TTLs of blocks and scripts, so it must start them too.
+    let mut starts_at_commit = db.is_staged() && from_now;
+    mutant!(BlockTtlByLocalClock, starts_at_commit = false);
+    if options != ExpireOptions::default() || db.is_linearizable(&args[1]) || starts_at_commit {
         let expiry = match from_now {
             _ if at <= base_ms => Expiry::At(1),
             true => Expiry::After(at.abs_diff(base_ms)),
