@@ -135,6 +135,10 @@ impl RedisBackend for MockBackend {
         self.call_all(writes.into_iter().map(ValueWrite::into_request)).await
     }
 
+    fn hybrid_ms(&self) -> u64 {
+        self.runtime().wall_ms()
+    }
+
     fn next_lock_id(&self) -> LockId {
         LockId(0)
     }

@@ -334,6 +334,12 @@ impl Peer {
         self.locks.unordered_commands()
     }
 
+    /// The hybrid clock as of the latest event, in Unix milliseconds. It may change in any release.
+    #[doc(hidden)]
+    pub fn hybrid_ms(&self) -> u64 {
+        self.env.clock.next(self.env.now.wall_ms).wall_ms()
+    }
+
     /// The number of locks that this peer serves, holds or waits for, for the simulator's checkers.
     #[doc(hidden)]
     pub fn locks_in_use(&self) -> usize {

@@ -162,6 +162,11 @@ impl LocalClient {
         self.port.window_factor()
     }
 
+    /// See `Peer::hybrid_ms`. It is at least as recent as the last response.
+    pub(crate) fn peer_hybrid_ms(&self) -> u64 {
+        self.port.hybrid_ms()
+    }
+
     pub(crate) fn connections(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }

@@ -83,6 +83,8 @@ struct Shared {
     time: Cell<u64>,
     /// The clocks of the machine at that time.
     now: Cell<Now>,
+    /// The hybrid clock of its peer.
+    hybrid_ms: Cell<u64>,
 }
 
 /// A value that a later event provides.
@@ -146,6 +148,15 @@ impl Task {
 
     pub(super) fn rng(&self) -> RefMut<'_, SimRng> {
         self.shared.rng.borrow_mut()
+    }
+
+    /// In microseconds.
+    pub(super) fn true_time(&self) -> u64 {
+        self.shared.time.get()
+    }
+
+    pub(super) fn hybrid_ms(&self) -> u64 {
+        self.shared.hybrid_ms.get()
     }
 
     pub(super) fn now(&self) -> Now {
@@ -221,7 +232,7 @@ impl World {
         let (id, settings) = (tasks.spawned, self.plan.objects.map(|plan| plan.settings).unwrap_or_default());
         let rng = RefCell::new(SimRng::new(self.plan.seed, STREAM + id as u64));
         let now = Cell::new(self.nodes[node].now(self.time));
-        let shared = Rc::new(Shared { effects: RefCell::default(), rng, time: Cell::new(0), now });
+        let shared = Rc::new(Shared { effects: RefCell::default(), rng, time: Cell::new(0), now, hybrid_ms: Cell::new(0) });
         let task = Task { id, node, settings, listener, shared };
         let future = Box::pin(body(task.clone()));
         let waker = Waker::from(Arc::new(TaskWaker { task: id, woken: tasks.woken.0.clone() }));
@@ -265,12 +276,16 @@ impl World {
     fn advance_task(&mut self, id: usize) {
         let Some(Running { task, incarnation, future, waker, .. }) = self.tasks.running.get_mut(&id) else { return };
         let node = &self.nodes[task.node];
-        if node.incarnation == *incarnation && node.peer.is_some() && !node.is_halted {
+        if node.incarnation == *incarnation
+            && let Some(peer) = &node.peer
+            && !node.is_halted
+        {
             if node.paused_until > self.time {
                 return self.wake_task((node.paused_until - self.time).min(PAUSE_POLL), id);
             }
             task.shared.time.set(self.time);
             task.shared.now.set(node.now(self.time));
+            task.shared.hybrid_ms.set(peer.hybrid_ms());
             let poll = future.as_mut().poll(&mut Context::from_waker(waker));
             task.shared.effects.take().into_iter().for_each(|effect| effect(self));
             if poll.is_pending() {

@@ -41,6 +41,11 @@ impl DryRun {
         Ok(run)
     }
 
+    /// The fixed time, in Unix milliseconds. All copied values are live at it.
+    pub fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
     /// The reply to a last-writer-wins read. `None` for a key that was not copied.
     pub fn read(&self, key: &Bytes, path: &Path) -> Option<Reply> {
         Some(render_reply((&self.keys.get(key)?.entry, [0; 3]), key, Target::Path(path, None), self.wall_ms, true))

@@ -30,6 +30,10 @@ impl RedisBackend for LocalClient {
         self.submit_writes(writes)
     }
 
+    fn hybrid_ms(&self) -> u64 {
+        self.peer_hybrid_ms()
+    }
+
     #[inline]
     fn next_lock_id(&self) -> LockId {
         self.new_lock_ids(1)

@@ -22,6 +22,9 @@ pub trait RedisBackend: Backend + Clone + 'static {
     /// Like [`RedisBackend::read_all`], for writes of distinct keys. Each runs under the lock of its key. They start at once.
     fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>>;
 
+    /// The peer's hybrid clock at the last response or later, in Unix milliseconds. Locks carry it from each holder to the next.
+    fn hybrid_ms(&self) -> u64;
+
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;
 

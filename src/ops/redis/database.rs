@@ -127,6 +127,16 @@ impl<B: RedisBackend> Database<B> {
         if let Mode::Staged(stage) = &self.mode { stage.wall_ms() } else { self.runtime().wall_ms() }
     }
 
+    /// The TIME of a script that starts now, in Unix milliseconds. Scripts store it and subtract it later at another peer, so it
+    /// must not go back from one holder of a lock to the next.
+    pub(super) fn script_time_ms(&self) -> u64 {
+        mutant!(ScriptTimeLocal, return self.wall_ms());
+        let hybrid_ms = self.backend.hybrid_ms();
+
+        // Without a lock there may have been no recent response.
+        if self.is_exclusive() { hybrid_ms } else { hybrid_ms.max(self.wall_ms()) }
+    }
+
     /// Reads a part of a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.
     pub(super) async fn read(&self, key: &Bytes, part: Part) -> Result<Option<Found>, Response> {
         let found = match &self.mode {

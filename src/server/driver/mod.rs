@@ -188,6 +188,10 @@ impl Driver {
             self.reported_ms = now_ms;
             self.report_partial_calls();
         }
+        // Before the completions, so that the next holder of a lock sees the time that came with its grant.
+        for port in self.frontends.completions.ports() {
+            port.set_hybrid_ms(self.peer.hybrid_ms());
+        }
         self.frontends.completions.flush();
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
         let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.partial_frames.bytes() + links;

@@ -19,7 +19,7 @@ use congestion::CongestionWindow;
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
@@ -49,6 +49,8 @@ pub(super) struct Port {
     state: Mutex<State>,
     /// See `Peer::window_factor`.
     window_factor: AtomicUsize,
+    /// See `Peer::hybrid_ms`.
+    hybrid_ms: AtomicU64,
 }
 
 #[derive(Default, Debug)]
@@ -121,7 +123,7 @@ impl Lane {
 impl Default for Port {
     fn default() -> Port {
         let state = State { lanes: vec![Lane::new(usize::MAX), Lane::for_chunks(), Lane::for_chunks()], ..State::default() };
-        Port { state: Mutex::new(state), window_factor: AtomicUsize::new(1) }
+        Port { state: Mutex::new(state), window_factor: AtomicUsize::new(1), hybrid_ms: AtomicU64::new(0) }
     }
 }
 
@@ -138,6 +140,10 @@ impl Port {
     #[inline]
     pub(super) fn window_factor(&self) -> usize {
         self.window_factor.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn hybrid_ms(&self) -> u64 {
+        self.hybrid_ms.load(Ordering::Relaxed)
     }
 
     /// Queues work, which metrics count under the name of its frontend.
@@ -228,6 +234,10 @@ impl Port {
         }
         wake_relay(state);
         completions.shrink_to(IDLE_SLOTS_MAX);
+    }
+
+    pub(super) fn set_hybrid_ms(&self, hybrid_ms: u64) {
+        self.hybrid_ms.store(hybrid_ms, Ordering::Relaxed);
     }
 
     pub(super) fn set_window_factor(&self, factor: usize) {

@@ -171,6 +171,10 @@ impl RedisBackend for Frontend {
         }
     }
 
+    fn hybrid_ms(&self) -> u64 {
+        self.task.hybrid_ms()
+    }
+
     fn next_lock_id(&self) -> LockId {
         self.new_lock_ids(1)
     }

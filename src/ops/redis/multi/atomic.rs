@@ -174,7 +174,8 @@ async fn stage<B: RedisBackend, T>(
     program: &impl AsyncFn(&Rc<Database<B>>, &Stage) -> T,
 ) -> Result<Staged<T>, NotRun> {
     let values = snapshot.iter().map(|(key, result)| (key.clone(), result.previous.clone())).collect();
-    let stage = Stage::new(values, db.wall_ms(), db.runtime().monotonic()).map_err(|failure| NotRun::TooLarge(failure.message))?;
+    let stage = Stage::new(values, db.wall_ms(), db.script_time_ms(), db.runtime().monotonic())
+        .map_err(|failure| NotRun::TooLarge(failure.message))?;
     let stage = Rc::new(stage);
     let output = program(&Rc::new(db.in_mode(Mode::Staged(stage.clone()))), &stage).await;
     match stage.refusal() {

@@ -40,6 +40,8 @@ pub(in crate::ops::redis) struct Stage {
     wall_ms: u64,
     /// The same by the monotonic clock.
     began: Duration,
+    /// The TIME of its scripts, in Unix milliseconds.
+    pub(in crate::ops::redis) script_time_ms: u64,
 }
 
 /// The number of writes at some point.
@@ -47,14 +49,32 @@ pub(in crate::ops::redis) struct Savepoint(usize);
 
 impl Stage {
     /// Fails if a document exceeds the limits.
-    pub(super) fn new(values: Vec<(Bytes, Option<Found>)>, wall_ms: u64, began: Duration) -> Result<Stage, Failure> {
+    pub(super) fn new(
+        values: Vec<(Bytes, Option<Found>)>,
+        wall_ms: u64,
+        script_time_ms: u64,
+        began: Duration,
+    ) -> Result<Stage, Failure> {
         let copy = RefCell::new(copy_of(&values, wall_ms)?);
         let (writes, refusal, read_bytes, turn_bytes, has_error, forbids_repeat, result_bytes) = Default::default();
-        Ok(Stage { values, copy, writes, refusal, read_bytes, turn_bytes, has_error, forbids_repeat, result_bytes, wall_ms, began })
+        Ok(Stage {
+            values,
+            copy,
+            writes,
+            refusal,
+            read_bytes,
+            turn_bytes,
+            has_error,
+            forbids_repeat,
+            result_bytes,
+            wall_ms,
+            began,
+            script_time_ms,
+        })
     }
 
     pub(in crate::ops::redis) fn wall_ms(&self) -> u64 {
-        self.wall_ms
+        self.copy.borrow().wall_ms()
     }
 
     pub(in crate::ops::redis) fn began(&self) -> Duration {

@@ -118,7 +118,7 @@ impl<B: RedisBackend> Invocation<'_, B> {
             Handler::Write(_) if self.is_read_only => return error("ERR Write commands are not allowed from read-only scripts."),
             Handler::Read(run) | Handler::Write(run) => run,
             Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
-            Handler::Local(Local::Time) => return Ok(Ok(Response::time(self.db.wall_ms()))),
+            Handler::Local(Local::Time) => return Ok(Ok(Response::time(self.stage.script_time_ms))),
             Handler::Local(Local::Ping | Local::Echo) => {
                 return Ok(Ok(args.get(1).cloned().map_or(Response::Simple("PONG"), Response::Bulk)));
             }
