@@ -12,6 +12,7 @@
 //! | [`plan`] | the cluster, fault rates and fault schedule that a seed determines |
 //! | [`history`] | the record of client operations |
 //! | [`workload`] | request generators |
+//! | [`idioms`] | everyday uses of Redis with TTLs, and their checks |
 //! | [`linearizability`] | the history of transactions and its checker |
 //! | [`oracle`] | invariant checkers |
 //! | [`trace`] | the event trace and its fingerprint |
@@ -40,6 +41,8 @@ pub mod plan;
 pub mod history;
 
 pub mod workload;
+
+pub mod idioms;
 
 pub mod linearizability;
 

@@ -10,7 +10,8 @@ use sim::chaos::cluster::ClusterConfig;
 use sim::chaos::nemesis::faults::{KINDS, Kind};
 use sim::chaos::nemesis::{self, Network, Options};
 use sim::chaos::program::Program;
-use sim::chaos::ring;
+use sim::chaos::{capabilities, ring};
+use sim::idioms::SKEWS_MS;
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -75,6 +76,20 @@ async fn redis_http_and_s3_applications_lose_nothing_across_restarts_and_cuts() 
     assert!(summary.rounds == 1 && summary.acked > 0 && summary.reads > 0, "the run is not vacuous");
     assert!(summary.skipped.is_empty(), "{:?}", summary.skipped);
     assert!(applications::FAULTS.iter().all(|fault| summary.faults.contains_key(fault.name())), "{:?}", summary.faults);
+}
+
+#[tokio::test]
+async fn everyday_idioms_work_with_skewed_clocks() {
+    let _guard = CLUSTER_LOCK.lock().await;
+    if let Err(reason) = capabilities::faketime().await {
+        return tools::skip(&reason);
+    }
+
+    let program = Program::build().expect("cargo builds henge");
+    for skew_ms in SKEWS_MS {
+        let report = applications::idioms::run(&program, skew_ms, 1).await.expect("the cluster starts");
+        assert!(report.replies > 0 && report.violations.is_empty(), "clocks {skew_ms} ms apart: {report:#?}");
+    }
 }
 
 /// Reports a fault that could not be injected. In CI a missing tool fails the test; missing privileges, which no installation

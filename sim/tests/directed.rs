@@ -1,7 +1,8 @@
 //! Runs the directed scenarios without mutants. `cargo sim mutants` checks that each one catches its mutant.
 
+use sim::idioms::SKEWS_MS;
 use sim::scenarios::directed::DIRECTED;
-use sim::scenarios::{bucket_reaches_one_owner, first_zone_is_lost, full_disk, large_string, large_string_races};
+use sim::scenarios::{bucket_reaches_one_owner, everyday_idioms, first_zone_is_lost, full_disk, large_string, large_string_races};
 
 #[test]
 fn directed_runs_pass_without_mutants() {
@@ -36,4 +37,13 @@ fn one_full_disk_fails_and_delays_no_request_at_other_peers() {
 #[test]
 fn majority_commands_succeed_a_second_after_one_of_three_zones_is_lost() {
     (0..3).for_each(|seed| assert_eq!(first_zone_is_lost(seed), []));
+}
+
+#[test]
+fn everyday_idioms_work_through_the_ends_of_their_ttls() {
+    for skew_ms in SKEWS_MS {
+        for seed in 0..5 {
+            assert_eq!(everyday_idioms(seed, skew_ms), [], "seed {seed}, with clocks {skew_ms} ms apart");
+        }
+    }
 }

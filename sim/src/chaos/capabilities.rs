@@ -122,7 +122,7 @@ async fn run_quietly(mut command: Command, arguments: &[&str]) -> Result<(), Str
 }
 
 /// Locates libfaketime and checks that it shifts a process's clock.
-async fn faketime() -> Result<PathBuf, String> {
+pub async fn faketime() -> Result<PathBuf, String> {
     let configured = std::env::var_os("HENGE_CHAOS_FAKETIME").map(PathBuf::from);
     let installed = || {
         let dirs = std::fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path());

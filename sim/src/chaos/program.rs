@@ -115,10 +115,10 @@ impl Program {
             Launch::Plain | Launch::InjectFaults(_) => {}
             Launch::Quarantine => drop(command.arg("--quarantine")),
             Launch::Replace { member, from } => drop(command.args(["--replace", member, "--from", from])),
-            Launch::Clock { library, offset_s } => {
+            Launch::Clock { library, offset_ms } => {
                 command
                     .env("LD_PRELOAD", library)
-                    .env("FAKETIME", format!("{offset_s:+}"))
+                    .env("FAKETIME", format!("{:+.3}", *offset_ms as f64 / 1e3))
                     .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
                 command.env("FAKETIME_DONT_RESET", "1");
             }
@@ -150,7 +150,7 @@ pub enum Launch {
     Clock {
         /// Path of libfaketime.
         library: PathBuf,
-        /// Offset in seconds; positive is ahead.
-        offset_s: i64,
+        /// Offset in milliseconds; positive is ahead.
+        offset_ms: i64,
     },
 }

@@ -11,6 +11,7 @@ use sim::chaos::partition;
 use sim::chaos::partition_plan::Cut;
 use sim::chaos::program::Program;
 use sim::chaos::{applications, ring, soak, transactions};
+use sim::idioms::SKEWS_MS;
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -22,8 +23,9 @@ pub struct ChaosArguments {
     /// Scenario: storm (a nemesis run: rounds of mixed faults under client load), halves (two of five peers are partitioned away,
     /// both sides keep serving, then the partition heals), ring (peers join and leave under faults and client load),
     /// transactions (faults, then ring changes, under transactions that must be linearizable) or applications (likewise, under
-    /// typical uses of RESP, HTTP and S3). The last two take the options of ring
-    #[arg(long, value_parser = ["storm", "halves", "ring", "transactions", "applications"], default_value = "storm")]
+    /// typical uses of RESP, HTTP and S3). Those two take the options of ring. idioms runs rate limiters, logins and a
+    /// cache through the ends of their TTLs, without faults and with skewed clocks
+    #[arg(long, value_parser = ["storm", "halves", "ring", "transactions", "applications", "idioms"], default_value = "storm")]
     scenario: String,
     /// storm, ring: duration
     #[arg(long, default_value_t = 1.0)]
@@ -114,6 +116,7 @@ pub fn chaos(arguments: ChaosArguments) -> ExitCode {
         }
         match arguments.scenario.as_str() {
             "halves" => run_partition(&arguments, &program),
+            "idioms" => run_idioms(&arguments, &program),
             "ring" | "transactions" | "applications" => run_ring_changes(&arguments, &program),
             _ => run_nemesis(&arguments, program),
         }
@@ -192,6 +195,23 @@ fn run_ring_changes(arguments: &ChaosArguments, program: &Program) -> Result<boo
     }
     let faults = or_default(&arguments.faults, &transactions::FAULTS);
     run_and_report(arguments, transactions::run(program, &options, faults, on_round)?)
+}
+
+/// Returns true if there were no violations or, with `--control`, if the bug was detected.
+fn run_idioms(arguments: &ChaosArguments, program: &Program) -> Result<bool, String> {
+    let seed = arguments.seed.unwrap_or_else(random_seed);
+    eprintln!("seed {seed}");
+
+    let mut is_violated = false;
+    for skew_ms in SKEWS_MS {
+        let report = runtime()?.block_on(applications::idioms::run(program, skew_ms, seed))?;
+        println!("clocks {skew_ms} ms apart: {} replies, {} violations", report.replies, report.violations.len());
+        for violation in &report.violations {
+            println!("  {violation}");
+        }
+        is_violated |= !report.violations.is_empty();
+    }
+    Ok(is_violated == arguments.control.is_some())
 }
 
 fn or_default<'a, T>(chosen: &'a [T], default: &'a [T]) -> &'a [T] {

@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 176] = [
+    const QUICK: [&str; 183] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -183,6 +183,13 @@ mod enabled {
         "part_lacks_extension",
         "extension_restarts",
         "expiry_multiplies_copies",
+        "increment_ignores_read",
+        "ttl_misses_amounts",
+        "expired_count_kept",
+        "wrong_clock_coordinates",
+        "hybrid_clock_stays_ahead",
+        "block_ttl_by_local_clock",
+        "script_time_local",
         "death_outweighs_heartbeats",
         "delta_unreplayed",
         "delta_keeps_removed",

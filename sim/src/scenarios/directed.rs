@@ -4,8 +4,8 @@
 //! the previous loss has been repaired, so no data loss is acceptable.
 
 use super::{
-    distant_locks, extensions, isolation, objects, ordering, prior_reads, redis, replica_repair, replication_factor, rewrites,
-    ring_changes, s3, sites, transactions,
+    clocks, distant_locks, extensions, isolation, objects, ordering, prior_reads, redis, replica_repair, replication_factor,
+    rewrites, ring_changes, s3, sites, transactions,
 };
 use crate::history::crdt::PLAIN;
 use crate::history::{KeyId, key_name};
@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 154] = [
+pub const DIRECTED: [Directed; 161] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -156,6 +156,13 @@ pub const DIRECTED: [Directed; 154] = [
     Directed { rule: Rule::PartLacksExtension, name: "a large set is extended", run: extensions::large_set_is_extended },
     Directed { rule: Rule::ExtensionRestarts, name: "a session slides beyond its first TTL", run: extensions::session_slides },
     Directed { rule: Rule::ExpiryMultipliesCopies, name: "all sites extend one TTL", run: extensions::all_sites_extend_one_expiry },
+    Directed { rule: Rule::IncrementIgnoresRead, name: "a window ends during an INCR", run: clocks::limiter::<0> },
+    Directed { rule: Rule::TtlMissesAmounts, name: "timestamps are a window ahead", run: clocks::limiter::<5_000> },
+    Directed { rule: Rule::ExpiredCountKept, name: "a slower clock sees the last window", run: clocks::limiter::<20> },
+    Directed { rule: Rule::WrongClockCoordinates, name: "an owner is an hour ahead", run: clocks::owner_is_an_hour_ahead },
+    Directed { rule: Rule::HybridClockStaysAhead, name: "a clock step is corrected", run: clocks::clock_step_is_corrected },
+    Directed { rule: Rule::BlockTtlByLocalClock, name: "a proposer is a TTL ahead", run: clocks::token_bucket::<5_000> },
+    Directed { rule: Rule::ScriptTimeLocal, name: "scripts at two clocks store TIME", run: clocks::token_bucket::<20> },
     Directed { rule: Rule::LateForwardRuns, name: "a proposer is frozen for long", run: s3::proposer_thaws_late },
     Directed { rule: Rule::ForwardAbandonedEarly, name: "a proposer is frozen briefly", run: s3::proposer_thaws_at_once },
     Directed { rule: Rule::DeleteTrustsSloppyRead, name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner },

@@ -1,5 +1,6 @@
 //! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
+mod clocks;
 pub mod directed;
 mod distant_locks;
 mod extensions;
@@ -16,6 +17,7 @@ mod s3;
 mod sites;
 mod transactions;
 
+pub use clocks::everyday_idioms;
 pub use isolation::full_disk;
 pub use ordering::large_string_races;
 pub use redis::large_string;

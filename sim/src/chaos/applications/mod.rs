@@ -12,6 +12,7 @@
 //! | `watch`, `etags`, `updates` | read-modify-write loops over RESP and HTTP, and their checker |
 //! | `collections`, `members`, `expiries` | large sets and hashes, and their two checkers |
 //! | `ids`, `locks` | unique ids and leases, each with its checker |
+//! | `idioms` | a scenario of its own: TTLs that end, with skewed clocks and no faults |
 //! | `s3` | S3 objects under overwrites and conditional writes, with their client and checkers |
 
 mod client;
@@ -19,6 +20,7 @@ mod collections;
 mod etags;
 mod expiries;
 mod http;
+pub mod idioms;
 mod ids;
 mod locks;
 mod members;

@@ -2,17 +2,9 @@
 
 use super::client::{Client, Parsed, Protocol};
 use super::outcome::Failure;
+pub(super) use crate::idioms::Reply;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
-
-/// A reply that is not an error.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Reply {
-    Null,
-    Integer(i64),
-    Text(String),
-    Array(Vec<Reply>),
-}
 
 impl Reply {
     fn of(frame: OwnedFrame) -> Result<Reply, Failure> {
@@ -28,20 +20,20 @@ impl Reply {
         })
     }
 
-    pub fn integer(self) -> Result<i64, Failure> {
+    pub(super) fn integer(self) -> Result<i64, Failure> {
         if let Reply::Integer(number) = self { Ok(number) } else { Err(Failure::unexpected(self)) }
     }
 
-    pub fn text(self) -> Result<String, Failure> {
+    pub(super) fn text(self) -> Result<String, Failure> {
         if let Reply::Text(text) = self { Ok(text) } else { Err(Failure::unexpected(self)) }
     }
 
-    pub fn array(self) -> Result<Vec<Reply>, Failure> {
+    pub(super) fn array(self) -> Result<Vec<Reply>, Failure> {
         if let Reply::Array(items) = self { Ok(items) } else { Err(Failure::unexpected(self)) }
     }
 
     /// The reply to a command with a condition: true if it held.
-    pub fn flag(self) -> Result<bool, Failure> {
+    pub(super) fn flag(self) -> Result<bool, Failure> {
         match self {
             Reply::Null | Reply::Integer(0) => Ok(false),
             Reply::Integer(1) => Ok(true),

@@ -369,7 +369,7 @@ impl Injector<'_> {
         let offset_s = self.rng.log_uniform(1, years) as i64 * if self.rng.chance(0.5) { 1 } else { -1 };
         self.cluster.kill(peer);
         self.count(Kind::Clock.name());
-        let started = self.cluster.start_with(self.program, peer, &Launch::Clock { library, offset_s }).await;
+        let started = self.cluster.start_with(self.program, peer, &Launch::Clock { library, offset_ms: offset_s * 1_000 }).await;
         started.map_err(|error| format!("{} failed to start with a clock offset of {offset_s} s: {error}", name(peer)))
     }
 

@@ -6,6 +6,7 @@ mod atomic;
 mod backend;
 mod connection;
 mod expiry;
+mod idioms;
 mod native;
 mod races;
 
@@ -105,11 +106,16 @@ impl World {
             if let Some(mut injection) = self.schedule.next_injection(Kind::Clock) {
                 let offset_ms = injection.rng.below(2 * skew_ms_max) as i64 - skew_ms_max as i64;
                 self.record(injection.name, |world| format!("{}'s wall clock is off by {offset_ms} ms", world.nodes[n].name));
-                self.clocks_jumped = true;
-                self.latest_wall();
-                self.nodes[n].clock.set_wall_offset(self.time, offset_ms);
+                self.set_clock_offset(n, offset_ms);
             }
         }
+    }
+
+    /// Sets a machine's wall clock ahead of the true time, until healing.
+    pub(crate) fn set_clock_offset(&mut self, n: usize, offset_ms: i64) {
+        self.clocks_jumped = true;
+        self.latest_wall();
+        self.nodes[n].clock.set_wall_offset(self.time, offset_ms);
     }
 
     fn schedule_redis_client(&mut self, client: usize) {

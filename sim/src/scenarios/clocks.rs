@@ -1,0 +1,95 @@
+//! Runs without faults in which the clocks of five peers differ, and TTLs end.
+
+use super::directed::{SECOND, start, wait};
+use super::ring_changes::{expect, finish};
+use super::transactions;
+use crate::idioms::Idiom;
+use crate::oracle::Violation;
+use crate::plan::Plan;
+use crate::plan::redis::RedisPlan;
+use crate::world::World;
+use crate::world::redis::{Connection, Frontend};
+use henge::unstable::redis::Response::{self, Bulk, Integer, Null};
+
+const PEERS: [usize; 5] = [0, 1, 2, 3, 4];
+const HOUR_MS: i64 = 3_600_000;
+const KEY: &str = "clocked";
+
+fn start_peers(seed: u64, print_trace: bool) -> World {
+    start(Plan { redis: Some(RedisPlan::default()), ..transactions::plan(seed, PEERS.len()) }, print_trace)
+}
+
+/// Two peers, which the seed picks, are ahead of the others.
+fn run_skewed(seed: u64, print_trace: bool, idioms: &[Idiom], skew_ms: u64) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    for peer in [seed, seed + 2] {
+        world.set_clock_offset(peer as usize % PEERS.len(), skew_ms as i64);
+    }
+
+    world.run_idioms(idioms, &PEERS, skew_ms);
+    finish(world)
+}
+
+/// Runs every idiom with clocks that are this far apart.
+pub fn everyday_idioms(seed: u64, skew_ms: u64) -> Vec<Violation> {
+    run_skewed(seed, false, &Idiom::ALL, skew_ms)
+}
+
+pub(super) fn limiter<const SKEW_MS: u64>(seed: u64, print_trace: bool) -> Vec<Violation> {
+    run_skewed(seed, print_trace, &[Idiom::Limiter], SKEW_MS)
+}
+
+pub(super) fn token_bucket<const SKEW_MS: u64>(seed: u64, print_trace: bool) -> Vec<Violation> {
+    run_skewed(seed, print_trace, &[Idiom::TokenBucket], SKEW_MS)
+}
+
+/// Sends a command, in which `#` stands for the key.
+fn send(world: &mut World, peer: usize, command: &str) -> Option<Response> {
+    let command = command.replace('#', KEY);
+    world.run_task(peer, async |task| Connection::new(&Frontend::new(task)).send(command).await)
+}
+
+fn expect_reply(world: &mut World, peer: usize, command: &str, expected: Response) {
+    let reply = send(world, peer, command);
+    expect(world, "s", reply.as_ref() == Some(&expected), &format!("{command} got {reply:?} instead of {expected:?}"));
+}
+
+fn first_owner(world: &World) -> usize {
+    world.owners_of(world.partition_of(KEY.as_bytes()))[0]
+}
+
+/// The key's first owner takes it for expired.
+pub(super) fn owner_is_an_hour_ahead(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    let owner = first_owner(&world);
+    send(&mut world, owner, "HSET # user ada");
+    send(&mut world, owner, "EXPIRE # 600");
+
+    world.set_clock_offset(owner, HOUR_MS);
+    wait(&mut world, 5 * SECOND);
+    for peer in PEERS {
+        expect_reply(&mut world, peer, "HGET # user", Bulk("ada".into()));
+        expect_reply(&mut world, peer, "HSET # user ada", Integer(0));
+    }
+    finish(world)
+}
+
+/// An owner increments the key before it notices that its clock has jumped. The clock is then corrected.
+pub(super) fn clock_step_is_corrected(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    let owner = first_owner(&world);
+    world.set_clock_offset(owner, HOUR_MS);
+    expect_reply(&mut world, owner, "INCR #", Integer(1));
+
+    world.set_clock_offset(owner, 0);
+    wait(&mut world, 5 * SECOND);
+    expect_reply(&mut world, owner, "EXPIRE # 2", Integer(1));
+    expect_reply(&mut world, owner, "INCR #", Integer(2));
+    wait(&mut world, 3 * SECOND);
+    expect_reply(&mut world, owner, "GET #", Null);
+    expect_reply(&mut world, owner, "INCR #", Integer(1));
+    expect_reply(&mut world, owner, "GET #", Bulk("1".into()));
+
+    world.run_idioms(&[Idiom::Limiter, Idiom::TokenBucket], &PEERS, 0);
+    finish(world)
+}
