@@ -107,6 +107,10 @@ pub struct PeerOptions {
     /// Address of the S3 listener; its clients need credentials from `henge token create --s3`
     #[arg(long, env = "HENGE_S3", value_name = "HOST:PORT", help_heading = "Frontends")]
     pub s3: Option<String>,
+    /// Host names of the S3 listener besides its own and localhost; clients may then address a bucket as BUCKET.NAME
+    #[arg(long, env = "HENGE_S3_DOMAIN", value_name = "NAME,...", value_delimiter = ',', help_heading = "Frontends")]
+    #[serde(deserialize_with = "deserialize_list")]
+    pub s3_domain: Option<Vec<String>>,
     /// Time after which an unfinished multipart upload is discarded; use the same on all peers [default: 7d]
     #[arg(long, env = "HENGE_S3_UPLOAD_LIFETIME", value_name = "DURATION", value_parser = parse_lifetime, help_heading = "Frontends")]
     #[serde(serialize_with = "serialize_lease", deserialize_with = "deserialize_lifetime")]

@@ -242,7 +242,10 @@ fn gateways(options: &PeerOptions, token: Option<Token>) -> Result<Vec<Gateway>,
     let quorums = resp::Quorums { r: options.resp_r.unwrap_or_default(), w: options.resp_w.unwrap_or_default() };
     let policy = resp::Policy { allowed, linearizable, quorums };
     let resp = options.resp.clone().map(|listen| resp::gateway_with_policy(listen, insecure, resp::Options { token }, policy));
-    let s3 = options.s3.clone().map(|listen| s3::gateway(listen, insecure));
+
+    let domain = |name: &str| name.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --s3-domain: {error}")));
+    let domains = items(&options.s3_domain).map(domain).collect::<Result<Vec<s3::Domain>, Exit>>()?;
+    let s3 = options.s3.clone().map(|listen| s3::gateway(listen, insecure, domains));
     Ok(http.into_iter().chain(resp).chain(s3).collect())
 }
 

@@ -19,6 +19,7 @@ use crate::client::{Client, ClientError, Connector};
 use crate::gateway::http::AllowedHost;
 use crate::gateway::json::quorum_text;
 use crate::gateway::resp;
+use crate::gateway::s3::Domain;
 use crate::limits;
 use crate::message::{Quorum, Status, SyncMode};
 use crate::server::{TlsFiles, available_cores, data_dir, default_frontend_threads};
@@ -79,6 +80,9 @@ pub struct Args {
     /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
     http_allowed_hosts: Vec<AllowedHost>,
+    /// Host names of the S3 listener besides localhost; clients may then address a bucket as BUCKET.NAME
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
+    s3_domain: Vec<Domain>,
     /// Optional Redis commands to allow: batch-multi (MULTI across hash tags), flush (FLUSHDB and FLUSHALL), scripts (Lua)
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', help_heading = "Network")]
     resp_allow: Vec<resp::Feature>,
@@ -126,7 +130,7 @@ pub async fn run(mut args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     create_data_dir(&args.dir)?;
     zones::record(&args)?;
     if let Some(files) = args.security() {
-        connector.tls = files.issue(specs.iter().map(|spec| spec.name.as_str()))?;
+        connector.tls = files.issue(specs.iter().map(|spec| spec.name.as_str()), &args.s3_domain)?;
     }
     let mut peers = Vec::new();
     for mut spec in specs {
@@ -223,6 +227,7 @@ impl PeerSpec {
             arguments.push("--no-hedge".to_string());
         }
         arguments.extend(args.http_allowed_hosts.iter().map(|host| format!("--http-allowed-hosts={host}")));
+        arguments.extend(args.s3_domain.iter().map(|domain| format!("--s3-domain={domain}")));
         arguments.extend(args.resp_allow.iter().map(|feature| format!("--resp-allow={feature}")));
         arguments.extend(args.resp_linearizable.iter().map(|prefix| format!("--resp-linearizable={prefix}")));
         arguments.extend(args.resp_r.map(|r| format!("--resp-r={}", quorum_text(r))));

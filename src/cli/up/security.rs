@@ -6,6 +6,7 @@ use crate::cli::tls::authority::{Authority, PEER_DAYS, Subject};
 use crate::cli::token::NewToken;
 use crate::cli::{Exit, output, token};
 use crate::client::{Admin, ClientTls, Connector};
+use crate::gateway::s3::Domain;
 use crate::server::TlsFiles;
 use std::path::{Path, PathBuf};
 
@@ -30,9 +31,18 @@ impl SecurityFiles {
     }
 
     /// Makes the CA if there is none, and renews the peers' certificates. Returns the settings with which `up` acts as a peer.
-    pub(super) fn issue<'a>(&self, names: impl Iterator<Item = &'a str>) -> Result<Option<ClientTls>, Exit> {
+    pub(super) fn issue<'a>(&self, names: impl Iterator<Item = &'a str>, domains: &[Domain]) -> Result<Option<ClientTls>, Exit> {
+        let mut subjects: Vec<Subject> = names.map(Subject::local).collect();
+        for Subject { hosts, .. } in &mut subjects {
+            for domain in Domain::local().iter().chain(domains) {
+                hosts.extend([domain.to_string(), format!("*.{domain}")]);
+            }
+            hosts.sort();
+            hosts.dedup();
+        }
+
         let (authority, _) = Authority::open_or_create(&self.tls)?;
-        let issued = authority.issue(&names.map(Subject::local).collect::<Vec<_>>(), PEER_DAYS)?;
+        let issued = authority.issue(&subjects, PEER_DAYS)?;
         issued.first().map(|files| client_tls(&files.ca, Some((&files.certificate, &files.key)))).transpose()
     }
 

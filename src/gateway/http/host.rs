@@ -59,6 +59,11 @@ pub(super) fn request_host(version: Version, uri: &Uri, headers: &HeaderMap) -> 
     }
 }
 
+/// Like [`request_host`], from the header alone. `None` if that is missing or invalid.
+pub(crate) fn header_host(headers: &HeaderMap) -> Option<String> {
+    request_host(Version::HTTP_11, &Uri::default(), headers).ok()
+}
+
 /// Accepts the listed names, the peer's own, and those that a third party's DNS cannot point at this machine.
 pub(super) fn check_host(host: &str, allowed: &[AllowedHost], own: &[String]) -> Result<(), Problem> {
     let is_local = host.is_empty() || host == "localhost" || host.ends_with(".localhost") || host.parse::<IpAddr>().is_ok();

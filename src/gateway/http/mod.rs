@@ -15,7 +15,7 @@ mod diagnostics;
 mod doc;
 pub(super) mod download;
 mod health;
-mod host;
+pub(super) mod host;
 mod key_path;
 mod keys;
 mod kv;

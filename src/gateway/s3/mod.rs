@@ -12,6 +12,7 @@ mod cors;
 mod data;
 mod delete;
 mod headers;
+mod host;
 mod list;
 mod multipart;
 mod object;
@@ -33,13 +34,15 @@ pub(crate) mod parsers {
     pub use super::xml::{Element, Xml};
 }
 
+pub(crate) use host::Domain;
+
 use super::accept::serve_listener;
 use super::http::REFUSALS;
 use super::http::connection::{Timeouts, serve_connection};
 use crate::limits::HTTP_BODIES_BYTES_MAX;
 use crate::limits::s3::XML_BYTES_MAX;
 use crate::server::{Gateway, LocalClient, limit_unsent};
-use crate::transport::Socket;
+use crate::transport::{Socket, host_of};
 use routes::App;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,14 +50,22 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 /// Creates an S3 frontend for the address `listen`. It serves only public buckets without credentials, whatever the other listeners do.
-pub(crate) fn gateway(listen: String, insecure: bool) -> Gateway {
+///
+/// Buckets are virtual hosts under `domains`, `localhost` and the peer's own names.
+pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) -> Gateway {
+    domains.extend(Domain::local());
+    domains.extend(host_of(&listen).parse::<Domain>());
+
     let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         client.access().declare_listener(client.name(), &address, true);
+        domains.extend(client.access().own_hosts.iter().filter_map(|host| host.parse::<Domain>().ok()));
+
         // A parsed document takes several times the memory of its text.
         let document_budget = Arc::new(Semaphore::new((HTTP_BODIES_BYTES_MAX.min(client.bytes_max()) / 4).max(XML_BYTES_MAX)));
         let start_thread = move |client| {
-            let app = Rc::new(App { client, buckets: Rc::default(), document_budget: document_budget.clone() });
+            let app =
+                Rc::new(App { client, buckets: Rc::default(), domains: domains.clone(), document_budget: document_budget.clone() });
             move |socket, _| serve_socket(app.clone(), socket)
         };
         Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _

@@ -20,6 +20,8 @@ const SUBRESOURCES: &[&str] = &[
     "requestPayment", "restore", "retention", "select", "session", "tagging", "torrent", "uploadId", "uploads", "versioning",
     "versions", "website",
 ];
+/// Those that tell a listing of objects from one of buckets.
+const OBJECT_LISTING_PARAMETERS: &[&str] = &["delimiter", "encoding-type", "list-type", "marker", "max-keys"];
 /// Headers that cannot change a result.
 const INFORMATIVE_HEADERS: &[&str] =
     &["x-amz-api-version", "x-amz-optional-object-attributes", "x-amz-request-payer", "x-amz-te", "x-amz-user-agent"];
@@ -44,12 +46,15 @@ pub(super) struct Request {
     pub bucket: String,
     /// Empty for the bucket itself.
     pub name: Bytes,
+    /// The bucket is in the host name, so the whole path is the object's name.
+    pub is_virtual: bool,
     /// Decoded, in their order.
     pub parameters: Vec<(String, String)>,
     pub headers: HeaderMap,
 }
 
 impl Request {
+    /// Takes the bucket from the path.
     pub fn parse(Parts { method, uri, headers, .. }: Parts) -> Result<Request, Error> {
         let (bucket, name) = parse_path(uri.path());
         let decode = |text: &str| match percent_decode_str(&text.replace('+', " ")).decode_utf8() {
@@ -59,10 +64,29 @@ impl Request {
         let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let parameters = pairs.map(|(name, value)| Ok((decode(name)?, decode(value)?))).collect::<Result<_, Error>>()?;
-        if bucket.is_empty() && uri.path() != "/" {
-            return Err(Code::InvalidURI.because("a path must start with the name of a bucket"));
+        if !uri.path().starts_with('/') {
+            return Err(Code::InvalidURI.because("a path must start with a slash"));
         }
-        Ok(Request { method, uri, bucket, name, parameters, headers })
+        Ok(Request { method, uri, bucket, name, is_virtual: false, parameters, headers })
+    }
+
+    /// Reads the whole path as a name in this bucket instead.
+    pub fn set_virtual_bucket(&mut self, bucket: String) {
+        self.bucket = bucket;
+        self.name = percent_decode_str(&self.uri.path()[1..]).collect();
+        self.is_virtual = true;
+    }
+
+    /// True if the path has too few segments to hold both a bucket and what the operation needs, as in `PUT /`.
+    pub fn needs_virtual_bucket(&self) -> bool {
+        if !self.bucket.is_empty() {
+            // Some SDKs name the operation. `DELETE /logs?x-id=DeleteObject` must never delete the bucket `logs`.
+            let is_for_object = self.parameter("x-id").is_some_and(|operation| operation.ends_with("Object"));
+            return is_for_object && self.name.is_empty();
+        }
+
+        let is_for_bucket = |name: &str| SUBRESOURCES.contains(&name) || OBJECT_LISTING_PARAMETERS.contains(&name);
+        self.method != Method::GET || self.uri.path() != "/" || self.parameters.iter().any(|(name, _)| is_for_bucket(name))
     }
 
     /// Takes the parameter that selects the operation, with its value. Both are empty if there is none.

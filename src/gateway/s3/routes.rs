@@ -2,6 +2,7 @@
 
 use super::body::RequestBody;
 use super::data::Data;
+use super::host::{Domain, subdomain};
 use super::request::{Request, unsupported};
 use super::response::{self, Answer, set_header};
 use super::signature::{SignatureChain, authenticate};
@@ -14,6 +15,7 @@ use crate::server::LocalClient;
 use crate::system::wall_ms;
 use axum::http::Method;
 use axum::http::header::{EXPECT, ORIGIN};
+use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -29,6 +31,7 @@ pub(super) struct App {
     /// It has all rights.
     pub client: LocalClient,
     pub buckets: Rc<Buckets>,
+    pub domains: Vec<Domain>,
     /// In bytes, for the large documents of all threads.
     pub document_budget: Arc<Semaphore>,
 }
@@ -51,7 +54,7 @@ impl App {
     pub async fn handle(&self, request: axum::http::Request<Incoming>) -> Response {
         let (parts, mut incoming) = request.into_parts();
         let awaits_continue = parts.headers.contains_key(EXPECT);
-        let mut response = match Request::parse(parts) {
+        let mut response = match self.resolve(parts).await {
             Ok(request) if request.method == Method::OPTIONS => cors::preflight(self, request).await,
             Ok(request) => Ok(self.serve(request, &mut incoming).await),
             Err(error) => Err(error),
@@ -63,6 +66,38 @@ impl App {
         }
         set_header(&mut response, "x-amz-request-id", format!("{:016X}", rand::random::<u64>()));
         response
+    }
+
+    /// Parses a request's head, and finds its bucket in the host or in the path.
+    async fn resolve(&self, parts: Parts) -> Result<Request, Error> {
+        let mut request = Request::parse(parts)?;
+
+        // A subdomain may also be just a name by which path-style clients reach this peer.
+        if let Some(subdomain) = subdomain(&request.headers, &self.domains)
+            && (request.needs_virtual_bucket() || Box::pin(self.names_bucket(&subdomain)).await?)
+        {
+            request.set_virtual_bucket(subdomain);
+        }
+
+        if request.bucket.is_empty() && request.uri.path() != "/" {
+            return Err(Code::InvalidURI.because("a path must start with the name of a bucket"));
+        }
+        Ok(request)
+    }
+
+    /// True if a subdomain, or its first label, is a bucket. In the second case the client's endpoint lacks an `--s3-domain`, and
+    /// the request must fail instead of reaching the bucket in its path.
+    async fn names_bucket(&self, subdomain: &str) -> Result<bool, Error> {
+        let first_label = subdomain.split_once('.').map(|(label, _)| label);
+        for name in std::iter::once(subdomain).chain(first_label) {
+            match self.buckets.open(self.client.clone(), name).await {
+                Ok(_) => return Ok(true),
+                Err(error) if error.code == Code::NoSuchBucket => {}
+                // A guess could write to the wrong bucket.
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
     }
 
     async fn serve(&self, request: Request, incoming: &mut Incoming) -> Response {
@@ -117,7 +152,11 @@ impl Call<'_> {
         let unknown = || unsupported(format_args!("{method}{}{subresource}", if subresource.is_empty() { "" } else { " with ?" }));
         // The handlers are boxed, so that the future of a small request is not as large as that of the largest.
         if self.request.bucket.is_empty() {
-            return if operation == ("GET", "") { Box::pin(bucket::list(self)).await } else { Err(unknown()) };
+            if !subresource.is_empty() || self.request.needs_virtual_bucket() {
+                let advice = "use path-style addresses, or start the peers with --s3-domain if the bucket is in the host name";
+                return Err(Code::NotImplemented.because(format!("this request names no bucket; {advice}")));
+            }
+            return Box::pin(bucket::list(self)).await;
         }
         if self.request.name.is_empty() {
             return Box::pin(self.route_bucket(operation)).await.unwrap_or_else(|| Err(unknown()));

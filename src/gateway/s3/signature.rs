@@ -1,5 +1,6 @@
 //! Authenticates a request by AWS Signature Version 4, in its `Authorization` header or in a presigned URL.
 
+use super::host::{Domain, subdomain};
 use super::request::{IN_PATH, IN_QUERY, Request};
 use super::signature_v2;
 use crate::limits::s3::{CLOCK_SKEW_MS_MAX, PRESIGNED_SECONDS_MAX};
@@ -95,13 +96,19 @@ pub(super) fn authenticate<T>(
 }
 
 /// Parses and authenticates the head of a GET, for a peer that knows one secret. Returns whether that has signed it.
+/// Every subdomain of `localhost` counts as a bucket.
 ///
 /// # Errors
 /// Those of the response.
 pub fn check_request_head(target: &[u8], headers: &[(&[u8], &[u8])], secret: &str, now_ms: u64) -> Result<bool, Error> {
     let builder = headers.iter().fold(axum::http::Request::get(target), |builder, (name, value)| builder.header(*name, *value));
     let (parts, ()) = builder.body(()).map_err(|error| Code::BadRequest.because(error.to_string()))?.into_parts();
-    Ok(authenticate(&mut Request::parse(parts)?, now_ms, |_| vec![(secret.to_string(), ())])?.identity.is_some())
+
+    let mut request = Request::parse(parts)?;
+    if let Some(bucket) = subdomain(&request.headers, &Domain::local()) {
+        request.set_virtual_bucket(bucket);
+    }
+    Ok(authenticate(&mut request, now_ms, |_| vec![(secret.to_string(), ())])?.identity.is_some())
 }
 
 impl Claim {

@@ -35,6 +35,9 @@ pub(super) fn verify<T>(
     {
         head.extend([name.as_bytes(), b":", &value(name), b"\n"].concat());
     }
+    if request.is_virtual {
+        head.extend(format!("/{}", request.bucket).bytes());
+    }
     let query = signed_query(request);
     // Clients differ on whether a bucket's path ends with a slash.
     let slashes: &[&str] = if request.name.is_empty() { &["", "/"] } else { &[""] };

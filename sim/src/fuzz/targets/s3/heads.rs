@@ -22,7 +22,7 @@ const HEADER: &str = "x-amz-meta-note";
 const DICTIONARY: &[&[u8]] = &[
     b"%", b"%2F", b"%ff", b"%0A", b"+", b"&", b"=", b";", b",", b"/../", b"&versionId=1", b"&X-Amz-Algorithm=", b"&AWSAccessKeyId=",
     b"&x-amz-meta-note=1", b"\nx-amz-meta-note:1", b"\nx-amz-date:", b"\ndate:Tue, 14 Nov 2023 22:13:20 GMT", b"99991231T235960Z",
-    b"18446744073709551615", b"\xc3\xa4",
+    b"18446744073709551615", b"\xc3\xa4", b"other.", b"s3.", b".localhost", b":7701",
 ];
 
 static SEEDS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
@@ -39,7 +39,10 @@ static SEEDS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
         let headers: String = head.headers.iter().map(|(name, value)| format!("\n{name}:{value}")).collect();
         (head.target() + &headers).into_bytes()
     };
-    [Head::new("GET", "/bucket/key"), detailed.header(HEADER, "a note")].into_iter().flat_map(sign).map(write).collect()
+
+    let by_path = [Head::new("GET", "/bucket/key"), detailed.header(HEADER, "a note")].into_iter().flat_map(sign);
+    let by_host = credentials.sign(Head::new("GET", "/name").header("host", "shop.localhost"), now);
+    by_path.chain([by_host]).map(write).collect()
 });
 
 pub(super) fn targets() -> Vec<Target> {
