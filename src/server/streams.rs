@@ -1,5 +1,6 @@
 //! Native uploads and downloads. Each has a connection to itself, and uses its socket directly for the sake of backpressure.
 
+use super::objects::DOWNLOAD_IDLE_TIMEOUT;
 use super::stream_input::StreamInput;
 use super::{LocalClient, Source, Stored, Worker, limit_unsent};
 use crate::limits::STREAM_IDLE_MS;
@@ -114,7 +115,7 @@ async fn download(client: &LocalClient, request: DownloadRequest, sender: Sender
         }
         tokio::select! {
             biased;
-            sent = sender.send(frame) => sent?,
+            sent = sender.send(frame, DOWNLOAD_IDLE_TIMEOUT) => sent?,
             () = stream.watch().failed() => return Err(ErrorKind::TimedOut.into()),
         }
     }
@@ -143,12 +144,15 @@ impl Sender<'_> {
         }
         let mut frame = BytesMut::new();
         wire::encode_stream_reply(self.id, &reply, &mut frame).map_err(io::Error::other)?;
-        self.send(frame).await
+
+        // Other replies may hold a value, which is outside the streams' budget.
+        let is_end = matches!(reply, StreamReply::End);
+        self.send(frame, if is_end { DOWNLOAD_IDLE_TIMEOUT } else { Duration::from_millis(STREAM_IDLE_MS) }).await
     }
 
-    async fn send(self, mut frame: BytesMut) -> io::Result<()> {
+    async fn send(self, mut frame: BytesMut, idle_timeout: Duration) -> io::Result<()> {
         while !frame.is_empty() {
-            timeout(Duration::from_millis(STREAM_IDLE_MS), self.socket.writable()).await??;
+            timeout(idle_timeout, self.socket.writable()).await??;
             match self.socket.try_write(&frame) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 written => frame.advance(written?),

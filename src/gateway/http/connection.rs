@@ -1,11 +1,12 @@
 //! An HTTP/1 connection: sequential requests, size limits, timeouts and graceful shutdown.
 
-use super::write_timeout::WriteTimeout;
-use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS, STREAM_IDLE_MS};
-use crate::server::{DownloadWatch, linger};
+use super::write_timeout::{Timer, WriteTimeout};
+use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
+use crate::server::{DownloadWatch, LocalClient, limit_unsent, linger};
+use crate::transport::Socket;
 use axum::extract::Request;
 use axum::response::Response;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -16,18 +17,25 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-/// Marks a response that streams an object. Its reader may pause for longer, since only the write buffer waits for it.
+/// Marks a response that streams an object.
 #[derive(Clone)]
 pub(crate) struct Streamed(pub(crate) DownloadWatch);
 
+/// What the latest response occupies until the client has read it.
+#[derive(Clone, Default)]
+struct Unsent {
+    bytes: usize,
+    download: Option<DownloadWatch>,
+}
+
 /// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Timeouts {
+struct Timeouts {
     /// Timeout for the next complete request head, including idle time before its first byte.
     head: Duration,
-    /// Timeout for a response write that makes no progress.
+    /// How long a response may go unread before it competes with other clients for its memory and its connection.
     drain: Duration,
 }
 
@@ -37,11 +45,41 @@ impl Default for Timeouts {
     }
 }
 
+/// Serves a connection of a listener that allows `connections_max`. The client may pause in a response while nobody else waits.
+pub(crate) async fn serve_client<F: Future<Output = Response>>(
+    socket: Socket,
+    client: &LocalClient,
+    connections_max: usize,
+    handler: impl Fn(Request<Incoming>) -> F,
+) {
+    let timeouts = Timeouts::default();
+    let evicted = async |Unsent { bytes, download }| {
+        // New connections are refused instead of queued, so room must be made before the limit.
+        let crowded = async {
+            while client.connections() <= connections_max - connections_max / 4 {
+                sleep(timeouts.drain).await;
+            }
+        };
+        let objects = client.objects();
+        tokio::select! {
+            () = objects.hold_response(bytes, download) => {}
+            () = crowded => {}
+            () = client.stopping() => {}
+        }
+    };
+
+    limit_unsent(socket.tcp());
+    let socket = tokio::io::join(socket.reader, socket.writer);
+    serve_connection(socket, handler, client.stopping(), evicted, timeouts).await;
+}
+
 /// Serves a connection until it closes, or until `stopping` completes and the in-flight request has finished.
-pub(crate) async fn serve_connection<S, F>(
+/// `evicted` runs while the client is not reading, and closes the connection if it completes.
+async fn serve_connection<S, F>(
     socket: S,
     handler: impl Fn(Request<Incoming>) -> F,
     stopping: impl Future<Output = ()>,
+    evicted: impl AsyncFn(Unsent),
     timeouts: Timeouts,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -49,18 +87,30 @@ pub(crate) async fn serve_connection<S, F>(
 {
     let download_failed = &RefCell::new(None::<Pin<Box<dyn Future<Output = ()>>>>);
     let is_streamed = || download_failed.borrow().is_some();
+    let unsent = &RefCell::new(Unsent::default());
+
     let service = service_fn(|request| {
         drop(download_failed.take());
         let response = handler(request);
         Box::pin(async move {
             let mut response = response.await;
-            if let Some(Streamed(download)) = response.extensions_mut().remove() {
+
+            let download = response.extensions_mut().remove().map(|Streamed(download)| download);
+            if let Some(download) = download.clone() {
                 *download_failed.borrow_mut() = Some(Box::pin(download.failed()));
             }
+            unsent.replace(Unsent { bytes: response.body().size_hint().lower() as usize, download });
             Ok::<_, Infallible>(response)
         })
     });
-    let write_timeout = || if is_streamed() { Duration::from_millis(STREAM_IDLE_MS) } else { timeouts.drain };
+
+    let write_timeout = || -> Timer<'_> {
+        Box::pin(async {
+            sleep(timeouts.drain).await;
+            let response = unsent.borrow().clone();
+            evicted(response).await;
+        })
+    };
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(timeouts.head)
@@ -111,7 +161,7 @@ mod tests {
     async fn exchange(capacity: usize, response_bytes: usize, client: impl AsyncFnOnce(DuplexStream) -> String) -> String {
         let (ours, theirs) = duplex(capacity);
         let handler = async |_: Request<Incoming>| Response::new(Body::from("x".repeat(response_bytes)));
-        let (_, received) = tokio::join!(serve_connection(ours, handler, pending(), QUICK), client(theirs));
+        let (_, received) = tokio::join!(serve_connection(ours, handler, pending(), async |_| {}, QUICK), client(theirs));
         received
     }
 
@@ -154,6 +204,28 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_client_may_pause_until_it_is_evicted() {
+        let (ours, mut theirs) = duplex(1_024);
+        theirs.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+        let body = "x".repeat(1 << 16);
+        let handler = async |_: Request<Incoming>| Response::new(Body::from(body.clone()));
+
+        let overdue = tokio::sync::Notify::new();
+        let never_evicted = async |unsent: Unsent| {
+            assert_eq!(unsent.bytes, body.len());
+            overdue.notify_one();
+            pending::<()>().await;
+        };
+        let client = async {
+            overdue.notified().await;
+            read_all(theirs).await
+        };
+
+        let ((), received) = tokio::join!(serve_connection(ours, handler, pending(), never_evicted, QUICK), client);
+        assert!(received.ends_with(&body));
+    }
+
+    #[tokio::test]
     async fn shutdown_finishes_the_in_flight_request_and_closes() {
         let (ours, mut theirs) = duplex(1 << 16);
         theirs.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
@@ -169,7 +241,7 @@ mod tests {
         let stopping = async {
             let _ = wait.await;
         };
-        let (_, received) = tokio::join!(serve_connection(ours, handler, stopping, QUICK), read_all(theirs));
+        let (_, received) = tokio::join!(serve_connection(ours, handler, stopping, async |_| {}, QUICK), read_all(theirs));
         assert!(received.ends_with("done") && received.contains("connection: close"), "{received}");
     }
 }

@@ -39,9 +39,9 @@ pub use host::{AllowedHost, AllowedHostError};
 use super::Token;
 use super::accept::{Refusals, serve_listener};
 use super::authenticator::Authenticator;
-use crate::server::{Gateway, LocalClient, limit_unsent};
+use crate::server::{Gateway, LocalClient};
 use crate::transport::Socket;
-use connection::{Timeouts, serve_connection};
+use connection::serve_client;
 use routes::{App, Transport};
 use std::rc::Rc;
 
@@ -71,17 +71,15 @@ pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allo
         let app = App::new(Authenticator::new(&listener, client.clone(), options.token), allowed_hosts);
         let start_thread = move |client| {
             let app = Rc::new(app.with_client(client));
-            move |socket, _| serve_socket(app.clone(), socket)
+            move |socket, _| serve_socket(app.clone(), socket, connections_max)
         };
         Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _
     };
     Gateway { name: "http", listen, insecure, serve: Box::new(serve) }
 }
 
-async fn serve_socket(app: Rc<App>, socket: Socket) {
-    limit_unsent(socket.tcp());
+async fn serve_socket(app: Rc<App>, socket: Socket, connections_max: usize) {
     let is_loopback = socket.tcp().local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
     let transport = Transport { is_loopback, is_tls: socket.is_tls() };
-    let (socket, handler) = (tokio::io::join(socket.reader, socket.writer), |request| app.handle(request, transport));
-    serve_connection(socket, handler, app.client().stopping(), Timeouts::default()).await;
+    serve_client(socket, app.client(), connections_max, |request| app.handle(request, transport)).await;
 }

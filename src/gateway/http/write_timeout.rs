@@ -2,22 +2,22 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Sleep, sleep};
 
-/// A socket whose writes fail after making no progress for `timeout()`.
+pub(super) type Timer<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+
+/// A socket whose writes fail if they make no progress before a timer completes.
 pub(super) struct WriteTimeout<'a, S> {
     socket: S,
-    timeout: &'a dyn Fn() -> Duration,
+    start_timer: &'a dyn Fn() -> Timer<'a>,
     /// The timer that runs while writes are blocked.
-    timer: Option<Pin<Box<Sleep>>>,
+    timer: Option<Timer<'a>>,
 }
 
 impl<'a, S> WriteTimeout<'a, S> {
-    pub(super) fn new(socket: S, timeout: &'a dyn Fn() -> Duration) -> WriteTimeout<'a, S> {
-        WriteTimeout { socket, timeout, timer: None }
+    pub(super) fn new(socket: S, start_timer: &'a dyn Fn() -> Timer<'a>) -> WriteTimeout<'a, S> {
+        WriteTimeout { socket, start_timer, timer: None }
     }
 
     fn check_timeout<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -25,8 +25,10 @@ impl<'a, S> WriteTimeout<'a, S> {
             self.timer = None;
             return written;
         }
-        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep((self.timeout)())));
-        timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        let timer = self.timer.get_or_insert_with(self.start_timer);
+        ready!(timer.as_mut().poll(context));
+        self.timer = None;
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 

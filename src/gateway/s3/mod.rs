@@ -38,10 +38,10 @@ pub(crate) use host::Domain;
 
 use super::accept::serve_listener;
 use super::http::REFUSALS;
-use super::http::connection::{Timeouts, serve_connection};
+use super::http::connection::serve_client;
 use crate::limits::HTTP_BODIES_BYTES_MAX;
 use crate::limits::s3::XML_BYTES_MAX;
-use crate::server::{Gateway, LocalClient, limit_unsent};
+use crate::server::{Gateway, LocalClient};
 use crate::transport::{Socket, host_of};
 use routes::App;
 use std::rc::Rc;
@@ -66,15 +66,13 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
         let start_thread = move |client| {
             let app =
                 Rc::new(App { client, buckets: Rc::default(), domains: domains.clone(), document_budget: document_budget.clone() });
-            move |socket, _| serve_socket(app.clone(), socket)
+            move |socket, _| serve_socket(app.clone(), socket, connections_max)
         };
         Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _
     };
     Gateway { name: "s3", listen, insecure, serve: Box::new(serve) }
 }
 
-async fn serve_socket(app: Rc<App>, socket: Socket) {
-    limit_unsent(socket.tcp());
-    let socket = tokio::io::join(socket.reader, socket.writer);
-    serve_connection(socket, |request| app.handle(request), app.client.stopping(), Timeouts::default()).await;
+async fn serve_socket(app: Rc<App>, socket: Socket, connections_max: usize) {
+    serve_client(socket, &app.client, connections_max, |request| app.handle(request)).await;
 }

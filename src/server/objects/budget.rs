@@ -60,8 +60,8 @@ impl Budget {
         direction: Direction,
         bytes: usize,
     ) -> Result<Reservation, Failure> {
-        let (wake, started) = (Arc::new(Notify::new()), Instant::now());
-        let reservation = Reservation { budget: self.clone(), id: self.ledger().open(direction, bytes, wake.clone()), wake };
+        let started = Instant::now();
+        let reservation = self.enqueue(direction, bytes);
         while reservation.state() == State::Queued {
             if started.elapsed() >= patience {
                 self.ledger().refused_at = Some(Instant::now());
@@ -75,6 +75,11 @@ impl Budget {
         Ok(reservation)
     }
 
+    /// Admits a stream only if it need not wait.
+    pub fn try_reserve(&self, direction: Direction, bytes: usize) -> Option<Reservation> {
+        Some(self.enqueue(direction, bytes)).filter(|reservation| reservation.state() == State::Admitted)
+    }
+
     pub fn load(&self) -> (usize, usize) {
         self.ledger().load()
     }
@@ -82,6 +87,12 @@ impl Budget {
     /// True if a stream has recently been refused.
     pub fn is_refusing(&self) -> bool {
         self.ledger().refused_at.is_some_and(|time| time.elapsed() < REFUSAL_MEMORY)
+    }
+
+    fn enqueue(&self, direction: Direction, bytes: usize) -> Reservation {
+        let wake = Arc::new(Notify::new());
+        let id = self.ledger().open(direction, bytes, wake.clone());
+        Reservation { budget: self.clone(), id, wake }
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {

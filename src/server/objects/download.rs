@@ -71,6 +71,11 @@ impl DownloadWatch {
             pending::<()>().await;
         }
     }
+
+    /// Completes when the download has released its memory, for any reason.
+    async fn ended(mut self) {
+        while self.0.changed().await.is_ok() {}
+    }
 }
 
 /// Prepares a socket for downloads. By default Linux buffers megabytes and accepts more only once a third has been sent, which
@@ -97,6 +102,17 @@ pub(super) fn start(objects: &Objects, manifest: Manifest, range: Range<u64>) ->
         });
     });
     stream
+}
+
+pub(super) async fn hold(budget: &Budget, bytes: usize, download: Option<DownloadWatch>) {
+    // Until then, the download's own reservation covers the frontend's buffers.
+    if let Some(download) = download {
+        download.ended().await;
+    }
+
+    if let Some(reservation) = budget.try_reserve(Direction::Download, bytes + FRONTEND_BYTES) {
+        reservation.wait_for_client(pending::<()>()).await;
+    }
 }
 
 struct Feeder {

@@ -16,7 +16,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_millis(STREAM_IDLE_MS);
-/// A stream times out once it is `IDLE_TIMEOUT` behind this rate.
+/// Players and pagers pause, and TCP shows a slow reader's progress only in large steps. Eviction protects the memory, so this
+/// merely bounds how long a forgotten client keeps a deleted object on disk.
+pub(crate) const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// A stream times out once it is its idle timeout behind this rate.
 const LIVE_BYTES_PER_SECOND: f64 = 1_024.0;
 /// A stream may be evicted once it is `LAG_MAX` behind this rate.
 const STEADY_BYTES_PER_SECOND: f64 = 32_768.0;
@@ -91,7 +94,11 @@ impl Stream {
     /// Starts a wait for the client, and returns its deadline.
     pub fn begin_wait(&mut self, now: Instant) -> Instant {
         self.waiting_since = Some(now);
-        now + IDLE_TIMEOUT.saturating_sub(self.idle)
+        let timeout = match self.direction {
+            Direction::Upload => IDLE_TIMEOUT,
+            Direction::Download => DOWNLOAD_IDLE_TIMEOUT,
+        };
+        now + timeout.saturating_sub(self.idle)
     }
 
     pub fn end_wait(&mut self, now: Instant) {

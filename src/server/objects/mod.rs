@@ -15,6 +15,7 @@ pub use upload::{Stored, UploadError};
 
 pub(crate) use backend::PeerBackend;
 pub(super) use backend::collect_garbage;
+pub(super) use ledger::DOWNLOAD_IDLE_TIMEOUT;
 
 use super::access::Principal;
 use super::lifecycle::LifecycleWatch;
@@ -88,6 +89,12 @@ impl Objects {
     /// Streams a range of an object, cut off at its end. The manifest must come from a read of its key, never from a client.
     pub fn download(&self, manifest: Manifest, range: Range<u64>) -> ObjectStream {
         download::start(self, manifest, range)
+    }
+
+    /// Counts a response that its client is not reading as a download. It consists of `bytes` in memory, or of `download`.
+    /// Completes when the frontend must drop it: it does not fit, is evicted, or times out.
+    pub(crate) async fn hold_response(&self, bytes: usize, download: Option<DownloadWatch>) {
+        download::hold(&self.budget, bytes, download).await;
     }
 
     /// A range of an object as the source of an upload. Unlike a download, it is covered by that upload's reservation.

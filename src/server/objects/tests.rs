@@ -139,3 +139,20 @@ async fn downloads_that_use_all_memory_are_refused_and_reported_while_uploads_co
     }
     assert!(budget.is_refusing() && budget.reserve_within(Duration::ZERO, Direction::Upload, CHUNK_BYTES).await.is_ok());
 }
+
+#[tokio::test]
+async fn an_unread_response_is_held_within_the_budget_until_a_download_waits() {
+    let lifecycle = Lifecycle::default();
+    let (objects, manifest) = service(&lifecycle, data(10));
+
+    let mut held = std::pin::pin!(objects.hold_response(CHUNK_BYTES, None));
+    assert!(tokio::time::timeout(Duration::ZERO, &mut held).await.is_err());
+    assert!(objects.load().1 > CHUNK_BYTES);
+
+    // A second one does not fit, which is no reason for an alarm.
+    objects.hold_response(CHUNK_BYTES, None).await;
+    assert!(!objects.is_refusing());
+
+    let ((), received) = tokio::join!(held, read_all(objects.download(manifest, 0..10)));
+    assert_eq!(received, data(10));
+}

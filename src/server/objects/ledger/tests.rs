@@ -110,3 +110,19 @@ fn a_window_follows_the_round_trip_within_the_memory_limit() {
     };
     assert_eq!([window(1 << 30, 1), window(1 << 30, 7), window(32 << 20, 7)], [OBJECT_WINDOW_CHUNKS, 7 * OBJECT_WINDOW_CHUNKS, 16]);
 }
+
+#[test]
+fn a_paused_download_lasts_until_another_waits() {
+    let mut ledger = ledger(MIB);
+    let paused = ledger.open(Download, MIB, Arc::default());
+    let now = Instant::now();
+    let later = now + 20 * IDLE_TIMEOUT;
+
+    assert!(ledger.stream(paused).begin_wait(now) > later);
+    ledger.evict(later);
+    assert_eq!(ledger.stream(paused).state, Admitted);
+
+    ledger.open(Download, MIB, Arc::default());
+    ledger.evict(later + SECOND);
+    assert_eq!(ledger.stream(paused).state, Evicted);
+}
