@@ -704,6 +704,14 @@ async fn pipelining_and_expect_continue_work() {
     // A rejected request gets no 100 Continue.
     let refused = one.raw(head.replace("Content-Length: 5", "Content-Length: 5000000000000").as_bytes()).await;
     assert!(refused.starts_with(b"HTTP/1.1 413 "));
+
+    // A response without a 100 Continue before it is the last of its connection.
+    for (path, length, status) in [("/kv/e", 0, 201), ("/nowhere", 5, 404)] {
+        let head = format!("PUT {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\nExpect: 100-continue\r\n\r\n");
+        let received = one.raw(head.as_bytes()).await;
+        let response = Response::take(&mut received.as_slice(), false).unwrap();
+        assert_eq!((response.status, response.header("connection")), (status, Some("close")));
+    }
     cluster.check_events();
 }
 

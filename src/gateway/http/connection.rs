@@ -5,12 +5,14 @@ use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_M
 use crate::server::{DownloadWatch, LocalClient, limit_unsent, linger};
 use crate::transport::Socket;
 use axum::extract::Request;
+use axum::http::HeaderValue;
+use axum::http::header::{CONNECTION, EXPECT};
 use axum::response::Response;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -88,12 +90,21 @@ async fn serve_connection<S, F>(
     let download_failed = &RefCell::new(None::<Pin<Box<dyn Future<Output = ()>>>>);
     let is_streamed = || download_failed.borrow().is_some();
     let unsent = &RefCell::new(Unsent::default());
+    let has_written = &Cell::new(false);
 
-    let service = service_fn(|request| {
+    let service = service_fn(|request: Request<Incoming>| {
         drop(download_failed.take());
+        has_written.set(false);
+        let expects_continue = request.headers().contains_key(EXPECT);
         let response = handler(request);
         Box::pin(async move {
             let mut response = response.await;
+
+            // hyper sends no `100 Continue` for a body that is empty or was not read. If the connection stayed open, botocore would
+            // take this response's status for that of the next request too.
+            if expects_continue && !has_written.get() {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
 
             let download = response.extensions_mut().remove().map(|Streamed(download)| download);
             if let Some(download) = download.clone() {
@@ -118,7 +129,7 @@ async fn serve_connection<S, F>(
         .max_buf_size(HTTP_HEAD_BYTES_MAX)
         // A client may close its sending side and still wait for the response.
         .half_close(true)
-        .serve_connection(TokioIo::new(WriteTimeout::new(socket, &write_timeout)), service);
+        .serve_connection(TokioIo::new(WriteTimeout::new(socket, &write_timeout, has_written)), service);
     let poll_failed = |context: &mut Context<'_>| {
         download_failed.borrow_mut().as_mut().map_or(Poll::Pending, |failed| failed.as_mut().poll(context))
     };
@@ -151,7 +162,6 @@ async fn serve_connection<S, F>(
 mod tests {
     use super::*;
     use axum::body::Body;
-    use std::cell::Cell;
     use std::future::pending;
     use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 

@@ -1,5 +1,6 @@
 //! A write timeout, which disconnects clients that stop reading responses.
 
+use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -11,13 +12,15 @@ pub(super) type Timer<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 pub(super) struct WriteTimeout<'a, S> {
     socket: S,
     start_timer: &'a dyn Fn() -> Timer<'a>,
+    /// Set by every write.
+    has_written: &'a Cell<bool>,
     /// The timer that runs while writes are blocked.
     timer: Option<Timer<'a>>,
 }
 
 impl<'a, S> WriteTimeout<'a, S> {
-    pub(super) fn new(socket: S, start_timer: &'a dyn Fn() -> Timer<'a>) -> WriteTimeout<'a, S> {
-        WriteTimeout { socket, start_timer, timer: None }
+    pub(super) fn new(socket: S, start_timer: &'a dyn Fn() -> Timer<'a>, has_written: &'a Cell<bool>) -> WriteTimeout<'a, S> {
+        WriteTimeout { socket, start_timer, has_written, timer: None }
     }
 
     fn check_timeout<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -40,6 +43,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<'_, S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<'_, S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.has_written.set(true);
         let written = Pin::new(&mut self.socket).poll_write(context, bytes);
         self.check_timeout(context, written)
     }
@@ -49,6 +53,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<'_, S> {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.has_written.set(true);
         let written = Pin::new(&mut self.socket).poll_write_vectored(context, slices);
         self.check_timeout(context, written)
     }
