@@ -9,6 +9,9 @@ use crate::cli::token::{self, NewToken};
 use crate::client::Connector;
 use std::path::{Path, PathBuf};
 
+/// MinIO's client refuses one of fewer than three characters.
+const ACCESS_KEY: &str = "s3-local";
+
 pub(super) fn path(dir: &Path) -> PathBuf {
     dir.join("s3.env")
 }
@@ -30,7 +33,7 @@ pub(super) async fn write_env(
             format!("AWS_ACCESS_KEY_ID={key}\nAWS_SECRET_ACCESS_KEY={secret}")
         }
         _ => {
-            let token = NewToken::generate(unused_name("s3", &list_tokens(&admin).await?), Grant::of(Rights::Write), true)?;
+            let token = NewToken::generate(unused_name(ACCESS_KEY, &list_tokens(&admin).await?), Grant::of(Rights::Write), true)?;
             token.create(&admin, None).await?.0.credentials()
         }
     };

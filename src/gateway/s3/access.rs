@@ -105,6 +105,17 @@ pub fn parse_policy(body: &[u8], bucket: &str) -> Result<Policy, Error> {
     Ok(policy)
 }
 
+/// True if a policy that [`parse_policy`] has accepted lets anyone get the bucket's location. The stored form has no field for that.
+pub(super) fn allows_location(policy: &Policy, bucket: &str) -> bool {
+    let json: Value = serde_json::from_str(&policy.text).unwrap_or_default();
+    let action = json!("s3:GetBucketLocation");
+    let resource = json!(format!("arn:aws:s3:::{bucket}"));
+
+    one_or_more(&json["Statement"]).iter().any(|statement| {
+        one_or_more(&statement["Action"]).contains(&action) && one_or_more(&statement["Resource"]).contains(&resource)
+    })
+}
+
 fn one_or_more(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }

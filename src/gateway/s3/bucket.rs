@@ -1,6 +1,6 @@
 //! Creates, lists, describes and deletes buckets.
 
-use super::access::take_public_acl;
+use super::access::{allows_location, take_public_acl};
 use super::list::take_limit;
 use super::response::{Answer, document, empty, iso_time, no_content, owner, set_header};
 use super::routes::Call;
@@ -65,6 +65,17 @@ pub(super) async fn head(call: &mut Call<'_>) -> Answer {
     Ok(response)
 }
 
+pub(super) async fn get_location(call: &mut Call<'_>) -> Answer {
+    call.request.finish()?;
+    let bucket = call.bucket().await?;
+    if !bucket.configuration().policy.as_ref().is_some_and(|policy| allows_location(policy, bucket.name())) {
+        call.known_bucket().await?;
+    }
+
+    // An empty one means us-east-1. Signatures may name any region.
+    Ok(document(Xml::new("LocationConstraint")))
+}
+
 pub(super) async fn delete(call: &mut Call<'_>) -> Answer {
     call.request.finish()?;
     call.bucket().await?.delete().await.map(|()| no_content())
@@ -81,8 +92,6 @@ pub(super) async fn get_fixed(call: &mut Call<'_>, subresource: &str) -> Answer 
     call.request.finish()?;
     call.known_bucket().await?;
     let absent = match subresource {
-        // An empty one means us-east-1. Signatures may name any region.
-        "location" => return Ok(document(Xml::new("LocationConstraint"))),
         "versioning" => return Ok(document(Xml::new("VersioningConfiguration"))),
         "tagging" => Code::NoSuchTagSet,
         "lifecycle" => Code::NoSuchLifecycleConfiguration,

@@ -60,8 +60,30 @@ async fn take_source(call: &mut Call<'_>) -> Result<CopySource<LocalClient>, Err
     }
     let preconditions = take_preconditions(&mut call.request, "x-amz-copy-source-")?;
     let bucket = call.app.buckets.open(call.client.clone(), &bucket).await?;
-    let is_public = bucket.configuration().is_publicly_readable(&name);
-    Ok(CopySource { bucket: call.with_public_rights(bucket, &name, is_public), name, preconditions })
+    let source_named = |name: Bytes| {
+        let is_public = bucket.configuration().is_publicly_readable(&name);
+        CopySource { bucket: call.with_public_rights(bucket.clone(), &name, is_public), name, preconditions: preconditions.clone() }
+    };
+
+    // Some clients write a space as `+`, and others leave a real `+` unescaped. The literal name has priority.
+    let literal = source_named(name);
+    if path.contains('+') && !is_visible(&literal).await? {
+        let (_, name) = parse_path(&path.replace('+', " "));
+        let spaced = source_named(name);
+        if is_visible(&spaced).await? {
+            return Ok(spaced);
+        }
+    }
+    Ok(literal)
+}
+
+/// True if the object exists and the caller may read it.
+async fn is_visible(source: &CopySource<LocalClient>) -> Result<bool, Error> {
+    match source.bucket.get(&source.name).await {
+        Ok(_) => Ok(true),
+        Err(error) if matches!(error.code, Code::NoSuchKey | Code::AccessDenied) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 fn data(client: &LocalClient, range: Range<u64>, object: Object, algorithm: Option<Algorithm>) -> Data<impl Source + use<>> {

@@ -117,6 +117,10 @@ impl Page {
             Some("url") => true,
             Some(other) => return Err(invalid("encoding-type", other)),
         };
+
+        // An extension of MinIO, which its client requests from every server and can do without.
+        request.take_parameter("metadata");
+
         let query = ListQuery { prefix, delimiter, after, limit: take_limit(request, limit)? };
         request.finish().map(|()| Page { query, is_encoded })
     }

@@ -74,5 +74,6 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
 }
 
 async fn serve_socket(app: Rc<App>, socket: Socket, connections_max: usize) {
-    serve_client(socket, &app.client, connections_max, |request| app.handle(request)).await;
+    let is_tls = socket.is_tls();
+    serve_client(socket, &app.client, connections_max, |request| app.handle(request, is_tls)).await;
 }

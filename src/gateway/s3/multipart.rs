@@ -4,13 +4,12 @@ use super::headers::{
     checksum_field, kind_name, set_checksum, take_algorithm, take_checksum, take_checksum_kind, take_expected, take_stored,
 };
 use super::list::take_limit;
-use super::request::{IN_PATH, Request, invalid};
+use super::request::{Request, invalid};
 use super::response::{Answer, document, empty, iso_time, no_content, owner, set_header};
 use super::routes::Call;
 use super::xml::{Element, Xml, malformed};
 use crate::limits::s3::XML_BYTES_MAX;
 use crate::ops::s3::{Algorithm, Checksum, Code, Completion, EntityTag, Error, PartClaim, UploadId};
-use percent_encoding::percent_encode;
 
 pub(super) async fn create(call: &mut Call<'_>) -> Answer {
     let (bucket, request) = (call.bucket().await?, &mut call.request);
@@ -76,7 +75,7 @@ pub(super) async fn complete(call: &mut Call<'_>, upload_id: &str) -> Answer {
     let (completion, name) = (Completion { parts, expected, length, checksum, checksum_kind }, &call.request.name);
     let attributes = bucket.complete_upload(name, UploadId::parse(upload_id)?, &completion).await?;
     let mut xml = identified("CompleteMultipartUploadResult", &call.request);
-    xml.field("Location", format_args!("/{}", percent_encode(&bucket.key(name), IN_PATH))).field("ETag", attributes.etag);
+    xml.field("Location", call.request.object_url()).field("ETag", attributes.etag);
     let checksum = attributes.checksum.as_ref();
     checksum_field(&mut xml, checksum).optional("ChecksumType", checksum.map(|checksum| kind_name(checksum.kind())));
     Ok(document(xml))

@@ -2,7 +2,7 @@
 
 use super::headers::{set_checksum, take_checksum_kind, take_expected, take_preconditions, take_stored};
 use super::request::invalid;
-use super::response::{self, Answer, document, empty, http_time, set_header};
+use super::response::{Answer, document, empty, http_time, invalid_range, set_header};
 use super::routes::Call;
 use super::xml::Xml;
 use crate::gateway::http::conditional::{RangeSelection, parse_range};
@@ -111,11 +111,7 @@ impl Get {
                 set_checksum(&mut response, object.attributes.checksum.as_ref().filter(|_| self.wants_checksum));
                 0..length
             }
-            RangeSelection::Unsatisfiable => {
-                let mut response = response::error(&Code::InvalidRange.because(format!("the object has {length} bytes")));
-                set_header(&mut response, "content-range", format!("bytes */{length}"));
-                return Ok(response);
-            }
+            RangeSelection::Unsatisfiable => return Ok(invalid_range(self.range.as_deref().unwrap_or_default(), length)),
         };
         set_header(&mut response, "content-length", (range.end - range.start).to_string());
         match object.content {

@@ -4,7 +4,7 @@ use crate::ops::s3::{Code, Error};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use bytes::Bytes;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use std::str::FromStr;
 
 /// The characters that S3 escapes in a query, and in a path.
@@ -48,6 +48,7 @@ pub(super) struct Request {
     pub name: Bytes,
     /// The bucket is in the host name, so the whole path is the object's name.
     pub is_virtual: bool,
+    pub is_tls: bool,
     /// Decoded, in their order.
     pub parameters: Vec<(String, String)>,
     pub headers: HeaderMap,
@@ -55,7 +56,7 @@ pub(super) struct Request {
 
 impl Request {
     /// Takes the bucket from the path.
-    pub fn parse(Parts { method, uri, headers, .. }: Parts) -> Result<Request, Error> {
+    pub fn parse(Parts { method, uri, headers, .. }: Parts, is_tls: bool) -> Result<Request, Error> {
         let (bucket, name) = parse_path(uri.path());
         let decode = |text: &str| match percent_decode_str(&text.replace('+', " ")).decode_utf8() {
             Ok(decoded) => Ok(decoded.into_owned()),
@@ -67,7 +68,7 @@ impl Request {
         if !uri.path().starts_with('/') {
             return Err(Code::InvalidURI.because("a path must start with a slash"));
         }
-        Ok(Request { method, uri, bucket, name, is_virtual: false, parameters, headers })
+        Ok(Request { method, uri, bucket, name, is_virtual: false, is_tls, parameters, headers })
     }
 
     /// Reads the whole path as a name in this bucket instead.
@@ -87,6 +88,17 @@ impl Request {
 
         let is_for_bucket = |name: &str| SUBRESOURCES.contains(&name) || OBJECT_LISTING_PARAMETERS.contains(&name);
         self.method != Method::GET || self.uri.path() != "/" || self.parameters.iter().any(|(name, _)| is_for_bucket(name))
+    }
+
+    /// The object's URL as the client addresses it, perhaps through a proxy. Only a path if the request has no host.
+    pub fn object_url(&self) -> String {
+        let name = percent_encode(&self.name, IN_PATH);
+        let path = if self.is_virtual { format!("/{name}") } else { format!("/{}/{name}", self.bucket) };
+
+        let header = |name: &str| self.headers.get(name)?.to_str().ok();
+        let Some(host) = header("host") else { return path };
+        let is_tls = header("x-forwarded-proto").map_or(self.is_tls, |scheme| scheme.starts_with("https"));
+        format!("{}://{host}{path}", if is_tls { "https" } else { "http" })
     }
 
     /// Takes the parameter that selects the operation, with its value. Both are empty if there is none.

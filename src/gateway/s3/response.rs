@@ -58,6 +58,16 @@ pub(super) fn error(error: &Error) -> Response {
     (status_of(error.code), document(error_document(error))).into_response()
 }
 
+/// The error for a range outside an object. By its fields, the AWS Common Runtime recognizes an empty object.
+pub(super) fn invalid_range(range: &str, length: u64) -> Response {
+    let mut xml = error_document(&Code::InvalidRange.because(format!("the object has {length} bytes")));
+    xml.field("RangeRequested", range).field("ActualObjectSize", length);
+
+    let mut response = (status_of(Code::InvalidRange), document(xml)).into_response();
+    set_header(&mut response, "content-range", format!("bytes */{length}"));
+    response
+}
+
 /// Adds a header, unless the name or the value cannot be that of one.
 pub(super) fn set_header(response: &mut Response, name: &str, value: impl AsRef<[u8]>) {
     if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_ref())) {
@@ -65,9 +75,9 @@ pub(super) fn set_header(response: &mut Response, name: &str, value: impl AsRef<
     }
 }
 
-/// A time in a document.
+/// A time in a document. It has whole seconds, because clients compare it with one in a header.
 pub(super) fn iso_time(unix_ms: u64) -> impl Display {
-    humantime::format_rfc3339_millis(system_time(unix_ms))
+    humantime::format_rfc3339_millis(system_time(unix_ms - unix_ms % 1_000))
 }
 
 /// A time in a header.

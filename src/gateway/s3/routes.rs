@@ -51,10 +51,10 @@ pub(super) struct Call<'a> {
 }
 
 impl App {
-    pub async fn handle(&self, request: axum::http::Request<Incoming>) -> Response {
+    pub async fn handle(&self, request: axum::http::Request<Incoming>, is_tls: bool) -> Response {
         let (parts, mut incoming) = request.into_parts();
         let awaits_continue = parts.headers.contains_key(EXPECT);
-        let mut response = match self.resolve(parts).await {
+        let mut response = match self.resolve(parts, is_tls).await {
             Ok(request) if request.method == Method::OPTIONS => cors::preflight(self, request).await,
             Ok(request) => Ok(self.serve(request, &mut incoming).await),
             Err(error) => Err(error),
@@ -69,8 +69,8 @@ impl App {
     }
 
     /// Parses a request's head, and finds its bucket in the host or in the path.
-    async fn resolve(&self, parts: Parts) -> Result<Request, Error> {
-        let mut request = Request::parse(parts)?;
+    async fn resolve(&self, parts: Parts, is_tls: bool) -> Result<Request, Error> {
+        let mut request = Request::parse(parts, is_tls)?;
 
         // A subdomain may also be just a name by which path-style clients reach this peer.
         if let Some(subdomain) = subdomain(&request.headers, &self.domains)
@@ -187,7 +187,8 @@ impl Call<'_> {
             ("PUT", "") => bucket::create(self).await,
             ("DELETE", "") => bucket::delete(self).await,
             ("POST", "delete") => delete::many(self).await,
-            ("GET", name @ ("location" | "versioning" | "tagging" | "lifecycle" | "object-lock" | "encryption")) => {
+            ("GET", "location") => bucket::get_location(self).await,
+            ("GET", name @ ("versioning" | "tagging" | "lifecycle" | "object-lock" | "encryption")) => {
                 bucket::get_fixed(self, name).await
             }
             ("GET", "acl") => access::get_acl(self).await,

@@ -104,7 +104,7 @@ pub fn check_request_head(target: &[u8], headers: &[(&[u8], &[u8])], secret: &st
     let builder = headers.iter().fold(axum::http::Request::get(target), |builder, (name, value)| builder.header(*name, *value));
     let (parts, ()) = builder.body(()).map_err(|error| Code::BadRequest.because(error.to_string()))?.into_parts();
 
-    let mut request = Request::parse(parts)?;
+    let mut request = Request::parse(parts, false)?;
     if let Some(bucket) = subdomain(&request.headers, &Domain::local()) {
         request.set_virtual_bucket(bucket);
     }
