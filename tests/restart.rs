@@ -100,3 +100,29 @@ async fn a_client_accepts_an_unlimited_deadline() {
     let client = henge::client::Client::connect(&cluster.addresses(), options).await.unwrap();
     assert_eq!(client.status().await.unwrap().member.name, "peer-1");
 }
+
+#[tokio::test]
+async fn up_warns_of_flags_that_have_no_effect() {
+    let folder = Folder::new("up-unused-flags");
+    let base_port = free_base_port(1).to_string();
+    let dir = folder.path().join("data").display().to_string();
+
+    for (name, flags, unused) in [
+        ("new", "--peers 1 --replicas 1 --partitions 16", &[][..]),
+        ("same", "--replicas 1 --partitions 16", &[]),
+        ("defaults", "", &[]),
+        ("other", "--replicas 3 --partitions 32", &["--replicas 3", "--partitions 32"]),
+        ("client", "--peer 3 --token-file t --tls-ca c --in-zone z", &["--peer", "--token-file", "--tls-ca", "--in-zone"]),
+    ] {
+        let arguments = ["up", "--base-port", &base_port, "--dir", &dir].into_iter().chain(flags.split_whitespace());
+        let mut up = Process::start(folder.path(), name, &Vec::from_iter(arguments.map(String::from)));
+        until("the banner", async || up.stdout().contains("Ctrl-C").then_some(())).await;
+
+        let stderr = up.stderr();
+        let warned = stderr.lines().filter_map(|line| Some(line.strip_prefix("warning: ")?.split_once(" has no effect")?.0));
+        assert_eq!(Vec::from_iter(warned), unused, "{stderr}");
+
+        up.signal(Signal::TERM);
+        assert!(up.wait().await.success());
+    }
+}

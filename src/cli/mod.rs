@@ -189,7 +189,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
         AnyCommand::Health(args) => return health::run(args, matches, global).await,
     };
     match command {
-        Command::Up(args) => up::run(args, global).await,
+        Command::Up(args) => up::run(args, matches, global).await,
         Command::Serve(args) => serve::run(args, matches, global).await,
         Command::Config(args) => config::run(args, matches, global).await,
         Command::Check(args) => check::run(args, global).await,

@@ -4,6 +4,7 @@ mod banner;
 mod roster;
 mod s3;
 mod security;
+mod unused_flags;
 mod zones;
 
 use super::form::parse_partitions;
@@ -23,6 +24,7 @@ use crate::gateway::s3::Domain;
 use crate::limits;
 use crate::message::{Quorum, Status, SyncMode};
 use crate::server::{TlsFiles, available_cores, data_dir, default_frontend_threads};
+use clap::ArgMatches;
 use roster::{PEERS_MAX, Roster, peer_name, peer_numbers};
 use security::SecurityFiles;
 use std::fs::{File, OpenOptions};
@@ -52,13 +54,13 @@ pub struct Args {
     /// Parent of the peers' data directories
     #[arg(long, value_name = "DIR", default_value = "henge-data", help_heading = "Storage")]
     dir: PathBuf,
-    /// Replication factor (N) of a new cluster
-    #[arg(long, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
+    /// Replication factor (N) of a new cluster [default: 3]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
     #[arg(help_heading = "Cluster")]
-    replicas: u8,
-    /// Number of partitions of a new cluster
-    #[arg(long, default_value_t = limits::PARTITIONS_DEFAULT, value_parser = parse_partitions, help_heading = "Cluster")]
-    partitions: u16,
+    replicas: Option<u8>,
+    /// Number of partitions of a new cluster [default: 256]
+    #[arg(long, value_parser = parse_partitions, help_heading = "Cluster")]
+    partitions: Option<u16>,
     /// When to sync the write-ahead logs: always, interval:MS, never
     #[arg(long, default_value = "always", value_parser = parse_sync, help_heading = "Storage")]
     sync: SyncMode,
@@ -98,6 +100,14 @@ pub struct Args {
 }
 
 impl Args {
+    fn replicas(&self) -> u8 {
+        self.replicas.unwrap_or(limits::REPLICAS_DEFAULT)
+    }
+
+    fn partitions(&self) -> u16 {
+        self.partitions.unwrap_or(limits::PARTITIONS_DEFAULT)
+    }
+
     fn security(&self) -> Option<SecurityFiles> {
         SecurityFiles::of(&self.dir, self.tls)
     }
@@ -111,7 +121,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STOP_DEADLINE: Duration = Duration::from_secs(15);
 
 /// Starts the peers, bootstraps the cluster, prints a summary and monitors the peers until Ctrl-C or SIGTERM.
-pub async fn run(mut args: Args, global: &GlobalArgs) -> Result<(), Exit> {
+pub async fn run(mut args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Result<(), Exit> {
     let mut stop_signals = StopSignals::install()?;
     on_reload_signals(|signal| output::eprint_line(ignored(signal)))?;
     args.zones = zones::resolve(&args)?;
@@ -121,6 +131,7 @@ pub async fn run(mut args: Args, global: &GlobalArgs) -> Result<(), Exit> {
     if global.tls_cert.is_some() || global.tls_key.is_some() {
         return Err(Exit::new(Exit::USAGE, "`henge up --tls` makes its own certificates; omit --tls-cert and --tls-key"));
     }
+    unused_flags::check_client_flags(matches);
     // `--token-file` and `--tls-ca` are ignored: a shell may export them for the other commands, before their files exist.
     let mut connector = Connector::from(global.options()?);
     let program = std::env::current_exe()

@@ -1,6 +1,6 @@
 //! Matches the peers of a local directory with the members of its cluster, which may have changed since it was formed.
 
-use super::{Args, zones};
+use super::{Args, unused_flags, zones};
 use crate::cli::cluster::survey::inspect;
 use crate::cli::form::form;
 use crate::cli::{Exit, output};
@@ -14,7 +14,7 @@ pub(super) const PEERS_MAX: u16 = 100;
 
 /// The numbers of the peers to start. Without `--peers`, an existing cluster keeps its size.
 pub(super) fn peer_numbers(args: &Args) -> Vec<u16> {
-    let default = args.zones.map_or(PEERS_DEFAULT, |zones| zones::default_peers(zones, args.replicas));
+    let default = args.zones.map_or(PEERS_DEFAULT, |zones| zones::default_peers(zones, args.replicas()));
     match (args.peers, existing_numbers(args)) {
         (None, existing) if !existing.is_empty() => existing,
         (peers, _) => (1..=peers.unwrap_or(default)).collect(),
@@ -45,12 +45,15 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, connector: &Co
         // A peer may learn of its removal and exit at any moment.
         reports.extend(inspect(address, connector).await);
     }
-    let Some(config) = reports.iter().filter_map(|report| Some(&report.ring.as_ref()?.config)).max_by_key(|config| config.epoch)
-    else {
-        let is_new = form(&addresses, args.replicas, args.partitions, connector.clone()).await?.new;
+    let Some(newest) = reports.iter().filter_map(|report| report.ring.as_ref()).max_by_key(|ring| ring.config.epoch) else {
+        let is_new = form(&addresses, args.replicas(), args.partitions(), connector.clone()).await?.new;
         return Ok(Roster { members: addresses, joiners: Vec::new(), is_new });
     };
+
+    let config = &newest.config;
     check_absent(args, config, &reports)?;
+    unused_flags::check_formation(args, newest);
+
     let (mut members, mut joiners) = (Vec::new(), Vec::new());
     for RingReport { me, ring, .. } in &reports {
         if config.is_participant(me.member) {
@@ -64,7 +67,7 @@ pub(super) async fn assemble(args: &Args, addresses: Vec<String>, connector: &Co
     }
     if config.epoch == 0 {
         // Completes an interrupted bootstrap.
-        form(&members, args.replicas, args.partitions, connector.clone()).await?;
+        form(&members, args.replicas(), args.partitions(), connector.clone()).await?;
     }
     Ok(Roster { members, joiners, is_new: false })
 }
