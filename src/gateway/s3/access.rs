@@ -105,7 +105,7 @@ pub fn parse_policy(body: &[u8], bucket: &str) -> Result<Policy, Error> {
     Ok(policy)
 }
 
-/// True if a policy that [`parse_policy`] has accepted lets anyone get the bucket's location. The stored form has no field for that.
+/// True if an accepted policy lets anyone get the bucket's location. The stored form has no field for that.
 pub(super) fn allows_location(policy: &Policy, bucket: &str) -> bool {
     let json: Value = serde_json::from_str(&policy.text).unwrap_or_default();
     let action = json!("s3:GetBucketLocation");

@@ -35,6 +35,8 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("x-amz-object-ownership", "BucketOwnerEnforced"),
     ("x-amz-storage-class", "STANDARD"),
     ("x-amz-tagging", ""),
+    // With this, MinIO's client asks a GET for the object's tags, of which there are none.
+    ("x-amz-tagging-directive", "ACCESS"),
     ("x-amz-tagging-directive", "COPY"),
     ("x-amz-tagging-directive", "REPLACE"),
 ];
