@@ -83,6 +83,7 @@ struct Input<'a> {
 /// What a signature must protect.
 #[derive(PartialEq, Debug)]
 struct Meaning {
+    /// `BUCKET/NAME`, in either style of address.
     path: Vec<u8>,
     /// All values of each of `PARAMETERS`.
     parameters: [Vec<Vec<u8>>; 2],
@@ -98,6 +99,22 @@ impl Input<'_> {
 
     fn is_signed(&self, secret: &str, now_ms: u64) -> Result<bool, Error> {
         check_request_head(self.target, &self.headers, secret, now_ms)
+    }
+
+    /// The bucket in a well-formed host.
+    fn virtual_bucket(&self) -> Option<String> {
+        let hosts = Vec::from_iter(self.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case(b"host")));
+        let [(_, host)] = hosts[..] else { return None };
+        let (name, port) = split(host, b':');
+        let is_name = name.iter().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(byte));
+        if !is_name || !port.iter().all(u8::is_ascii_digit) {
+            return None;
+        }
+
+        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+        let labels = name.strip_suffix('.').unwrap_or(&name).strip_suffix(".localhost")?;
+        let bucket = labels.strip_suffix(".s3").unwrap_or(labels);
+        (labels != "s3" && !bucket.is_empty()).then(|| bucket.to_string())
     }
 
     fn meaning(&self) -> Meaning {
@@ -118,8 +135,9 @@ impl Input<'_> {
             notes = values(HEADER);
         }
         let words = notes.iter().flat_map(|note| note.split(u8::is_ascii_whitespace)).filter(|word| !word.is_empty());
+        let root = self.virtual_bucket().map(|bucket| bucket + "/").unwrap_or_default();
         Meaning {
-            path: percent_decode(path.strip_prefix(b"/").unwrap_or(path)).collect(),
+            path: root.bytes().chain(percent_decode(path.strip_prefix(b"/").unwrap_or(path))).collect(),
             parameters: PARAMETERS.map(values),
             note: words.map(Vec::from).collect(),
         }
