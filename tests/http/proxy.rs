@@ -23,6 +23,8 @@ impl Nginx {
         let folder = Folder::new(name);
         let endpoint = Endpoint(format!("127.0.0.1:{}", free_ports(1)));
         let mut config = config.replace("127.0.0.1:8080", &endpoint.0);
+        // tests/s3/clients/ uses the server for S3.
+        config = config.replace("127.0.0.1:8081", &format!("127.0.0.1:{}", free_ports(1)));
         for (port, upstream) in (7501..).zip(upstreams) {
             config = config.replace(&format!("127.0.0.1:{port}"), &upstream.0);
         }
