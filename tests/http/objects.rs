@@ -2,7 +2,7 @@
 
 use super::{Endpoint, JSON, Response, http_cluster};
 use crate::harness::process::run;
-use crate::harness::{Cluster, assert_contains, put, tools, until};
+use crate::harness::{Cluster, Folder, Peer, assert_contains, free_ports, put, tools, until};
 use henge::message::{Body, Typed};
 use serde_json::json;
 use std::path::Path;
@@ -39,6 +39,44 @@ async fn large_values_share_the_routes_of_small_ones() {
     until("the object to expire", async || (other.get("/kv/brief").await.status == 404).then_some(())).await;
     assert!(one.get("/status").await.json()["objects"]["pending_bytes"].is_u64());
     cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_paused_reader_is_served_until_connections_run_short() {
+    const REQUEST: &[u8] = b"GET /kv/k HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    let folder = Folder::new("http-paused");
+    let endpoint = Endpoint(format!("127.0.0.1:{}", free_ports(1)));
+    let mut peer = Peer::new(folder.path(), "peer");
+    peer.arguments = vec!["--http".into(), endpoint.0.clone()];
+    // This leaves the listener 64 connections.
+    peer.wrapper = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"].map(Into::into).into();
+    let _cluster = Cluster::from_peers(vec![peer], folder).await;
+
+    let value = "x".repeat(1_000_000);
+    endpoint.put("/kv/k", &value).await.assert_status(201, "");
+    let connect = async || TcpStream::connect(&endpoint.0).await.unwrap();
+    let until_metric = async |line: &str| {
+        until(line, async || String::from_utf8_lossy(&endpoint.get("/metrics").await.body).contains(line).then_some(())).await;
+    };
+    let is_complete = async |mut socket: TcpStream| {
+        let mut received = Vec::new();
+        socket.read_to_end(&mut received).await.is_ok() && received.ends_with(value.as_bytes())
+    };
+
+    // Overdue responses count as streams.
+    let mut first = connect().await;
+    let mut second = connect().await;
+    first.write_all(REQUEST).await.unwrap();
+    second.write_all(REQUEST).await.unwrap();
+    until_metric("henge_streams 2").await;
+    assert!(is_complete(first).await);
+
+    let mut others = Vec::new();
+    for _ in 0..50 {
+        others.push(connect().await);
+    }
+    until_metric("henge_streams 0").await;
+    assert!(!is_complete(second).await);
 }
 
 async fn check_small_chunked_body_is_no_stream(one: &Endpoint) {

@@ -17,6 +17,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 PEERS = 3
+DOMAIN = "objects.test"
 TIMEOUT_SECONDS = 120
 KIB, MIB = 1 << 10, 1 << 20
 # Enough for several chunks. Objects of up to 64 KiB have none.
@@ -27,10 +28,12 @@ MULTIPART_BYTES = 8 * MIB + 1234
 
 class Cluster:
     def __init__(self, program: str, directory: Path, base_port: int, scheme: str) -> None:
+        self.base_port = base_port
         self.program, self.directory, self.scheme = program, directory, scheme
         # The peers must stop even if this process is killed.
         command = ["setpriv", "--pdeathsig", "TERM", program, "up", "--json", "--peers", str(PEERS), "--sync", "never"]
         command += ["--dir", str(directory), "--base-port", str(base_port), *(["--tls"] if scheme == "https" else [])]
+        command += ["--s3-domain", DOMAIN]
         log = directory / "up.log"
         with log.open("w") as stderr:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr)

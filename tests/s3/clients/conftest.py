@@ -78,4 +78,6 @@ def tree(tmp_path: Path) -> Path:
         path = tmp_path / "tree" / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content)
+        # Objects have whole seconds, so a file from the second of its upload would look newer than its object.
+        os.utime(path, (1_500_000_000, 1_500_000_000))
     return tmp_path / "tree"

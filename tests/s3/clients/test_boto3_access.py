@@ -99,6 +99,18 @@ def test_a_policy_makes_a_prefix_public(cluster, s3, bucket):
     assert error(cluster.request("GET", f"/{bucket}/public/k")) == (403, "AccessDenied")
 
 
+def test_a_policy_makes_the_location_public(cluster, s3, bucket):
+    for action, resource, status in [
+        ("s3:GetBucketLocation", f"{bucket}/*", 403),
+        ("s3:ListBucket", bucket, 403),
+        ("s3:GetBucketLocation", bucket, 200),
+    ]:
+        statement = {"Effect": "Allow", "Principal": "*", "Action": action, "Resource": f"arn:aws:s3:::{resource}"}
+        s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
+        assert cluster.request("GET", f"/{bucket}?location").status_code == status
+    assert error(cluster.request("GET", f"/{bucket}")) == (403, "AccessDenied")
+
+
 def test_cors(cluster, s3, bucket):
     def preflight(origin: str, method: str) -> requests.Response:
         headers = {"Origin": origin, "Access-Control-Request-Method": method, "Access-Control-Request-Headers": "content-type"}

@@ -284,3 +284,53 @@ def test_an_unsupported_operation_does_not_overwrite_the_object(s3, bucket):
         with fails(501, "NotImplemented"):
             operation(Bucket=bucket, Key="k", **arguments)
     assert read(s3, bucket, "k") == b"value"
+
+
+def test_only_a_put_that_got_no_100_continue_ends_its_connection(cluster, bucket):
+    s3 = cluster.client()
+    # Only some versions of boto3 send it with an empty body.
+    s3.meta.events.register("before-call.s3.PutObject", lambda params, **_: params["headers"].update(Expect="100-continue"))
+
+    # With a checksum in its head, an empty body has no trailer either.
+    empty = s3.put_object(Bucket=bucket, Key="k", Body=b"", ChecksumCRC32=checksum("CRC32", b""))
+    assert empty["ResponseMetadata"]["HTTPHeaders"]["connection"] == "close"
+    with fails(412, "PreconditionFailed"):
+        s3.put_object(Bucket=bucket, Key="k", Body=b"refused", IfNoneMatch="*")
+    assert "connection" not in s3.put_object(Bucket=bucket, Key="k", Body=data(CHUNKED_BYTES))["ResponseMetadata"]["HTTPHeaders"]
+
+
+def test_a_range_of_an_empty_object_reports_its_size(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="k")
+    with pytest.raises(s3.exceptions.ClientError) as caught:
+        read(s3, bucket, "k", Range="bytes=0-9")
+    error = caught.value.response["Error"]
+    assert (error["Code"], error["RangeRequested"], error["ActualObjectSize"]) == ("InvalidRange", "bytes=0-9", "0")
+
+
+def test_a_plus_in_a_copy_source_is_a_space_unless_that_object_exists(cluster, s3, bucket):
+    def copy(escaped_name: str) -> bytes:
+        client = cluster.client()
+        header = {"x-amz-copy-source": f"{bucket}%2F{escaped_name}"}
+        client.meta.events.register("before-call.s3.CopyObject", lambda params, **_: params["headers"].update(header))
+        client.copy_object(Bucket=bucket, Key="copy", CopySource="replaced/above")
+        return read(s3, bucket, "copy")
+
+    s3.put_object(Bucket=bucket, Key="a b", Body=b"space")
+    assert copy("a+b") == b"space"
+    with fails(404, "NoSuchKey"):
+        copy("a%2Bb")
+
+    s3.put_object(Bucket=bucket, Key="a+b", Body=b"plus")
+    assert [copy(name) for name in ("a+b", "a%2Bb", "a%20b")] == [b"plus", b"plus", b"space"]
+
+
+def test_all_responses_agree_on_the_time_of_an_object(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="source", Body=b"value")
+    descriptions = [
+        s3.copy_object(Bucket=bucket, Key="k", CopySource=f"{bucket}/source")["CopyObjectResult"],
+        s3.head_object(Bucket=bucket, Key="k"),
+        s3.list_objects(Bucket=bucket)["Contents"][0],
+        s3.list_objects_v2(Bucket=bucket)["Contents"][0],
+        s3.list_object_versions(Bucket=bucket)["Versions"][0],
+    ]
+    assert len({description["LastModified"] for description in descriptions}) == 1

@@ -1,4 +1,4 @@
-"""The AWS CLI, rclone and restic. boto3 checks what they stored."""
+"""The AWS CLI, MinIO's client, rclone and restic. boto3 checks what they stored."""
 
 import json
 import os
@@ -12,6 +12,15 @@ from cluster import MULTIPART_BYTES, data, fails, keys, read_bucket, read_tree, 
 def aws(cluster):
     """Configured by `s3.env` alone."""
     return partial(run, "aws", "s3", variables=cluster.variables)
+
+
+@pytest.fixture
+def mc(cluster):
+    """Has the alias `henge`."""
+    variables = {"MC_UPDATE": "off", "MINIO_UPDATE": "off"} | ({"SSL_CERT_FILE": cluster.ca} if cluster.ca else {})
+    command = partial(run, "mcli", variables=variables)
+    command("alias", "set", "henge", cluster.endpoints[0], cluster.access_key, cluster.secret_key)
+    return command
 
 
 @pytest.fixture
@@ -45,6 +54,7 @@ def test_aws_cli_syncs_a_tree(aws, s3, bucket_name, tree, tmp_path):
     ]
     aws("sync", url, tmp_path / "down")
     assert read_tree(tmp_path / "down") == read_tree(tree)
+    assert aws("sync", "--exact-timestamps", url, tmp_path / "down") == ""
 
     aws("rm", "--recursive", url)
     aws("rb", url)
@@ -61,6 +71,17 @@ def test_aws_cli_copies_a_file_in_parts(aws, s3, bucket, tmp_path):
     assert original["ETag"] == copy["ETag"] and copy["ETag"].endswith('-2"')
     aws("cp", f"s3://{bucket}/copy", tmp_path / "down")
     run("cmp", tmp_path / "up", tmp_path / "down")
+
+
+def test_mc_mirrors_a_tree_with_its_attributes(mc, s3, bucket, tree, tmp_path):
+    (tree / "plain.txt").chmod(0o751)
+    mc("mirror", "--preserve", tree, f"henge/{bucket}")
+    assert read_bucket(s3, bucket) == read_tree(tree)
+
+    mc("mirror", "--preserve", f"henge/{bucket}", tmp_path / "down")
+    assert read_tree(tmp_path / "down") == read_tree(tree)
+    restored = (tmp_path / "down/plain.txt").stat()
+    assert (restored.st_mode & 0o777, restored.st_mtime) == (0o751, (tree / "plain.txt").stat().st_mtime)
 
 
 def test_rclone_syncs_and_checks_a_tree(rclone, s3, bucket_name, tree, tmp_path):
