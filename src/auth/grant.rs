@@ -1,5 +1,6 @@
 //! Rights, and the actions that need them.
 
+use super::{BucketKey, Role};
 use crate::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX};
 use crate::membership::AdminRequest;
 use crate::message::{Expire, Get, KeyOperation, Put, Remove, Request, Update, Why};
@@ -68,17 +69,35 @@ impl Grant {
         Ok(())
     }
 
-    /// True if the grant covers the action.
+    /// True if the grant covers the action. Writing a key that describes an S3 bucket or upload also needs the right to write
+    /// that bucket or object.
     pub fn allows(&self, action: Action<'_>) -> bool {
         let covers = |key: &[u8]| self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| key.starts_with(prefix));
         match action {
             Action::Status => true,
             Action::Read(key) | Action::Scan(key) => covers(key),
             Action::Locate(start) => covers(start) || self.prefixes.iter().any(|prefix| prefix.starts_with(start)),
-            Action::Write(key) => self.rights >= Rights::Write && covers(key),
+            Action::Write(key) => {
+                self.rights >= Rights::Write && covers(key) && governed_by(key).is_none_or(|other| covers(&other))
+            }
             Action::Admin => self.rights == Rights::Admin,
             Action::Peer => false,
         }
+    }
+}
+
+/// The prefix or key on which S3 demands write rights before it changes this key, unless that is the key itself.
+fn governed_by(key: &[u8]) -> Option<Vec<u8>> {
+    // Every write passes here, and nearly all end with this byte comparison.
+    if !key.starts_with(b".") {
+        return None;
+    }
+
+    let BucketKey { bucket, role } = BucketKey::of(key)?;
+    match role {
+        Role::Configuration => Some(format!("{bucket}/").into_bytes()),
+        Role::Upload(entry) => Some(entry.to_vec()),
+        Role::Object => None,
     }
 }
 
@@ -143,7 +162,12 @@ impl fmt::Display for Action<'_> {
             Action::Scan(prefix) => write!(f, "list the keys that start with {}", Quoted(prefix)),
             Action::Locate([]) => f.write_str("read any key"),
             Action::Locate(prefix) => write!(f, "read any key that starts with {}", Quoted(prefix)),
-            Action::Write(key) => write!(f, "write {}", Quoted(key)),
+            Action::Write(key) => match governed_by(key) {
+                Some(other) => {
+                    write!(f, "write {}, which belongs to S3 and also needs write rights on {}", Quoted(key), Quoted(&other))
+                }
+                None => write!(f, "write {}", Quoted(key)),
+            },
             Action::Admin => f.write_str("manage members or tokens; use an admin token"),
             Action::Peer => f.write_str("act as a peer; use a peer's --tls-cert, --tls-key and --secret-file, without a token"),
         }

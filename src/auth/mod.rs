@@ -4,6 +4,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod bucket_key;
 mod grant;
 mod request;
 mod table;
@@ -11,6 +12,7 @@ mod table;
 mod tests;
 mod token;
 
+pub(crate) use bucket_key::{BUCKETS_ROOT, BucketKey, Role, UPLOADS_ROOT, is_bucket_name};
 pub use grant::{Action, Grant, Rights};
 pub use request::{AccessReply, AccessRequest, SecurityReport, TlsReport, Validity};
 pub use table::{TokenRecord, TokenSync, TokenTable};

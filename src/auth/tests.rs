@@ -39,6 +39,22 @@ fn a_grant_allows_exactly_its_level_and_prefixes() {
 }
 
 #[test]
+fn the_keys_of_buckets_and_uploads_also_need_the_rights_that_s3_demands() {
+    let keys =
+        [".buckets/files", ".uploads/files/a/1\0id", ".uploads/files/b\0id", ".buckets/files2", ".buckets/No", ".uploads/a.png"];
+    let writable = |prefixes: &[&'static str]| {
+        let grant = Grant { rights: Rights::Write, prefixes: prefixes.iter().copied().map(Bytes::from).collect() };
+        String::from_iter(keys.map(|key| if grant.allows(Action::Write(key.as_bytes())) { 'y' } else { '-' }))
+    };
+
+    assert_eq!(writable(&["."]), "----yy");
+    assert_eq!(writable(&[".", "files/a/"]), "-y--yy");
+    assert_eq!(writable(&[".", "files/"]), "yyy-yy");
+    assert_eq!(writable(&["files/"]), "------");
+    assert_eq!(writable(&[]), "yyyyyy");
+}
+
+#[test]
 fn invalid_and_conflicting_records_are_refused_and_a_repeat_is_not() {
     let mut table = TokenTable::default();
     table.create(1, record("a", "1")).unwrap();

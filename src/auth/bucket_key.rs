@@ -1,0 +1,67 @@
+//! The keys that belong to an S3 bucket. They are ordinary keys, so grants and other frontends must recognize them too.
+
+use core::net::Ipv4Addr;
+
+/// Precedes the name of a bucket in the key of its configuration.
+pub(crate) const BUCKETS_ROOT: &str = ".buckets/";
+/// Precedes the key of an object in the key that lists an upload to it.
+pub(crate) const UPLOADS_ROOT: &str = ".uploads/";
+
+/// A key that belongs to a bucket, if that bucket exists.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct BucketKey<'a> {
+    pub bucket: &'a str,
+    pub role: Role<'a>,
+}
+
+/// What a key is to its bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Role<'a> {
+    /// `.buckets/BUCKET`
+    Configuration,
+    /// `.uploads/BUCKET/NAME\0ID`, with all that follows the root.
+    Upload(&'a [u8]),
+    /// `BUCKET/NAME`
+    Object,
+}
+
+impl<'a> BucketKey<'a> {
+    /// `None` for a key that no bucket can have.
+    pub fn of(key: &'a [u8]) -> Option<BucketKey<'a>> {
+        let first_segment = |path: &'a [u8]| memchr::memchr(b'/', path).map(|slash| &path[..slash]);
+        let (name, role) = if let Some(name) = key.strip_prefix(BUCKETS_ROOT.as_bytes()) {
+            (name, Role::Configuration)
+        } else if let Some(entry) = key.strip_prefix(UPLOADS_ROOT.as_bytes()) {
+            (first_segment(entry)?, Role::Upload(entry))
+        } else {
+            (first_segment(key)?, Role::Object)
+        };
+
+        let bucket = str::from_utf8(name).ok().filter(|name| is_bucket_name(name))?;
+        Some(BucketKey { bucket, role })
+    }
+}
+
+/// No valid name starts with a dot, so no object's key is that of a bucket or an upload.
+pub(crate) fn is_bucket_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        !label.is_empty() && !label.starts_with('-') && !label.ends_with('-') && label.bytes().all(is_allowed)
+    };
+    (3..=63).contains(&name.len()) && name.split('.').all(is_label) && name.parse::<Ipv4Addr>().is_err()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_bucket_name;
+
+    #[test]
+    fn bucket_names_follow_the_rules_of_dns() {
+        for valid in ["abc", "a-b.c1", "1.2.3", &"a".repeat(63)] {
+            assert!(is_bucket_name(valid), "{valid}");
+        }
+        for invalid in ["ab", "Abc", "a_b", ".buckets", "a..b", "a-.b", "-ab", "ab-", "a/b", "{ab}", "10.0.0.1", &"a".repeat(64)] {
+            assert!(!is_bucket_name(invalid), "{invalid}");
+        }
+    }
+}
