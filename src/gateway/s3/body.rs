@@ -86,6 +86,9 @@ impl<'a> RequestBody<'a> {
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, Error> {
+        // One frame can hold thousands of tiny chunks, each with a signature to verify.
+        tokio::task::coop::consume_budget().await;
+
         loop {
             let piece = match &mut self.decoder {
                 Some(decoder) => decoder.decode(&mut self.undecoded)?,

@@ -5,8 +5,9 @@ use super::response::{Answer, document, no_content};
 use super::routes::Call;
 use super::xml::{Element, Xml, malformed};
 use crate::concurrent::for_each_concurrent;
-use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, PAGE_ENTRIES_MAX, XML_BYTES_MAX};
-use crate::ops::s3::{Error, Expected};
+use crate::limits::KEY_BYTES_MAX;
+use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, NAME_BYTES_MAX, PAGE_ENTRIES_MAX, XML_BYTES_MAX};
+use crate::ops::s3::{Code, Error, Expected};
 
 /// A batch delete.
 #[derive(Debug)]
@@ -59,7 +60,7 @@ pub(super) async fn many(call: &mut Call<'_>) -> Answer {
 /// Parses the body of a batch delete.
 ///
 /// # Errors
-/// `MalformedXML`.
+/// `MalformedXML`, or `KeyTooLongError` for a name that no key can have.
 pub fn parse_deletion(body: &[u8]) -> Result<Deletion, Error> {
     let mut root = Element::parse(body, "Delete")?;
     let (objects, is_quiet) =
@@ -68,13 +69,26 @@ pub fn parse_deletion(body: &[u8]) -> Result<Deletion, Error> {
     if !(1..=PAGE_ENTRIES_MAX).contains(&objects.len()) {
         return Err(malformed(format!("it must list 1 to {PAGE_ENTRIES_MAX} objects")));
     }
-    let parse = |mut object: Element| {
-        let (name, version) = (object.require("Key")?, object.take("VersionId")?.filter(|version| !version.is_empty()));
-        let expected = object.take("ETag")?.map_or(Expected::Anything, Expected::Matching);
-        if name.is_empty() {
-            return Err(malformed("a Key is empty"));
-        }
-        object.finish().map(|()| Target { name, version, expected })
-    };
-    Ok(Deletion { objects: objects.into_iter().map(parse).collect::<Result<_, _>>()?, is_quiet })
+    Ok(Deletion { objects: objects.into_iter().map(parse_target).collect::<Result<_, _>>()?, is_quiet })
+}
+
+fn parse_target(mut object: Element) -> Result<Target, Error> {
+    let name = object.require("Key")?;
+    let version = object.take("VersionId")?.filter(|version| !version.is_empty());
+    let etag = object.take("ETag")?;
+    object.finish()?;
+
+    if name.is_empty() {
+        return Err(malformed("a Key is empty"));
+    }
+    // The response would repeat these texts, up to six times as long. The limit is that of the other frontends' keys.
+    if name.len() > KEY_BYTES_MAX {
+        return Err(Code::KeyTooLongError
+            .because(format!("a Key has {} bytes, but no key has more than {KEY_BYTES_MAX}; nothing was deleted", name.len())));
+    }
+    if version.iter().chain(&etag).any(|text| text.len() > NAME_BYTES_MAX) {
+        return Err(malformed(format!("a VersionId or ETag has more than {NAME_BYTES_MAX} bytes")));
+    }
+
+    Ok(Target { name, version, expected: etag.map_or(Expected::Anything, Expected::Matching) })
 }

@@ -65,13 +65,18 @@ impl EntityTag {
 
     /// True if `text` is this tag, with or without quotes.
     pub fn is(&self, text: &str) -> bool {
-        text.trim().trim_matches('"') == self.to_string().trim_matches('"')
+        unquoted(text) == unquoted(&self.to_string())
     }
 
     /// True if the value of a header such as `If-Match` is `*`, or lists this tag.
     pub(super) fn is_in(&self, list: &str) -> bool {
-        list.trim() == "*" || list.split(',').any(|text| self.is(text))
+        let own = self.to_string();
+        list.trim() == "*" || list.split(',').any(|text| unquoted(text) == unquoted(&own))
     }
+}
+
+fn unquoted(tag: &str) -> &str {
+    tag.trim().trim_matches('"')
 }
 
 /// With quotes.
