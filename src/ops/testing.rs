@@ -1,6 +1,7 @@
 //! A backend with scripted replies and virtual time.
 
 use super::redis::{RedisBackend, Uploaded};
+use super::s3::UploadId;
 use super::{Backend, Runtime};
 use crate::auth::Action;
 use crate::message::lock::{LockId, LockRequest};
@@ -25,6 +26,7 @@ pub(super) struct State {
     pub(super) requests: RefCell<Vec<Request>>,
     pub(super) transactions: RefCell<Vec<Transaction>>,
     pub(super) now: Cell<Duration>,
+    pub(super) yields: Cell<usize>,
     /// Locks are granted at once unless this is set.
     pub(super) withholds_locks: Cell<bool>,
     /// The number of commands under each lock that has been released.
@@ -101,7 +103,9 @@ impl Runtime for MockBackend {
         self.now.update(|now| now + duration);
     }
 
-    async fn yield_now(&self) {}
+    async fn yield_now(&self) {
+        self.yields.update(|count| count + 1);
+    }
 
     fn random_fraction(&self) -> f64 {
         1.0
@@ -164,6 +168,10 @@ impl RedisBackend for MockBackend {
     }
 
     async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, Failure> {
+        panic!("no upload is scripted")
+    }
+
+    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), Failure> {
         panic!("no upload is scripted")
     }
 

@@ -6,6 +6,7 @@ use crate::message::values::{BriefReply, ValueWrite};
 use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use crate::object::{Publication, Published};
 use crate::ops::redis::{RedisBackend, Uploaded};
+use crate::ops::s3::{self, UploadId};
 use crate::server::{LocalClient, Source, Stored};
 use bytes::Bytes;
 use std::io;
@@ -69,6 +70,11 @@ impl RedisBackend for LocalClient {
             Stored::Small(bytes, _) => Uploaded::Small(bytes),
             Stored::Object(Published { outcome, .. }) | Stored::ConditionFailed(outcome) => Uploaded::Object(outcome),
         })
+    }
+
+    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), Failure> {
+        self.authorize(Action::Write(&key))?;
+        id.abort(s3::S3Backend::object_layer(self), key).await
     }
 
     async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use crate::message::values::{BriefReply, ValueWrite};
 use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionOutcome, TransactionReply};
 use crate::object::Publication;
 use crate::ops::Backend;
+use crate::ops::s3::UploadId;
 use bytes::Bytes;
 
 /// A [`Backend`] with the rights of one user, and access to locks and large objects.
@@ -53,6 +54,9 @@ pub trait RedisBackend: Backend + Clone + 'static {
         prefix: Option<Manifest>,
         data: Bytes,
     ) -> impl Future<Output = Result<Uploaded, Failure>>;
+
+    /// Aborts a multipart upload to `key`, if it is still in progress.
+    fn abort_upload(&self, key: Bytes, id: UploadId) -> impl Future<Output = Result<(), Failure>>;
 
     /// Passes an object's data to `visit`, in order, until that returns false.
     fn download(&self, object: Manifest, visit: impl FnMut(&[u8]) -> bool) -> impl Future<Output = Result<(), Failure>>;

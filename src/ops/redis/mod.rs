@@ -16,6 +16,7 @@ mod dispatch;
 mod expiry;
 mod feature;
 mod floats;
+mod flush;
 pub mod glob;
 mod hashes;
 mod json;

@@ -1,12 +1,11 @@
-//! SCAN, KEYS, DBSIZE and FLUSHDB. They list keys in order from a read quorum of each partition.
+//! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition.
 
 use super::backend::RedisBackend;
 use super::database::Database;
 use super::glob::Pattern;
-use super::keys::{remove, type_name};
-use super::quorums::Quorums;
+use super::keys::type_name;
 use super::response::{CommandResult, Response, syntax_error};
-use super::strings::{Failures, parse_integer, response_too_large};
+use super::strings::{parse_integer, response_too_large};
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::limits::{RESP_COUNTED_KEYS_MAX, RESP_RESPONSE_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
@@ -151,40 +150,13 @@ pub(super) async fn dbsize(db: &Database<impl RedisBackend>, _: &[Bytes]) -> Com
     Ok(Response::count(count.max(estimate(status.keys, status.partitions, partitions))))
 }
 
-/// `FLUSHDB [ASYNC | SYNC]` and `FLUSHALL`: deletes the keys that a scan finds. It replies when done, also with ASYNC.
-pub(super) async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
-    match &args[1..] {
-        [] => {}
-        [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
-        _ => return Err(syntax_error()),
-    }
-    tracing::info!(by = db.backend.user(), "deleting all keys for a Redis client");
-    // Like the read inside any other write, the scan ignores READONLY.
-    let reader = db.unordered(if db.writes_to_minority().await { db.shared.policy.quorums } else { Quorums::default() });
-    let (mut scan, mut failures) = (Scan::of(Bytes::new()), Failures::default());
-    loop {
-        let page = match fetch_page(&reader, &scan).await {
-            Err(Response::Error(error)) if !scan.after.is_empty() => {
-                return Err(Response::error(format!("UNKNOWN the flush stopped halfway, so repeat it: {error}")));
-            }
-            page => page?,
-        };
-        for_each_concurrent(RESP_CONCURRENT_KEYS, page.keys.iter().map(|key| remove(db, key)), |_, done| {
-            failures.record(done.map(drop))
-        })
-        .await;
-        let Some(next) = page.next.filter(|_| failures.is_empty()) else { return failures.outcome(Response::OK) };
-        scan = next;
-    }
-}
-
 /// Extrapolates the local key count to all partitions, assuming a uniform distribution.
 fn estimate(keys: u64, own_partitions: u32, partitions: usize) -> usize {
     let all = u128::from(keys) * partitions as u128 / u128::from(own_partitions.max(1));
     usize::try_from(all).unwrap_or(usize::MAX)
 }
 
-async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
+pub(super) async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Page, Response> {
     let scan = Scan { r: db.quorums.r, ..scan.clone() };
     Ok(scan.page(&*db.backend).await.map_err(Failure::from)?)
 }
@@ -192,19 +164,6 @@ async fn fetch_page(db: &Database<impl RedisBackend>, scan: &Scan) -> Result<Pag
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{FailureKind, Quorum};
-    use crate::ops::redis::{Policy, Shared};
-    use crate::ops::testing::{backend, run};
-
-    #[test]
-    fn flush_scans_one_replica_only_if_it_also_writes_to_one() {
-        for w in [Quorum::Default, Quorum::Exactly(1)] {
-            let backend = backend([Reply::Failed(Failure::new(FailureKind::BadRequest, "refused"))], []);
-            let policy = Policy { quorums: Quorums { r: Quorum::Exactly(1), w }, ..Policy::default() };
-            assert!(run(flush(&Database::new(backend.clone(), Shared::new(policy, 0).into()), &["FLUSHDB".into()])).is_err());
-            assert!(matches!(&backend.requests.borrow()[..], [Request::List(list)] if list.r == w));
-        }
-    }
 
     fn parse(text: &str) -> Result<ScanOptions, Response> {
         ScanOptions::parse(&text.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect::<Vec<_>>())

@@ -5,7 +5,7 @@ use super::command::Handler::{self, Flush, Read, Scan, Script, Transaction, Writ
 use super::command::Keys::{self, All, Counted, First, Pairs};
 use super::command::{Command, Local};
 use super::multi::{self, Control};
-use super::{atomic, counters, expiry, floats, hashes, json, keys, rename, scan, script, sets, strings, unsupported};
+use super::{atomic, counters, expiry, floats, flush, hashes, json, keys, rename, scan, script, sets, strings, unsupported};
 
 /// Turns a handler into a function that returns a future which owns the arguments.
 macro_rules! run {
@@ -89,10 +89,16 @@ impl<B: RedisBackend> Command<B> {
             "flushall",
             -1,
             Keys::None,
-            Flush(run!(scan::flush)),
-            "Deletes all keys, not atomically; needs --resp-allow flush.",
+            Flush(run!(flush::flushall)),
+            "Deletes all keys and S3 buckets, not atomically; needs --resp-allow flush.",
         ),
-        command("flushdb", -1, Keys::None, Flush(run!(scan::flush)), "Deletes all keys, not atomically; needs --resp-allow flush."),
+        command(
+            "flushdb",
+            -1,
+            Keys::None,
+            Flush(run!(flush::flushdb)),
+            "Deletes all keys outside S3 buckets, not atomically; needs --resp-allow flush.",
+        ),
         refuse("function", unsupported::FUNCTION),
         refuse("geoadd", unsupported::SORTED),
         refuse("geodist", unsupported::SORTED),

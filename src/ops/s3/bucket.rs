@@ -9,25 +9,23 @@
 use super::backend::{retry_read, retry_write};
 use super::list::Walk;
 use super::{Code, Configuration, Error, ListQuery, S3Backend, Sizes};
-use crate::auth::Action;
+use crate::auth::{Action, BUCKETS_ROOT, is_bucket_name};
 use crate::broken::mutant;
 use crate::limits::KEY_BYTES_MAX;
 use crate::limits::s3::{BUCKET_CACHE_MS, NAME_BYTES_MAX};
-use crate::message::{Body, Condition, ETag, Found, Typed, Value};
+use crate::message::{Body, Condition, ETag, Failure, Found, Typed, Value};
 use crate::object::Backend as _;
 use crate::ops::attempts::{Attempts, Backoff};
-use crate::ops::{Change, Consistency, Guard, Read, Runtime, Verdict, Write, WriteOptions};
+use crate::ops::{Backend, Change, Consistency, Guard, Part, Read, Runtime, Verdict, Write, WriteOptions};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::time::Duration;
 
-const ROOT: &str = ".buckets/";
 const CACHE_TIME: Duration = Duration::from_millis(BUCKET_CACHE_MS);
-/// Allows for clocks that run at different rates.
-const CACHE_WAIT: Duration = Duration::from_millis(BUCKET_CACHE_MS * 6 / 5);
+/// The time after which every cache shows a change. Allows for clocks that run at different rates.
+pub(in crate::ops) const CACHE_WAIT: Duration = Duration::from_millis(BUCKET_CACHE_MS * 6 / 5);
 const UPDATE_ATTEMPTS: u32 = 20;
 
 /// The buckets, as one thread sees them.
@@ -59,13 +57,16 @@ impl Buckets {
     }
 
     pub async fn create(&self, backend: &impl S3Backend, name: &str, is_public: bool) -> Result<(), Error> {
-        if !is_valid_name(name) {
+        if !is_bucket_name(name) {
             let rule =
                 "3 to 63 lowercase letters, digits, dots and hyphens, with a letter or digit at each end and around each dot";
             return Err(Code::InvalidBucketName.because(format!("a bucket's name has {rule}, and is not an IP address")));
         }
         let exists = || Code::BucketAlreadyOwnedByYou.because(format!("the bucket {name} exists already"));
         let root = format!("{name}/");
+
+        // Another frontend may just have deleted the key, without waiting for caches.
+        self.cache.borrow_mut().remove(name);
         // Some clients create their bucket before every upload, whatever their rights.
         if backend.may(Action::Locate(root.as_bytes())) && self.cached(backend, name).await?.is_some() {
             return Err(exists());
@@ -91,9 +92,13 @@ impl Buckets {
             if !backend.may(Action::Locate(format!("{name}/").as_bytes())) {
                 return Ok(None);
             }
-            Ok(self.cached(backend, &name).await?.map(|configuration| configuration.created_ms))
+            match self.cached(backend, &name).await {
+                // What another frontend has written over one bucket must not hide the others.
+                Err(error) if error == not_a_configuration(&name) => Ok(None),
+                read => Ok(read?.map(|configuration| configuration.created_ms)),
+            }
         };
-        Walk { root: ROOT.as_bytes(), suffix_bytes: 0, query }.run(&backend.unrestricted(), describe).await
+        Walk { root: BUCKETS_ROOT.as_bytes(), suffix_bytes: 0, query }.run(&backend.unrestricted(), describe).await
     }
 
     async fn cached(&self, backend: &impl S3Backend, name: &str) -> Result<Option<Rc<Configuration>>, Error> {
@@ -232,6 +237,15 @@ impl<B: S3Backend> Bucket<B> {
     }
 }
 
+/// True if the bucket's key has any value. A damaged configuration can be replaced, so its objects still count as such.
+pub(in crate::ops) async fn bucket_exists(backend: &impl Backend, name: &str) -> Result<bool, Failure> {
+    let key = format!("{BUCKETS_ROOT}{name}");
+
+    // A quorum can miss a bucket whose creation is still being applied, and which already has objects.
+    let read = Read { consistency: Consistency::Linearizable, part: Part::SUMMARY, last_writer_wins: true, ..Read::of(key.into()) };
+    Ok(read.send(backend).await?.into_found().is_some())
+}
+
 fn too_long(name: &[u8]) -> Error {
     Code::KeyTooLongError.because(format!("a key has at most {NAME_BYTES_MAX} bytes, got {}", name.len()))
 }
@@ -240,13 +254,10 @@ fn no_such_bucket(name: &str) -> Error {
     Code::NoSuchBucket.because(format!("there is no bucket {name:?}"))
 }
 
-/// No valid name starts with a dot, so no object's key is that of a bucket or an upload.
-fn is_valid_name(name: &str) -> bool {
-    let is_label = |label: &str| {
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        !label.is_empty() && !label.starts_with('-') && !label.ends_with('-') && label.bytes().all(is_allowed)
-    };
-    (3..=63).contains(&name.len()) && name.split('.').all(is_label) && name.parse::<Ipv4Addr>().is_err()
+/// Anyone can get this error, so it must not quote the value.
+fn not_a_configuration(name: &str) -> Error {
+    let remedy = "delete that key and create the bucket again, which keeps its objects";
+    Code::InvalidRequest.because(format!("the key {BUCKETS_ROOT}{name} is not a bucket's configuration; {remedy}"))
 }
 
 fn unchanged(version: Option<ETag>) -> Condition {
@@ -255,23 +266,19 @@ fn unchanged(version: Option<ETag>) -> Condition {
 
 /// A bucket's configuration, and the version of its key.
 async fn read(backend: &impl S3Backend, name: &str, consistency: Consistency) -> Result<Option<(Configuration, ETag)>, Error> {
-    if !is_valid_name(name) {
+    if !is_bucket_name(name) {
         return Ok(None);
     }
-    let (backend, key) = (backend.unrestricted(), format!("{ROOT}{name}"));
-    let read = Read { consistency, last_writer_wins: true, ..Read::of(key.clone().into()) };
+    let (backend, key) = (backend.unrestricted(), format!("{BUCKETS_ROOT}{name}"));
+    let read = Read { consistency, last_writer_wins: true, ..Read::of(key.into()) };
     let Some(Found { value, dots, .. }) = retry_read(&backend, || read.send(&backend)).await?.into_found() else { return Ok(None) };
     let json = match value {
         Some(Value::Typed(typed)) => typed.bytes(),
         Some(Value::Json(json) | Value::Bytes(json)) => json,
         _ => Bytes::new(),
     };
-    match serde_json::from_slice(&json) {
-        Ok(configuration) => Ok(Some((configuration, ETag::of(&dots, true)))),
-        Err(error) => {
-            Err(Code::InvalidRequest.because(format!("the key {key} is not a bucket's configuration ({error}); delete it")))
-        }
-    }
+    let configuration = serde_json::from_slice(&json).map_err(|_| not_a_configuration(name))?;
+    Ok(Some((configuration, ETag::of(&dots, true))))
 }
 
 /// Writes or deletes a bucket's key.
@@ -282,21 +289,6 @@ async fn swap(backend: &impl S3Backend, name: &str, condition: Condition, new: O
         Change::Put(Body::Typed(Typed::new("application/json", &json).expect("the type is valid").with_attributes(b"bucket")))
     });
     let options = WriteOptions { guard: Guard::of([condition]), ..WriteOptions::default() };
-    let (backend, write) = (backend.unrestricted(), Write { key: format!("{ROOT}{name}").into(), change, options });
+    let (backend, write) = (backend.unrestricted(), Write { key: format!("{BUCKETS_ROOT}{name}").into(), change, options });
     retry_write(&backend, || async { write.clone().send(&backend).await?.into_verdict() }).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_valid_name;
-
-    #[test]
-    fn bucket_names_follow_the_rules_of_dns() {
-        for valid in ["abc", "a-b.c1", "1.2.3", &"a".repeat(63)] {
-            assert!(is_valid_name(valid), "{valid}");
-        }
-        for invalid in ["ab", "Abc", "a_b", ".buckets", "a..b", "a-.b", "-ab", "ab-", "a/b", "{ab}", "10.0.0.1", &"a".repeat(64)] {
-            assert!(!is_valid_name(invalid), "{invalid}");
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! The digests of S3: an MD5 for every ETag, and an optional checksum of the client's choice.
 
+use crate::ops::Runtime;
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,6 +9,9 @@ use crc_fast::CrcAlgorithm;
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+
+/// CRCs that are combined before other tasks get a turn. Each squares a matrix for every bit of its part's length.
+const CRCS_PER_TURN: usize = 8;
 
 /// The variants' names are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -143,12 +147,24 @@ impl Checksum {
     }
 
     /// The checksum of an object, from the checksum and length of each part. Requires: the algorithm has this kind.
-    pub(super) fn of_parts(algorithm: Algorithm, kind: ChecksumKind, parts: &[(Checksum, u64)]) -> Checksum {
+    pub(super) async fn of_parts(
+        runtime: &impl Runtime,
+        algorithm: Algorithm,
+        kind: ChecksumKind,
+        parts: &[(Checksum, u64)],
+    ) -> Checksum {
         if let (ChecksumKind::FullObject, Some(crc)) = (kind, algorithm.crc()) {
             let number = |checksum: &Checksum| checksum.digest.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
-            let combined = parts.iter().fold(0, |sum, (part, length)| crc_fast::checksum_combine(crc, sum, number(part), *length));
+            let mut combined = 0;
+            for (index, (part, length)) in parts.iter().enumerate() {
+                if (index + 1).is_multiple_of(CRCS_PER_TURN) {
+                    runtime.yield_now().await;
+                }
+                combined = crc_fast::checksum_combine(crc, combined, number(part), *length);
+            }
             return Checksum::of_crc(algorithm, combined);
         }
+
         let mut hasher = algorithm.hasher();
         parts.iter().for_each(|(part, _)| hasher.update(&part.digest));
         Checksum { parts: parts.len() as u16, ..hasher.finish(algorithm) }
@@ -192,6 +208,7 @@ impl Digester {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::testing::{MockBackend, run};
     use crate::vclock::testing::check;
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -220,12 +237,23 @@ mod tests {
     }
 
     #[test]
+    fn other_tasks_run_while_the_crcs_of_many_parts_are_combined() {
+        let runtime = MockBackend::default();
+        let algorithm = Algorithm::Crc64Nvme;
+        let parts = vec![(digests(algorithm, b"x").1, 1); 10_000];
+
+        let combined = run(Checksum::of_parts(&runtime, algorithm, ChecksumKind::FullObject, &parts));
+        assert_eq!(combined, digests(algorithm, &[b'x'; 10_000]).1);
+        assert!(runtime.yields.get() >= 1_000);
+    }
+
+    #[test]
     fn the_combined_crc_of_parts_is_that_of_the_whole() {
         check("combined CRCs", 100, (0..3usize, vec(vec(any::<u8>(), 0..200), 1..4)), |(index, parts)| {
             let algorithm = Algorithm::ALL[index];
             let listed: Vec<_> = parts.iter().map(|part| (digests(algorithm, part).1, part.len() as u64)).collect();
             prop_assert_eq!(
-                Checksum::of_parts(algorithm, ChecksumKind::FullObject, &listed),
+                run(Checksum::of_parts(&MockBackend::default(), algorithm, ChecksumKind::FullObject, &listed)),
                 digests(algorithm, &parts.concat()).1
             );
             Ok(())

@@ -2,6 +2,7 @@
 
 use super::{Algorithm, Checksum, ChecksumKind, Code, Digester, Digests, EntityTag, Error, Expected, Part};
 use crate::message::Extent;
+use crate::ops::Runtime;
 use std::collections::BTreeMap;
 
 /// A part, as a client lists it for completion.
@@ -59,8 +60,9 @@ impl Completion {
     }
 
     /// The object's checksum, if the upload began with one or the client claims one.
-    pub(super) fn verified_checksum(
+    pub(super) async fn verified_checksum(
         &self,
+        runtime: &impl Runtime,
         initiated: Option<(Algorithm, ChecksumKind)>,
         parts: &[&(Extent, Part)],
     ) -> Result<Option<Checksum>, Error> {
@@ -82,7 +84,7 @@ impl Completion {
             .filter(|_| self.checksum_kind.is_none_or(|chosen| chosen == kind));
         let checksums =
             checksums.ok_or_else(|| Code::InvalidRequest.because("the upload or its parts have another type of checksum"))?;
-        let actual = Checksum::of_parts(algorithm, kind, &checksums);
+        let actual = Checksum::of_parts(runtime, algorithm, kind, &checksums).await;
         // Clients may omit the number of parts.
         if claimed.is_some_and(|claimed| *claimed != actual && *claimed != Checksum { parts: 0, ..actual.clone() }) {
             return Err(Code::BadDigest.because(format!("the {} of the object is {actual}", algorithm.name())));

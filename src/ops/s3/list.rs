@@ -4,7 +4,7 @@
 //! prefix has. Folding at the replicas would save round trips, but a stale key there could hide or invent a prefix.
 
 use super::backend::retry_read;
-use super::{Bucket, EntityTag, Error, S3Backend};
+use super::{Bucket, EntityTag, Error, S3Backend, UploadId};
 use crate::auth::Action;
 use crate::concurrent::for_each_concurrent;
 use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, PAGE_MS_MAX};
@@ -47,7 +47,7 @@ pub struct Summary {
 /// Lists the keys below `root`, by the rest of their names.
 pub(super) struct Walk<'a> {
     pub root: &'a [u8],
-    /// The length of a suffix of each name, and of `after`, in which delimiters do not count.
+    /// The length of the upload id that ends each name and `after`, or 0. Delimiters in it do not count.
     pub suffix_bytes: usize,
     pub query: &'a ListQuery,
 }
@@ -62,8 +62,17 @@ impl<B: S3Backend> Bucket<B> {
     pub async fn list(&self, query: &ListQuery) -> Result<Listing<Summary>, Error> {
         self.backend.authorize(Action::Scan(&self.key(&query.prefix)))?;
         let describe = async |name: &Bytes| {
-            let Some(object) = self.read(&self.key(name), Consistency::Strict).await? else { return Ok(None) };
-            Ok(Some(Summary { length: object.length(), etag: object.attributes.etag, modified_ms: object.attributes.modified_ms }))
+            let key = self.key(name);
+            let Some(object) = self.read_undated(&key, Consistency::Strict).await? else { return Ok(None) };
+            let mut summary =
+                Summary { length: object.length(), etag: object.attributes.etag, modified_ms: object.attributes.modified_ms };
+
+            if object.is_foreign {
+                // The value may be large, and the next read may have to wait for those of other listings.
+                drop(object);
+                summary.modified_ms = Box::pin(self.written_ms(&key)).await?;
+            }
+            Ok(Some(summary))
         };
         Walk { root: &self.key(b""), suffix_bytes: 0, query }.run(&self.backend, describe).await
     }
@@ -109,7 +118,14 @@ impl Walk<'_> {
             scan.page_keys = page_keys.min(limit + 1 - entries.len()) as u32;
             let page = retry_read(backend, || async { Ok(scan.page(backend).await?) }).await?;
             let before = entries.len();
-            for entry in page.keys.iter().map(|key| self.entry_of(key.slice(self.root.len()..))) {
+            for key in &page.keys {
+                let name = key.slice(self.root.len()..);
+                // Among uploads, a key from another frontend would add a common prefix, or become a marker that skips some.
+                if self.suffix_bytes > 0 && UploadId::split(&name).is_none() {
+                    continue;
+                }
+
+                let entry = self.entry_of(name);
                 if entry.name > entries.last().unwrap_or(&start).name {
                     entries.push(entry);
                 }

@@ -19,6 +19,7 @@ mod write;
 pub use attributes::{Attributes, EntityTag, Headers};
 pub use backend::{Payload, S3Backend, Sizes};
 pub use bucket::{Bucket, Buckets};
+pub(super) use bucket::{CACHE_WAIT, bucket_exists};
 pub use checksum::{Algorithm, Checksum, ChecksumKind, Digester, Digests};
 pub use completion::{Completion, PartClaim};
 pub use configuration::{Configuration, CorsRule, Policy};

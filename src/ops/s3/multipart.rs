@@ -10,18 +10,17 @@ use super::write::check_length;
 use super::{
     Algorithm, Attributes, Bucket, ChecksumKind, Code, Completion, Digests, Error, Headers, ListQuery, Listing, Payload, S3Backend,
 };
-use crate::auth::Action;
+use crate::auth::{Action, UPLOADS_ROOT};
 use crate::limits::OBJECT_PARTS_MAX;
 use crate::limits::s3::PAGE_ENTRIES_MAX;
-use crate::message::{Body, Expiry, Extent, KeyOperation, Manifest, ObjectId, Typed};
+use crate::message::{Body, Expiry, Extent, Failure, KeyOperation, Manifest, ObjectId, Typed};
 use crate::object::assembly::{Assembly, Table};
-use crate::object::{Backend as _, Download, Publication};
+use crate::object::{Backend, Download, Publication};
 use crate::ops::{Change, Runtime, Write, WriteOptions};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-const ROOT: &str = ".uploads/";
 /// The hexadecimal digits of an [`UploadId`]: its time, and then its object.
 const ID_DIGITS: [usize; 2] = [12, 32];
 /// The separator and the id, which end the key of an upload.
@@ -72,6 +71,11 @@ impl UploadId {
     pub fn marker(name: &[u8], id: Option<UploadId>) -> Bytes {
         let id = id.map_or_else(|| "~".repeat(SUFFIX_BYTES - 1), |id| id.to_string());
         [name, b"\0", id.as_bytes()].concat().into()
+    }
+
+    /// Aborts the upload to `key` if it is in progress, whether or not its bucket exists. Checks no rights.
+    pub async fn abort(self, objects: impl Backend, key: Bytes) -> Result<(), Failure> {
+        Assembly::of(objects, key, self.object).abort().await.map(drop)
     }
 }
 
@@ -161,7 +165,7 @@ impl<B: S3Backend> Bucket<B> {
             };
             Ok(Assembly::of(self.backend.object_layer(), self.key(&name), id.object).exists().await?.then_some(()))
         };
-        let root = [ROOT.as_bytes(), &self.key(b"")].concat();
+        let root = [UPLOADS_ROOT.as_bytes(), &self.key(b"")].concat();
         Walk { root: &root, suffix_bytes: SUFFIX_BYTES, query }.run(&self.backend.unrestricted(), describe).await
     }
 
@@ -195,12 +199,14 @@ impl<B: S3Backend> Bucket<B> {
         if completion.length.is_some_and(|length| length != manifest.length) {
             return Err(Code::InvalidRequest.because(format!("the parts have {} bytes in all", manifest.length)));
         }
+
+        let checksum = completion.verified_checksum(self.backend.runtime(), checksum, &parts).await?;
         let attributes = Attributes {
             write_id: manifest.id.bits(),
             etag: etag_of(parts.iter().map(|(_, part)| part.digests.md5)),
             modified_ms: self.backend.runtime().wall_ms(),
             headers,
-            checksum: completion.verified_checksum(checksum, &parts)?,
+            checksum,
         };
         let value = self.value_of(manifest, &attributes).await?;
         let complete = async |guard: KeyOperation| {
@@ -227,7 +233,7 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     async fn write_listed(&self, name: &[u8], id: UploadId, change: Change, expiry: Expiry) -> Result<(), Error> {
-        let key = [ROOT.as_bytes(), &self.key(&UploadId::marker(name, Some(id)))].concat().into();
+        let key = [UPLOADS_ROOT.as_bytes(), &self.key(&UploadId::marker(name, Some(id)))].concat().into();
         let write = Write { key, change, options: WriteOptions { expiry, strict: true, ..WriteOptions::default() } };
         let backend = self.backend.unrestricted();
         // It is as safe to repeat as a read.

@@ -96,6 +96,15 @@ impl<B: S3Backend> Bucket<B> {
     }
 
     pub(super) async fn read(&self, key: &Bytes, consistency: Consistency) -> Result<Option<Object>, Error> {
+        let Some(mut object) = self.read_undated(key, consistency).await? else { return Ok(None) };
+        if object.is_foreign {
+            object.attributes.modified_ms = Box::pin(self.written_ms(key)).await?;
+        }
+        Ok(Some(object))
+    }
+
+    /// Like [`Bucket::read`], but the time of a foreign object is 0.
+    pub(super) async fn read_undated(&self, key: &Bytes, consistency: Consistency) -> Result<Option<Object>, Error> {
         let read = Read { consistency, last_writer_wins: true, ..Read::of(key.clone()) };
         let Some(found) = retry_read(&self.backend, || read.send(&self.backend)).await?.into_found() else { return Ok(None) };
         let (version, Some(value)) = (ETag::of(&found.dots, true), found.value) else { return Ok(None) };
@@ -106,13 +115,13 @@ impl<B: S3Backend> Bucket<B> {
         }
         // Clients take a tag of 32 digits for the MD5 of the data, unless it has a number of parts.
         let etag = EntityTag { digest: version.bits(), parts: 1 };
-        let (headers, modified_ms) = (Headers::of_type(&content_type), Box::pin(self.written_ms(key)).await?);
-        let attributes = Attributes { write_id: 0, etag, modified_ms, headers, checksum: None };
+        let headers = Headers::of_type(&content_type);
+        let attributes = Attributes { write_id: 0, etag, modified_ms: 0, headers, checksum: None };
         Ok(Some(Object { content, attributes, version, is_foreign: true }))
     }
 
     /// The time of a key's newest version, which only a snapshot shows. 0 if the key has just been deleted.
-    async fn written_ms(&self, key: &Bytes) -> Result<u64, Error> {
+    pub(super) async fn written_ms(&self, key: &Bytes) -> Result<u64, Error> {
         let read = || snapshot::read(&self.backend, key.clone(), Quorum::Default, u32::MAX);
         let (SnapshotRead::Found(snapshot, _), _) = retry_read(&self.backend, read).await? else { return Ok(0) };
         Ok(snapshot.versions().iter().map(|version| version.time.wall_ms()).max().unwrap_or(0))

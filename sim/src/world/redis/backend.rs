@@ -9,7 +9,7 @@ use henge::auth::Action;
 use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
 use henge::unstable::redis::{Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
-use henge::unstable::s3::Buckets;
+use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, ValueWrite};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -228,6 +228,10 @@ impl RedisBackend for Frontend {
         }
         upload.write(data).await?;
         Ok(Uploaded::Object(upload.finish(None).await?.outcome))
+    }
+
+    async fn abort_upload(&self, key: Bytes, id: UploadId) -> Result<(), Failure> {
+        id.abort(self.task.clone(), key).await
     }
 
     async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
