@@ -6,6 +6,7 @@
 mod access;
 mod body;
 mod bucket;
+mod budget;
 mod chunked;
 mod copy;
 mod cors;
@@ -39,15 +40,13 @@ pub(crate) use host::Domain;
 use super::accept::serve_listener;
 use super::http::REFUSALS;
 use super::http::connection::serve_client;
-use crate::limits::HTTP_BODIES_BYTES_MAX;
-use crate::limits::s3::XML_BYTES_MAX;
 use crate::server::{Gateway, LocalClient};
 use crate::transport::{Socket, host_of};
+use budget::Budget;
 use routes::App;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 
 /// Creates an S3 frontend for the address `listen`. It serves only public buckets without credentials, whatever the other listeners do.
 ///
@@ -61,11 +60,11 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
         client.access().declare_listener(client.name(), &address, true);
         domains.extend(client.access().own_hosts.iter().filter_map(|host| host.parse::<Domain>().ok()));
 
-        // A parsed document takes several times the memory of its text.
-        let document_budget = Arc::new(Semaphore::new((HTTP_BODIES_BYTES_MAX.min(client.bytes_max()) / 4).max(XML_BYTES_MAX)));
+        let budget = Arc::new(Budget::new(client.bytes_max()));
         let start_thread = move |client| {
+            let listing_client = budget.listing_client(&client);
             let app =
-                Rc::new(App { client, buckets: Rc::default(), domains: domains.clone(), document_budget: document_budget.clone() });
+                Rc::new(App { client, listing_client, buckets: Rc::default(), domains: domains.clone(), budget: budget.clone() });
             move |socket, _| serve_socket(app.clone(), socket, connections_max)
         };
         Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _

@@ -1,6 +1,7 @@
 //! Authenticates a request, and passes it to the handler of its operation.
 
 use super::body::RequestBody;
+use super::budget::Budget;
 use super::data::Data;
 use super::host::{Domain, subdomain};
 use super::request::{Request, unsupported};
@@ -8,7 +9,7 @@ use super::response::{self, Answer, set_header};
 use super::signature::{SignatureChain, authenticate};
 use super::{access, bucket, copy, cors, delete, list, multipart, object};
 use crate::auth::Action;
-use crate::limits::{HTTP_BODY_BYTES_STEP, LINGER_BYTES_MAX, LINGER_MS};
+use crate::limits::{LINGER_BYTES_MAX, LINGER_MS};
 use crate::membership::RingReport;
 use crate::ops::s3::{Bucket, Buckets, Code, Error, Payload};
 use crate::server::LocalClient;
@@ -23,17 +24,18 @@ use hyper::body::{Body, Incoming};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 /// The state of one thread.
 pub(super) struct App {
     /// It has all rights.
     pub client: LocalClient,
+    /// The same, with a limit on its reads.
+    pub listing_client: LocalClient,
     pub buckets: Rc<Buckets>,
     pub domains: Vec<Domain>,
-    /// In bytes, for the large documents of all threads.
-    pub document_budget: Arc<Semaphore>,
+    pub budget: Arc<Budget>,
 }
 
 /// A request that has been authenticated.
@@ -104,7 +106,7 @@ impl App {
         let origin = request.headers.get(ORIGIN).cloned();
         let (bucket, method) = (request.bucket.clone(), request.method.clone());
         let answer = match self.authenticate(request, incoming) {
-            Ok(mut call) => call.route().await,
+            Ok(mut call) => call.route_within_budget().await,
             // Clients do not retry after a 403.
             Err(error) if error.code == Code::InvalidAccessKeyId && self.may_lack_tokens().await => {
                 Err(Code::ServiceUnavailable.because("this peer has yet to receive the tokens of its cluster; use another peer"))
@@ -142,6 +144,22 @@ impl App {
 }
 
 impl Call<'_> {
+    async fn route_within_budget(&mut self) -> Answer {
+        let App { budget, listing_client, .. } = self.app;
+        let request = &self.request;
+        let may_list = request.method == Method::GET && (request.name.is_empty() || request.parameter("uploadId").is_some());
+
+        let _admission = if may_list {
+            self.client = listing_client.acting_as(self.client.principal().clone());
+            Some(budget.admit_listing().await)
+        } else {
+            None
+        };
+
+        let response = self.route().await?;
+        budget.reserve_response(&self.request.method, response).await
+    }
+
     async fn route(&mut self) -> Answer {
         let (subresource, value) = self.request.take_subresource();
         let (method, is_copy) = (self.request.method.clone(), self.request.headers.contains_key("x-amz-copy-source"));
@@ -231,16 +249,19 @@ impl Call<'_> {
         Ok(Data::of_body(self.client.objects(), body))
     }
 
-    /// Like [`Call::data`], and reads a document. Only a caller with rights in the bucket may occupy that much memory.
+    /// Like [`Call::data`], and reads a document. The caller must have rights in the bucket.
     pub async fn document(&mut self, bytes_max: usize) -> Result<Bytes, Error> {
         self.client.principal().authorize(Action::Locate(format!("{}/", self.request.bucket).as_bytes()))?;
-        let (budget, data) = (self.app.document_budget.clone(), self.data()?);
+        let budget = &self.app.budget;
+        let client = self.client.clone();
+        let bucket = self.request.bucket.clone();
+
+        let data = self.data()?;
         let length = data.length();
         if length > bytes_max as u64 {
             return Err(Code::MaxMessageLengthExceeded.because(format!("this body may have {bytes_max} bytes, got {length}")));
         }
-        let permit = budget.try_acquire_many_owned((length as u32).saturating_sub(HTTP_BODY_BYTES_STEP as u32));
-        let permit = permit.map_err(|_| Code::SlowDown.because("too many large documents are in flight at this peer"))?;
+        let permit = budget.reserve_document(&client, &bucket, length as usize)?;
         let (document, _) = data.read_all().await?;
         self.permit = Some(permit);
         Ok(document)

@@ -1,7 +1,7 @@
 //! The sender of a request, and the one authorization check that all frontends share.
 
 use super::Failures;
-use crate::auth::{Action, Grant};
+use crate::auth::{Action, Grant, Rights};
 use crate::limits::REVOKED_CLOSE_MS;
 use crate::message::{Failure, Reply, Status, Transaction};
 use crate::ring::Change;
@@ -65,6 +65,12 @@ impl Principal {
             Authority::Guest => !self.is_revoked() && action == Action::Status,
             Authority::Anonymous => false,
         }
+    }
+
+    /// True if it may write at least some keys with this prefix.
+    pub(crate) fn may_write_under(&self, prefix: &[u8]) -> bool {
+        let is_read_only = matches!(&self.0.authority, Authority::Granted(grant) if grant.rights < Rights::Write);
+        !is_read_only && self.may(Action::Locate(prefix))
     }
 
     /// Removes from a reply what this principal must not see.
