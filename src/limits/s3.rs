@@ -16,6 +16,10 @@ pub const STORED_HEADERS_BYTES_MAX: usize = 8 << 10;
 pub const CONFIGURATION_BYTES_MAX: usize = 64 << 10;
 /// CORS rules of a bucket.
 pub const CORS_RULES_MAX: usize = 100;
+/// Headers that a CORS preflight asks about. No request can have more, and each is compared with every pattern of the bucket.
+pub(crate) const PREFLIGHT_HEADERS_MAX: usize = 100;
+/// Parameters of a query, each of which takes far more memory than its text. Fits all metadata of a presigned URL.
+pub(crate) const PARAMETERS_MAX: usize = 1_100;
 /// Size of an XML body, in bytes. Fits the largest list of parts with their checksums.
 pub const XML_BYTES_MAX: usize = 4 << 20;
 /// Elements in an XML body. Fits the same list.

@@ -4,7 +4,7 @@ use super::request::Request;
 use super::response::{Answer, document, empty, set_header};
 use super::routes::{App, Call};
 use super::xml::{Element, Xml, malformed};
-use crate::limits::s3::{CONFIGURATION_BYTES_MAX, CORS_RULES_MAX};
+use crate::limits::s3::{CONFIGURATION_BYTES_MAX, CORS_RULES_MAX, PREFLIGHT_HEADERS_MAX};
 use crate::ops::s3::{Code, CorsRule, Error};
 use axum::http::{HeaderName, HeaderValue, Method};
 use axum::response::Response;
@@ -77,6 +77,10 @@ pub(super) async fn preflight(app: &App, mut request: Request) -> Answer {
         return Err(Code::BadRequest.because("OPTIONS needs the headers Origin and Access-Control-Request-Method"));
     };
     let headers = request.take_header("access-control-request-headers").unwrap_or_default().to_ascii_lowercase();
+    if headers.split(',').count() > PREFLIGHT_HEADERS_MAX {
+        return Err(Code::BadRequest.because(format!("a request may have at most {PREFLIGHT_HEADERS_MAX} headers")));
+    }
+
     let bucket = app.buckets.open(app.client.clone(), &request.bucket).await?;
     let allows_headers = |rule: &&CorsRule| {
         let mut names = headers.split(',').map(str::trim).filter(|name| !name.is_empty());

@@ -1,5 +1,6 @@
 //! The head of a request, from which handlers take what they understand.
 
+use crate::limits::s3::PARAMETERS_MAX;
 use crate::ops::s3::{Code, Error};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
@@ -65,6 +66,9 @@ impl Request {
             Err(_) => Err(Code::InvalidURI.because("a query parameter is not UTF-8")),
         };
         let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        if pairs.clone().count() > PARAMETERS_MAX {
+            return Err(Code::InvalidURI.because(format!("a query may have at most {PARAMETERS_MAX} parameters")));
+        }
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let parameters = pairs.map(|(name, value)| Ok((decode(name)?, decode(value)?))).collect::<Result<_, Error>>()?;
         if !uri.path().starts_with('/') {
