@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt;
 
 const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-2/backup.henge");
 
-async fn run(cluster: &Cluster, arguments: &[&str]) -> String {
+pub(super) async fn run(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = henge(&[&["--peer", &cluster.peers[0].address], arguments].concat()).await;
     assert_eq!(output.code, Some(0), "{output:?}");
     output.stdout

@@ -7,7 +7,7 @@ use serde_json::Value;
 const PART_BYTES: usize = 5 << 20;
 
 /// Waits until the only peer's objects take this many MiB: those that are stored, and those of uploads. None may be pending.
-async fn wait_for_usage(cluster: &Cluster, expected: [u64; 2]) {
+pub(super) async fn wait_for_usage(cluster: &Cluster, expected: [u64; 2]) {
     until(&format!("a usage of {expected:?} MiB"), async || {
         let status: Value =
             serde_json::from_str(&henge(&["--peer", &cluster.peers[0].address, "status", "--json"]).await.stdout).ok()?;

@@ -1,0 +1,163 @@
+//! What the other frontends can do to the keys of buckets, uploads and objects.
+
+use super::contents;
+use super::frontends::run;
+use super::space::wait_for_usage;
+use crate::harness::s3::{Request, S3, completion, pattern, send};
+use crate::harness::{Cluster, assert_contains, free_ports, henge, process, tools};
+use crate::resp_client::Redis;
+use std::process::Command;
+
+const PUBLIC: &str = r#"{"is_public":true}"#;
+
+const CLEAR_DJANGO_CACHE: &str = "
+import sys
+from django.conf import settings
+from django.core.cache import cache
+
+settings.configure(CACHES={'default': {'BACKEND': 'django.core.cache.backends.redis.RedisCache', 'LOCATION': sys.argv[1]}})
+cache.set('kept/page', 1)
+cache.clear()
+assert cache.get('kept/page') is None
+";
+
+/// One peer with all frontends, and the bucket of [`contents`].
+struct Setup {
+    cluster: Cluster,
+    s3: S3,
+    redis: Redis,
+    resp_address: String,
+}
+
+async fn setup(name: &str) -> Setup {
+    let resp_address = format!("127.0.0.1:{}", free_ports(1));
+    let flags = ["--resp", &resp_address, "--resp-allow", "batch-multi,flush,scripts", "--object-lease", "3s"];
+    let (cluster, mut clients) = S3::cluster(name, 1, &flags).await;
+
+    let s3 = clients.remove(0);
+    contents::write(&s3);
+    Setup { cluster, s3, redis: Redis::connect(&resp_address).await, resp_address }
+}
+
+#[tokio::test]
+async fn clearing_the_cache_of_django_keeps_the_buckets() {
+    if !tools::available("python3", &["-c", "import django, redis"]) {
+        return;
+    }
+    let setup = setup("s3-django").await;
+
+    let url = format!("redis://{}", setup.resp_address);
+    let output = process::run(Command::new("python3").args(["-c", CLEAR_DJANGO_CACHE, &url])).await;
+    assert_eq!(output.code, Some(0), "{output:?}");
+    contents::assert(&setup.s3);
+}
+
+#[tokio::test]
+async fn flushdb_deletes_exactly_the_keys_outside_buckets() {
+    let Setup { cluster: _cluster, s3, mut redis, .. } = setup("s3-flushdb").await;
+    s3.call("PUT /many").ok();
+    let upload = s3.begin_upload("/many/upload", &[]);
+    let part = s3.upload_part(&upload, 1, b"data");
+    redis.pipeline(&Vec::from_iter((0..1_100).map(|number| format!("SET many/{number} v")))).await;
+    let spared = redis.call("KEYS *").await;
+
+    let others = ["a", "many", "many.b/a", "many0", "man/a", "views/a", ".buckets/No", ".uploads/a", ".uploads/gone/a"];
+    for commands in [&["FLUSHDB"][..], &["MULTI", "FLUSHDB ASYNC", "EXEC"]] {
+        assert_eq!(redis.pipeline(&others.map(|key| format!("SET {key} v"))).await, others.map(|_| "+OK"));
+        for command in commands {
+            redis.call(command).await;
+        }
+        assert_eq!(redis.call("KEYS *").await, spared);
+    }
+
+    s3.send(completion(&upload, &[part])).ok();
+    assert_eq!(s3.call("GET /many/upload").body, "data");
+}
+
+#[tokio::test]
+async fn flushall_deletes_buckets_and_frees_their_uploads() {
+    let Setup { cluster, s3, mut redis, .. } = setup("s3-flushall").await;
+    let upload = s3.begin_upload("/kept/upload", &[]);
+    let part = s3.upload_part(&upload, 1, &pattern(1 << 20, 0));
+    wait_for_usage(&cluster, [5, 1]).await;
+
+    s3.call("HEAD /kept").ok();
+    assert_eq!(redis.call("FLUSHALL").await, "+OK");
+    assert_eq!(s3.call("PUT /kept/late").outcome(), "404 NoSuchBucket");
+    assert_eq!(redis.call("KEYS *").await, "[]");
+    wait_for_usage(&cluster, [0, 0]).await;
+
+    s3.call("PUT /kept").ok();
+    assert_eq!(s3.send(completion(&upload, &[part])).outcome(), "404 NoSuchUpload");
+}
+
+#[tokio::test]
+async fn no_frontend_lets_a_token_change_a_bucket_without_rights_in_it() {
+    let Setup { cluster, s3, mut redis, .. } = setup("s3-dot-token").await;
+    let peer = &cluster.peers[0];
+    let upload = s3.begin_upload("/kept/upload", &[]);
+    let upload_key = format!(".uploads/kept/upload\0{}", upload.split_once('=').unwrap().1);
+
+    let [token_file, backup, export] =
+        ["token", "backup", "export.jsonl"].map(|name| cluster.folder.path().join(name).display().to_string());
+    run(&cluster, &["token", "create", "dot", "--rights", "write", "--prefix", ".", "-o", &token_file]).await;
+    run(&cluster, &["backup", &backup, "--prefix", ".buckets/"]).await;
+    std::fs::write(&export, serde_json::json!({ "key": ".buckets/kept", "text": PUBLIC }).to_string()).unwrap();
+    let token = std::fs::read_to_string(&token_file).unwrap();
+
+    assert_eq!(redis.call_args(&["AUTH", token.trim()]).await, "+OK");
+    assert_eq!(redis.call_args(&["SET", ".{.buckets/kept}", PUBLIC]).await, "+OK");
+    for command in [
+        &["SET", ".buckets/kept", PUBLIC][..],
+        &["MSET", ".a", "1", ".buckets/new", PUBLIC],
+        &["RENAME", ".{.buckets/kept}", ".buckets/kept"],
+        &["EXPIRE", ".buckets/kept", "0"],
+        &["DEL", &upload_key],
+        &["EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", "1", ".buckets/kept", PUBLIC],
+        &["FLUSHDB"],
+    ] {
+        assert_contains(&redis.call_args(command).await, &["NOPERM"]);
+    }
+    assert_contains(
+        &redis.pipeline(&["MULTI", "DEL .buckets/kept", "EXEC"].map(String::from)).await.concat(),
+        &["NOPERM", "EXECABORT"],
+    );
+
+    let put = Request::new("PUT /kv/.buckets/kept").header("authorization", format!("Bearer {}", token.trim())).body(PUBLIC);
+    assert_eq!(send(&peer.arguments[3], put).status, 403);
+
+    for command in [&["put", ".buckets/kept", PUBLIC][..], &["restore", &backup], &["load", &export]] {
+        let output = henge(&[&["--peer", &peer.address, "--token-file", &token_file], command].concat()).await;
+        assert_contains(&output.stderr, &["also needs write rights on \"kept/\""]);
+    }
+
+    assert_eq!(send(&s3.address, Request::new("GET /kept/inline")).outcome(), "403 AccessDenied");
+    assert_eq!(s3.call("GET /kept?uploads=").fields("Key"), ["upload"]);
+    contents::assert(&s3);
+}
+
+#[tokio::test]
+async fn a_foreign_value_affects_only_its_bucket_and_loses_no_object() {
+    let Setup { cluster: _cluster, s3, mut redis, .. } = setup("s3-foreign-bucket").await;
+    for command in ["SET .buckets/text \"secret\"", "SADD .buckets/set a", "INCR .buckets/counter", "HSET .buckets/hash cors 1"] {
+        assert!(!redis.call(command).await.starts_with('-'), "{command}");
+    }
+    contents::assert(&s3);
+
+    let refused = send(&s3.address, Request::new("GET /text/a"));
+    assert_eq!(refused.outcome(), "400 InvalidRequest");
+    assert!(!refused.fields("Message")[0].contains("secret"), "{refused:?}");
+
+    redis.pipeline(&["SET text/a data", "FLUSHDB", "DEL .buckets/text"].map(String::from)).await;
+    s3.call("PUT /text").ok();
+    assert_eq!(s3.call("GET /text/a").body, "data");
+
+    // This time, the bucket is in the cache.
+    assert_eq!(redis.call("DEL .buckets/text").await, ":1");
+    s3.call("PUT /text").ok();
+
+    assert_eq!(redis.call("MSET .uploads/kept/a 1 .uploads/kept/b 1").await, "+OK");
+    s3.begin_upload("/kept/a", &[]);
+    let page = s3.call("GET /kept?uploads=&max-uploads=1");
+    assert_eq!([page.fields("Key"), page.fields("IsTruncated")], [["a"], ["false"]]);
+}

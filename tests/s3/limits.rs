@@ -1,0 +1,105 @@
+//! Requests that would take more than their share of a peer's memory or time.
+
+use super::frontends::run;
+use crate::harness::s3::{Credentials, Request, S3, pattern, send};
+use crate::harness::{TIMEOUT, until};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+fn deletion(objects: &[String]) -> Request {
+    Request::new("POST /bucket?delete=").body(format!("<Delete><Object>{}</Object></Delete>", objects.join("</Object><Object>")))
+}
+
+/// Sends a request, and reads only the status of its response.
+fn read_status(s3: &S3, request: Request) -> (String, TcpStream) {
+    let mut socket = TcpStream::connect(&s3.address).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.write_all(&request.signed(&s3.credentials).encode()).unwrap();
+
+    let mut start = [0; "HTTP/1.1 200".len()];
+    socket.read_exact(&mut start).unwrap();
+    (String::from_utf8_lossy(&start).replace("HTTP/1.1 ", ""), socket)
+}
+
+#[tokio::test]
+async fn oversized_parts_of_a_request_are_refused_and_not_repeated() {
+    let (_cluster, clients) = S3::cluster("s3-oversized", 1, &[]).await;
+    let s3 = &clients[0];
+    s3.call("PUT /bucket").ok();
+    s3.call("PUT /bucket/key").ok();
+
+    let long = "\"".repeat(4_000_000);
+    let after_key = |object| deletion(&["<Key>key</Key>".into(), object]);
+    let preflight = Request::new("OPTIONS /bucket").header("origin", "a").header("access-control-request-method", "GET");
+    for (request, expected) in [
+        (after_key(format!("<Key>{long}</Key>")), "400 KeyTooLongError"),
+        (after_key(format!("<Key>a</Key><VersionId>{long}</VersionId>")), "400 MalformedXML"),
+        (after_key(format!("<Key>a</Key><ETag>{long}</ETag>")), "400 MalformedXML"),
+        (Request::new(&format!("GET /bucket/key?{}", ["a="; 2_000].join("&"))), "400 InvalidURI"),
+        (preflight.header("access-control-request-headers", ["a"; 101].join(",")), "400 BadRequest"),
+    ] {
+        let response = s3.send(request);
+        assert_eq!(response.outcome(), expected);
+        assert!(response.body.len() < 1_000);
+    }
+    s3.call("GET /bucket/key").ok();
+}
+
+#[tokio::test]
+async fn only_a_writer_may_send_a_large_document() {
+    let (cluster, clients) = S3::cluster("s3-documents", 1, &[]).await;
+    clients[0].call("PUT /bucket").ok();
+    let upload = clients[0].begin_upload("/bucket/dir/key", &[]);
+
+    for (rights, expected) in [("read", "403"), ("write", "100")] {
+        let created = run(&cluster, &["token", "create", rights, "--rights", rights, "--prefix", "bucket/dir/", "--s3"]).await;
+        let s3 = S3::of(&cluster.peers[0], Credentials::parse(&created));
+        for target in ["/bucket?delete=", &upload] {
+            let request =
+                Request::new(&format!("POST {target}")).header("content-length", 1 << 20).header("expect", "100-continue");
+            assert_eq!(read_status(&s3, request).0, expected, "{rights} {target}");
+        }
+        assert_eq!(s3.send(deletion(&["<Key>key</Key>".into()])).outcome(), "200 AccessDenied");
+    }
+}
+
+#[tokio::test]
+async fn unread_responses_are_limited_and_give_their_memory_back() {
+    let (cluster, clients) = S3::cluster("s3-responses", 1, &["--memory", "256MiB"]).await;
+    let s3 = &clients[0];
+    s3.call("PUT /bucket").ok();
+    let data = pattern(1 << 20, 0);
+    send(&cluster.peers[0].arguments[3], Request::new("PUT /kv/bucket/foreign").body(&data[..])).ok();
+    s3.send(Request::new("PUT /bucket/streamed").body(&data[..])).ok();
+
+    let mut readers = Vec::new();
+    let refusal = loop {
+        match read_status(s3, Request::new("GET /bucket/foreign")) {
+            (status, socket) if status == "200" && readers.len() < 64 => readers.push(socket),
+            (status, _) => break status,
+        }
+    };
+    assert_eq!(refusal, "503");
+    assert!(readers.len() >= 16);
+
+    assert_eq!(s3.call("GET /bucket").fields("Key"), ["foreign", "streamed"]);
+    assert!(s3.call("GET /bucket/streamed").body == data);
+
+    drop(readers);
+    until("free memory", async || (s3.call("GET /bucket/foreign").body == data).then_some(())).await;
+}
+
+#[tokio::test]
+async fn more_listings_than_may_run_at_once_all_finish() {
+    let (cluster, clients) = S3::cluster("s3-listings", 1, &["--memory", "256MiB"]).await;
+    clients[0].call("PUT /bucket").ok();
+    for name in ["a", "b", "c"] {
+        send(&cluster.peers[0].arguments[3], Request::new(&format!("PUT /kv/bucket/{name}")).body(name)).ok();
+    }
+
+    std::thread::scope(|scope| {
+        for _ in 0..100 {
+            scope.spawn(|| assert_eq!(clients[0].call("GET /bucket").fields("Key"), ["a", "b", "c"]));
+        }
+    });
+}
