@@ -47,6 +47,8 @@ metadata:
   name: henge
 spec:
   maxUnavailable: 1
+  # Otherwise two unready pods could not be evicted, even for the change that repairs them. Needs Kubernetes 1.27.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app: henge }
 ---

@@ -1,15 +1,20 @@
 #!/usr/bin/env bash
 # Replaces the outdated pods of the StatefulSet in kubernetes.yaml, one at a time. Arguments go to kubectl, as in `-n prod`.
 #
-# It evicts pods instead of deleting them, so the disruption budget applies: while one pod is down, no other is stopped. It waits for
-# as long as that takes, and can be interrupted and run again.
+# It evicts pods instead of deleting them, so the disruption budget applies: while one pod is down, no ready one is stopped. It waits
+# for as long as that takes, and can be interrupted and run again.
 set -euo pipefail
 kubectl=(kubectl "$@")
 
 # evict NAMESPACE POD
 evict() {
-    printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$2" |
-        "${kubectl[@]}" create --raw "/api/v1/namespaces/$1/pods/$2/eviction" -f - >/dev/null
+    local error
+    error=$(printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$2" |
+        "${kubectl[@]}" create --raw "/api/v1/namespaces/$1/pods/$2/eviction" -f - 2>&1 >/dev/null) && return
+    echo "cannot evict $2: $error" >&2
+    # Waiting helps if the budget has refused, but not if a permission is missing.
+    [[ $error != *"(Forbidden)"* ]] || exit 1
+    return 1
 }
 
 set_fields='{.metadata.namespace},{.metadata.generation},{.status.observedGeneration},{.status.updateRevision},'
@@ -30,9 +35,13 @@ while true; do
         if [[ -z $outdated ]] && ((available >= replicas)); then
             exit
         fi
+        # The controller may not have noticed yet that a pod is terminating.
+        for pod in $outdated; do
+            [[ $pod == *, ]] || available=0
+        done
         for pod in $outdated; do
             IFS=, read -r name ready deleted <<<"$pod"
-            [[ -z $deleted ]] || break
+            [[ -z $deleted ]] || continue
             # Replacing a pod that is down costs nothing, and the new revision may be what repairs it.
             if [[ $ready != True ]] || ((available >= replicas)); then
                 evict "$namespace" "$name" && echo "replacing $name" && break

@@ -4,6 +4,7 @@ import json
 import os
 import re
 from pathlib import Path
+from subprocess import CompletedProcess
 
 import pytest
 import yaml
@@ -94,7 +95,34 @@ def test_only_evictions_replace_pods_and_the_budget_limits_them() -> None:
     assert SET["updateStrategy"]["type"] == "OnDelete", "with Parallel, a RollingUpdate stops a pod while another is down"
     budget = SPECS["PodDisruptionBudget"]
     assert (budget["maxUnavailable"], budget["selector"]["matchLabels"]) == (1, SET["template"]["metadata"]["labels"])
+    assert budget["unhealthyPodEvictionPolicy"] == "AlwaysAllow", "with two pods unready, rollout.sh could evict neither"
     assert POD["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+
+
+def roll_out(directory: Path, observed: int, available: int | str, outdated: str, evict: str) -> CompletedProcess[str]:
+    """Runs one round against a stub of kubectl. If the script goes to sleep, it ends with code 9."""
+    stubs = f"""
+        kubectl() {{
+            case "$*" in
+                "-n prod get statefulset henge "*) echo prod,2,{observed},new,3,{available} ;;
+                "-n prod get pods -l app=henge,controller-revision-hash!=new "*) echo {outdated} ;;
+                "-n prod create --raw /api/v1/namespaces/prod/pods/"*/eviction*) {evict} ;;
+                *) exit 1 ;;
+            esac
+        }}
+        sleep() {{ exit 9; }}
+        export -f kubectl sleep
+        touch evictions
+        "$0" -n prod
+    """
+    return run("bash", "-c", stubs, DEPLOY / "rollout.sh", cwd=directory)
+
+
+@pytest.mark.parametrize(("reason", "code"), [("TooManyRequests", 9), ("Forbidden", 1)])
+def test_the_rollout_waits_for_the_budget_but_not_for_a_permission(tmp_path: Path, reason: str, code: int) -> None:
+    error = f"Error from server ({reason})"
+    result = roll_out(tmp_path, 2, 3, "henge-0,True,", f"cat; echo '{error}' >&2; false")
+    assert (result.returncode, result.stderr) == (code, f"cannot evict henge-0: {error}\n")
 
 
 @pytest.mark.parametrize(
@@ -104,6 +132,10 @@ def test_only_evictions_replace_pods_and_the_budget_limits_them() -> None:
         (2, 2, "henge-0,True, henge-1,False, henge-2,True,", ["henge-1"]),
         (2, 2, "henge-0,True, henge-2,True,", []),
         (2, 3, "henge-0,True,2026-01-01T00:00:00Z henge-1,True,", []),
+        (2, 3, "henge-0,True, henge-1,True,2026-01-01T00:00:00Z", []),
+        (2, 1, "henge-0,True, henge-1,False, henge-2,False,", ["henge-1"]),
+        (2, "", "henge-0,False, henge-1,False, henge-2,False,", ["henge-0"]),
+        (2, 1, "henge-0,False,2026-01-01T00:00:00Z henge-1,True, henge-2,False,", ["henge-2"]),
         (2, "", "", []),
         (1, 3, "", []),
         (2, 3, "", None),
@@ -112,21 +144,7 @@ def test_only_evictions_replace_pods_and_the_budget_limits_them() -> None:
 def test_one_round_of_the_rollout(
     tmp_path: Path, observed: int, available: int | str, outdated: str, evicted: list[str] | None
 ) -> None:
-    """`evicted` is None if the rollout is complete. Otherwise the script goes to sleep, which ends it here."""
-    stubs = f"""
-        kubectl() {{
-            case "$*" in
-                "-n prod get statefulset henge "*) echo prod,2,{observed},new,3,{available} ;;
-                "-n prod get pods -l app=henge,controller-revision-hash!=new "*) echo {outdated} ;;
-                "-n prod create --raw /api/v1/namespaces/prod/pods/"*/eviction*) cat >> evictions; echo >> evictions ;;
-                *) exit 1 ;;
-            esac
-        }}
-        sleep() {{ exit 9; }}
-        export -f kubectl sleep
-        touch evictions
-        "$0" -n prod
-    """
-    result = run("bash", "-c", stubs, DEPLOY / "rollout.sh", cwd=tmp_path)
+    """`evicted` is None if the rollout is complete."""
+    result = roll_out(tmp_path, observed, available, outdated, "cat >> evictions; echo >> evictions")
     assert result.returncode == (0 if evicted is None else 9), result
     assert [json.loads(line)["metadata"]["name"] for line in (tmp_path / "evictions").read_text().splitlines()] == (evicted or [])
