@@ -6,6 +6,9 @@
 #   token=$(docker compose -f docs/deploy/compose.yaml exec -T henge-1 henge token create app --rights write)
 #   curl --oauth2-bearer "$token" -X PUT -d hello 127.0.0.1:7501/kv/greeting
 #   REDISCLI_AUTH=$token redis-cli -p 7602 GET greeting
+# It reaches S3 at 7701 to 7703, with credentials:
+#   export $(docker compose -f docs/deploy/compose.yaml exec -T henge-1 henge token create files --rights write --s3)
+#   aws --endpoint-url http://127.0.0.1:7703 --region us-east-1 s3 mb s3://files
 # To grow, copy henge-3 and its volume. To shrink, run `henge cluster leave NAME --wait`, then delete the service and its volume.
 name: henge
 
@@ -21,6 +24,7 @@ x-environment: &environment
   HENGE_JOIN: henge-1:7401,henge-2:7401,henge-3:7401
   HENGE_HTTP: 0.0.0.0:7501
   HENGE_RESP: 0.0.0.0:7601
+  HENGE_S3: 0.0.0.0:7701
   # Unencrypted, so the ports are published on loopback only. Set up TLS (docs/security.md) before you publish them elsewhere.
   HENGE_INSECURE: "true"
   # Other containers, the host's other users and web pages can all reach these ports.
@@ -31,7 +35,7 @@ services:
     <<: *peer
     hostname: henge-1
     volumes: ["henge-1:/data"]
-    ports: ["127.0.0.1:7501:7501", "127.0.0.1:7601:7601"]
+    ports: ["127.0.0.1:7501:7501", "127.0.0.1:7601:7601", "127.0.0.1:7701:7701"]
     environment:
       <<: *environment
       HENGE_ADVERTISE: henge-1:7401
@@ -42,7 +46,7 @@ services:
     <<: *peer
     hostname: henge-2
     volumes: ["henge-2:/data"]
-    ports: ["127.0.0.1:7502:7501", "127.0.0.1:7602:7601"]
+    ports: ["127.0.0.1:7502:7501", "127.0.0.1:7602:7601", "127.0.0.1:7702:7701"]
     environment:
       <<: *environment
       HENGE_ADVERTISE: henge-2:7401
@@ -51,7 +55,7 @@ services:
     <<: *peer
     hostname: henge-3
     volumes: ["henge-3:/data"]
-    ports: ["127.0.0.1:7503:7501", "127.0.0.1:7603:7601"]
+    ports: ["127.0.0.1:7503:7501", "127.0.0.1:7603:7601", "127.0.0.1:7703:7701"]
     environment:
       <<: *environment
       HENGE_ADVERTISE: henge-3:7401

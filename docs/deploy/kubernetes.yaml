@@ -8,6 +8,9 @@
 #   kubectl exec henge-0 -- henge form 127.0.0.1:7401
 # Forming is a manual step, so that a pod that has lost its volume never starts a second cluster. The other pods then join.
 # Clients need tls/ca.pem and the token. cert-manager can maintain henge-tls instead; peers reload it without a restart.
+# S3 clients need credentials instead of the token:
+#   kubectl exec henge-0 -- henge token create files --rights write --s3
+#   aws --endpoint-url https://henge.default.svc:7701 --ca-bundle tls/ca.pem --region us-east-1 s3 mb s3://files
 # Upgrade, or change any other setting. No pod restarts until the script runs:
 #   kubectl apply -f docs/deploy/kubernetes.yaml && docs/deploy/rollout.sh
 # If the cluster runs without TLS, first roll out this file with HENGE_TLS_OPTIONAL and HENGE_INSECURE set to "true".
@@ -40,6 +43,7 @@ spec:
     - { name: native, port: 7401 }
     - { name: http, port: 7501 }
     - { name: resp, port: 7601 }
+    - { name: s3, port: 7701 }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -103,11 +107,13 @@ spec:
             - { name: HENGE_TLS_KEY, value: /etc/henge-tls/tls.key }
             - { name: HENGE_HTTP, value: "0.0.0.0:7501" }
             - { name: HENGE_RESP, value: "0.0.0.0:7601" }
+            - { name: HENGE_S3, value: "0.0.0.0:7701" }
             - { name: HENGE_CLIENT_TOKEN_FILE, value: /etc/henge/token }
           ports:
             - { name: native, containerPort: 7401 }
             - { name: http, containerPort: 7501 }
             - { name: resp, containerPort: 7601 }
+            - { name: s3, containerPort: 7701 }
           startupProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, periodSeconds: 2, failureThreshold: 300 }
           livenessProbe: { httpGet: { path: /healthz, port: http, scheme: HTTPS }, timeoutSeconds: 5, failureThreshold: 6 }
           readinessProbe: { httpGet: { path: /readyz, port: http, scheme: HTTPS }, periodSeconds: 2 }

@@ -56,7 +56,7 @@ async fn the_settings_of_the_image_compose_and_kubernetes_run_as_plain_processes
     let network = ["sh", "-ec", "ip link add type bridge; ip link add type veth"];
     if !tools::available("unshare", &[&namespaces[..], &network].concat())
         || !tools::available("python3", &["-c", "import pytest, yaml"])
-        || !["curl", "hostname", "redis-cli", "strace"].iter().all(|program| tools::available(program, &["--version"]))
+        || !["aws", "curl", "hostname", "redis-cli", "strace"].iter().all(|program| tools::available(program, &["--version"]))
         || !tools::available("openssl", &["version"])
     {
         return;

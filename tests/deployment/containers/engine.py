@@ -44,6 +44,17 @@ def documented(file: str, part: str) -> str:
     return next(line[4:] for line in (DEPLOY / file).read_text().splitlines() if line.startswith("#   ") and part in line)
 
 
+def make_bucket(file: str, container: "Container") -> None:
+    """Creates S3 credentials and the bucket `files`, as a file's comments describe."""
+    create = documented(file, "--s3").partition(" henge token ")[2].rstrip(")")
+    credentials = succeeded(container.execute("henge", "token", *create.split()))
+
+    directory = container.root.parent
+    variables = dict(line.split("=") for line in credentials.splitlines())
+    variables |= {"PATH": os.environ["PATH"], "HOME": str(directory), "AWS_EC2_METADATA_DISABLED": "true"}
+    assert output(*documented(file, "s3 mb").split(), env=variables, cwd=directory) == "make_bucket: files"
+
+
 def instruction(name: str) -> str:
     """The arguments of an instruction that the Containerfile has once."""
     (arguments,) = re.findall(rf"^{name} (.*)", (DEPLOY / "Containerfile").read_text(), re.MULTILINE)

@@ -8,7 +8,7 @@ import threading
 from contextlib import ExitStack
 
 import yaml
-from engine import DEPLOY, Engine, documented, output, succeeded, until
+from engine import DEPLOY, Engine, documented, make_bucket, output, succeeded, until
 
 
 def publish(host: tuple[str, int], target: tuple[str, int]) -> socketserver.TCPServer:
@@ -26,7 +26,7 @@ def publish(host: tuple[str, int], target: tuple[str, int]) -> socketserver.TCPS
     return server
 
 
-def test_the_host_reaches_the_console_http_and_redis_but_only_with_a_token(engine: Engine) -> None:
+def test_the_host_reaches_the_console_http_redis_and_s3_but_only_with_a_token(engine: Engine) -> None:
     services, secret = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"], secrets.token_hex()
     with ExitStack() as cleanup:
         for name, service in services.items():
@@ -47,7 +47,9 @@ def test_the_host_reaches_the_console_http_and_redis_but_only_with_a_token(engin
         token = succeeded(first.execute(*create.split()))
         script = "\n".join([f"token={token}", documented("compose.yaml", "curl"), documented("compose.yaml", "redis-cli")])
         assert output("sh", "-ec", script) == "hello"
+        make_bucket("compose.yaml", first)
         for number in (1, 2, 3):
             assert "<title>" in output("curl", "--fail", f"localhost:750{number}/")
             assert output("curl", "-o", "/dev/null", "-w", "%{http_code}", f"localhost:750{number}/kv/greeting") == "401"
             assert "NOAUTH" in output("redis-cli", "-p", f"760{number}", "GET", "greeting")
+            assert "AccessDenied" in output("curl", f"localhost:770{number}/files")

@@ -8,7 +8,17 @@ from subprocess import CompletedProcess
 
 import pytest
 import yaml
-from engine import DEPLOY, Container, Engine, documented, output, run, succeeded, until
+from engine import (
+    DEPLOY,
+    Container,
+    Engine,
+    documented,
+    make_bucket,
+    output,
+    run,
+    succeeded,
+    until,
+)
 
 FILE = "kubernetes.yaml"
 NAMESPACE = "default"
@@ -70,6 +80,8 @@ def test_the_pods_form_a_cluster_with_tls_and_return_from_a_full_stop(engine: En
     get = ["redis-cli", "--tls", "--cacert", ca, "-h", service, "-p", "7601", "GET", "k"]
     assert "NOAUTH" in output(*get)
     assert run("curl", "--fail", f"http://{service}:7501/healthz").returncode != 0
+    make_bucket(FILE, first)
+    assert [port["port"] for port in SPECS["Service"]["ports"]] == [port["containerPort"] for port in CONTAINER["ports"]]
 
     output("sh", "-c", f"{documented(FILE, 'tls init')} --renew", cwd=directory)
     mount_secrets(first, directory)
