@@ -6,6 +6,7 @@ mod files;
 mod linux;
 mod options;
 mod process;
+mod release;
 
 use crate::harness::process::CommandOutput;
 use crate::harness::{Folder, Peer, henge};

@@ -43,7 +43,7 @@ jobs:
           - { arch: aarch64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     # Linked against the runner's own glibc, the binary would not start on older systems. .ci/release checks the floor.
-    container: docker.io/library/rust:1.95-bookworm
+    container: docker.io/library/rust:1.95.0-bookworm
     timeout-minutes: 60
     permissions:
       contents: read
@@ -51,6 +51,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - run: apt-get update && apt-get install -y --no-install-recommends python3
       - run: .ci/release build
       - uses: actions/upload-artifact@v7
         with:

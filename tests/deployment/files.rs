@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 const UNIT: &str = include_str!("../../docs/deploy/henge.service");
-const CONTAINERFILE: &str = include_str!("../../docs/deploy/Containerfile");
+pub const CONTAINERFILE: &str = include_str!("../../docs/deploy/Containerfile");
 
 fn setting<'a>(file: &'a str, prefix: &str) -> Option<&'a str> {
     file.lines().find_map(|line| line.strip_prefix(prefix))
@@ -69,17 +69,4 @@ async fn the_settings_of_the_image_compose_and_kubernetes_run_as_plain_processes
     let running = pytest.arg("--basetemp").arg(folder.path().join("pytest")).stdin(Stdio::null()).kill_on_drop(true).output();
     let output = tokio::time::timeout(TIMEOUT, running).await.expect("pytest finishes").expect("pytest starts");
     assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-}
-
-#[tokio::test]
-async fn the_build_context_is_an_allowlist_that_cargo_can_load() {
-    let folder = Folder::new("deploy-context");
-    let mut rules = include_str!("../../.dockerignore").lines().filter(|line| !line.starts_with('#'));
-    assert_eq!(rules.next(), Some("*"));
-    let allowed: Vec<&str> = rules.map(|rule| rule.strip_prefix('!').unwrap()).collect();
-    let script = format!(r#"tar cf - {} | tar xf - -C "$0" && cd "$0" && "$1" metadata --offline --no-deps"#, allowed.join(" "));
-    let output =
-        run(command("sh").current_dir(env!("CARGO_MANIFEST_DIR")).args(["-c", &script]).arg(folder.path()).arg(env!("CARGO")))
-            .await;
-    assert_eq!(output.code, Some(0), "{}", output.stderr);
 }
