@@ -172,7 +172,13 @@ impl Peer {
     pub fn handle(&mut self, now: Now, input: &mut Input, _: &[LookupHint], outbox: &mut Vec<Output>) {
         let event = match std::mem::replace(input, Input::Wake) {
             Input::LinkUp { member, actor, start } => {
-                Event::LinkUp { member, actor, generation: start, protocol: self.env.cluster.last_protocol(member).unwrap_or(1) }
+                let protocol = self.env.cluster.last_protocol(member).unwrap_or(1);
+                self.translate_event(now, Event::LinkUp { member, actor, generation: start, protocol }, outbox);
+
+                // This interface cannot carry heartbeats. If the peer expected them, the link would look stalled, and forwarded
+                // writes would be refused as too late. A lower protocol would also avoid that, but would rule out its upgrades.
+                self.env.cluster.heartbeats.on_link_down(member, now.monotonic_ms);
+                return;
             }
             Input::LinkDown { member } => Event::LinkDown { member },
             Input::Message { from, start, message } => {
@@ -239,6 +245,9 @@ impl Peer {
     }
 
     /// Sets the negotiated protocol version of a link that is about to come up. It is 1 otherwise.
+    ///
+    /// Two drivers of this interface can use any version. With `henge serve`, negotiate at most 4: from 5, it sends kinds of message
+    /// that have no entry point here.
     pub fn set_link_protocol(&mut self, member: MemberId, protocol: u16) {
         self.env.cluster.set_protocol(member, protocol);
     }
@@ -283,7 +292,7 @@ impl Untaken {
                 PeerMessage::PartialFetch(partial) => self.partial_fetches.push((to[0], partial)),
                 PeerMessage::Consensus(message) => self.transactions.push(TransactionOutput::Send { to, message: *message }),
                 PeerMessage::Control(message) => self.ring.push(RingOutput::Send { to: to[0], message: *message }),
-                // The released interface has no way to request a lock or to receive such a message.
+                // No call of this interface causes these, and its links have no heartbeats.
                 PeerMessage::Lock(_) | PeerMessage::Heartbeat(_) | PeerMessage::Values(_) => {}
             },
             Effect::Respond { to, response, after } => match response {

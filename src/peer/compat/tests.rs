@@ -1,6 +1,6 @@
 use super::{Input, Output, RingOutput, TransactionOutput};
-use crate::membership::{AdminReply, AdminRequest, PROTOCOL};
-use crate::message::{Condition, KeyOperation, Transaction};
+use crate::membership::{AdminReply, AdminRequest, Command, Consent, PROTOCOL, Proposal};
+use crate::message::{Condition, KeyOperation, Mutation, Transaction};
 use crate::peer::testing::*;
 
 const CLIENT: Origin = Origin { client: 1, request: 7 };
@@ -16,14 +16,17 @@ struct ReleasedDriver {
 }
 
 impl ReleasedDriver {
-    fn new() -> ReleasedDriver {
-        let outboxes = (0..3).map(|_| Vec::new()).collect();
+    fn new(peers: usize) -> ReleasedDriver {
+        let outboxes = (0..peers).map(|_| Vec::new()).collect();
         let (seen, replies, outcomes) = Default::default();
-        let mut driver = ReleasedDriver { cluster: TestCluster::new(3), outboxes, seen, replies, outcomes };
-        for (node, other) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
-            let other = driver.cluster.peer(other).identity();
-            driver.cluster.peer_mut(node).set_link_protocol(other.member, PROTOCOL);
-            driver.step(node, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
+        let mut driver = ReleasedDriver { cluster: TestCluster::new(peers), outboxes, seen, replies, outcomes };
+
+        for node in 0..peers {
+            for other in (0..peers).filter(|other| *other != node) {
+                let other = driver.cluster.peer(other).identity();
+                driver.cluster.peer_mut(node).set_link_protocol(other.member, PROTOCOL);
+                driver.step(node, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
+            }
         }
         driver
     }
@@ -40,13 +43,13 @@ impl ReleasedDriver {
     }
 
     fn nodes(&self, members: &[MemberId]) -> Vec<usize> {
-        (0..3).filter(|node| members.contains(&self.cluster.id(*node))).collect()
+        (0..self.outboxes.len()).filter(|node| members.contains(&self.cluster.id(*node))).collect()
     }
 
     fn run(&mut self, ms: u64) {
         for _ in 0..ms / 10 {
             self.cluster.now = Now { monotonic_ms: self.cluster.now.monotonic_ms + 10, wall_ms: self.cluster.now.wall_ms + 10 };
-            for node in 0..3 {
+            for node in 0..self.outboxes.len() {
                 self.step(node, Input::Wake);
                 self.deliver(node);
             }
@@ -76,6 +79,7 @@ impl ReleasedDriver {
                 }
                 Output::Reply { reply, after, .. } if after <= durable => self.replies.push(reply),
                 Output::Send { .. } | Output::Reply { .. } => self.outboxes[node].push(output),
+                Output::Members => self.seen.push("members"),
                 Output::Disk(job) => {
                     let Machine { disk, files, .. } = &mut self.cluster.machines[node];
                     let done = execute(disk, files, job);
@@ -96,6 +100,7 @@ impl ReleasedDriver {
                     self.cluster.peer_mut(to).on_control(now, from, start, message, &mut self.outboxes[to]);
                 }
                 RingOutput::Reply { to: CLIENT, reply: AdminReply::Report(_) } => self.seen.push("report"),
+                RingOutput::Reply { to: CLIENT, reply: AdminReply::Committed(_) } => self.seen.push("committed"),
                 other => panic!("{other:?}"),
             }
         }
@@ -104,7 +109,7 @@ impl ReleasedDriver {
 
 #[test]
 fn the_released_entry_points_and_queues_carry_every_kind_of_message() {
-    let mut driver = ReleasedDriver::new();
+    let mut driver = ReleasedDriver::new(3);
     driver.run(2_000);
     let field = "x".repeat(100);
     let fields: Vec<String> = (0..500).map(|n| format!(r#""f{n}":"{field}""#)).collect();
@@ -129,4 +134,34 @@ fn the_released_entry_points_and_queues_carry_every_kind_of_message() {
     for kind in ["partial fetch", "control", "report"] {
         assert!(driver.seen.contains(&kind), "no {kind}");
     }
+}
+
+#[test]
+fn links_without_heartbeats_stay_healthy_and_carry_forwarded_writes() {
+    let mut driver = ReleasedDriver::new(4);
+    // Longer than the deadline of a request.
+    driver.run(20_000);
+
+    let forwarder = driver.cluster.owners("{k}")[3];
+    driver.step(forwarder, Input::Request { from: CLIENT, request: put("{k}plain", "1", &NONE) });
+    let transaction = Transaction::new([KeyOperation::new("{k}counter").then(Mutation::Add(1))]);
+    driver.batch(forwarder, |peer, now, out| peer.handle_transaction(now, CLIENT, transaction, out));
+    driver.run(1_000);
+
+    assert!(matches!(driver.replies[..], [Reply::Written(_)]), "{:?}", driver.replies);
+    assert_eq!(driver.outcomes, [true]);
+    assert!((0..4).all(|node| driver.cluster.peer(node).env.cluster.are_all_healthy()));
+}
+
+#[test]
+fn the_cluster_of_a_released_driver_upgrades_to_the_newest_protocol() {
+    let mut driver = ReleasedDriver::new(3);
+    driver.run(2_000);
+
+    let proposal = Proposal { epoch: 0, command: Command::Upgrade(PROTOCOL), consent: Consent::default() };
+    driver.batch(0, |peer, now, out| peer.on_admin(now, CLIENT, AdminRequest::Propose(proposal), out));
+    driver.run(2_000);
+
+    assert!(driver.seen.contains(&"committed"));
+    assert_eq!(driver.cluster.peer(2).topology().unwrap().config().protocol, PROTOCOL);
 }
