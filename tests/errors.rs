@@ -1,6 +1,7 @@
 //! Error handling: each message states what failed and what to do next, and a rejection has no side effects.
 
 use crate::harness;
+use crate::harness::process::{PROGRAM, command, run};
 use crate::harness::values::{found, key, read_all, value, write};
 use crate::harness::{
     Cluster, Folder, Peer, Process, assert_contains, bytes, connect, failed, free_base_port, free_ports, get, henge, json, put,
@@ -515,4 +516,27 @@ async fn quorum_loss_names_the_down_peers_and_never_reports_not_found() {
     })
     .await;
     cluster.check_events();
+}
+
+// ---- the shell ----
+
+#[tokio::test]
+async fn a_piped_shell_sums_up_its_failures_and_keeps_its_exit_code() {
+    let cluster = Cluster::formed("shell-summary", 1).await;
+    let shell = async |script: &str| {
+        let arguments = ["-c", r#"printf "$1" | "$0" --peer "$2" shell"#, PROGRAM, script, &cluster.peers[0].address];
+        run(command("sh").args(arguments)).await
+    };
+
+    let output = shell("# note\n\nput k v\nput k w --if-absent\nnonsense\nput 'k\nget absent --json\nget k\nexit\nnonsense").await;
+    assert_eq!(output.code, Some(0));
+    assert!(output.stdout.ends_with("}\nv\n"), "{output:?}");
+    assert_eq!(output.stderr.lines().last(), Some("henge: 4 of 6 commands failed; the first is on line 4"));
+
+    let output = shell("help\nhelp put\nget k\n").await;
+    assert_eq!((output.code, &*output.stderr), (Some(0), ""));
+
+    let output = shell("get absent\n\\377\n").await;
+    assert_eq!(output.code, Some(2));
+    assert_contains(&output.stderr, &["1 of 1 command failed", "cannot read standard input at line 2"]);
 }

@@ -2,6 +2,7 @@
 
 mod lexer;
 
+use super::layout::plural;
 use super::{Exit, GlobalArgs, del, expire, get, help, incr, output, patch, put, query, scan, status, why};
 use crate::client::Client;
 use clap::{Parser, Subcommand};
@@ -62,6 +63,24 @@ enum ShellCommand {
     Exit,
 }
 
+/// How a line ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Blank,
+    Succeeded,
+    /// As a command of its own, it would have had an exit code other than 0.
+    Failed,
+    Exit,
+}
+
+/// What the commands of a script have done so far.
+#[derive(Default)]
+struct Summary {
+    succeeded: u64,
+    failed: u64,
+    first_failed_line: Option<u64>,
+}
+
 /// Connects and runs commands until `exit` or the end of input.
 pub async fn run(_: Args, global: &GlobalArgs) -> Result<(), Exit> {
     let client = global.connect().await?;
@@ -72,13 +91,34 @@ pub async fn run(_: Args, global: &GlobalArgs) -> Result<(), Exit> {
     }
 }
 
-/// Runs piped commands without a prompt.
+/// Runs piped commands without a prompt. Their failures do not set the exit code, on which scripts rely, so they are summed up.
 async fn run_script(client: &Client, json: bool) -> Result<(), Exit> {
-    for line in std::io::stdin().lock().lines() {
-        let line = line.map_err(|error| Exit::new(Exit::USAGE, format!("cannot read standard input: {error}")))?;
+    let mut summary = Summary::default();
+    let result = run_lines(client, json, &mut summary).await;
+
+    if let Some(line) = summary.first_failed_line {
+        let commands = plural(summary.succeeded + summary.failed, "command");
+        output::eprint_line(format!("henge: {} of {commands} failed; the first is on line {line}", summary.failed));
+    }
+    result
+}
+
+async fn run_lines(client: &Client, json: bool, summary: &mut Summary) -> Result<(), Exit> {
+    for (number, line) in (1..).zip(std::io::stdin().lock().lines()) {
+        let line = line.map_err(|error| Exit::new(Exit::USAGE, format!("cannot read standard input at line {number}: {error}")))?;
         let line = line.trim_start_matches('\u{feff}');
-        if !line.trim_start().starts_with('#') && !execute(line, client, json).await? {
-            break;
+        if line.trim_start().starts_with('#') {
+            continue;
+        }
+
+        match execute(line, client, json).await? {
+            Outcome::Blank => {}
+            Outcome::Succeeded => summary.succeeded += 1,
+            Outcome::Failed => {
+                summary.failed += 1;
+                summary.first_failed_line.get_or_insert(number);
+            }
+            Outcome::Exit => break,
         }
     }
     Ok(())
@@ -101,7 +141,7 @@ async fn run_interactive(client: &Client, json: bool) -> Result<(), Exit> {
                 if !line.trim().is_empty() {
                     let _ = editor.add_history_entry(line.as_str());
                 }
-                if !execute(&line, client, json).await? {
+                if execute(&line, client, json).await? == Outcome::Exit {
                     break;
                 }
             }
@@ -118,17 +158,16 @@ async fn run_interactive(client: &Client, json: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Executes one line and returns false on `exit`. Command errors are printed and do not end the shell. Fails only if standard
-/// output is closed.
-async fn execute(line: &str, client: &Client, json: bool) -> Result<bool, Exit> {
+/// Executes one line. Command errors are printed and do not end the shell. Fails only if standard output is closed.
+async fn execute(line: &str, client: &Client, json: bool) -> Result<Outcome, Exit> {
     let mut argv = match lexer::split(line) {
         Ok(argv) => argv,
         Err(reason) => {
             output::eprint_line(format!("{reason}; nothing was done"));
-            return Ok(true);
+            return Ok(Outcome::Failed);
         }
     };
-    let Some(command) = argv.first_mut() else { return Ok(true) };
+    let Some(command) = argv.first_mut() else { return Ok(Outcome::Blank) };
     *command = command.to_lowercase();
     if command == "help"
         && let Some(topic) = argv.get_mut(1)
@@ -139,7 +178,7 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<bool, Exit> 
         Ok(line) => line,
         Err(error) => {
             help::print(&error);
-            return Ok(true);
+            return Ok(if error.use_stderr() { Outcome::Failed } else { Outcome::Succeeded });
         }
     };
     let json = json || line.json;
@@ -154,15 +193,16 @@ async fn execute(line: &str, client: &Client, json: bool) -> Result<bool, Exit> 
         ShellCommand::Expire(args) => expire::run_with_client(args, client, json).await,
         ShellCommand::Scan(args) => scan::run_with_client(args, client, json).await,
         ShellCommand::Status(args) => status::run_with_client(args, client, json).await,
-        ShellCommand::Exit => return Ok(false),
+        ShellCommand::Exit => return Ok(Outcome::Exit),
     };
     match result {
         Err(Exit { code: 0, message: None }) => Err(Exit::silent(0)),
         Err(Exit { message: Some(message), .. }) => {
             output::eprint_line(message);
-            Ok(true)
+            Ok(Outcome::Failed)
         }
-        _ => Ok(true),
+        Err(_) => Ok(Outcome::Failed),
+        Ok(()) => Ok(Outcome::Succeeded),
     }
 }
 
