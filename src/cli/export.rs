@@ -7,11 +7,12 @@ mod loss;
 use super::layout::{nonzero, plural};
 use super::output_file::{OutputFile, STDOUT};
 use super::request_flags::parse_quorum;
-use super::tally::{Tally, printable};
+use super::tally::Tally;
 use super::transfer::check_written;
 use super::{Exit, GlobalArgs, output};
 use crate::gateway::json::KeyJson;
 use crate::message::Quorum;
+use crate::wire::escaped;
 use bytes::Bytes;
 use fetch::{Exported, Fetcher, Scan};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -137,7 +138,7 @@ impl Summary {
     /// Prints the warnings, and returns the summary line.
     fn print_findings(&self, elapsed: Duration) -> String {
         self.inexact.print("key", |(key, losses)| {
-            format!("key {}: {}", printable(key), losses.iter().map(|loss| loss.consequence()).collect::<Vec<_>>().join("; "))
+            format!("key {}: {}", escaped(key), losses.iter().map(|loss| loss.consequence()).collect::<Vec<_>>().join("; "))
         });
         if self.uninspected > 0 {
             let count = plural(self.uninspected, "value");

@@ -10,6 +10,7 @@ use crate::gateway::json::{ConflictJson, ValueJson};
 use crate::message::{Conflict, ETag, Found, Manifest, Missing, Value};
 use crate::ops::{Consistency, Lookup, Part, Read};
 use crate::vclock::SignedContext;
+use crate::wire::escaped;
 use bytes::Bytes;
 use serde_json::json;
 use std::io::IsTerminal;
@@ -18,7 +19,8 @@ use std::path::{Path, PathBuf};
 /// The flags of `henge get`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Documents are printed as JSON (indented on a terminal, one line in a pipe), strings unquoted and bytes \
-                  verbatim. Exit code 1: the key does not exist. Exit code 5: the key has siblings; each is printed in its \
+                  verbatim; on a terminal, control characters are escaped unless -o - is given. \
+                  Exit code 1: the key does not exist. Exit code 5: the key has siblings; each is printed in its \
                   own block. A value above 1 MiB is streamed to a file or a pipe and its checksum verified; on a terminal, \
                   as a sibling or with --json it is only described.")]
 pub struct Args {
@@ -144,7 +146,7 @@ fn show_conflicts(found: &Found) -> Result<(), Exit> {
         output::print_value(value)?;
     }
     for Conflict { path, values } in &found.conflicts {
-        let location = if path.is_empty() { String::new() } else { format!("{path}: ") };
+        let location = if path.is_empty() { String::new() } else { format!("{}: ", escaped(path)) };
         for (nth, value) in (1..).zip(values) {
             output::print_line(format!("--- {location}sibling {nth} of {}", values.len()))?;
             if let Some(manifest) = Manifest::of(value) {

@@ -2,17 +2,24 @@
 
 use super::layout::{WIDTH, wrap};
 use super::output;
+use crate::wire::needs_escape;
 use clap::builder::StyledStr;
-use clap::error::ErrorKind;
+use clap::error::{ContextValue, ErrorKind};
 
 /// Prints a usage error, or the help or version text that clap returns as an error. Ignores a closed pipe.
 pub(super) fn print(error: &clap::Error) {
     match error.kind() {
         // Printing through clap strips the styles unless the terminal supports them.
         ErrorKind::DisplayHelp => drop(clap::Command::new("henge").override_help(wrapped(&error.render())).print_help()),
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => output::eprint_line(wrapped(&error.render())),
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => output::eprint_lines(wrapped(&error.render())),
+        // clap would pass an argument's control characters to the terminal along with its own styles.
+        _ if quotes_control_characters(error) => output::eprint_line(error.render().to_string().replace("\n\n", "; ").trim_end()),
         _ => drop(error.print()),
     }
+}
+
+fn quotes_control_characters(error: &clap::Error) -> bool {
+    error.context().any(|(_, value)| matches!(value, ContextValue::String(text) if text.contains(needs_escape)))
 }
 
 fn wrapped(help: &StyledStr) -> StyledStr {

@@ -29,6 +29,7 @@ mod layout;
 mod load;
 pub mod load_input;
 pub mod load_lines;
+mod logging;
 mod options;
 mod output;
 mod output_file;

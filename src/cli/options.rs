@@ -236,7 +236,14 @@ impl PeerOptions {
     pub fn from_file(file: &Path) -> Result<PeerOptions, Exit> {
         let invalid = |reason: String| Exit::new(Exit::USAGE, format!("configuration file {}: {reason}", file.display()));
         let text = std::fs::read_to_string(file).map_err(|error| invalid(format!("read failed: {error}")))?;
-        toml::from_str(&text).map_err(|error| invalid(error.to_string().trim_end().to_string()))
+
+        // The parser's own rendering takes several lines, and an error message has one.
+        toml::from_str(&text).map_err(|error| {
+            let offset = error.span().map_or(0, |span| span.start);
+            let index = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+            let line = text.lines().nth(index).unwrap_or_default().trim();
+            invalid(format!("line {} ({line}): {}", index + 1, error.message().trim_end()))
+        })
     }
 
     /// The number of options that are set.

@@ -5,6 +5,7 @@ use super::indent::indent;
 use crate::gateway::json::{ValueJson, checksum_text};
 pub(super) use crate::gateway::text::{bytes_text, duration_text};
 use crate::message::{Manifest, Value};
+use crate::wire::{escaped, escaped_except};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -29,14 +30,21 @@ pub(super) fn print(bytes: &[u8]) -> Result<(), Exit> {
     }
 }
 
-/// Writes one line to standard output.
+/// Writes one line to standard output as it is. Unless it is JSON, the caller must pass stored text through [`escaped`].
 pub(super) fn print_line(line: impl std::fmt::Display) -> Result<(), Exit> {
     print(format!("{line}\n").as_bytes())
 }
 
-/// Prints a diagnostic on standard error, ignoring write errors.
+/// Prints a diagnostic as one escaped line on standard error, ignoring write errors.
 pub(super) fn eprint_line(line: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    let _ = writeln!(std::io::stderr(), "{}", escaped(line.to_string()));
+}
+
+/// Like [`eprint_line`], for a diagnostic that has line breaks of its own.
+pub(super) fn eprint_lines(text: impl std::fmt::Display) {
+    for line in text.to_string().lines() {
+        eprint_line(line);
+    }
 }
 
 /// Prints a diagnostic only if standard error is a terminal.
@@ -62,15 +70,19 @@ pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
 
 /// Stands in for the bytes of a large object.
 pub(super) fn object_text(manifest: &Manifest) -> String {
-    let details = [manifest.content_type.clone(), manifest.data_checksum().map(checksum_text).unwrap_or_default()];
+    let details = [escaped(&manifest.content_type), manifest.data_checksum().map(checksum_text).unwrap_or_default()];
     let details: String = details.iter().filter(|detail| !detail.is_empty()).map(|detail| format!(", {detail}")).collect();
     format!("(large object: {} bytes{details})", manifest.length)
 }
 
-/// Prints a value and a newline on standard output. Raw bytes get the newline only on a terminal.
+/// Prints a value and a newline on standard output. Only on a terminal is it escaped, and do raw bytes get the newline.
 pub(super) fn print_value(value: &Value) -> Result<(), Exit> {
     let is_terminal = std::io::stdout().is_terminal();
     let mut out = value_bytes(value, is_terminal);
+    if is_terminal {
+        out = escaped_except(&out, &['\n', '\t']).into_bytes();
+    }
+
     if !matches!(value, Value::Bytes(_) | Value::Typed(_)) || (is_terminal && !out.ends_with(b"\n")) {
         out.push(b'\n');
     }
@@ -88,7 +100,7 @@ pub(super) fn raw_json(value: &impl serde::Serialize) -> Box<RawValue> {
     to_raw_value(value).expect("maps with string keys serialize")
 }
 
-/// Decodes a key for display, replacing invalid UTF-8.
+/// Decodes a key for JSON or a diagnostic, replacing invalid UTF-8.
 pub(super) fn key_text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }

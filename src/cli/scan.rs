@@ -8,8 +8,11 @@ use crate::message::{Manifest, Value};
 use crate::ops::{Lookup, Read, Retry, Scan};
 use crate::system::SystemRuntime;
 use crate::vclock::SignedContext;
+use crate::wire::escaped;
 use bytes::Bytes;
 use serde_json::json;
+use std::io::IsTerminal;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Once a scan has begun, each of its requests is retried for this long, which outlasts the restart of a peer.
@@ -65,7 +68,7 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, read: &Read, client: &Client, 
         for key in keys {
             match json {
                 true => out.extend(json!({ "key": output::key_text(&key) }).to_string().bytes()),
-                false => out.extend(&key),
+                false => push_column(&mut out, &key),
             }
             out.push(b'\n');
         }
@@ -100,18 +103,25 @@ fn show_value(key: &[u8], response: Lookup, out: &mut Vec<u8>, json: bool) {
         let summary = json!({ "key": output::key_text(key), "context": SignedContext::to_text(&found.context) });
         out.extend(super::get::with_values(&summary, &found).bytes());
     } else {
-        out.extend(key);
+        push_column(out, key);
         out.push(b'\t');
         match (&found.value, found.conflicts.len()) {
-            (Some(value), 0) => out.extend(one_line(value)),
+            (Some(value), 0) => push_column(out, &one_line(value)),
             (Some(value), paths) => {
-                out.extend(one_line(value));
+                push_column(out, &one_line(value));
                 out.extend(format!(" ({paths} more paths are in conflict; see `get`)").bytes());
             }
             (None, _) => out.extend(b"(versions in conflict; see `get`)"),
         }
     }
     out.push(b'\n');
+}
+
+/// Appends a key or a value: escaped for a terminal, and verbatim for a program.
+fn push_column(out: &mut Vec<u8>, text: &[u8]) {
+    // Asked once, because it is a system call.
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
+    if *IS_TERMINAL { out.extend(escaped(text).bytes()) } else { out.extend(text) }
 }
 
 /// Renders a value on one line: text with control characters as a JSON string, binary data and large objects as their length.

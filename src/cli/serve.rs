@@ -2,10 +2,10 @@
 
 use super::cluster::auto_join;
 use super::global::{read_secret, read_token};
-use super::options::{EffectiveOptions, LogFormat, PeerOptions};
+use super::options::{EffectiveOptions, PeerOptions};
 use super::reexec::{Reexec, is_restart};
 use super::signals::{StartupGuard, ignored, on_reload_signals};
-use super::{Exit, GlobalArgs, cgroup, replace};
+use super::{Exit, GlobalArgs, cgroup, logging, replace};
 use crate::client::{Connector, Options};
 use crate::gateway::{Token, http, resp, s3};
 use crate::limits;
@@ -18,7 +18,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::prelude::*;
 
 /// The flags of `henge serve`.
 #[derive(clap::Args, Debug)]
@@ -60,7 +59,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &GlobalArgs) -> Resul
         old_secret: serve_options.old_secret.clone(),
         ..Options { secret: config.secret.clone(), ..Options::default() }.into()
     };
-    start_tracing(&options)?;
+    logging::start(options.log, log_filter(&options)?);
     if let Some(limit) = cgroup::memory_limit().filter(|limit| *limit <= config.memory_bytes as u64) {
         tracing::warn!(
             limit,
@@ -261,19 +260,6 @@ pub(super) fn exit_code(error: &ServeError) -> u8 {
         ServeError::PortInUse { .. } | ServeError::Listen { .. } => Exit::UNAVAILABLE,
         ServeError::Store { .. } => Exit::REFUSED,
     }
-}
-
-/// Sets up logging to stderr. Exit code 2 if the filter is invalid.
-fn start_tracing(options: &PeerOptions) -> Result<(), Exit> {
-    use std::io::IsTerminal;
-    // Reporting a failed write would panic when standard error is a closed pipe or on a full disk.
-    let events = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false).log_internal_errors(false);
-    let events = match options.log {
-        Some(LogFormat::Json) => events.json().boxed(),
-        _ => events.with_ansi(std::io::stderr().is_terminal()).boxed(),
-    };
-    tracing_subscriber::registry().with(log_filter(options)?).with(events).init();
-    Ok(())
 }
 
 fn log_filter(options: &PeerOptions) -> Result<Targets, Exit> {

@@ -33,13 +33,3 @@ impl<T> Tally<T> {
         }
     }
 }
-
-/// A key for a terminal, with control characters and invalid UTF-8 escaped.
-pub(super) fn printable(key: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in key.utf8_chunks() {
-        chunk.valid().chars().for_each(|c| if c.is_control() { text.extend(c.escape_debug()) } else { text.push(c) });
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
-    text
-}

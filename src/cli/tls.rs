@@ -62,7 +62,7 @@ pub fn run(Args { command: Command::Init(args) }: Args, global: &GlobalArgs) -> 
             false => output::print_line(format!("{}: --tls-ca {ca} --tls-cert {certificate} --tls-key {key}", subject.name))?,
         }
     }
-    output::eprint_line(format!(
+    output::eprint_lines(format!(
         "{} from the {} CA, valid for {}. Give each peer its three files, and clients only ca.pem.\n\
          Keep ca.key off the peers: it makes more peers.",
         plural(args.peers.len(), "certificate"),

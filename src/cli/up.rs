@@ -415,7 +415,7 @@ async fn watch(peers: &mut [PeerProcess]) {
             return;
         }
         let cause = status.map_or_else(|error| error.to_string(), describe);
-        output::eprint_line(format!(
+        output::eprint_lines(format!(
             "\n{} exited ({cause}); its log is {}; restart it with:\n  {}",
             spec.name,
             spec.log.display(),

@@ -10,6 +10,7 @@ use crate::message::{Choice, Explained, Fate, Judged, Replica, Says, Would};
 use crate::ops;
 use crate::ring::MemberId;
 use crate::vclock::Kind;
+use crate::wire::escaped;
 use comfy_table::Table;
 
 /// The flags of `henge why`.
@@ -72,12 +73,12 @@ fn render(explained: &Explained) -> String {
 
 /// Describes the key's partition and the hash that selects it.
 fn placement_text(explained: &Explained) -> String {
-    let key = output::key_text(&explained.key);
+    let key = escaped(&explained.key);
     let hashed = match explained.group == explained.key {
         true => "the key".to_string(),
         false => format!("its hash tag {:?}", output::key_text(&explained.group)),
     };
-    let path = if explained.path.is_empty() { String::new() } else { format!(" (path {})", explained.path) };
+    let path = if explained.path.is_empty() { String::new() } else { format!(" (path {})", escaped(&explained.path)) };
     let Explained { hash, partition, partitions, .. } = explained;
     format!("{key}{path} is in partition {partition} of {partitions}: the hash of {hashed} is {hash:016x}.")
 }
@@ -110,7 +111,8 @@ fn replica_table(explained: &Explained) -> Table {
 }
 
 fn versions_text(explained: &Explained) -> String {
-    let subject = if explained.path.is_empty() { "the key".to_string() } else { format!("anything at {}", explained.path) };
+    let subject =
+        if explained.path.is_empty() { "the key".to_string() } else { format!("anything at {}", escaped(&explained.path)) };
     if explained.versions.is_empty() {
         let unresponsive = explained.replicas.iter().filter(|replica| replica.is_owner && replica.held.is_none()).count();
         let caveat = match unresponsive {
@@ -124,7 +126,7 @@ fn versions_text(explained: &Explained) -> String {
     for version in &explained.versions {
         table.add_row([
             dot_text(explained, version.dot),
-            if version.path.is_empty() { "-".to_string() } else { version.path.clone() },
+            if version.path.is_empty() { "-".to_string() } else { escaped(&version.path) },
             format!(
                 "{}, {} bytes{}",
                 kind_text(version.kind),

@@ -69,7 +69,7 @@ pub(crate) use frame::{HEADER_BYTES, declared_frame_bytes};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};
 pub use kind::Kind;
 pub use peer::{decode_message, encode_message};
-pub(crate) use printable::printable;
+pub(crate) use printable::{escaped, escaped_except, needs_escape, printable};
 pub use proof::{
     Hellos, PROOF_BYTES, SECRET_BYTES_MAX, SECRET_BYTES_MIN, Secret, SecretError, Side, check, decode_proof, encode_proof, prove,
 };

@@ -194,7 +194,7 @@ pub(super) async fn grow(members: &[String], joiners: Vec<String>, connector: &C
     }
     let intent = Intent::Join(joiners);
     if let Some(plan) = propose::prepare(&intent, Consent::default(), &survey.contacts(), connector).await? {
-        output::eprint_line(render::plan_text(&plan));
+        output::eprint_lines(render::plan_text(&plan));
         let Plan { next, contacts, .. } = propose(plan, &intent, connector).await?;
         wait(&next, contacts, connector, false).await?;
     }

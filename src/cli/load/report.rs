@@ -3,11 +3,11 @@
 use super::super::layout::{nonzero, plural};
 use super::super::load_input::{InputError, Malformed};
 use super::super::output::{eprint_line, key_text, print_line};
-use super::super::tally::printable;
 use super::Exit;
 use super::source::Summary;
 use super::verify::Verify;
 use super::write::Load;
+use crate::wire::escaped;
 use serde_json::{Value as Json, json};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) fn load(load: &Load, elapsed: Duration, json: bool) -> Result<(), Exi
         ];
         print_findings(&input);
         rejected
-            .print("rejected record", |record| format!("line {}, key {}: {}", record.line, printable(&record.key), record.reason));
+            .print("rejected record", |record| format!("line {}, key {}: {}", record.line, escaped(&record.key), record.reason));
         print_summary(&input, &counts, elapsed, &format!(", {:.0}/s", acked as f64 / elapsed.as_secs_f64().max(0.001)))?;
     }
     let not_loaded = input.malformed.count + rejected.count;
@@ -100,7 +100,7 @@ fn print_findings(input: &Summary) {
     input.notes.iter().for_each(|note| eprint_line(format!("note: {note}")));
     let malformed = format!("malformed {}", noun(input));
     input.malformed.print(&malformed, |Malformed { line, column, reason }| format!("line {line}, column {column}: {reason}"));
-    input.repeated.print("repeat", |(line, key)| format!("line {line}, key {}: repeated; the last record wins", printable(key)));
+    input.repeated.print("repeat", |(line, key)| format!("line {line}, key {}: repeated; the last record wins", escaped(key)));
 }
 
 fn print_summary(input: &Summary, counts: &[(u64, &str)], elapsed: Duration, rate: &str) -> Result<(), Exit> {

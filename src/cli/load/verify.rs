@@ -1,7 +1,7 @@
 //! `load --verify`: compares stored records with the input file.
 
 use super::super::load_input::{Content, Record};
-use super::super::tally::{Tally, printable};
+use super::super::tally::Tally;
 use super::key_set::{KEYS_MAX, KeySet};
 use super::sample::{PathSample, SampledPath};
 use super::source::{Job, Source};
@@ -11,6 +11,7 @@ use crate::gateway::json::ValueJson;
 use crate::message::{Body, Members, Quorum, Value};
 use crate::ops::{Lookup, Part, Read};
 use crate::vclock::normalize_json;
+use crate::wire::escaped;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -110,10 +111,10 @@ impl Verify {
         match self.read(key, path).await.and_then(|read| compare(read, expected, expiry_ms)) {
             Ok(()) => drop(self.equal.fetch_add(1, Ordering::Relaxed)),
             Err(reason) => {
-                let at = if path.is_empty() { String::new() } else { format!(" at {}", printable(path.as_bytes())) };
+                let at = if path.is_empty() { String::new() } else { format!(" at {}", escaped(path.as_bytes())) };
                 let mut differences = lock(&self.differences);
                 differences.keys.insert(key);
-                differences.tally.add(|| (key.clone(), format!("{}{at}: {reason}", printable(key))));
+                differences.tally.add(|| (key.clone(), format!("{}{at}: {reason}", escaped(key))));
             }
         }
     }
