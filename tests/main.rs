@@ -18,6 +18,7 @@ mod deployment;
 mod doc_links;
 mod documents;
 mod errors;
+mod escaping;
 mod format2;
 mod format3;
 mod format4;
