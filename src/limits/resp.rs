@@ -57,28 +57,38 @@ pub const RESP_COUNTED_KEYS_MAX: usize = 10_000;
 pub const RESP_DISCARD_ARG_BYTES_MAX: usize = 512 << 20;
 /// Maximum arguments in an oversized command that is skipped with an error response. A larger count is a protocol error.
 pub const RESP_DISCARD_ARGS_MAX: usize = 16 << 20;
-/// The longest script, in bytes. It is compiled without yielding.
+/// The longest script, in bytes. Compiling it cannot be interrupted.
 pub(crate) const RESP_SCRIPT_BYTES_MAX: usize = 128 << 10;
-/// The most `and`, `or`, `elseif` and `break` in a script. Compiling them takes quadratic time.
-pub(crate) const RESP_SCRIPT_BRANCHES_MAX: usize = 2_048;
 /// Memory of a peer's cached scripts, in bytes.
 pub(crate) const RESP_SCRIPT_CACHE_BYTES_MAX: usize = 8 << 20;
-/// Memory of one running script, in bytes, including its arguments. Also the limit for each value that it passes to the host.
-pub(crate) const RESP_SCRIPT_MEMORY_MAX: usize = 16 << 20;
-/// The time for which one script may run, in milliseconds. It holds the locks of its keys for about twice as long.
+/// Memory of an interpreter, in bytes. A third may be garbage, which leaves room for the largest value.
+pub(crate) const RESP_SCRIPT_MEMORY_MAX: usize = 32 << 20;
+/// Memory of a script's arguments or result, or of one of its commands or their replies, in bytes.
+pub(crate) const RESP_SCRIPT_VALUE_BYTES_MAX: usize = 16 << 20;
+/// The processor time of one script, in milliseconds. It holds the locks of its keys meanwhile.
 pub(crate) const RESP_SCRIPT_RUN_MS_MAX: u64 = 300;
-/// Long scripts wait for their turns until this long after their block began, in milliseconds: well before its locks are lost.
+/// The longest wait of scripts for a thread, in milliseconds.
 pub(crate) const RESP_SCRIPT_WAIT_MS_MAX: u64 = 2_000;
-/// The most long scripts that wait for a turn on one thread.
-pub(crate) const RESP_SUSPENDED_SCRIPTS_MAX: usize = 64;
-/// Their memory together, in bytes.
-pub(crate) const RESP_SUSPENDED_BYTES_MAX: usize = 24 << 20;
-/// The steps of one pattern search, which runs without yielding. Enough to scan the largest value.
+/// Scripts are abandoned after this long on a thread, in milliseconds. With their wait, that is before their locks are lost.
+pub(crate) const RESP_SCRIPT_STUCK_MS: u64 = 2_000;
+/// The most threads of the light lane, if the peer has the memory. The allocator keeps up to about 10 MiB for each.
+pub(crate) const RESP_LIGHT_SCRIPT_THREADS_MAX: usize = 8;
+/// The most threads of the heavy lane, if the peer has the memory and the cores.
+pub(crate) const RESP_HEAVY_SCRIPT_THREADS_MAX: usize = 16;
+/// The processor time of a block in the light lane, in milliseconds. A heavy one wastes this much.
+pub(crate) const RESP_LIGHT_SCRIPT_RUN_MS_MAX: u64 = 10;
+/// Memory of an interpreter there, in bytes. It fits no table of more than 16,384 keys, whose rehash could take seconds.
+pub(crate) const RESP_LIGHT_SCRIPT_MEMORY_MAX: usize = 3 << 19;
+/// The results of a block there, in bytes. Those of a full pipeline fit the limit of their connection.
+pub(crate) const RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX: usize = RESP_IN_FLIGHT_BYTES_MAX / RESP_IN_FLIGHT_MAX;
+/// A longer script is first compiled in the heavy lane (bytes).
+pub(crate) const RESP_LIGHT_SCRIPT_BYTES_MAX: usize = 16 << 10;
+/// The steps of one pattern search in the light lane: a few milliseconds.
+pub(crate) const RESP_LIGHT_SCRIPT_PATTERN_STEPS_MAX: usize = 256 << 10;
+/// The steps of one pattern search, which is not interrupted. Enough to scan the largest value.
 pub(crate) const RESP_SCRIPT_PATTERN_STEPS_MAX: usize = 4 << 20;
 /// The deepest nesting of a script's result.
 pub(crate) const RESP_SCRIPT_DEPTH_MAX: usize = 128;
-/// The longest string that a script may build, in bytes. One comparison of two cannot be interrupted, and takes up to 40 ns a byte.
-pub(crate) const RESP_SCRIPT_STRING_BYTES_MAX: usize = 2 << 20;
 /// A script's error or status is cut to this many bytes.
 pub(crate) const RESP_SCRIPT_LINE_BYTES_MAX: usize = 4 << 10;
 

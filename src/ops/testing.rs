@@ -1,6 +1,6 @@
 //! A backend with scripted replies and virtual time.
 
-use super::redis::{RedisBackend, Uploaded};
+use super::redis::{Authorizer, RedisBackend, Uploaded};
 use super::s3::UploadId;
 use super::{Backend, Runtime};
 use crate::auth::Action;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -125,6 +126,10 @@ impl MockBackend {
 impl RedisBackend for MockBackend {
     fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
         Ok(())
+    }
+
+    fn authorizer(&self) -> Authorizer {
+        Arc::new(|_| Ok(()))
     }
 
     fn user(&self) -> &str {

@@ -4,6 +4,7 @@
 
 use super::resp_cluster;
 use super::samples::{self, Case, Outcome, Runner, Schedule};
+use super::scripts::generated;
 use crate::harness::{Cluster, free_ports, tools, until};
 use crate::resp_client::Redis;
 use rand::rngs::ChaCha8Rng;
@@ -425,6 +426,34 @@ async fn scripts_convert_format_and_fail_as_in_redis() {
     pair.check_lua(false).await;
     pair.check_lua(true).await;
     assert!(pair.mismatches.is_empty(), "{}", pair.mismatches.join("\n"));
+}
+
+#[tokio::test]
+async fn generated_expressions_and_calls_of_every_lua_function_give_the_results_of_redis() {
+    let Some(mut pair) = Pair::start("resp-differential-generated", &[]).await else { return };
+    let seed = std::env::var("HENGE_TEST_SEED").map_or(1, |seed| seed.parse().expect("HENGE_TEST_SEED is a number"));
+    let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+
+    let mut scripts = Vec::from_iter((0..800).map(|_| generated::expression_script(rng)));
+    let mut covered = BTreeSet::new();
+    for (functions, kinds) in generated::FUNCTIONS {
+        for function in functions.split(' ') {
+            scripts.extend((0..4 + 12 * kinds.len()).map(|_| generated::call_script(rng, function, kinds)));
+            covered.insert(function);
+        }
+    }
+    let listed = pair.henge.call_args(&["EVAL", generated::LIST_FUNCTIONS, "0"]).await;
+    assert_eq!(covered, listed.trim_matches(['[', ']']).split(' ').collect(), "every function needs its kinds of arguments");
+
+    let mut errors = 0;
+    for script in &scripts {
+        let args = ["EVAL", script, "0"];
+        let (redis, henge) = tokio::join!(pair.redis.call_args(&args), pair.henge.call_args(&args));
+        errors += usize::from(redis == "\"caught\"");
+        pair.expect(redis == henge && !is_error(&redis), script.lines().last().expect("a line"), (redis, henge));
+    }
+    assert!(pair.mismatches.is_empty(), "seed {seed}:\n{}", pair.mismatches.join("\n"));
+    assert!((1..scripts.len() / 3).contains(&errors), "{errors} of {} scripts fail", scripts.len());
 }
 
 #[tokio::test]

@@ -1,5 +1,9 @@
 //! Lua scripts: their atomicity, limits and isolation. `differential.rs` compares their results with Redis.
 
+pub(super) mod generated;
+mod lanes;
+
+use super::metered::Metered;
 use super::resp_cluster;
 use crate::harness::henge;
 use crate::resp_client::{Redis, encoded};
@@ -41,11 +45,18 @@ async fn a_script_beyond_a_limit_is_stopped_and_writes_nothing() {
         ("xpcall(error, function() while true do end end)", "ran for more than"),
         ("table.sort({1, 2}, function() while true do end end)", "ran for more than"),
         ("tostring(setmetatable({}, {__tostring = function() while true do end end}))", "ran for more than"),
-        ("table.insert({}, -1e15, 1)", "memory|ran for more than"),
+        ("table.insert({}, -2e9, 1)", "memory|ran for more than"),
         ("local t = {} while true do t[#t + 1] = {} end", "bytes of memory"),
-        ("local s = 'x' while true do pcall(function() s = s .. s end) end", "built a string"),
+        ("local s = 'x' while true do pcall(function() s = s .. s end) end", "bytes of memory"),
         ("local a = ('\\0'):rep(1e6) local b = a .. 'x' while a < b do end", "ran for more than"),
-        ("local e, r = {}, {} for i = 1, 2000 do r[i] = {set = e} end return r", "bytes of memory"),
+        (
+            "local e = {} for i = 1, 1e5 do e[i] = 1 end for i = 1, 1e5 do e[i] = nil end \
+             local r = {} for i = 1, 3e4 do r[i] = {set = e} end return r",
+            "ran for more than",
+        ),
+        ("xpcall(function() while true do end end, function() while true do end end)", "ran for more than"),
+        ("local function f() table.sort({1, 2}, f) end pcall(f)", "stack"),
+        ("local function f() return (('a'):gsub('a', f)) end pcall(f)", "memory|stack"),
         ("cjson.decode(('['):rep(200) .. (']'):rep(200))", "nested"),
         ("redis.pcall('hset', KEYS[1], 'f', ('x'):rep(1.5e6))", "string above"),
         ("pcall(string.rep, 'x', 1e9)", "bytes of memory"),
@@ -87,18 +98,18 @@ async fn other_clients_are_served_while_a_script_loops() {
 async fn a_script_leaves_nothing_for_the_next() {
     let (cluster, addresses) = resp_cluster("resp-scripts-state", 1, ARGUMENTS).await;
     let mut redis = Redis::connect(&addresses[0]).await;
-    let attempts = "for _, t in ipairs({_G, string, table, math, redis, cjson, bit, (...), getmetatable('')}) do \
+    let attempts = "for _, t in ipairs({_G, string, table, math, redis, cjson, bit, getmetatable('')}) do \
          pcall(function() t.x = 1 end) pcall(rawset, t, 'x', 1) pcall(table.insert, t, 1) pcall(setmetatable, t, {}) \
          pcall(function() select(2, pairs(t)).x = 1 end) pcall(function() getmetatable(t).__index.x = 1 end) end";
-    assert!(redis.call("EVAL _ENV={} 0").await.contains("'_ENV' is a reserved name"));
+    assert!(redis.call("EVAL _ENV={} 0").await.contains("readonly table"));
     assert_eq!(redis.call_args(&["EVAL", attempts, "0"]).await, "nil");
-    let check = "for _, t in ipairs({_G, string, table, math, redis, cjson, bit, (...)}) do \
+    let check = "for _, t in ipairs({_G, string, table, math, redis, cjson, bit, getmetatable('')}) do \
          if rawget(t, 'x') or rawget(t, 1) then return 'changed' end end return ('').x or 'clean'";
     assert_eq!(redis.call_args(&["EVAL", check, "0"]).await, "clean");
-    for name in ["load", "loadstring", "dofile", "loadfile", "os", "io", "package", "debug", "coroutine", "collectgarbage"] {
+    for name in "load loadstring dofile loadfile os io package debug coroutine collectgarbage getfenv setfenv newproxy".split(' ') {
         assert!(redis.call(&format!("EVAL return({name}) 0")).await.contains("nonexistent global variable"), "{name}");
     }
-    assert_eq!(redis.call("EVAL return(string.dump) 0").await, "nil");
+    assert_eq!(redis.call("EVAL return(string.dump)or(('').dump) 0").await, "nil");
     cluster.check_events();
 }
 
@@ -116,5 +127,75 @@ async fn the_commands_of_a_script_have_the_rights_of_its_token() {
             assert!(redis.call(&refused).await.starts_with("-NOPERM "), "{rights}: {refused}");
         }
     }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn only_a_refused_script_counts_as_denied() {
+    let metered = Metered::start("resp-scripts-denied", 1, &["--resp-allow", "scripts"]).await;
+    let mut redis = Redis::connect(&metered.addresses[0]).await;
+    let token = henge(&["token", "create", "reader", "--peer", &metered.cluster.peers[0].address, "--rights", "read"]).await.stdout;
+    assert_eq!(redis.call(&format!("AUTH {}", token.trim())).await, "+OK");
+
+    for (command, reply, denied) in [("get", "nil", 0), ("del", "-NOPERM ", 1)] {
+        assert!(redis.call(&format!("EVAL return(redis.call('{command}',KEYS[1])) 1 k")).await.starts_with(reply));
+        let metrics = metered.http(0, "GET /metrics", &format!("authorization: Bearer {}\r\n", token.trim()), "").await;
+        assert!(metrics.contains(&format!("henge_access_denied_total{{check=\"authorization\"}} {denied}\n")), "{metrics}");
+    }
+}
+
+#[tokio::test]
+async fn a_table_has_one_order_at_all_peers() {
+    let (cluster, addresses) = resp_cluster("resp-scripts-order", 3, ARGUMENTS).await;
+    let script = "local t, names = {id = 1, name = 'a', ts = 2, tokens = 3, user = 4, count = 5}, '' \
+         for name in pairs(t) do names = names .. name end return redis.call('sadd', KEYS[1], cjson.encode(t), names)";
+
+    for (address, added) in addresses.iter().zip([":2", ":0", ":0"]) {
+        assert_eq!(Redis::connect(address).await.call_args(&["EVAL", script, "1", "k"]).await, added);
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn inputs_that_crash_or_hang_plain_lua_get_a_reply() {
+    let (cluster, addresses) = resp_cluster("resp-scripts-hostile", 1, ARGUMENTS).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    let parameters = Vec::from_iter((0..190).map(|index| format!("p{index}"))).join(",");
+    let powers = String::from_iter((0..30).map(|exponent| format!("[2^{exponent}] = 1, ")));
+
+    for (script, expected) in [
+        ("return {unpack({}, -2^31, 2^31 - 1)}", "too many results"),
+        ("return {unpack({}, 0, 2^31 - 1)}", "too many results"),
+        ("return {unpack({[2^31 - 1] = 5}, 2^31 - 1, 2^31 - 1)}", "[:5]"),
+        ("return {unpack({[-2^31] = 5}, -2^31, -2^31)}", "[:5]"),
+        ("return bit.tohex(255, -2^31)", "000000FF"),
+        ("return {('a'):rep(3e5):find(('a?'):rep(3e5))}", "pattern too complex"),
+        ("return #(''):rep(2^31 - 1)", ":0"),
+        ("table.insert({}, 2^31, 1)", "bytes of memory"),
+        ("local t = {} t[1] = t return {cjson.encode(t)}", "excessive nesting"),
+        ("local t = {} for i = 1, 7997 do t[i] = 'x' end redis.call(unpack(t))", "too many arguments"),
+        (&format!("table.remove({{{powers}}}, 1)"), "bytes of memory"),
+        (&format!("local function f({parameters}, ...) return 1 + f() end f()"), "the script wrote nothing"),
+        (&format!("return {}", "(".repeat(100_000)), "too many syntax levels"),
+        // The collector runs while the first token is read.
+        (&format!("{} error", "a".repeat(120_000)), "user_script:1: '=' expected"),
+    ] {
+        let reply = redis.call_args(&["EVAL", script, "0"]).await;
+        assert!(reply.contains(expected), "{script:.100}: {reply}");
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn the_cache_keeps_the_order_of_a_pipeline_and_no_script_that_does_not_compile() {
+    let (cluster, addresses) = resp_cluster("resp-scripts-cache", 1, ARGUMENTS).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    let valid = redis.call("EVAL return(redis.sha1hex(ARGV[1])) 0 return(1)").await;
+    let invalid = redis.call("EVAL return(redis.sha1hex(ARGV[1])) 0 return(").await;
+
+    let commands = ["SCRIPT LOAD return(1)".into(), format!("EVALSHA {valid} 0"), "SCRIPT FLUSH".into()];
+    assert_eq!(redis.pipeline(&commands).await, [&valid, ":1", "+OK"]);
+    assert!(redis.call("SCRIPT LOAD return(").await.starts_with("-ERR Error compiling"));
+    assert_eq!(redis.call(&format!("SCRIPT EXISTS {valid} {invalid}")).await, "[:0 :0]");
     cluster.check_events();
 }

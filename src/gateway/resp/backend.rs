@@ -5,16 +5,26 @@ use crate::message::lock::{LockId, LockRequest};
 use crate::message::values::{BriefReply, ValueWrite};
 use crate::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use crate::object::{Publication, Published};
-use crate::ops::redis::{RedisBackend, Uploaded};
+use crate::ops::redis::{Authorizer, RedisBackend, Uploaded};
 use crate::ops::s3::{self, UploadId};
 use crate::server::{LocalClient, Source, Stored};
 use bytes::Bytes;
 use std::io;
+use std::sync::Arc;
 
 impl RedisBackend for LocalClient {
     #[inline]
     fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
         self.principal().authorize(action)
+    }
+
+    fn may_write(&self, key: &[u8]) -> bool {
+        self.principal().may(Action::Write(key))
+    }
+
+    fn authorizer(&self) -> Authorizer {
+        let principal = self.principal().clone();
+        Arc::new(move |action| principal.authorize(action))
     }
 
     fn user(&self) -> &str {

@@ -9,6 +9,7 @@ use super::encoding::Protocol;
 use super::framing::{Bounds, Frame};
 use super::frontend::{PerThread, Shared, add};
 use super::input::Input;
+use super::script_host::{Output, ScriptHost};
 use super::session::Session;
 use super::streamed::StreamedReply;
 use crate::limits;
@@ -39,6 +40,7 @@ struct Connection {
     session: Session,
     input: Input,
     queue: Queue<Protocol>,
+    scripts: Rc<ScriptHost>,
     /// The reply that follows `out` and precedes those in `queue`.
     streamed: StreamedReply,
     out: ChunkedBuffer,
@@ -72,12 +74,19 @@ enum Event {
 /// Serves one client until either side closes the connection.
 pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: SocketAddr) {
     add(&thread.shared.stats.connections, 1);
+
+    let queue = Queue::default();
+    let scripts = Rc::new(ScriptHost::new(thread.shared.scripts.clone(), queue.oldest_flag()));
+    let mut session = Session::new(&thread, address, socket.tcp());
+    session.commands.set_script_host(scripts.clone());
+
     let mut connection = Connection {
-        session: Session::new(&thread, address, socket.tcp()),
+        session,
         shared: thread.shared.clone(),
         socket,
         input: Input::default(),
-        queue: Queue::default(),
+        queue,
+        scripts,
         streamed: StreamedReply::default(),
         out: ChunkedBuffer::default(),
         rejected: None,
@@ -92,6 +101,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     }
     // The writes that have started stay within the connection's budget until they end.
     connection.queue.abandon();
+    connection.scripts.set_output(Output::Closed);
     poll_fn(|context| connection.queue.poll(context)).await;
 }
 
@@ -132,6 +142,7 @@ impl Connection {
             let lacks_memory = wants_input && !reads;
             let deadline = self.deadline(lacks_memory);
             let (is_streaming, client) = (self.streamed.is_active(), self.session.commands.backend());
+            self.scripts.set_output(self.output());
             let event = tokio::select! {
                 biased;
                 () = poll_fn(|context| poll_response(&mut self.queue, can_buffer && !is_streaming, context)),
@@ -196,6 +207,7 @@ impl Connection {
     fn abandon_reply(&mut self, failure: &Failure) {
         tracing::debug!(address = %self.session.info.address, %failure, "truncated a Redis reply");
         self.queue.abandon();
+        self.scripts.set_output(Output::Closed);
         (self.streamed, self.rejected, self.closing) = (StreamedReply::default(), None, true);
     }
 
@@ -311,6 +323,16 @@ impl Connection {
         self.out.len() < pause_bytes || (self.out.len() < self.input.backlog_len() && self.shared.has_spare_budget())
     }
 
+    fn output(&self) -> Output {
+        if self.streamed.is_active() || !self.can_buffer_response() {
+            Output::Blocked
+        } else if self.out.len() > limits::RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX {
+            Output::Sending
+        } else {
+            Output::Drained
+        }
+    }
+
     /// The next reply in command order, if it is ready.
     fn next_response(&mut self) -> Option<(Response, Protocol)> {
         match &mut self.rejected {
@@ -335,7 +357,7 @@ impl Connection {
                 limit_unsent(self.socket.tcp());
                 self.streamed = StreamedReply::start(response, protocol, &mut self.out);
             } else {
-                self.out.append(|chunk| response.write(protocol, chunk));
+                response.write_chunked(protocol, &mut self.out);
             }
             // The client may be blocked in a write until its earlier commands have run.
             self.blocked_since = None;

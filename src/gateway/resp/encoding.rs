@@ -1,5 +1,6 @@
 //! The encoding of responses in RESP 2 and RESP 3.
 
+use super::buffer::ChunkedBuffer;
 use crate::ops::redis::Response;
 use bytes::{BufMut, BytesMut};
 
@@ -14,6 +15,24 @@ pub(super) enum Protocol {
 }
 
 impl Response {
+    /// Like [`Response::write`], but frees each element of an array once it is encoded. In one growing buffer, a large reply
+    /// would take several times its size.
+    pub(super) fn write_chunked(self, protocol: Protocol, out: &mut ChunkedBuffer) {
+        match self {
+            Response::Array(items) => {
+                out.append(|chunk| put_length(chunk, b'*', items.len()));
+                for item in items {
+                    item.write_chunked(protocol, out);
+                }
+            }
+            Response::Map(_) | Response::Set(_) => out.append(|chunk| {
+                chunk.reserve(self.bytes());
+                self.write(protocol, chunk);
+            }),
+            _ => out.append(|chunk| self.write(protocol, chunk)),
+        }
+    }
+
     /// Encodes the response in the given protocol version.
     pub(super) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
         match self {

@@ -1,6 +1,7 @@
 //! The state that all RESP connections share.
 
 use super::client_info::ClientInfo;
+use super::script_host::ScriptLanes;
 use crate::gateway::authenticator::Authenticator;
 use crate::limits;
 use crate::ops::redis::{self, Policy};
@@ -14,6 +15,7 @@ use std::time::{Duration, Instant};
 /// The state of all threads.
 pub(super) struct Shared {
     pub(super) commands: Arc<redis::Global>,
+    pub(super) scripts: Arc<ScriptLanes>,
     clients: Mutex<BTreeMap<i64, Arc<ClientInfo>>>,
     pub(super) stats: Stats,
     pub(super) connections_max: usize,
@@ -57,9 +59,11 @@ impl PerThread {
 
 impl Shared {
     /// `bytes_max` is the frontend's memory limit.
-    pub(super) fn new(address: String, connections_max: usize, bytes_max: usize) -> Arc<Shared> {
+    pub(super) fn new(address: String, connections_max: usize, bytes_max: usize, policy: &Policy) -> Arc<Shared> {
+        let commands = Arc::new(redis::Global::new(rand::random()));
         Arc::new(Shared {
-            commands: Arc::new(redis::Global::new(rand::random())),
+            scripts: Arc::new(ScriptLanes::start(policy, &commands, bytes_max)),
+            commands,
             clients: Mutex::default(),
             stats: Stats::default(),
             connections_max,

@@ -15,6 +15,8 @@ pub mod framing;
 mod frontend;
 mod inline;
 mod input;
+mod script_host;
+mod script_pool;
 mod server_info;
 mod session;
 mod streamed;
@@ -58,7 +60,7 @@ pub(crate) fn gateway_with_policy(listen: String, insecure: bool, options: Optio
     let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         let authenticator = Authenticator::new(&listener, client.clone(), options.token);
-        let shared = Shared::new(address, connections_max, client.bytes_max());
+        let shared = Shared::new(address, connections_max, client.bytes_max(), &policy);
         let start_thread = move |client: LocalClient| {
             let requests_max = (RESP_REQUESTS_MAX / client.workers().len()).max(RESP_THREAD_REQUESTS_MIN);
             let thread =

@@ -8,11 +8,23 @@ use crate::object::Publication;
 use crate::ops::Backend;
 use crate::ops::s3::UploadId;
 use bytes::Bytes;
+use std::sync::Arc;
+
+/// [`RedisBackend::authorize`] for any thread.
+pub type Authorizer = Arc<dyn Fn(Action<'_>) -> Result<(), Failure> + Send + Sync>;
 
 /// A [`Backend`] with the rights of one user, and access to locks and large objects.
 pub trait RedisBackend: Backend + Clone + 'static {
     /// Fails unless the user may do this.
     fn authorize(&self, action: Action<'_>) -> Result<(), Failure>;
+
+    /// True if the user may write the key. A backend that counts refusals does not count this one.
+    fn may_write(&self, key: &[u8]) -> bool {
+        self.authorize(Action::Write(key)).is_ok()
+    }
+
+    /// The user's rights, for a script.
+    fn authorizer(&self) -> Authorizer;
 
     /// The user's name, for the log.
     fn user(&self) -> &str;

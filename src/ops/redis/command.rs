@@ -126,7 +126,7 @@ impl<B: RedisBackend> Command<B> {
 
     /// True for a script that is not read-only, and has keys that the user may write.
     pub(super) fn is_writing_script(&self, db: &Database<B>, args: &Args) -> bool {
-        let may_write = |key| db.backend.authorize(Action::Write(key)).is_ok();
+        let may_write = |key| db.backend.may_write(key);
         ["eval", "evalsha"].contains(&self.name) && self.keys(args).any(may_write)
     }
 

@@ -5,6 +5,7 @@ use super::expiry::remaining_ms;
 use super::multi::{self, Stage, Watches};
 use super::quorums::Quorums;
 use super::response::{CommandResult, Response, wrong_type};
+use super::script::Host;
 use super::shared::Shared;
 use crate::broken::mutant;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
@@ -32,6 +33,7 @@ pub(crate) struct Database<B> {
     pub(super) mode: Mode,
     /// For plain requests.
     pub(super) quorums: Quorums,
+    pub(super) script_host: Option<Rc<dyn Host>>,
 }
 
 /// Where a command's reads and writes go.
@@ -98,12 +100,18 @@ impl<B: RedisBackend> Backend for Database<B> {
 
 impl<B: RedisBackend> Database<B> {
     pub(super) fn new(backend: B, shared: Rc<Shared>) -> Database<B> {
-        Database { backend: Rc::new(backend), quorums: shared.policy.quorums, shared, mode: Mode::Direct }
+        Database { backend: Rc::new(backend), quorums: shared.policy.quorums, shared, mode: Mode::Direct, script_host: None }
     }
 
     #[inline]
     pub(super) fn in_mode(&self, mode: Mode) -> Database<B> {
-        Database { backend: self.backend.clone(), shared: self.shared.clone(), mode, quorums: self.quorums }
+        Database {
+            backend: self.backend.clone(),
+            shared: self.shared.clone(),
+            mode,
+            quorums: self.quorums,
+            script_host: self.script_host.clone(),
+        }
     }
 
     /// True if every command on the key must be a conditional operation. On a copy, the commit is that.

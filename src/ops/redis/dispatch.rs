@@ -9,6 +9,7 @@ use super::plain::{Plain, Runner};
 use super::queue::{CommandFuture, KeyAccess};
 use super::quorums::Quorums;
 use super::response::{Response, wrong_arity};
+use super::script::Host;
 use super::shared::Shared;
 use super::unsupported;
 use crate::limits::VALUE_BYTES_MAX;
@@ -72,7 +73,12 @@ impl<B: RedisBackend> Session<B> {
 
     /// Gives later commands other rights.
     pub(crate) fn set_backend(&mut self, backend: B) {
-        self.db = Rc::new(Database { quorums: self.db.quorums, ..Database::new(backend, self.db.shared.clone()) });
+        self.db = Rc::new(Database { backend: Rc::new(backend), ..self.db.in_mode(Mode::Direct) });
+    }
+
+    /// Runs later scripts on this host.
+    pub(crate) fn set_script_host(&mut self, host: Rc<dyn Host>) {
+        self.db = Rc::new(Database { script_host: Some(host), ..self.db.in_mode(Mode::Direct) });
     }
 
     /// The quorums of later commands.

@@ -43,7 +43,7 @@ mod text;
 mod unsupported;
 mod update;
 
-pub use backend::{RedisBackend, Uploaded};
+pub use backend::{Authorizer, RedisBackend, Uploaded};
 pub(crate) use command::Command;
 pub use command::{Args, Local};
 pub use dispatch::{Connection, Session, Step, dispatch};

@@ -10,6 +10,7 @@ use super::response::{CommandResult, Response};
 use crate::broken::mutant;
 use crate::limits::VALUE_BYTES_MAX;
 use smallvec::{SmallVec, smallvec};
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -120,13 +121,25 @@ pub struct Queue<T> {
     response_bytes_estimate: usize,
     /// True once responses are discarded.
     is_abandoned: bool,
+    is_polling_oldest: Rc<Cell<bool>>,
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Queue<T> {
-        let (slots, commands, weight, waiting, writers, with_objects, bytes, is_abandoned) = Default::default();
+        let (slots, commands, weight, waiting, writers, with_objects, bytes, is_abandoned, is_polling_oldest) = Default::default();
         let response_bytes_estimate = VALUE_BYTES_MAX;
-        Queue { slots, commands, weight, waiting, writers, with_objects, bytes, response_bytes_estimate, is_abandoned }
+        Queue {
+            slots,
+            commands,
+            weight,
+            waiting,
+            writers,
+            with_objects,
+            bytes,
+            response_bytes_estimate,
+            is_abandoned,
+            is_polling_oldest,
+        }
     }
 }
 
@@ -134,6 +147,11 @@ impl<T: Clone> Queue<T> {
     /// The number of keys in queued commands, including completed ones. A command without keys counts as one.
     pub(crate) fn weight(&self) -> usize {
         self.weight
+    }
+
+    /// A flag by which a command, while it is polled, can tell that all earlier responses have been taken.
+    pub(crate) fn oldest_flag(&self) -> Rc<Cell<bool>> {
+        self.is_polling_oldest.clone()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -259,11 +277,12 @@ impl<T: Clone> Queue<T> {
     /// Returns true if any command completed.
     fn poll_each(&mut self, context: &mut Context<'_>) -> bool {
         let mut completed = false;
-        for slot in &mut self.slots {
+        for (index, slot) in self.slots.iter_mut().enumerate() {
             if let State::Gathering(run, runner) = &mut slot.state {
                 slot.state = State::Running(runner.clone().start(std::mem::replace(run, Run::Gets(Vec::new()))));
             }
             let State::Running(future) = &mut slot.state else { continue };
+            self.is_polling_oldest.set(index == 0);
             let Poll::Ready(Ok(response) | Err(response)) = future.as_mut().poll(context) else { continue };
             let mut responses: SmallVec<[Response; 1]> = match response {
                 Response::Array(responses) if slot.is_run => SmallVec::from_vec(responses),

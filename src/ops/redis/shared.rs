@@ -5,9 +5,10 @@ use super::cursors::Cursors;
 use super::feature::Feature;
 use super::multi::Block;
 use super::quorums::{Quorums, ReplicaCount};
-use super::script::{Cache, Scripts};
+use super::script::{Cache, Vm};
 use super::update::Updates;
 use bytes::Bytes;
+use std::cell::Cell;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -29,7 +30,8 @@ pub struct Shared {
     pub(super) replicas: ReplicaCount,
     pub(super) updates: Updates,
     pub(super) blocks: Groups<Block>,
-    pub(super) scripts: Scripts,
+    /// Kept between scripts, on a thread that runs them.
+    pub(super) interpreter: Cell<Option<Vm>>,
     pub(super) global: Arc<Global>,
 }
 
@@ -51,8 +53,8 @@ impl Shared {
     }
 
     pub(crate) fn for_thread(policy: Policy, global: Arc<Global>) -> Shared {
-        let (replicas, updates, blocks, scripts) = Default::default();
-        Shared { policy, replicas, updates, blocks, scripts, global }
+        let (replicas, updates, blocks, interpreter) = Default::default();
+        Shared { policy, replicas, updates, blocks, interpreter, global }
     }
 }
 

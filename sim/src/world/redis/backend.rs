@@ -8,12 +8,13 @@ use bytes::Bytes;
 use henge::auth::Action;
 use henge::message::{Failure, Manifest, Reply, Request, Transaction, TransactionReply};
 use henge::object::{Download, Publication, Upload};
-use henge::unstable::redis::{Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
+use henge::unstable::redis::{Authorizer, Feature, Policy, Quorums, RedisBackend, Shared, Uploaded};
 use henge::unstable::s3::{Buckets, UploadId};
 use henge::unstable::{Backend, BriefReply, Call, LockId, LockRequest, LockedCall, Runtime, ValueWrite};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The client id of calls that are delayed like those of a remote client.
@@ -149,6 +150,10 @@ impl Runtime for Frontend {
 impl RedisBackend for Frontend {
     fn authorize(&self, _: Action<'_>) -> Result<(), Failure> {
         Ok(())
+    }
+
+    fn authorizer(&self) -> Authorizer {
+        Arc::new(|_| Ok(()))
     }
 
     fn user(&self) -> &str {

@@ -18,7 +18,7 @@ use crate::ops::attempts::{Attempts, Backoff};
 use crate::ops::redis::backend::RedisBackend;
 use crate::ops::redis::database::{Database, Mode, whole_sample};
 use crate::ops::redis::response::Response;
-use crate::ops::{Backend, Part, Runtime};
+use crate::ops::{Backend, Part};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -174,8 +174,7 @@ async fn stage<B: RedisBackend, T>(
     program: &impl AsyncFn(&Rc<Database<B>>, &Stage) -> T,
 ) -> Result<Staged<T>, NotRun> {
     let values = snapshot.iter().map(|(key, result)| (key.clone(), result.previous.clone())).collect();
-    let stage = Stage::new(values, db.wall_ms(), db.script_time_ms(), db.runtime().monotonic())
-        .map_err(|failure| NotRun::TooLarge(failure.message))?;
+    let stage = Stage::new(values, db.wall_ms(), db.script_time_ms()).map_err(|failure| NotRun::TooLarge(failure.message))?;
     let stage = Rc::new(stage);
     let output = program(&Rc::new(db.in_mode(Mode::Staged(stage.clone()))), &stage).await;
     match stage.refusal() {

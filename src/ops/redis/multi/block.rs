@@ -4,20 +4,23 @@
 //! Blocks that wait for the same keys run on one copy, and share a commit.
 
 use super::atomic::{self, NotRun, Plan};
-use super::{Replies, Stage};
+use super::job::Progress;
+use super::{Replies, Stage, offload};
 use crate::broken::mutant;
 use crate::limits::{RESP_COMBINED_BYTES_MAX, RESP_EXEC_ATTEMPTS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::ETag;
-use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::backend::{Authorizer, RedisBackend};
 use crate::ops::redis::combine::Job;
 use crate::ops::redis::command::{Args, Command, Handler};
 use crate::ops::redis::database::{Database, sample_of, whole_sample};
 use crate::ops::redis::response::{CommandResult, Response};
+use crate::ops::redis::script::{Abort, Lane, Script};
 use crate::ops::{Backend, Part, Runtime};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
 /// Each command counts as this much of a group, which leaves it two operations of the commit.
@@ -26,21 +29,55 @@ const COMMAND_BYTES: usize = 2 * RESP_COMBINED_BYTES_MAX / TRANSACTION_OPERATION
 /// The commands of a block that access keys.
 #[derive(Clone)]
 pub(in crate::ops::redis) struct Block {
-    commands: Rc<[Args]>,
-    /// The errors of the scripts that have exhausted a limit, by index. They do not run again if the block starts over.
-    exhausted: Rc<RefCell<BTreeMap<usize, Response>>>,
+    pub(super) commands: Arc<[Args]>,
+    /// The script of a block that is one command.
+    pub(super) script: Option<Arc<Script>>,
+    /// The rights of its scripts, if it has any. Those of its group's leader may differ.
+    pub(super) authorizer: Option<Authorizer>,
+    pub(super) lane: Lane,
+    pub(super) progress: Rc<RefCell<Progress>>,
 }
 
 /// The tag that each watched key must have.
 pub(super) type Watched<'a> = BTreeMap<&'a Bytes, Option<ETag>>;
 
 impl Block {
-    pub(super) fn new(commands: Rc<[Args]>) -> Block {
-        Block { commands, exhausted: Rc::default() }
+    pub(super) fn new<B: RedisBackend>(db: &Database<B>, commands: Arc<[Args]>, script: Option<Arc<Script>>) -> Block {
+        let mut block = Block { commands, script, authorizer: None, lane: Lane::Light, progress: Rc::default() };
+        if block.commands::<B>().any(|(command, _)| matches!(command.handler, Handler::Script(_))) {
+            block.authorizer = Some(db.backend.authorizer());
+        }
+        block
+    }
+
+    fn has_scripts(&self) -> bool {
+        self.authorizer.is_some()
     }
 
     /// Returns an array of replies, or a null one if a watch has tripped. `keys` are sorted, and include the watched ones.
     pub(super) async fn run<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
+        let result = self.clone().run_in_lane(db, keys, watched).await;
+        if self.progress.take().failure.is_none() {
+            return result;
+        }
+
+        // It had no part in the commit, whatever became of that.
+        Box::pin(Block { lane: Lane::Heavy, ..self }.run_heavy(db, keys, watched)).await
+    }
+
+    async fn run_heavy<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
+        // A block without scripts gets here if it shared a job with some.
+        let Some(host) = db.script_host.as_ref().filter(|_| self.has_scripts()) else {
+            return self.run_in_lane(db, keys, watched).await;
+        };
+
+        host.begin_heavy().await.map_err(Abort::from)?;
+        let result = self.run_in_lane(db, keys, watched).await;
+        host.end_heavy();
+        result
+    }
+
+    async fn run_in_lane<B: RedisBackend>(self, db: &Database<B>, keys: &[Bytes], watched: &Watched<'_>) -> CommandResult {
         let writes = self
             .commands::<B>()
             .any(|(command, args)| matches!(command.handler, Handler::Write(_)) || command.is_writing_script(db, args));
@@ -63,22 +100,16 @@ impl Block {
         self.commands.iter().map(|args| (Command::find(&args[0]).expect("a block has only known commands"), args))
     }
 
-    /// Runs the commands' usual handlers on a copy of their keys.
+    /// Runs the commands' usual handlers on a copy of their keys. Requires: it has no scripts.
     async fn stage<B: RedisBackend>(&self, copy: &Rc<Database<B>>, stage: &Stage) -> Response {
         let mut replies = Replies::default();
-        for (index, (command, args)) in self.commands::<B>().enumerate().take_while(|_| stage.refusal().is_none()) {
-            let (Handler::Read(run) | Handler::Write(run) | Handler::Script(run)) = command.handler else {
-                unreachable!("{} has no keys", command.name)
-            };
+        for (command, args) in self.commands::<B>().take_while(|_| stage.refusal().is_none()) {
+            let (Handler::Read(run) | Handler::Write(run)) = command.handler else { unreachable!("{} has no keys", command.name) };
             // Staged commands never wait, so nothing else would share the thread.
             if stage.begin_command(command.keys(args)) {
                 copy.runtime().yield_now().await;
             }
-            let exhausted = self.exhausted.borrow().get(&index).cloned();
-            let result = if let Some(error) = exhausted { Err(error) } else { run(copy.clone(), args.clone()).await };
-            if let (true, Err(error)) = (stage.take_forbids_repeat(), &result) {
-                self.exhausted.borrow_mut().insert(index, error.clone());
-            }
+            let result = run(copy.clone(), args.clone()).await;
             replies.push(result.unwrap_or_else(|error| stage.record_error(error)));
         }
         Response::Array(replies.items)
@@ -86,8 +117,8 @@ impl Block {
 }
 
 impl Job for Block {
-    fn combines_with(&self, _: &Block) -> bool {
-        true
+    fn combines_with(&self, other: &Block) -> bool {
+        self.lane == Lane::Light && other.lane == Lane::Light
     }
 
     fn bytes(&self) -> usize {
@@ -117,6 +148,10 @@ async fn commit_all<B: RedisBackend>(
     let sample = (keys.len() == 1 && watched.is_empty()).then(|| named_members(commands())).flatten().unwrap_or_else(whole_sample);
     let may_guard_types = watched.is_empty() && commands().all(depends_only_on_types);
     let program = async |copy: &Rc<Database<B>>, stage: &Stage| {
+        if blocks.iter().any(Block::has_scripts) {
+            return Box::pin(offload::stage_all(copy, stage, blocks)).await;
+        }
+
         let mut replies = Vec::with_capacity(blocks.len());
         for block in blocks {
             replies.push(block.stage(copy, stage).await);

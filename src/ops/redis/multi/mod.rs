@@ -1,11 +1,13 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 //!
 //! This file collects a connection's block. `block` runs it as one conditional write, with the help of `atomic` and `stage`;
-//! `batch` runs it as a pipeline.
+//! `batch` runs it as a pipeline. If it has scripts, `offload` makes it a `job` for another thread.
 
 mod atomic;
 mod batch;
 mod block;
+mod job;
+mod offload;
 mod stage;
 mod watch;
 
@@ -17,6 +19,7 @@ use super::feature::Feature;
 use super::keys::check_key;
 use super::queue::{CommandFuture, KeyAccess};
 use super::response::{CommandResult, Response};
+use super::script::Script;
 use crate::broken::mutant;
 use crate::limits::{
     PARTIAL_FRAME_BYTES_EXEMPT, RESP_BLOCK_BYTES_MAX, RESP_BLOCK_INFO_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_WATCHED_KEYS_MAX,
@@ -29,9 +32,11 @@ pub(super) use atomic::{operation, run_on_copy};
 pub(super) use block::Block;
 use block::Watched;
 use bytes::Bytes;
+pub(crate) use job::{Job, Outcome};
 pub(super) use stage::Stage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use watch::Watch;
 pub(super) use watch::Watches;
 
@@ -322,7 +327,7 @@ async fn run<B: RedisBackend>(
             };
         }
         let pending = items.iter().filter_map(|item| if let Item::Pending(.., args) = item { Some(args.clone()) } else { None });
-        match Block::new(pending.collect()).run(&db, &Vec::from_iter(keys), &tags).await {
+        match Block::new(&db, pending.collect(), None).run(&db, &Vec::from_iter(keys), &tags).await {
             Ok(Response::Array(replies)) => {
                 let mut replies = replies.into_iter();
                 let reply = |item| if let Item::Done(response) = item { Some(response) } else { replies.next() };
@@ -354,12 +359,21 @@ pub(super) fn wrap_linearizable<B: RedisBackend>(db: &Rc<Database<B>>, command: 
     Some(Box::pin(async move { run_as_block(&db, args).await }))
 }
 
-/// Runs one command as a block. Requires: it reads or writes keys, or is a script.
+/// Runs one command as a block. Requires: it reads or writes keys.
 pub(super) async fn run_as_block<B: RedisBackend>(db: &Database<B>, args: Args) -> CommandResult {
+    run_single(db, args, None).await
+}
+
+/// Like [`run_as_block`], for a command whose script has been looked up. The cache may evict that meanwhile.
+pub(super) async fn run_script<B: RedisBackend>(db: &Database<B>, args: Args, script: Arc<Script>) -> CommandResult {
+    run_single(db, args, Some(script)).await
+}
+
+async fn run_single<B: RedisBackend>(db: &Database<B>, args: Args, script: Option<Arc<Script>>) -> CommandResult {
     let command = Command::<B>::find(&args[0]).expect("the command has been admitted");
     let keys = Vec::from_iter(BTreeSet::from_iter(command.keys(&args).map(Bytes::copy_from_slice)));
     require_one_tag(&keys)?;
-    match Block::new([args].into()).run(db, &keys, &Watched::new()).await {
+    match Block::new(db, [args].into(), script).run(db, &keys, &Watched::new()).await {
         Ok(Response::Array(mut replies)) => Ok(replies.swap_remove(0)),
         Err(Response::Error(error)) if error.starts_with(TOO_LARGE) => {
             let reason = &error[TOO_LARGE.len()..];

@@ -2,7 +2,7 @@
 
 use super::atomic::operation;
 use crate::coordinator::DryRun;
-use crate::limits::{RESP_RESPONSE_BYTES_MAX, RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::limits::{RESP_STAGED_READ_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::message::{
     Condition, Expiry, Failure, FailureKind, Found, KeyOperation, Mutation, Reply, Transaction, TransactionReply,
 };
@@ -12,7 +12,7 @@ use crate::ops::{Change, Lookup, Part, Write, Written, unexpected_reply};
 use crate::vclock::Path;
 use bytes::Bytes;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::time::Duration;
+use std::sync::Arc;
 
 /// Reading a member costs about as much as copying this many bytes.
 const MEMBER_BYTES: usize = 64;
@@ -23,7 +23,7 @@ const TURN_BYTES: usize = 64 << 10;
 
 pub(in crate::ops::redis) struct Stage {
     /// The keys as they were read.
-    values: Vec<(Bytes, Option<Found>)>,
+    values: Arc<[(Bytes, Option<Found>)]>,
     copy: RefCell<DryRun>,
     writes: RefCell<Vec<(Bytes, Mutation)>>,
     /// Why the block cannot be one transaction.
@@ -33,52 +33,64 @@ pub(in crate::ops::redis) struct Stage {
     /// The cost of the commands since the last turn of other tasks.
     turn_bytes: Cell<usize>,
     has_error: Cell<bool>,
-    forbids_repeat: Cell<bool>,
-    /// The size of the results of scripts.
-    result_bytes: Cell<usize>,
-    /// The local time at which the attempt began, in Unix milliseconds.
+    /// The local time at which the attempt began, in Unix milliseconds, or the last at which all its values were live.
     wall_ms: u64,
-    /// The same by the monotonic clock.
-    began: Duration,
-    /// The TIME of its scripts, in Unix milliseconds.
+    /// The TIME of its scripts.
     pub(in crate::ops::redis) script_time_ms: u64,
+}
+
+/// The start of a stage, from which another thread makes its own.
+pub(super) struct Origin {
+    values: Arc<[(Bytes, Option<Found>)]>,
+    wall_ms: u64,
+    script_time_ms: u64,
+}
+
+/// What the commands on that other stage have done.
+#[derive(Default)]
+pub(super) struct Effects {
+    writes: Vec<(Bytes, Mutation)>,
+    refusal: Option<String>,
 }
 
 /// The number of writes at some point.
 pub(in crate::ops::redis) struct Savepoint(usize);
 
+impl Origin {
+    pub(super) fn stage(&self) -> Stage {
+        Stage::new(self.values.clone(), self.wall_ms, self.script_time_ms).expect("the same values have been copied before")
+    }
+}
+
 impl Stage {
     /// Fails if a document exceeds the limits.
-    pub(super) fn new(
-        values: Vec<(Bytes, Option<Found>)>,
-        wall_ms: u64,
-        script_time_ms: u64,
-        began: Duration,
-    ) -> Result<Stage, Failure> {
+    pub(super) fn new(values: Arc<[(Bytes, Option<Found>)]>, wall_ms: u64, script_time_ms: u64) -> Result<Stage, Failure> {
         let copy = RefCell::new(copy_of(&values, wall_ms)?);
-        let (writes, refusal, read_bytes, turn_bytes, has_error, forbids_repeat, result_bytes) = Default::default();
-        Ok(Stage {
-            values,
-            copy,
-            writes,
-            refusal,
-            read_bytes,
-            turn_bytes,
-            has_error,
-            forbids_repeat,
-            result_bytes,
-            wall_ms,
-            began,
-            script_time_ms,
-        })
+        let wall_ms = copy.borrow().wall_ms();
+        let (writes, refusal, read_bytes, turn_bytes, has_error) = Default::default();
+        Ok(Stage { values, copy, writes, refusal, read_bytes, turn_bytes, has_error, wall_ms, script_time_ms })
+    }
+
+    /// Frees the copy, of which many could wait for a thread. Requires: no command runs on this stage, before or after.
+    pub(super) fn hand_over(&self) -> Origin {
+        self.copy.replace(copy_of(&[], self.wall_ms).expect("no values exceed no limit"));
+        Origin { values: self.values.clone(), wall_ms: self.wall_ms, script_time_ms: self.script_time_ms }
+    }
+
+    pub(super) fn take_effects(&self) -> Effects {
+        Effects { writes: self.writes.take(), refusal: self.refusal().cloned() }
+    }
+
+    /// Takes over the effects of the stage that was made from [`Stage::hand_over`].
+    pub(super) fn adopt(&self, effects: Effects) {
+        self.writes.replace(effects.writes);
+        if let Some(reason) = effects.refusal {
+            self.refuse(reason);
+        }
     }
 
     pub(in crate::ops::redis) fn wall_ms(&self) -> u64 {
-        self.copy.borrow().wall_ms()
-    }
-
-    pub(in crate::ops::redis) fn began(&self) -> Duration {
-        self.began
+        self.wall_ms
     }
 
     pub(in crate::ops::redis) fn savepoint(&self) -> Savepoint {
@@ -102,21 +114,6 @@ impl Stage {
             Ok(copy) => *self.copy.borrow_mut() = copy,
             Err(failure) => drop(self.refuse(failure.message)),
         }
-    }
-
-    /// Counts a script's result. False if there is no room for it: all are kept until the commit.
-    pub(in crate::ops::redis) fn admit_result(&self, bytes: usize) -> bool {
-        let total = Some(self.result_bytes.get() + bytes).filter(|total| *total <= RESP_RESPONSE_BYTES_MAX);
-        total.inspect(|total| self.result_bytes.set(*total)).is_some()
-    }
-
-    /// Records that the current command has failed at a cost that must not be paid again.
-    pub(in crate::ops::redis) fn forbid_repeat(&self) {
-        self.forbids_repeat.set(true);
-    }
-
-    pub(super) fn take_forbids_repeat(&self) -> bool {
-        self.forbids_repeat.take()
     }
 
     /// Returns true if other tasks should run before a command on these keys.

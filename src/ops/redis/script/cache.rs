@@ -1,22 +1,24 @@
 //! The scripts that a peer knows by their digests. Clients send a script again after `-NOSCRIPT`, so none is stored or replicated.
 
-use super::dialect::translate;
 use crate::limits::{RESP_SCRIPT_BYTES_MAX, RESP_SCRIPT_CACHE_BYTES_MAX};
 use crate::ops::redis::response::Response;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// Approximate memory of an entry, besides its source.
 const OVERHEAD_BYTES: usize = 256;
 
 /// A script, ready to be compiled.
-pub(super) struct Script {
+pub(in crate::ops::redis) struct Script {
     /// In lower-case hex.
     pub sha1: String,
     pub original: Box<[u8]>,
-    /// For Lua 5.4.
-    pub source: Vec<u8>,
+    /// The length of its `#!` line, or 0.
+    header: usize,
+    /// True once it has compiled within the time of the light lane.
+    pub compiles_quickly: AtomicBool,
     /// False if its first line has the flag `no-writes`.
     pub may_write: bool,
 }
@@ -44,12 +46,22 @@ impl Script {
         }
         let header = if original.starts_with(b"#!") { memchr::memchr(b'\n', original).unwrap_or(original.len()) } else { 0 };
         let may_write = header == 0 || allows_writes(&String::from_utf8_lossy(&original[2..header]))?;
-        let source = translate(&original[header..]).map_err(compile_error)?;
-        Ok(Script { sha1: sha1_hex(original), original: original.into(), source, may_write })
+        Ok(Script {
+            sha1: sha1_hex(original),
+            original: original.into(),
+            header,
+            compiles_quickly: AtomicBool::new(false),
+            may_write,
+        })
+    }
+
+    /// The source without its `#!` line.
+    pub fn code(&self) -> &[u8] {
+        &self.original[self.header..]
     }
 
     fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.original.len() + self.source.capacity()
+        OVERHEAD_BYTES + self.original.len()
     }
 }
 
@@ -85,6 +97,17 @@ impl Cache {
         self.by_use.remove(&std::mem::replace(last_use, self.uses));
         self.by_use.insert(self.uses, script.clone());
         Some(script.clone())
+    }
+
+    /// Spares another script with the same digest.
+    pub(super) fn remove(&mut self, script: &Script) {
+        if let Some((known, last_use)) = self.scripts.get(&script.sha1)
+            && known.original == script.original
+        {
+            self.by_use.remove(last_use);
+            self.scripts.remove(&script.sha1);
+            self.bytes -= script.bytes();
+        }
     }
 
     /// Keeps a known script with the same digest, so that a collision cannot replace another client's.

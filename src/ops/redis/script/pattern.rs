@@ -1,5 +1,5 @@
-//! The patterns of Lua 5.1, with a limit on the steps of a search. The interpreter's own matcher cannot be interrupted, and takes
-//! time exponential in the pattern's length.
+//! The patterns of Lua 5.1, with a limit on the steps of a search. The interpreter's own matcher cannot be interrupted, takes
+//! time exponential in the pattern's length, and overflows the C stack on a long one.
 
 use std::ops::Range;
 
@@ -23,6 +23,8 @@ pub enum Capture {
     Text(Range<usize>),
     /// The offset of `()`.
     Position(usize),
+    /// Its parenthesis is never closed, which is an error only if it is used.
+    Unfinished,
 }
 
 /// Why a search has no result.
@@ -51,6 +53,9 @@ pub fn find(subject: &[u8], pattern: &[u8], start: usize, steps_max: usize) -> R
     let mut matcher = Matcher { subject, captures: Vec::new(), open: Vec::new(), steps_left: steps_max };
     for at in start..=last {
         if let Some(end) = matcher.match_at(at, pattern, 0)? {
+            for index in matcher.open {
+                matcher.captures[index] = Capture::Unfinished;
+            }
             return Ok(Some(Match { range: at..end, captures: matcher.captures }));
         }
     }
@@ -59,7 +64,12 @@ pub fn find(subject: &[u8], pattern: &[u8], start: usize, steps_max: usize) -> R
 
 /// True if `string.find` looks for the pattern's own bytes.
 pub(super) fn is_literal(pattern: &[u8]) -> bool {
-    !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte))
+    !until_nul(pattern).iter().any(|byte| b"^$*+?.([%-".contains(byte))
+}
+
+/// In Lua 5.1 a pattern ends at a zero byte.
+pub(super) fn until_nul(pattern: &[u8]) -> &[u8] {
+    &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())]
 }
 
 impl Matcher<'_> {
@@ -76,8 +86,7 @@ impl Matcher<'_> {
         loop {
             self.charge(1)?;
             let (next, rest) = match pattern {
-                [] if self.open.is_empty() => return Ok(Some(at)),
-                [] => return Err(PatternError::Malformed("unfinished capture")),
+                [] => return Ok(Some(at)),
                 [b'$'] => (Some(at).filter(|at| *at == self.subject.len()), &[][..]),
                 [b'(', rest @ ..] => return self.open_capture(at, rest, depth + 1),
                 [b')', rest @ ..] => return self.close_capture(at, rest, depth + 1),
@@ -265,8 +274,10 @@ mod tests {
             let show = |capture| match capture {
                 Capture::Text(range) => subject[range].to_string(),
                 Capture::Position(at) => (at + 1).to_string(),
+                Capture::Unfinished => unreachable!("it is an error"),
             };
             let actual = match find(subject.as_bytes(), format!("(){pattern}").as_bytes(), 0, usize::MAX) {
+                Ok(Some(found)) if found.captures.contains(&Capture::Unfinished) => "error".into(),
                 Ok(Some(Match { range, captures })) => {
                     format!("{} {} {}", range.start + 1, range.end, Vec::from_iter(captures.into_iter().map(show)).join(" "))
                 }

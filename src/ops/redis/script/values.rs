@@ -1,40 +1,42 @@
-//! Conversions between Lua values and responses, as in Redis with RESP 2, and between Lua values and JSON.
+//! Conversions between Lua values and responses, as in Redis with RESP 2.
 
-use super::Abort;
-use super::vm::{LONG_STRING_BYTES, SlowInstructions};
-use crate::limits::{RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_LINE_BYTES_MAX, RESP_SCRIPT_MEMORY_MAX};
+use super::{Abort, Meter};
+use crate::limits::{RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_LINE_BYTES_MAX, RESP_SCRIPT_VALUE_BYTES_MAX};
+use crate::ops::redis::command::Args;
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
-use mlua::{Lua, Table, Value};
-use serde_json::value::RawValue;
-use std::collections::{BTreeMap, BTreeSet};
+use mlua::{Function, Lua, MultiValue, Table, Value};
 
 /// Approximate memory of one element, besides its data.
 const ELEMENT_BYTES: usize = 96;
+/// The name of `string.format` in the registry.
+pub(super) const FORMAT: &str = "format";
 
 /// Limits a conversion, which the interpreter's own limits do not cover. A table may contain itself, or another many times.
 pub(super) struct Converter<'a> {
-    lua: &'a Lua,
+    pub lua: &'a Lua,
+    meter: &'a Meter,
     bytes_left: usize,
-    /// The addresses of the tables whose keys have been listed.
-    traversed: BTreeSet<usize>,
 }
 
 impl<'a> Converter<'a> {
-    pub fn new(lua: &'a Lua) -> Converter<'a> {
-        Converter { lua, bytes_left: RESP_SCRIPT_MEMORY_MAX, traversed: BTreeSet::new() }
+    pub fn new(lua: &'a Lua, meter: &'a Meter) -> Converter<'a> {
+        Converter { lua, meter, bytes_left: meter.memory_max.min(RESP_SCRIPT_VALUE_BYTES_MAX) }
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<(), Abort> {
-        self.bytes_left = self.bytes_left.checked_sub(ELEMENT_BYTES + bytes).ok_or(Abort::OutOfMemory)?;
-        Ok(())
+    pub fn check_room(&self, bytes: usize) -> Result<(), Abort> {
+        if bytes > self.bytes_left { Err(Abort::LargeValue) } else { Ok(()) }
+    }
+
+    /// Counts an element with this much data. Even a small one may be slow, if its hash collides with many others.
+    pub fn charge(&mut self, bytes: usize) -> Result<(), Abort> {
+        self.check_room(ELEMENT_BYTES + bytes)?;
+        self.bytes_left -= ELEMENT_BYTES + bytes;
+        self.meter.check()
     }
 
     pub fn string(&mut self, bytes: &[u8]) -> Result<Value, Abort> {
         self.charge(bytes.len())?;
-        if bytes.len() > LONG_STRING_BYTES {
-            self.lua.set_app_data(SlowInstructions);
-        }
         Ok(Value::String(self.lua.create_string(bytes)?))
     }
 
@@ -70,12 +72,19 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// The arguments of `redis.call`. `None` unless all are strings.
-    pub fn arguments(&mut self, packed: &Table) -> Result<Option<Vec<Bytes>>, Abort> {
-        let mut args = Vec::new();
-        for index in 1..=packed.raw_get::<usize>("n")? {
-            let Value::String(arg) = packed.raw_get(index)? else { return Ok(None) };
-            args.push(self.bytes(&arg.as_bytes())?);
+    /// The arguments of `redis.call`. `None` unless all are strings or numbers.
+    pub fn arguments(&mut self, values: MultiValue) -> Result<Option<Args>, Abort> {
+        let mut args = Args::new();
+        for value in values {
+            args.push(match value {
+                Value::String(text) => self.bytes(&text.as_bytes())?,
+                Value::Integer(number) if number.unsigned_abs() < 10_u64.pow(17) => number.to_string().into(),
+                Value::Integer(_) | Value::Number(_) => {
+                    let format: Function = self.lua.named_registry_value(FORMAT)?;
+                    format.call::<String>(("%.17g", value))?.into()
+                }
+                _ => return Ok(None),
+            });
         }
         Ok(Some(args))
     }
@@ -113,11 +122,12 @@ impl<'a> Converter<'a> {
         if let Some(status) = line("ok")? {
             return Ok(Response::Status(status));
         }
-        if let Value::Number(number) = table.raw_get("double")? {
-            return Ok(Response::Bulk(number.to_string().into()));
+        match table.raw_get("double")? {
+            Value::Integer(number) => return Ok(Response::Bulk((number as f64).to_string().into())),
+            Value::Number(number) => return Ok(Response::Bulk(self.bytes(number.to_string().as_bytes())?)),
+            _ => {}
         }
         if let Value::Table(map) = table.raw_get("map")? {
-            self.charge_traversal(&map)?;
             let pairs = map.pairs().map(|pair| {
                 let (name, value) = pair?;
                 Ok((self.lua_to_response(name, depth)?, self.lua_to_response(value, depth)?))
@@ -125,63 +135,14 @@ impl<'a> Converter<'a> {
             return pairs.collect::<Result<_, _>>().map(Response::Map);
         }
         if let Value::Table(set) = table.raw_get("set")? {
-            self.charge_traversal(&set)?;
             let members = set.pairs::<Value, Value>().map(|pair| self.lua_to_response(pair?.0, depth));
             return members.collect::<Result<_, _>>().map(Response::Set);
         }
         table.sequence_values().map(|item| self.lua_to_response(item?, depth)).collect::<Result<_, _>>().map(Response::Array)
-    }
-
-    /// Listing a table's keys also visits its free slots, which could be all of the memory.
-    fn charge_traversal(&mut self, table: &Table) -> Result<(), Abort> {
-        let is_first = self.traversed.insert(table.to_pointer().addr());
-        self.charge(if is_first { 0 } else { self.lua.used_memory() / 8 })
-    }
-
-    /// The value that `cjson.decode` returns.
-    pub fn decode_json(&mut self, text: &[u8]) -> Result<Value, Abort> {
-        self.json_to_lua(serde_json::from_slice(text)?, 0)
-    }
-
-    /// Converts JSON that is nested `depth` deep. It parses numbers itself, since serde_json would round them wrongly.
-    fn json_to_lua(&mut self, json: &RawValue, depth: usize) -> Result<Value, Abort> {
-        let text = json.get();
-        self.charge(text.len())?;
-        match text.as_bytes().first() {
-            Some(b'[' | b'{') if depth == RESP_SCRIPT_DEPTH_MAX => Err(Abort::DeepValue),
-            Some(b'[') => {
-                let items: Vec<&RawValue> = serde_json::from_str(text)?;
-                self.list(items, |converter, item| converter.json_to_lua(item, depth + 1))
-            }
-            Some(b'{') => {
-                let table = self.lua.create_table()?;
-                for (name, member) in serde_json::from_str::<BTreeMap<String, &RawValue>>(text)? {
-                    table.raw_set(self.string(name.as_bytes())?, self.json_to_lua(member, depth + 1)?)?;
-                }
-                Ok(Value::Table(table))
-            }
-            Some(b'"') => self.string(serde_json::from_str::<String>(text)?.as_bytes()),
-            Some(b't' | b'f') => Ok(Value::Boolean(text == "true")),
-            _ => Ok(text.parse().map_or(Value::NULL, Value::Number)),
-        }
     }
 }
 
 /// The text of an error or a status.
 pub(super) fn line_of(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(RESP_SCRIPT_LINE_BYTES_MAX)]).into_owned()
-}
-
-/// A JSON string as cjson writes it: slashes are escaped, and bytes that are not UTF-8 are kept.
-pub(super) fn quote_json(text: &[u8]) -> Vec<u8> {
-    let mut out = vec![b'"'];
-    for &byte in text {
-        match b"\"\\/\x08\x0c\n\r\t".iter().position(|escaped| *escaped == byte) {
-            Some(index) => out.extend([b'\\', b"\"\\/bfnrt"[index]]),
-            None if byte.is_ascii_control() => out.extend(format!("\\u{byte:04x}").bytes()),
-            None => out.push(byte),
-        }
-    }
-    out.push(b'"');
-    out
 }

@@ -1,0 +1,148 @@
+//! Shares the threads and the memory for scripts between connections.
+//!
+//! The size of a script's result is not known before it runs. So a heavy script reserves room for the largest, and keeps that until
+//! its client has taken the reply. Only a connection's oldest command may reserve, or a reply could hold the room that an earlier
+//! command waits for.
+
+use super::script_pool::Pool;
+use crate::limits;
+use crate::ops::redis::script::{Host, HostError, HostFuture, Job, Lane, Outcome};
+use crate::ops::redis::{Feature, Global, Policy};
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+/// The resources of all connections.
+pub(super) struct ScriptLanes {
+    light: Pool,
+    light_threads: usize,
+    heavy: Pool,
+    /// A permit for each heavy command that runs or has an unsent reply.
+    reservations: Arc<Semaphore>,
+    result_bytes_max: usize,
+}
+
+/// One connection's use of them.
+pub(super) struct ScriptHost {
+    lanes: Arc<ScriptLanes>,
+    /// Limits the connection's light jobs to half of the threads, so that its pipeline does not delay others.
+    light_share: Arc<Semaphore>,
+    heavy_share: Arc<Semaphore>,
+    reservation: Cell<Option<OwnedSemaphorePermit>>,
+    is_polling_oldest: Rc<Cell<bool>>,
+    runs_heavy: Cell<bool>,
+    output: Cell<Output>,
+}
+
+/// Whether a connection can send another reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Output {
+    /// It can, and holds no large one.
+    Drained,
+    /// It can, but may hold the end of a large one.
+    Sending,
+    /// It can once its client reads.
+    Blocked,
+    Closed,
+}
+
+impl ScriptLanes {
+    /// Starts the threads, if scripts are allowed. `bytes_max` is the frontend's memory limit.
+    pub(super) fn start(policy: &Policy, global: &Arc<Global>, bytes_max: usize) -> ScriptLanes {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let results = (bytes_max / limits::RESP_SCRIPT_VALUE_BYTES_MAX).clamp(1, limits::RESP_HEAVY_SCRIPT_THREADS_MAX);
+        let light_threads = (2 * results).min(limits::RESP_LIGHT_SCRIPT_THREADS_MAX);
+        let start = |name, threads| {
+            let threads = if policy.allowed.contains(&Feature::Scripts) { threads } else { 0 };
+            Pool::start(name, threads, policy, global)
+        };
+
+        ScriptLanes {
+            light: start("henge-lua", light_threads),
+            light_threads,
+            heavy: start("henge-lua-heavy", results.min(cores)),
+            // A thread runs the next script while the last is committed and sent.
+            reservations: Arc::new(Semaphore::new(2 * results)),
+            result_bytes_max: bytes_max.clamp(limits::RESP_SCRIPT_VALUE_BYTES_MAX, limits::RESP_RESPONSE_BYTES_MAX),
+        }
+    }
+}
+
+impl ScriptHost {
+    /// `is_polling_oldest` is that of the connection's queue.
+    pub(super) fn new(lanes: Arc<ScriptLanes>, is_polling_oldest: Rc<Cell<bool>>) -> ScriptHost {
+        ScriptHost {
+            light_share: Arc::new(Semaphore::new(lanes.light_threads / 2)),
+            lanes,
+            heavy_share: Arc::new(Semaphore::new(1)),
+            reservation: Cell::new(None),
+            is_polling_oldest,
+            runs_heavy: Cell::new(false),
+            output: Cell::new(Output::Drained),
+        }
+    }
+
+    /// Records the state of the output, after all ready replies have been encoded. The caller must then poll its queue.
+    pub(super) fn set_output(&self, output: Output) {
+        if self.output.get() != Output::Closed {
+            self.output.set(output);
+        }
+        if output == Output::Drained && !self.runs_heavy.get() {
+            self.reservation.set(None);
+        }
+    }
+
+    /// Needs no waker, since the connection polls all its commands after each change of these conditions.
+    fn poll_turn(&self) -> Poll<Result<(), HostError>> {
+        match self.output.get() {
+            Output::Closed => Poll::Ready(Err(HostError::Busy)),
+            // A batch of MULTI is one command, but may have several scripts.
+            Output::Drained | Output::Sending if self.is_polling_oldest.get() && !self.runs_heavy.get() => Poll::Ready(Ok(())),
+            _ => Poll::Pending,
+        }
+    }
+
+    async fn reserve(&self) -> Option<OwnedSemaphorePermit> {
+        // A pipeline queues again for each script, behind the other connections.
+        self.reservation.set(None);
+
+        let reservation = self.lanes.reservations.clone().acquire_owned();
+        timeout(Duration::from_millis(limits::REQUEST_DEADLINE_MS), reservation).await.ok()?.ok()
+    }
+}
+
+impl Host for ScriptHost {
+    fn run(&self, job: Job) -> HostFuture<'_, Outcome> {
+        Box::pin(match job.lane {
+            Lane::Light => self.lanes.light.run(job, self.light_share.clone()),
+            Lane::Heavy => self.lanes.heavy.run(job, self.heavy_share.clone()),
+        })
+    }
+
+    fn begin_heavy(&self) -> HostFuture<'_, ()> {
+        Box::pin(async {
+            poll_fn(|_| self.poll_turn()).await?;
+            self.runs_heavy.set(true);
+
+            let Some(reservation) = self.reserve().await else {
+                self.end_heavy();
+                return Err(HostError::Busy);
+            };
+            self.reservation.set(Some(reservation));
+            Ok(())
+        })
+    }
+
+    fn end_heavy(&self) {
+        self.runs_heavy.set(false);
+    }
+
+    fn result_bytes_max(&self) -> usize {
+        self.lanes.result_bytes_max
+    }
+}

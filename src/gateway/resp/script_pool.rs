@@ -1,0 +1,173 @@
+//! The threads of one lane of scripts.
+//!
+//! Nothing can interrupt the interpreter inside one instruction, such as the rehash of a table. Such a job is abandoned, and its
+//! thread is not replaced, which bounds the threads and memory that are stuck.
+
+use crate::limits::{RESP_SCRIPT_STUCK_MS, RESP_SCRIPT_WAIT_MS_MAX};
+use crate::ops::redis::script::{Clock, HostError, Job, Outcome};
+use crate::ops::redis::{Global, Policy, Shared};
+use rustix::time::{ClockId, clock_gettime};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+/// Lua nests at most 200 C calls, some with a buffer of 8 KiB. The innermost may convert a value of the greatest depth.
+const STACK_BYTES: usize = 8 << 20;
+/// Timeouts are counted in steps of this length, so that a pause of the whole process counts as one.
+const TICK_MS: u64 = 50;
+
+/// Its threads end when it is dropped.
+pub(super) struct Pool {
+    inbox: Arc<Inbox>,
+    next_id: AtomicU64,
+}
+
+#[derive(Default)]
+struct Inbox {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// By id, and so oldest first.
+    tasks: BTreeMap<u64, Task>,
+    is_closed: bool,
+}
+
+struct Task {
+    job: Job,
+    reply: oneshot::Sender<Outcome>,
+    /// Gone once nobody waits for the job.
+    has_started: Weak<AtomicBool>,
+    _share: OwnedSemaphorePermit,
+}
+
+/// Withdraws a task when dropped. It would otherwise keep its memory for as long as all threads are stuck.
+struct Ticket<'a> {
+    inbox: &'a Inbox,
+    id: u64,
+}
+
+impl Pool {
+    pub(super) fn start(name: &str, threads: usize, policy: &Policy, global: &Arc<Global>) -> Pool {
+        let inbox = Arc::new(Inbox::default());
+        for _ in 0..threads {
+            let inbox = inbox.clone();
+            let policy = policy.clone();
+            let global = global.clone();
+
+            let thread = std::thread::Builder::new().name(name.into()).stack_size(STACK_BYTES);
+            if let Err(error) = thread.spawn(move || inbox.serve(&Rc::new(Shared::for_thread(policy, global)))) {
+                tracing::error!(%error, "cannot start a thread for scripts; raise the limit on threads and restart the peer");
+            }
+        }
+        Pool { inbox, next_id: AtomicU64::new(0) }
+    }
+
+    /// Runs a job, which holds a permit of `share` until its thread is free again.
+    pub(super) async fn run(&self, job: Job, share: Arc<Semaphore>) -> Result<Outcome, HostError> {
+        let has_started = Arc::new(AtomicBool::new(false));
+        let outcome = async {
+            let _share = share.acquire_owned().await.map_err(|_| HostError::Busy)?;
+            let (reply, outcome) = oneshot::channel();
+            let _ticket = self.submit(Task { job, reply, has_started: Arc::downgrade(&has_started), _share });
+            outcome.await.map_err(|_| HostError::Stuck)
+        };
+
+        tokio::select! {
+            biased;
+            outcome = outcome => outcome,
+            error = time_out(&has_started) => Err(error),
+        }
+    }
+
+    fn submit(&self, task: Task) -> Ticket<'_> {
+        let id = self.next_id.fetch_add(1, Relaxed);
+        self.inbox.lock().tasks.insert(id, task);
+        self.inbox.changed.notify_one();
+        Ticket { inbox: &self.inbox, id }
+    }
+}
+
+async fn time_out(has_started: &AtomicBool) -> HostError {
+    let mut waiting_ms = 0;
+    let mut running_ms = 0;
+    while running_ms < RESP_SCRIPT_STUCK_MS {
+        if waiting_ms >= RESP_SCRIPT_WAIT_MS_MAX {
+            return HostError::Busy;
+        }
+
+        tokio::time::sleep(Duration::from_millis(TICK_MS)).await;
+        if has_started.load(Relaxed) {
+            running_ms += TICK_MS;
+        } else {
+            waiting_ms += TICK_MS;
+        }
+    }
+    HostError::Stuck
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        self.inbox.lock().is_closed = true;
+        self.inbox.changed.notify_all();
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.inbox.lock().tasks.remove(&self.id);
+    }
+}
+
+impl Inbox {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn next_task(&self) -> Option<Task> {
+        let state = self.changed.wait_while(self.lock(), |state| state.tasks.is_empty() && !state.is_closed);
+        state.unwrap_or_else(PoisonError::into_inner).tasks.pop_first().map(|(_, task)| task)
+    }
+
+    fn serve(&self, shared: &Rc<Shared>) {
+        while let Some(task) = self.next_task() {
+            if let Some(has_started) = task.has_started.upgrade() {
+                has_started.store(true, Relaxed);
+            }
+
+            let clock =
+                ThreadClock { waiter: task.has_started, read_at: Cell::new(Instant::now()), time: Cell::new(thread_time()) };
+            // The job may have been abandoned.
+            let _ = task.reply.send(task.job.run(shared, Rc::new(clock)));
+        }
+    }
+}
+
+/// The processor time of this thread, so that a busy machine does not make a script fail.
+struct ThreadClock {
+    waiter: Weak<AtomicBool>,
+    read_at: Cell<Instant>,
+    time: Cell<Duration>,
+}
+
+impl Clock for ThreadClock {
+    fn now(&self) -> Option<Duration> {
+        // Unlike the monotonic clock, this one takes a system call.
+        if self.read_at.get().elapsed() >= Duration::from_millis(1) {
+            self.read_at.set(Instant::now());
+            self.time.set(thread_time());
+        }
+        (self.waiter.strong_count() > 0).then(|| self.time.get())
+    }
+}
+
+fn thread_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}

@@ -1,0 +1,142 @@
+//! Runs blocks with scripts on a copy of their keys. A job holds all that this needs, so it can run on any thread, and all blocks
+//! of a commit cost one trip there, however many commands they call.
+
+use super::Replies;
+use super::stage::{Effects, Origin, Stage};
+use crate::broken::mutant;
+use crate::message::Manifest;
+use crate::ops::redis::backend::Authorizer;
+use crate::ops::redis::command::{Args, Command, Handler};
+use crate::ops::redis::database::{Database, Mode};
+use crate::ops::redis::response::Response;
+use crate::ops::redis::script::{self, Abort, Clock, Detached, Lane, Meter, Objects, Script};
+use crate::ops::redis::shared::Shared;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// One attempt of the blocks that share a commit.
+pub(crate) struct Job {
+    pub(crate) lane: Lane,
+    pub(super) origin: Origin,
+    pub(super) programs: Vec<Program>,
+    pub(super) objects: Objects,
+    /// The limit on the results of each block's scripts together, in bytes.
+    pub(super) result_bytes_max: usize,
+}
+
+/// The commands of one block.
+pub(super) struct Program {
+    pub commands: Arc<[Args]>,
+    /// The script of a block that is one command, which has been looked up already.
+    pub script: Option<Arc<Script>>,
+    pub authorizer: Authorizer,
+    /// A random number from 0 to 1.
+    pub seed: f64,
+    pub progress: Progress,
+}
+
+/// What a block has found out at a cost that must not be paid again if its commit starts over.
+#[derive(Clone, Default)]
+pub(super) struct Progress {
+    /// Why the whole block has no effect in this lane.
+    pub failure: Option<Abort>,
+    /// The scripts that have exhausted a limit, by the index of their command.
+    exhausted: BTreeMap<usize, Abort>,
+}
+
+/// The result of a [`Job`].
+#[derive(Default)]
+pub(crate) struct Outcome {
+    /// One for each block.
+    pub(super) replies: Vec<(Response, Progress)>,
+    pub(super) effects: Effects,
+    /// If set, the rest is void, and the job must run again with this object.
+    pub(super) missing_object: Option<Manifest>,
+}
+
+impl Job {
+    /// `shared` is the state of the calling thread.
+    pub(crate) fn run(mut self, shared: &Rc<Shared>, clock: Rc<dyn Clock>) -> Outcome {
+        let stage = Rc::new(self.origin.stage());
+        let mut outcome = Outcome::default();
+
+        for mut program in std::mem::take(&mut self.programs) {
+            let backend = Detached::new(program.authorizer.clone(), program.seed, stage.wall_ms(), self.objects.clone());
+            let db = Rc::new(Database::new(backend, shared.clone()).in_mode(Mode::Staged(stage.clone())));
+
+            let savepoint = stage.savepoint();
+            let mut result = self.run_program(&mut program, &db, &stage, &clock);
+            match (db.backend.missing_object.get(), self.lane) {
+                (Some(_), Lane::Light) => result = Err(Abort::LargeValue),
+                (Some(object), Lane::Heavy) => outcome.missing_object = Some(object.clone()),
+                (None, _) => {}
+            }
+            if let Err(abort) = &result {
+                stage.roll_back(savepoint);
+                program.progress.failure = Some(abort.clone());
+            }
+            outcome.replies.push((result.unwrap_or_else(Response::from), program.progress));
+        }
+
+        outcome.effects = stage.take_effects();
+        outcome
+    }
+
+    fn run_program(
+        &self,
+        program: &mut Program,
+        db: &Rc<Database<Detached>>,
+        stage: &Rc<Stage>,
+        clock: &Rc<dyn Clock>,
+    ) -> Result<Response, Abort> {
+        let Progress { failure, exhausted } = &mut program.progress;
+        if let Some(abort) = failure {
+            return Err(abort.clone());
+        }
+
+        let mut replies = Replies::default();
+        let mut result_bytes = 0;
+        let mut meter = Meter::start(self.lane, clock.clone());
+        for (index, args) in program.commands.iter().enumerate().take_while(|_| stage.refusal().is_none()) {
+            // The time limit of the light lane is for a whole block.
+            if self.lane == Lane::Heavy {
+                meter = Meter::start(self.lane, clock.clone());
+            }
+            meter.check()?;
+
+            let command = Command::<Detached>::find(&args[0]).expect("a block has only known commands");
+            if let Handler::Read(run) | Handler::Write(run) = command.handler {
+                stage.begin_command(command.keys(args));
+                replies.push(Detached::complete(run(db.clone(), args.clone())).unwrap_or_else(|error| error));
+                continue;
+            }
+
+            let savepoint = stage.savepoint();
+            let result = match exhausted.get(&index) {
+                Some(abort) => Err(abort.clone()),
+                None => script::run_staged(db, stage, &meter, program.script.clone(), args),
+            };
+            let abort = match result {
+                Ok(reply) if result_bytes + reply.bytes() <= self.result_bytes_max => {
+                    result_bytes += reply.bytes();
+                    replies.push(reply);
+                    continue;
+                }
+                Ok(_) => Abort::LargeResults(self.result_bytes_max),
+                Err(abort) => abort,
+            };
+
+            if abort.is_exhaustion() {
+                if self.lane == Lane::Light {
+                    return Err(abort);
+                }
+                exhausted.insert(index, abort.clone());
+            }
+            replies.push(abort.into());
+            mutant!(AbortedScriptWrites, continue);
+            stage.roll_back(savepoint);
+        }
+        Ok(Response::Array(replies.items))
+    }
+}

@@ -1,0 +1,91 @@
+//! Sends blocks with scripts to a host as a job, and takes over its outcome.
+
+use super::job::{Job, Program};
+use super::{Block, Stage};
+use crate::limits::{RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX, RESP_RESPONSE_BYTES_MAX, RESP_SCRIPT_VALUE_BYTES_MAX};
+use crate::message::Manifest;
+use crate::ops::redis::backend::RedisBackend;
+use crate::ops::redis::database::Database;
+use crate::ops::redis::response::Response;
+use crate::ops::redis::script::{Abort, CountingClock, Lane, Objects};
+use crate::ops::{Backend, Runtime};
+use bytes::Bytes;
+use std::rc::Rc;
+
+/// Runs blocks of one lane on a new stage, and returns a reply for each.
+pub(super) async fn stage_all(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block]) -> Vec<Response> {
+    let mut objects = Objects::new();
+    loop {
+        // Blocks that have all failed need no thread, of which none may be free.
+        let failures = blocks.iter().map(|block| block.progress.borrow().failure.clone().map(Response::from));
+        if let Some(errors) = failures.collect() {
+            return errors;
+        }
+
+        let job = job_of(db, stage, blocks, objects.clone());
+        let result = match &db.script_host {
+            Some(host) => host.run(job).await.map_err(Abort::from),
+            None => Ok(job.run(&db.shared, Rc::new(CountingClock::default()))),
+        };
+        let outcome = match result {
+            Ok(outcome) => outcome,
+            Err(abort) => {
+                for block in blocks {
+                    block.progress.borrow_mut().failure = Some(abort.clone());
+                }
+                continue;
+            }
+        };
+
+        if let Some(object) = outcome.missing_object {
+            match fetch(db, object, &mut objects).await {
+                Ok(()) => continue,
+                Err(error) => return vec![error; blocks.len()],
+            }
+        }
+
+        stage.adopt(outcome.effects);
+        let mut replies = Vec::with_capacity(blocks.len());
+        for (block, (reply, progress)) in blocks.iter().zip(outcome.replies) {
+            block.progress.replace(progress);
+            replies.push(reply);
+        }
+        return replies;
+    }
+}
+
+fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], objects: Objects) -> Job {
+    let lane = blocks[0].lane;
+    let result_bytes_max = match lane {
+        Lane::Light => RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX,
+        Lane::Heavy => db.script_host.as_ref().map_or(RESP_RESPONSE_BYTES_MAX, |host| host.result_bytes_max()),
+    };
+
+    let programs = blocks.iter().map(|block| Program {
+        commands: block.commands.clone(),
+        script: block.script.clone(),
+        // The commands of a block without scripts have been authorized already.
+        authorizer: block.authorizer.clone().unwrap_or_else(|| db.backend.authorizer()),
+        seed: db.runtime().random_fraction(),
+        progress: block.progress.borrow().clone(),
+    });
+    Job { lane, origin: stage.hand_over(), programs: programs.collect(), objects, result_bytes_max }
+}
+
+async fn fetch(db: &Database<impl RedisBackend>, object: Manifest, objects: &mut Objects) -> Result<(), Response> {
+    let held: usize = objects.values().map(Bytes::len).sum();
+    if object.length > RESP_SCRIPT_VALUE_BYTES_MAX.saturating_sub(held) as u64 {
+        return Err(Abort::LargeValue.into());
+    }
+
+    let id = object.id;
+    let mut data = Vec::with_capacity(object.length as usize);
+    let append = |piece: &[u8]| {
+        data.extend_from_slice(piece);
+        true
+    };
+    db.backend.download(object, append).await?;
+
+    objects.insert(id, data.into());
+    Ok(())
+}

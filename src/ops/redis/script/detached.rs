@@ -1,0 +1,149 @@
+//! The backend of commands on a script's thread. They run on a copy of their keys, so it has their user's rights but no peer.
+
+use super::random::Random;
+use crate::auth::Action;
+use crate::message::lock::{LockId, LockRequest};
+use crate::message::values::{BriefReply, ValueWrite};
+use crate::message::{Failure, FailureKind, Manifest, ObjectId, Reply, Request, Transaction, TransactionReply};
+use crate::object::Publication;
+use crate::ops::redis::backend::{Authorizer, RedisBackend, Uploaded};
+use crate::ops::redis::queue::CommandFuture;
+use crate::ops::redis::response::CommandResult;
+use crate::ops::s3::UploadId;
+use crate::ops::{Backend, Runtime};
+use bytes::Bytes;
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// The data of the objects that a block compares, as with `SET IFEQ`. The copy of its keys has only their manifests.
+pub(in crate::ops::redis) type Objects = BTreeMap<ObjectId, Bytes>;
+
+#[derive(Clone)]
+pub(in crate::ops::redis) struct Detached {
+    authorizer: Authorizer,
+    random: Random,
+    wall_ms: u64,
+    objects: Objects,
+    /// The first object that was needed and is not in `objects`. The block must start over with it.
+    pub missing_object: OnceCell<Manifest>,
+}
+
+impl Detached {
+    /// `seed` is from 0 to 1.
+    pub fn new(authorizer: Authorizer, seed: f64, wall_ms: u64, objects: Objects) -> Detached {
+        Detached { authorizer, random: Random::from_fraction(seed), wall_ms, objects, missing_object: OnceCell::new() }
+    }
+
+    /// Runs a command on this backend, in which nothing waits.
+    pub fn complete(mut command: CommandFuture) -> CommandResult {
+        match command.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => result,
+            Poll::Pending => Err(no_peer().into()),
+        }
+    }
+}
+
+fn no_peer() -> Failure {
+    Failure::new(FailureKind::BadRequest, "the command needs more than its keys, so it cannot run with a script")
+}
+
+fn refuse_all(count: usize) -> Vec<BriefReply> {
+    (0..count).map(|_| BriefReply::Other(Box::new(Reply::Failed(no_peer())))).collect()
+}
+
+impl Backend for Detached {
+    type Runtime = Detached;
+
+    async fn call(&self, _: Request) -> Reply {
+        Reply::Failed(no_peer())
+    }
+
+    async fn transact(&self, _: Transaction) -> TransactionReply {
+        Err(no_peer())
+    }
+
+    fn runtime(&self) -> &Detached {
+        self
+    }
+}
+
+/// Time stands still on a copy.
+impl Runtime for Detached {
+    fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    async fn sleep(&self, _: Duration) {}
+
+    async fn yield_now(&self) {}
+
+    fn random_fraction(&self) -> f64 {
+        self.random.fraction()
+    }
+}
+
+/// Nobody else has the copy, so every lock is free.
+impl RedisBackend for Detached {
+    fn authorize(&self, action: Action<'_>) -> Result<(), Failure> {
+        (self.authorizer)(action)
+    }
+
+    fn authorizer(&self) -> Authorizer {
+        self.authorizer.clone()
+    }
+
+    fn user(&self) -> &str {
+        "(script)"
+    }
+
+    async fn read_all(&self, keys: Vec<Bytes>) -> Vec<BriefReply> {
+        refuse_all(keys.len())
+    }
+
+    async fn write_all(&self, writes: Vec<ValueWrite>) -> Vec<BriefReply> {
+        refuse_all(writes.len())
+    }
+
+    fn hybrid_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    fn next_lock_id(&self) -> LockId {
+        LockId(0)
+    }
+
+    async fn lock(&self, _: LockRequest) {}
+
+    async fn lock_for(&self, _: LockRequest, _: &Transaction) -> Option<TransactionReply> {
+        None
+    }
+
+    async fn call_locked(&self, _: Option<LockRequest>, request: Request) -> Reply {
+        self.call(request).await
+    }
+
+    fn unlock(&self, _: LockId, _: u32) {}
+
+    async fn upload(&self, _: Publication, _: Option<Manifest>, _: Bytes) -> Result<Uploaded, Failure> {
+        Err(no_peer())
+    }
+
+    async fn abort_upload(&self, _: Bytes, _: UploadId) -> Result<(), Failure> {
+        Err(no_peer())
+    }
+
+    async fn download(&self, object: Manifest, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), Failure> {
+        let Some(data) = self.objects.get(&object.id) else {
+            self.missing_object.get_or_init(|| object);
+            return Err(no_peer());
+        };
+        visit(data);
+        Ok(())
+    }
+}

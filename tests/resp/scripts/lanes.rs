@@ -1,0 +1,109 @@
+//! Scripts that need much time or memory, and what they leave to others.
+
+use super::ARGUMENTS;
+use crate::resp::{info_number, last_reply, resp_cluster};
+use crate::resp_client::{Redis, encoded};
+use std::collections::BTreeSet;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+/// The last key doubles the table, where all collide. That one instruction takes many seconds.
+const REHASH: &str =
+    "local t = {} for i = 1, 131073 do t[2^52 + i % 16000 * 262143 + math.floor(i / 16000) * 262143 * 2^32] = true end";
+
+#[tokio::test]
+async fn a_script_that_is_stuck_in_one_instruction_holds_up_nothing() {
+    // This much memory gives the heavy lane one thread.
+    let arguments = [ARGUMENTS, &["--frontend-threads", "0", "--memory", "256MiB"]].concat();
+    let (cluster, addresses) = resp_cluster("resp-scripts-stuck", 1, &arguments).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    let mut other = Redis::connect(&addresses[0]).await;
+
+    let reply = redis.call_args(&["EVAL", &format!("redis.call('set', KEYS[1], 7) {REHASH}"), "1", "k"]).await;
+    assert!(reply.starts_with("-ERR the script or its MULTI block ran for more than"), "{reply}");
+
+    assert_eq!(other.call("INCR k").await, ":1");
+    assert_eq!(other.call("EVAL return(redis.call('incr',KEYS[1])) 1 k").await, ":2");
+    assert_eq!(redis.call("EVAL return(redis.call('incr',KEYS[1])) 1 k").await, ":3");
+
+    // So the thread was stuck all along, and has not been replaced.
+    let reply = other.call("EVAL return(#('x'):rep(2e6)) 0").await;
+    assert!(reply.starts_with("-RETRY too many long scripts"), "{reply}");
+    cluster.check_events();
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn pipelined_scripts_with_large_results_stay_within_the_memory_limit() {
+    const SCRIPT: &str = "local s, t = ('x'):rep(1000):rep(1000), {} for i = 1, 14 do t[i] = s end return t";
+
+    let (cluster, addresses) = resp_cluster("resp-scripts-memory", 1, &[ARGUMENTS, &["--memory", "256MiB"]].concat()).await;
+    let expected = encoded(&["x".repeat(1_000_000).as_str(); 14]);
+
+    let mut clients = JoinSet::new();
+    for count in [64, 2, 2, 2, 2, 2] {
+        let mut stream = TcpStream::connect(&addresses[0]).await.unwrap();
+        let expected = expected.clone();
+        clients.spawn(async move {
+            // Small replies first, after which a connection admits a whole pipeline.
+            stream.write_all(&encoded(&["EVAL", "return 1", "0"]).repeat(64)).await.unwrap();
+            stream.read_exact(&mut [0; 64 * 4]).await.unwrap();
+
+            stream.write_all(&encoded(&["EVAL", SCRIPT, "0"]).repeat(count)).await.unwrap();
+            stream.shutdown().await.unwrap();
+            let mut reply = vec![0; expected.len()];
+            for _ in 0..count {
+                let read = stream.read_exact(&mut reply).await;
+                assert!(read.is_ok() && reply == expected, "{}", reply[..100].escape_ascii());
+            }
+        });
+    }
+    clients.join_all().await;
+
+    let id = info_number(&mut Redis::connect(&addresses[0]).await, "process_id").await;
+    let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+    assert!(peak.trim().parse::<u64>().unwrap() < 256 << 10, "{peak} kB");
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_block_that_starts_over_in_the_heavy_lane_applies_once_and_in_order() {
+    const LIGHT: &str = "EVAL return(redis.call('incr',KEYS[1])) 1 n";
+    const HEAVY: &str = "EVAL return(redis.call('incr',KEYS[1])),('x'):rep(2e6) 1 n";
+
+    let arguments = ["--resp-allow", "scripts,batch-multi", "--sync", "never"];
+    let (cluster, addresses) = resp_cluster("resp-scripts-heavy", 1, &arguments).await;
+
+    let mut clients = JoinSet::new();
+    for _ in 0..6 {
+        let mut redis = Redis::connect(&addresses[0]).await;
+        let commands = [LIGHT, HEAVY, "MULTI", "INCR n", HEAVY, "EXEC", "MULTI", "INCR n", "EXEC", LIGHT].map(String::from);
+        clients.spawn(async move { redis.pipeline(&commands).await.join(" ") });
+    }
+
+    let mut all = BTreeSet::new();
+    for replies in clients.join_all().await {
+        let counts = Vec::from_iter(replies.split([' ', ':', ']']).filter_map(|word| word.parse::<u32>().ok()));
+        assert!(counts.is_sorted() && counts[3] == counts[2] + 1, "{replies}");
+        all.extend(counts);
+    }
+    assert_eq!(all, (1..=36).collect());
+
+    let mut redis = Redis::connect(&addresses[0]).await;
+    assert_eq!(last_reply(&mut redis, &format!("MULTI; {HEAVY}; {HEAVY}2; {HEAVY}3; EXEC")).await, "[:37 :1 :1]");
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_block_with_a_script_compares_a_large_value() {
+    let (cluster, addresses) = resp_cluster("resp-scripts-objects", 1, ARGUMENTS).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    let value = "x".repeat(1_100_000);
+
+    assert_eq!(redis.call(&format!("SET k {value}a")).await, "+OK");
+    let block = format!("MULTI; DELIFEQ k {value}b; DELIFEQ k {value}a; EVAL return(redis.call('incr',KEYS[1])) 1 k; EXEC");
+    assert_eq!(last_reply(&mut redis, &block).await, "[:0 :1 :1]");
+    cluster.check_events();
+}
