@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Replaces the outdated pods of the StatefulSet in kubernetes.yaml, one at a time. Arguments go to kubectl, as in `-n prod`.
 #
-# It evicts pods instead of deleting them, so the disruption budget applies: while one pod is down, no ready one is stopped. It waits
-# for as long as that takes, and can be interrupted and run again.
+# It evicts pods instead of deleting them, so the disruption budget applies: while one pod is down, no ready one is stopped. It
+# waits for as long as that takes, and can be interrupted and run again.
 set -euo pipefail
 kubectl=(kubectl "$@")
 

@@ -246,8 +246,8 @@ impl Peer {
 
     /// Sets the negotiated protocol version of a link that is about to come up. It is 1 otherwise.
     ///
-    /// Two drivers of this interface can use any version. With `henge serve`, negotiate at most 4: from 5, it sends kinds of message
-    /// that have no entry point here.
+    /// Two drivers of this interface can use any version. With `henge serve`, negotiate at most 4: from 5, it sends kinds of
+    /// message that have no entry point here.
     pub fn set_link_protocol(&mut self, member: MemberId, protocol: u16) {
         self.env.cluster.set_protocol(member, protocol);
     }

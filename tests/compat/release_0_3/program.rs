@@ -1,6 +1,6 @@
 //! A client written against what commit 28a9865 added to the library. Do not adapt it to a change in the library: if it stops
-//! compiling, so do users' programs. It uses nothing from the test harness. The glob imports check that no new name makes an old one
-//! ambiguous.
+//! compiling, so do users' programs. It uses nothing from the test harness. The glob imports check that no new name makes an old
+//! one ambiguous.
 
 use henge::auth::{AccessReply, AccessRequest, Grant, Rights, S3Secret, TokenRecord};
 use henge::builder::*;
