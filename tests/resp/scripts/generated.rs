@@ -11,11 +11,13 @@ pub const LIST_FUNCTIONS: &str = "local names = {} for name, value in pairs(_G) 
     if type(member) == 'function' then names[#names + 1] = name .. '.' .. field end end end return names";
 
 /// Shows values exactly, and tables in the order of `pairs`. The messages of errors may differ, and so may the sign of a NaN.
+/// Redis also marks some errors with a field for its own statistics.
 const HEADER: &str = "local function show(v) \
     if type(v) == 'number' then return v ~= v and 'nan' or string.format('%.17g', v) end \
     if type(v) == 'string' then \
     if v:find('0x%x%x%x%x%x%x') then return 'address' end return string.format('%q', (v:gsub('%-nan', 'nan'))) end \
     if type(v) ~= 'table' then return type(v) == 'boolean' and tostring(v) or type(v) end \
+    if v.err then v.ignore_error_stats_update = nil end \
     local s = '{' for k, m in pairs(v) do s = s .. show(k) .. '=' .. show(m) .. ',' end return s .. '}' end \
     local function all(...) return {n = select('#', ...), ...} end \
     local function drain(...) local r = {} for a, b in ... do r[#r + 1] = {a, b} end return r end \

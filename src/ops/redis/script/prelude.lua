@@ -357,7 +357,11 @@ redis.call, redis.pcall = native.call, native.pcall
 function redis.error_reply(message)
   if type(message) ~= "string" then return { err = "ERR wrong number or type of arguments" } end
   if sub(message, 1, 1) == "-" then message = sub(message, 2) end
-  return { err = string.find(message, " ", 1, true) and message or "ERR " .. message }
+
+  message = sub(message, 1, (string.find(message, "\0", 1, true) or 0) - 1)
+  local space = string.find(message, " ", 1, true)
+  local code = space and sub(message, 1, space) or "ERR "
+  return { err = code .. (strings.match(message, "^[\r\n]*(.*[^\r\n])", (space or 0) + 1) or "") }
 end
 
 function redis.status_reply(message)
