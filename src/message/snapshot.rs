@@ -7,6 +7,7 @@ use crate::vclock::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::{Hasher128, SipHasher13};
+use std::collections::BTreeMap;
 use std::hash::Hasher;
 
 /// The protocol version that introduced snapshots.
@@ -181,12 +182,8 @@ impl KeySnapshot {
     /// Splits a snapshot that one write cannot carry: one part for each of its [objects](KeySnapshot::objects), and then the other
     /// versions in parts of at most `bytes_max` encoded bytes, or of one value.
     pub fn parts(&self, bytes_max: usize) -> Vec<KeySnapshot> {
-        let mut versions = self.versions().to_vec();
         // The parts may get their dots from different peers, so dots can no longer break ties between last writers.
-        versions.sort_by_key(|version| (version.time, version.dot));
-        for index in 1..versions.len() {
-            versions[index].time = versions[index].time.max(Timestamp(versions[index - 1].time.0.saturating_add(1)));
-        }
+        let mut versions = self.with_distinct_times();
         // A counter's amounts stay with the TTLs that expire them.
         let is_counter = |version: &Version| matches!(version.kind, Kind::Amount | Kind::Term);
         versions.sort_by(|a, b| (&a.path, is_counter(a), a.dot).cmp(&(&b.path, is_counter(b), b.dot)));
@@ -206,6 +203,35 @@ impl KeySnapshot {
             room = room.saturating_sub(bytes);
         }
         parts.into_iter().map(KeySnapshot::new).collect()
+    }
+
+    /// The versions, with timestamps that are raised until no two values have the same one.
+    fn with_distinct_times(&self) -> Vec<Version> {
+        let mut by_time = Vec::from_iter(self.versions());
+        by_time.sort_by_key(|version| (version.time, version.dot));
+
+        let mut raised = BTreeMap::new();
+        let mut next = Timestamp(0);
+        for version in by_time {
+            let time = version.time.max(next);
+            raised.insert(version.dot, time);
+            next = time.successor();
+        }
+
+        let mut versions = Vec::new();
+        for at_path in self.versions().chunk_by(|a, b| a.path == b.path) {
+            for version in at_path {
+                let mut time = raised[&version.dot];
+
+                // A counter's TTL must still apply to the same amounts.
+                if version.kind == Kind::Term {
+                    let amounts = at_path.iter().filter(|other| other.kind == Kind::Amount && other.time < version.ttl_bound());
+                    time = amounts.map(|amount| raised[&amount.dot]).fold(time, Timestamp::max);
+                }
+                versions.push(Version { time, ..version.clone() });
+            }
+        }
+        versions
     }
 }
 

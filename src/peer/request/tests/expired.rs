@@ -3,6 +3,7 @@
 use super::*;
 use crate::limits::{DOCUMENT_LEAVES_MAX, SIBLINGS_MAX};
 use crate::message::{CounterRead, Expire, FailureKind};
+use crate::peer::Origin;
 use std::ops::Range;
 
 fn increment(cluster: &mut TestCluster, node: usize, ttl_ms: u64) {
@@ -90,8 +91,11 @@ fn expired_members_leave_room_for_new_ones() {
 fn a_set_that_has_merged_beyond_the_limit_can_shrink_but_not_grow() {
     let mut cluster = settled_cluster();
     let half = DOCUMENT_LEAVES_MAX / 2 + 5;
-    cluster.begin(0, change_members(0..half, 0..0, 0));
-    cluster.begin(1, change_members(half..2 * half, 0..0, 0));
+    // Neither owner receives the other's write before its own.
+    for node in 0..2 {
+        let addition = change_members(node * half..(node + 1) * half, 0..0, 0);
+        cluster.step(node, requested(Origin { client: 1, request: 1_000 + node as u64 }, addition));
+    }
     cluster.wait(1_000);
     assert_eq!(cluster.found(2, "k").dots.len(), 2 * half);
 
