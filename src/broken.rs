@@ -515,6 +515,8 @@ pub enum Rule {
     BlockTtlByLocalClock = 125,
     /// A script's TIME is the wall clock of its peer.
     ScriptTimeLocal = 126,
+    /// A hybrid clock that is ahead waits for the wall clock.
+    HybridClockStandsStill = 127,
     /// A member that gossip reports dead is not used, although its heartbeats arrive.
     DeathOutweighsHeartbeats = 124,
     /// The timeout of a forwarded write starts when it arrives, however late that is.
@@ -780,6 +782,7 @@ impl Rule {
         ("hybrid_clock_stays_ahead", "peer", Rule::HybridClockStaysAhead),
         ("block_ttl_by_local_clock", "ops", Rule::BlockTtlByLocalClock),
         ("script_time_local", "ops", Rule::ScriptTimeLocal),
+        ("hybrid_clock_stands_still", "vclock", Rule::HybridClockStandsStill),
         ("death_outweighs_heartbeats", "peer", Rule::DeathOutweighsHeartbeats),
         ("late_forward_runs", "peer", Rule::LateForwardRuns),
         ("forward_abandoned_early", "peer", Rule::ForwardAbandonedEarly),

@@ -11,7 +11,6 @@ use crate::message::Gossip;
 use crate::message::heartbeat::Heartbeat;
 use crate::ring::{MemberId, MemberInfo};
 use crate::vclock::Generation;
-use crate::vclock::HybridClock;
 
 impl Peer {
     /// This peer's handshake identity.
@@ -173,7 +172,7 @@ impl Peer {
         let mut is_stranded = self.env.clock.next(now.wall_ms).wall_ms() > now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX);
         mutant!(HybridClockStaysAhead, is_stranded = false);
         if is_stranded && self.env.cluster.is_clock_trusted(now) {
-            self.env.clock = HybridClock::default();
+            self.env.clock.reset();
         }
     }
 

@@ -15,6 +15,7 @@ impl Peer {
         // A long interval between steps is not enough: an idle peer has missed no timer.
         let late_ms = if is_long_gap { self.next_wake().map_or(0, |due| now.monotonic_ms.saturating_sub(due)) } else { 0 };
         self.env.now = now;
+        self.env.clock.tick(now.monotonic_ms);
         if is_long_gap {
             self.env.latency.forget();
         }

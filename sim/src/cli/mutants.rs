@@ -89,7 +89,7 @@ mod enabled {
     const MESSAGE_MAX: usize = 110;
 
     /// The gate's subset, chosen because a short directed run, a small model or the first few dozen seeds detect them.
-    const QUICK: [&str; 183] = [
+    const QUICK: [&str; 184] = [
         "aborts_published",
         "absence_unconfirmed",
         "absolute_expiry_late",
@@ -190,6 +190,7 @@ mod enabled {
         "hybrid_clock_stays_ahead",
         "block_ttl_by_local_clock",
         "script_time_local",
+        "hybrid_clock_stands_still",
         "death_outweighs_heartbeats",
         "delta_unreplayed",
         "delta_keeps_removed",

@@ -93,3 +93,23 @@ pub(super) fn clock_step_is_corrected(seed: u64, print_trace: bool) -> Vec<Viola
     world.run_idioms(&[Idiom::Limiter, Idiom::TokenBucket], &PEERS, 0);
     finish(world)
 }
+
+/// A clock jumps by less than the minute that others tolerate, so all hybrid clocks are ahead after its correction.
+pub(super) fn all_clocks_follow_a_step(seed: u64, print_trace: bool) -> Vec<Violation> {
+    let mut world = start_peers(seed, print_trace);
+    let owner = first_owner(&world);
+    world.set_clock_offset(owner, 45_000);
+    send(&mut world, owner, "SET # 1");
+    world.set_clock_offset(owner, 0);
+
+    let mut previous = 0;
+    for peer in PEERS {
+        let reply = send(&mut world, peer, "EVAL return\ttonumber(redis.call('TIME')[1]) 1 #");
+        let seconds = if let Some(Integer(seconds)) = reply { seconds } else { 0 };
+        expect(&mut world, "s", seconds > previous, &format!("TIME is {reply:?}, two seconds after it was {previous}"));
+
+        previous = seconds;
+        wait(&mut world, 2 * SECOND);
+    }
+    finish(world)
+}

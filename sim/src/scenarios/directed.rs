@@ -31,7 +31,7 @@ pub struct Directed {
 }
 
 /// All directed runs.
-pub const DIRECTED: [Directed; 161] = [
+pub const DIRECTED: [Directed; 162] = [
     Directed {
         rule: Rule::HintDeltasIgnored,
         name: "only a hint's delta holds a field",
@@ -163,6 +163,7 @@ pub const DIRECTED: [Directed; 161] = [
     Directed { rule: Rule::HybridClockStaysAhead, name: "a clock step is corrected", run: clocks::clock_step_is_corrected },
     Directed { rule: Rule::BlockTtlByLocalClock, name: "a proposer is a TTL ahead", run: clocks::token_bucket::<5_000> },
     Directed { rule: Rule::ScriptTimeLocal, name: "scripts at two clocks store TIME", run: clocks::token_bucket::<20> },
+    Directed { rule: Rule::HybridClockStandsStill, name: "all clocks follow a step", run: clocks::all_clocks_follow_a_step },
     Directed { rule: Rule::LateForwardRuns, name: "a proposer is frozen for long", run: s3::proposer_thaws_late },
     Directed { rule: Rule::ForwardAbandonedEarly, name: "a proposer is frozen briefly", run: s3::proposer_thaws_at_once },
     Directed { rule: Rule::DeleteTrustsSloppyRead, name: "a stale owner is cut off", run: redis::delete_at_a_cut_off_owner },
