@@ -25,7 +25,7 @@ async fn cluster_with_offset(size: usize, offset: &str) -> Option<(Cluster, Vec<
     let mut peers = Vec::new();
     for Listeners { resp, http } in &listeners {
         let mut peer = Peer::new(folder.path(), &format!("peer-{}", peers.len() + 1));
-        peer.arguments = ["--resp", resp, "--http", http].map(String::from).into();
+        peer.arguments = ["--resp", resp, "--http", http, "--resp-allow", "scripts"].map(String::from).into();
         peers.push(peer);
     }
     let preload = format!("LD_PRELOAD={}", library.display());
@@ -63,6 +63,9 @@ async fn assert_wrong_clock_does_no_harm(offset: &str) {
             assert_eq!(redis.call(&format!("GET {key}")).await, "value");
             assert_eq!(redis.call(&format!("EXISTS {key}")).await, ":1");
         }
+    }
+    for command in [&["TTL", "0"][..], &["EVAL", "return redis.call('TIME')", "0"]] {
+        assert_contains(&wrong.call_args(command).await, &["-UNAVAILABLE", "Correct its clock"]);
     }
     assert_eq!(right.call("DBSIZE").await, ":30");
 }

@@ -144,8 +144,8 @@ impl RedisBackend for MockBackend {
         self.call_all(writes.into_iter().map(ValueWrite::into_request)).await
     }
 
-    fn hybrid_ms(&self) -> u64 {
-        self.runtime().wall_ms()
+    fn hybrid_ms(&self) -> Option<u64> {
+        Some(self.runtime().wall_ms())
     }
 
     fn next_lock_id(&self) -> LockId {

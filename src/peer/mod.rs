@@ -334,10 +334,10 @@ impl Peer {
         self.locks.unordered_commands()
     }
 
-    /// The hybrid clock as of the latest event, in Unix milliseconds. It may change in any release.
+    /// The hybrid clock as of the latest event, in Unix milliseconds; `None` if the clock is wrong. It may change in any release.
     #[doc(hidden)]
-    pub fn hybrid_ms(&self) -> u64 {
-        self.env.clock.next(self.env.now.wall_ms).wall_ms()
+    pub fn hybrid_ms(&self) -> Option<u64> {
+        (!self.env.cluster.has_wrong_clock()).then(|| self.env.clock.next(self.env.now.wall_ms).wall_ms())
     }
 
     /// The number of locks that this peer serves, holds or waits for, for the simulator's checkers.

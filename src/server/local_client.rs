@@ -163,7 +163,7 @@ impl LocalClient {
     }
 
     /// See `Peer::hybrid_ms`. It is at least as recent as the last response.
-    pub(crate) fn peer_hybrid_ms(&self) -> u64 {
+    pub(crate) fn peer_hybrid_ms(&self) -> Option<u64> {
         self.port.hybrid_ms()
     }
 

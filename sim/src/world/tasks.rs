@@ -84,7 +84,7 @@ struct Shared {
     /// The clocks of the machine at that time.
     now: Cell<Now>,
     /// The hybrid clock of its peer.
-    hybrid_ms: Cell<u64>,
+    hybrid_ms: Cell<Option<u64>>,
 }
 
 /// A value that a later event provides.
@@ -155,7 +155,7 @@ impl Task {
         self.shared.time.get()
     }
 
-    pub(super) fn hybrid_ms(&self) -> u64 {
+    pub(super) fn hybrid_ms(&self) -> Option<u64> {
         self.shared.hybrid_ms.get()
     }
 
@@ -232,7 +232,7 @@ impl World {
         let (id, settings) = (tasks.spawned, self.plan.objects.map(|plan| plan.settings).unwrap_or_default());
         let rng = RefCell::new(SimRng::new(self.plan.seed, STREAM + id as u64));
         let now = Cell::new(self.nodes[node].now(self.time));
-        let shared = Rc::new(Shared { effects: RefCell::default(), rng, time: Cell::new(0), now, hybrid_ms: Cell::new(0) });
+        let shared = Rc::new(Shared { effects: RefCell::default(), rng, time: Cell::new(0), now, hybrid_ms: Cell::new(None) });
         let task = Task { id, node, settings, listener, shared };
         let future = Box::pin(body(task.clone()));
         let waker = Waker::from(Arc::new(TaskWaker { task: id, woken: tasks.woken.0.clone() }));

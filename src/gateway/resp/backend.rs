@@ -41,7 +41,7 @@ impl RedisBackend for LocalClient {
         self.submit_writes(writes)
     }
 
-    fn hybrid_ms(&self) -> u64 {
+    fn hybrid_ms(&self) -> Option<u64> {
         self.peer_hybrid_ms()
     }
 

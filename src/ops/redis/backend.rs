@@ -36,7 +36,8 @@ pub trait RedisBackend: Backend + Clone + 'static {
     fn write_all(&self, writes: Vec<ValueWrite>) -> impl Future<Output = Vec<BriefReply>>;
 
     /// The peer's hybrid clock at the last response or later, in Unix milliseconds. Locks carry it from each holder to the next.
-    fn hybrid_ms(&self) -> u64;
+    /// `None` while the peer knows that its clock is wrong.
+    fn hybrid_ms(&self) -> Option<u64>;
 
     /// An id that no other lock request of this process has.
     fn next_lock_id(&self) -> LockId;

@@ -136,13 +136,13 @@ impl<B: RedisBackend> Database<B> {
     }
 
     /// The TIME of a script that starts now, in Unix milliseconds. Scripts store it and subtract it later at another peer, so it
-    /// must not go back from one holder of a lock to the next.
-    pub(super) fn script_time_ms(&self) -> u64 {
-        mutant!(ScriptTimeLocal, return self.wall_ms());
-        let hybrid_ms = self.backend.hybrid_ms();
+    /// must not go back from one holder of a lock to the next. `None` if the clock is wrong.
+    pub(super) fn script_time_ms(&self) -> Option<u64> {
+        mutant!(ScriptTimeLocal, return Some(self.wall_ms()));
+        let hybrid_ms = self.backend.hybrid_ms()?;
 
         // Without a lock there may have been no recent response.
-        if self.is_exclusive() { hybrid_ms } else { hybrid_ms.max(self.wall_ms()) }
+        Some(if self.is_exclusive() { hybrid_ms } else { hybrid_ms.max(self.wall_ms()) })
     }
 
     /// Reads a part of a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.

@@ -13,6 +13,8 @@ use crate::ops::{Change, Written};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
+pub(super) const WRONG_CLOCK: &str = "UNAVAILABLE this peer cannot tell the time. Correct its clock, or use another peer";
+
 /// Parses the argument of `EX`, `PX`, `EXAT` or `PXAT`, which must be positive, as in Redis.
 pub(super) fn parse_expiry(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Response> {
     let time = u64::try_from(parse_integer(time)?).ok().filter(|time| *time > 0);
@@ -185,11 +187,13 @@ async fn may_expire_in_part(db: &Database<impl RedisBackend>, key: &Bytes, sampl
 
 /// `TTL key`.
 pub(super) async fn ttl(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    check_clock(db)?;
     report_expiry(db, args, |expiry_ms, now_ms| to_seconds(expiry_ms.saturating_sub(now_ms))).await
 }
 
 /// `PTTL key`.
 pub(super) async fn pttl(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
+    check_clock(db)?;
     report_expiry(db, args, u64::saturating_sub).await
 }
 
@@ -201,6 +205,11 @@ pub(super) async fn expiretime(db: &Database<impl RedisBackend>, args: &[Bytes])
 /// `PEXPIRETIME key`.
 pub(super) async fn pexpiretime(db: &Database<impl RedisBackend>, args: &[Bytes]) -> CommandResult {
     report_expiry(db, args, |expiry_ms, _| expiry_ms).await
+}
+
+/// Fails if a remaining time would be wrong. Not in a block, whose other commands would run although the error says that none did.
+fn check_clock(db: &Database<impl RedisBackend>) -> Result<(), Response> {
+    if db.backend.hybrid_ms().is_some() || db.is_staged() { Ok(()) } else { Err(Response::error(WRONG_CLOCK)) }
 }
 
 /// The nearest whole number of seconds.

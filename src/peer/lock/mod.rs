@@ -343,7 +343,8 @@ impl Locks {
         for (id, claim) in self.claims.iter() {
             let ticks = self.ticks - claim.since_tick;
             // With an owner down or stalled, the holder may be waiting for its deadline.
-            let is_degraded = || cluster.owners_of(claim.partition).iter().any(|owner| is_stuck(cluster, *owner));
+            let may_delay = |owner: &MemberId| is_stuck(cluster, *owner) && !cluster.is_stuck_for_its_clock(*owner, cx.now);
+            let is_degraded = || cluster.owners_of(claim.partition).iter().any(may_delay);
             let is_overdue = || ticks > LOCK_WAIT_MS_MAX / LOCK_TICK_MS || (ticks > SILENCE_MS / LOCK_TICK_MS && is_degraded());
             match claim.pending_server() {
                 Some(server) if is_responsive(cluster, server) && !is_overdue() => {}

@@ -49,7 +49,7 @@ pub(super) struct Port {
     state: Mutex<State>,
     /// See `Peer::window_factor`.
     window_factor: AtomicUsize,
-    /// See `Peer::hybrid_ms`.
+    /// See `Peer::hybrid_ms`. `u64::MAX` stands for `None`.
     hybrid_ms: AtomicU64,
 }
 
@@ -142,8 +142,8 @@ impl Port {
         self.window_factor.load(Ordering::Relaxed)
     }
 
-    pub(super) fn hybrid_ms(&self) -> u64 {
-        self.hybrid_ms.load(Ordering::Relaxed)
+    pub(super) fn hybrid_ms(&self) -> Option<u64> {
+        Some(self.hybrid_ms.load(Ordering::Relaxed)).filter(|ms| *ms != u64::MAX)
     }
 
     /// Queues work, which metrics count under the name of its frontend.
@@ -236,8 +236,8 @@ impl Port {
         completions.shrink_to(IDLE_SLOTS_MAX);
     }
 
-    pub(super) fn set_hybrid_ms(&self, hybrid_ms: u64) {
-        self.hybrid_ms.store(hybrid_ms, Ordering::Relaxed);
+    pub(super) fn set_hybrid_ms(&self, hybrid_ms: Option<u64>) {
+        self.hybrid_ms.store(hybrid_ms.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     pub(super) fn set_window_factor(&self, factor: usize) {

@@ -176,7 +176,7 @@ impl RedisBackend for Frontend {
         }
     }
 
-    fn hybrid_ms(&self) -> u64 {
+    fn hybrid_ms(&self) -> Option<u64> {
         self.task.hybrid_ms()
     }
 

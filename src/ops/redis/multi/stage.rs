@@ -36,14 +36,14 @@ pub(in crate::ops::redis) struct Stage {
     /// The local time at which the attempt began, in Unix milliseconds, or the last at which all its values were live.
     wall_ms: u64,
     /// The TIME of its scripts.
-    pub(in crate::ops::redis) script_time_ms: u64,
+    pub(in crate::ops::redis) script_time_ms: Option<u64>,
 }
 
 /// The start of a stage, from which another thread makes its own.
 pub(super) struct Origin {
     values: Arc<[(Bytes, Option<Found>)]>,
     wall_ms: u64,
-    script_time_ms: u64,
+    script_time_ms: Option<u64>,
 }
 
 /// What the commands on that other stage have done.
@@ -64,7 +64,7 @@ impl Origin {
 
 impl Stage {
     /// Fails if a document exceeds the limits.
-    pub(super) fn new(values: Arc<[(Bytes, Option<Found>)]>, wall_ms: u64, script_time_ms: u64) -> Result<Stage, Failure> {
+    pub(super) fn new(values: Arc<[(Bytes, Option<Found>)]>, wall_ms: u64, script_time_ms: Option<u64>) -> Result<Stage, Failure> {
         let copy = RefCell::new(copy_of(&values, wall_ms)?);
         let wall_ms = copy.borrow().wall_ms();
         let (writes, refusal, read_bytes, turn_bytes, has_error) = Default::default();

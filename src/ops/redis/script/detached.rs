@@ -110,8 +110,8 @@ impl RedisBackend for Detached {
         refuse_all(writes.len())
     }
 
-    fn hybrid_ms(&self) -> u64 {
-        self.wall_ms
+    fn hybrid_ms(&self) -> Option<u64> {
+        Some(self.wall_ms)
     }
 
     fn next_lock_id(&self) -> LockId {

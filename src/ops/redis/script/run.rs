@@ -5,6 +5,7 @@ use super::{Abort, Detached, Meter, Script};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::ops::redis::command::{Args, Command, Handler, Local};
 use crate::ops::redis::database::Database;
+use crate::ops::redis::expiry::WRONG_CLOCK;
 use crate::ops::redis::multi::Stage;
 use crate::ops::redis::response::{CommandResult, Response};
 use crate::ops::redis::{dispatch, unsupported};
@@ -48,7 +49,10 @@ impl Invocation {
             Handler::Write(_) if self.is_read_only => return error("ERR Write commands are not allowed from read-only scripts."),
             Handler::Read(run) | Handler::Write(run) => run,
             Handler::Scan(_) | Handler::Flush(_) => return Err(Abort::Unsupported(unsupported::SCAN_IN_SCRIPT)),
-            Handler::Local(Local::Time) => return Ok(Ok(Response::time(self.stage.script_time_ms))),
+            Handler::Local(Local::Time) => {
+                let time_ms = self.stage.script_time_ms.ok_or(Abort::Unsupported(WRONG_CLOCK))?;
+                return Ok(Ok(Response::time(time_ms)));
+            }
             Handler::Local(Local::Ping | Local::Echo) => {
                 return Ok(Ok(args.get(1).cloned().map_or(Response::Simple("PONG"), Response::Bulk)));
             }
