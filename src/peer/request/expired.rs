@@ -8,23 +8,20 @@ use crate::peer::env::Cx;
 use crate::storage::{Part, Store};
 use crate::vclock::{DotSet, Entry, Size, without_markers};
 
-/// True if a write needs the expired members that its part of a collection omits: because it creates the key again, or because they
-/// would count against the limits.
+/// True if a write needs the rest of a collection, whose expired members would otherwise count against the limits.
 pub(super) fn needs_whole_collection(cx: &Cx<'_>, store: &Store, write: &PendingWrite, part: &Part) -> bool {
-    if write.intent.only_removes() || !has_expired_versions(cx, store, write) {
-        return false;
-    }
-
-    let size = part.omitted + Size::of(part.entry.versions()) + write.intent.size_max();
-    !size.fits_document() || store.is_hidden(write.partition, &write.key, cx.now.wall_ms)
+    has_expired_versions(cx, store, write) && lacks_room(&write.intent, part.omitted + Size::of(part.entry.versions()))
 }
 
 /// The expired versions of `entry` that a write supersedes besides those in its way.
 pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry: &Entry) -> DotSet {
+    if !has_expired_versions(cx, store, write) {
+        return DotSet::new();
+    }
+
     let is_new_counter = write.counter_read == Some(CounterRead::Missing);
-    let may_delete =
-        is_new_counter || (matches!(write.intent, Intent::Changes(_)) && store.is_collection(write.partition, &write.key));
-    if !may_delete || !has_expired_versions(cx, store, write) || !cx.cluster.is_clock_trusted(cx.now) {
+    let is_needed = is_new_counter || lacks_room(&write.intent, Size::of(entry.versions()));
+    if !is_needed || !cx.cluster.is_clock_trusted(cx.now) {
         return DotSet::new();
     }
 
@@ -40,6 +37,12 @@ pub(super) fn deleted_by(cx: &Cx<'_>, store: &Store, write: &PendingWrite, entry
     let mut expired: DotSet = values.filter(|value| expiries.has_expired(value, cx.now.wall_ms)).map(|value| value.dot).collect();
     expired.subtract(&entry.marked_dots().collect());
     expired
+}
+
+/// True if a write adds to a set or document of this size, and may not fit.
+fn lacks_room(intent: &Intent, stored: Size) -> bool {
+    let adds = matches!(intent, Intent::Changes(_) | Intent::Increment { .. }) && !intent.only_removes();
+    adds && !(stored + intent.size_max()).fits_document()
 }
 
 fn has_expired_versions(cx: &Cx<'_>, store: &Store, write: &PendingWrite) -> bool {

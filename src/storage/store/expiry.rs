@@ -48,11 +48,6 @@ impl Store {
         self.index.expiries().get(partition, key).map(|expiry| expiry.first_ms)
     }
 
-    /// True if a key is stored, but all its values have expired by `wall_ms`.
-    pub(crate) fn is_hidden(&self, partition: PartitionId, key: &[u8], wall_ms: u64) -> bool {
-        self.index.expiries().get(partition, key).is_some_and(|expiry| (1..=wall_ms).contains(&expiry.hidden_ms))
-    }
-
     /// The time of the earliest check, in Unix milliseconds. Unlike [`Store::next_expiry`], it takes no search.
     pub(crate) fn next_expiry_check(&self) -> Option<u64> {
         self.index.expiries().next_check_ms()
@@ -109,7 +104,7 @@ impl Store {
 
     /// The dots of a collection, if all of its versions may be reclaimed.
     fn expired_collection(&mut self, partition: PartitionId, key: &[u8], cutoffs: Cutoffs) -> Result<Option<DotSet>, StoreError> {
-        if !self.is_hidden(partition, key, cutoffs.values_ms) {
+        if self.index.expiries().get(partition, key).is_none_or(|expiry| !(1..=cutoffs.values_ms).contains(&expiry.hidden_ms)) {
             return Ok(None);
         }
         // A counter's TTL can outlive its amounts.
