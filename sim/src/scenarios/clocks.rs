@@ -39,8 +39,8 @@ pub(super) fn limiter<const SKEW_MS: u64>(seed: u64, print_trace: bool) -> Vec<V
     run_skewed(seed, print_trace, &[Idiom::Limiter], SKEW_MS)
 }
 
-pub(super) fn token_bucket<const SKEW_MS: u64>(seed: u64, print_trace: bool) -> Vec<Violation> {
-    run_skewed(seed, print_trace, &[Idiom::TokenBucket], SKEW_MS)
+pub(super) fn token_bucket(seed: u64, print_trace: bool) -> Vec<Violation> {
+    run_skewed(seed, print_trace, &[Idiom::TokenBucket], 20)
 }
 
 /// Sends a command, in which `#` stands for the key.
@@ -56,6 +56,18 @@ fn expect_reply(world: &mut World, peer: usize, command: &str, expected: Respons
 
 fn first_owner(world: &World) -> usize {
     world.owners_of(world.partition_of(KEY.as_bytes()))[0]
+}
+
+/// The key's first owner commits the scripts of all peers.
+pub(super) fn proposer_is_a_ttl_ahead(seed: u64, print_trace: bool) -> Vec<Violation> {
+    const HIT: &str = "EVAL return\tredis.call('INCR',KEYS[1]),redis.call('EXPIRE',KEYS[1],2) 1 #";
+
+    let mut world = start_peers(seed, print_trace);
+    world.set_clock_offset(first_owner(&world), 5_000);
+    for (count, peer) in (1..).zip(PEERS) {
+        expect_reply(&mut world, peer, HIT, Integer(count));
+    }
+    finish(world)
 }
 
 /// The key's first owner takes it for expired.
