@@ -21,7 +21,9 @@ impl Clock {
     pub(super) fn now(&self) -> Now {
         let monotonic_ms = self.origin.elapsed().as_millis() as u64;
         if monotonic_ms != self.last.get().monotonic_ms {
-            self.last.set(Now { monotonic_ms, wall_ms: wall_ms() });
+            // In this order, a pause between the two readings does not make the hybrid clock run ahead.
+            let wall_ms = wall_ms();
+            self.last.set(Now { monotonic_ms: self.origin.elapsed().as_millis() as u64, wall_ms });
         }
         self.last.get()
     }
