@@ -76,7 +76,7 @@ pub(super) async fn serve(thread: Rc<PerThread>, socket: Socket, address: Socket
     add(&thread.shared.stats.connections, 1);
 
     let queue = Queue::default();
-    let scripts = Rc::new(ScriptHost::new(thread.shared.scripts.clone(), queue.oldest_flag()));
+    let scripts = Rc::new(ScriptHost::new(thread.shared.clone(), queue.oldest_flag()));
     let mut session = Session::new(&thread, address, socket.tcp());
     session.commands.set_script_host(scripts.clone());
 
@@ -326,7 +326,7 @@ impl Connection {
     fn output(&self) -> Output {
         if self.streamed.is_active() || !self.can_buffer_response() {
             Output::Blocked
-        } else if self.out.len() > limits::RESP_LIGHT_SCRIPT_RESULT_BYTES_MAX {
+        } else if self.out.len() > limits::RESP_IN_FLIGHT_BYTES_MAX / limits::RESP_IN_FLIGHT_MAX {
             Output::Sending
         } else {
             Output::Drained

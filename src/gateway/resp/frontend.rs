@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// The state of all threads.
 pub(super) struct Shared {
     pub(super) commands: Arc<redis::Global>,
-    pub(super) scripts: Arc<ScriptLanes>,
+    pub(super) scripts: ScriptLanes,
     clients: Mutex<BTreeMap<i64, Arc<ClientInfo>>>,
     pub(super) stats: Stats,
     pub(super) connections_max: usize,
@@ -36,6 +36,18 @@ pub(super) struct PerThread {
     pub(super) shared: Arc<Shared>,
     pub(super) authenticator: Authenticator,
     pub(super) commands: Rc<redis::Shared>,
+}
+
+/// A part of the buffer budget, which is returned when this is dropped.
+pub(super) struct Charge {
+    shared: Arc<Shared>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.shared.update_buffered(self.bytes, 0);
+    }
 }
 
 /// Counters since the frontend started.
@@ -62,7 +74,7 @@ impl Shared {
     pub(super) fn new(address: String, connections_max: usize, bytes_max: usize, policy: &Policy) -> Arc<Shared> {
         let commands = Arc::new(redis::Global::new(rand::random()));
         Arc::new(Shared {
-            scripts: Arc::new(ScriptLanes::start(policy, &commands, bytes_max)),
+            scripts: ScriptLanes::start(policy, &commands, bytes_max),
             commands,
             clients: Mutex::default(),
             stats: Stats::default(),
@@ -100,7 +112,18 @@ impl Shared {
 
     /// True if a connection may buffer input that cannot run yet. An eighth stays free for clients that read their replies.
     pub(super) fn has_spare_budget(&self) -> bool {
-        self.buffered_bytes() < self.budget / 8 * 7
+        self.spare_bytes() > 0
+    }
+
+    /// How much more may be buffered until [`Shared::has_spare_budget`] is false.
+    pub(super) fn spare_bytes(&self) -> usize {
+        (self.budget / 8 * 7).saturating_sub(self.buffered_bytes())
+    }
+
+    /// Counts bytes that belong to no connection yet.
+    pub(super) fn charge(self: Arc<Self>, bytes: usize) -> Charge {
+        self.update_buffered(0, bytes);
+        Charge { shared: self, bytes }
     }
 
     /// Lets this connection exceed the budget unless another does. Otherwise partial commands could fill the budget and wait for

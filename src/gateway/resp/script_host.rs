@@ -1,9 +1,10 @@
 //! Shares the threads and the memory for scripts between connections.
 //!
 //! The size of a script's result is not known before it runs. So a heavy script reserves room for the largest, and keeps that until
-//! its client has taken the reply. Only a connection's oldest command may reserve, or a reply could hold the room that an earlier
-//! command waits for.
+//! its reply fits the buffers of clients. Only a connection's oldest command may reserve, or a reply could hold the room that an
+//! earlier command waits for.
 
+use super::frontend::Shared;
 use super::script_pool::Pool;
 use crate::limits;
 use crate::ops::redis::script::{Host, HostError, HostFuture, Job, Lane, Outcome};
@@ -29,7 +30,7 @@ pub(super) struct ScriptLanes {
 
 /// One connection's use of them.
 pub(super) struct ScriptHost {
-    lanes: Arc<ScriptLanes>,
+    shared: Arc<Shared>,
     /// Limits the connection's light jobs to half of the threads, so that its pipeline does not delay others.
     light_share: Arc<Semaphore>,
     heavy_share: Arc<Semaphore>,
@@ -75,10 +76,10 @@ impl ScriptLanes {
 
 impl ScriptHost {
     /// `is_polling_oldest` is that of the connection's queue.
-    pub(super) fn new(lanes: Arc<ScriptLanes>, is_polling_oldest: Rc<Cell<bool>>) -> ScriptHost {
+    pub(super) fn new(shared: Arc<Shared>, is_polling_oldest: Rc<Cell<bool>>) -> ScriptHost {
         ScriptHost {
-            light_share: Arc::new(Semaphore::new(lanes.light_threads / 2)),
-            lanes,
+            light_share: Arc::new(Semaphore::new(shared.scripts.light_threads / 2)),
+            shared,
             heavy_share: Arc::new(Semaphore::new(1)),
             reservation: Cell::new(None),
             is_polling_oldest,
@@ -92,7 +93,9 @@ impl ScriptHost {
         if self.output.get() != Output::Closed {
             self.output.set(output);
         }
-        if output == Output::Drained && !self.runs_heavy.get() {
+
+        // A reply that fits the buffers needs no other room, however slowly its client reads.
+        if !self.runs_heavy.get() && (output == Output::Drained || self.shared.has_spare_budget()) {
             self.reservation.set(None);
         }
     }
@@ -111,7 +114,7 @@ impl ScriptHost {
         // A pipeline queues again for each script, behind the other connections.
         self.reservation.set(None);
 
-        let reservation = self.lanes.reservations.clone().acquire_owned();
+        let reservation = self.shared.scripts.reservations.clone().acquire_owned();
         timeout(Duration::from_millis(limits::REQUEST_DEADLINE_MS), reservation).await.ok()?.ok()
     }
 }
@@ -119,8 +122,8 @@ impl ScriptHost {
 impl Host for ScriptHost {
     fn run(&self, job: Job) -> HostFuture<'_, Outcome> {
         Box::pin(match job.lane {
-            Lane::Light => self.lanes.light.run(job, self.light_share.clone()),
-            Lane::Heavy => self.lanes.heavy.run(job, self.heavy_share.clone()),
+            Lane::Light => self.shared.scripts.light.run(job, self.light_share.clone(), self.shared.clone()),
+            Lane::Heavy => self.shared.scripts.heavy.run(job, self.heavy_share.clone(), self.shared.clone()),
         })
     }
 
@@ -143,6 +146,6 @@ impl Host for ScriptHost {
     }
 
     fn result_bytes_max(&self) -> usize {
-        self.lanes.result_bytes_max
+        self.shared.scripts.result_bytes_max
     }
 }

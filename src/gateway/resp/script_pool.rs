@@ -3,8 +3,9 @@
 //! Nothing can interrupt the interpreter inside one instruction, such as the rehash of a table. Such a job is abandoned, and its
 //! thread is not replaced, which bounds the threads and memory that are stuck.
 
+use super::frontend;
 use crate::limits::{RESP_SCRIPT_STUCK_MS, RESP_SCRIPT_WAIT_MS_MAX};
-use crate::ops::redis::script::{Clock, HostError, Job, Outcome};
+use crate::ops::redis::script::{Clock, HostError, Job, Lane, Outcome};
 use crate::ops::redis::{Global, Policy, Shared};
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
@@ -42,6 +43,7 @@ struct State {
 
 struct Task {
     job: Job,
+    frontend: Arc<frontend::Shared>,
     reply: oneshot::Sender<Outcome>,
     /// Gone once nobody waits for the job.
     has_started: Weak<AtomicBool>,
@@ -71,12 +73,12 @@ impl Pool {
     }
 
     /// Runs a job, which holds a permit of `share` until its thread is free again.
-    pub(super) async fn run(&self, job: Job, share: Arc<Semaphore>) -> Result<Outcome, HostError> {
+    pub(super) async fn run(&self, job: Job, share: Arc<Semaphore>, frontend: Arc<frontend::Shared>) -> Result<Outcome, HostError> {
         let has_started = Arc::new(AtomicBool::new(false));
         let outcome = async {
             let _share = share.acquire_owned().await.map_err(|_| HostError::Busy)?;
             let (reply, outcome) = oneshot::channel();
-            let _ticket = self.submit(Task { job, reply, has_started: Arc::downgrade(&has_started), _share });
+            let _ticket = self.submit(Task { job, frontend, reply, has_started: Arc::downgrade(&has_started), _share });
             outcome.await.map_err(|_| HostError::Stuck)
         };
 
@@ -144,8 +146,20 @@ impl Inbox {
 
             let clock =
                 ThreadClock { waiter: task.has_started, read_at: Cell::new(Instant::now()), time: Cell::new(thread_time()) };
+
+            // A heavy job has reserved its room. Light ones share the clients' buffers with those on the other threads.
+            let mut job = task.job;
+            let is_light = job.lane == Lane::Light;
+            if is_light {
+                job.room_bytes = task.frontend.spare_bytes() / 2;
+            }
+            let mut outcome = job.run(shared, Rc::new(clock));
+            if is_light {
+                outcome.hold_until_committed(Arc::new(task.frontend.charge(outcome.bytes())));
+            }
+
             // The job may have been abandoned.
-            let _ = task.reply.send(task.job.run(shared, Rc::new(clock)));
+            let _ = task.reply.send(outcome);
         }
     }
 }

@@ -27,6 +27,8 @@ async fn a_script_that_is_stuck_in_one_instruction_holds_up_nothing() {
     assert_eq!(other.call("EVAL return(redis.call('incr',KEYS[1])) 1 k").await, ":2");
     assert_eq!(redis.call("EVAL return(redis.call('incr',KEYS[1])) 1 k").await, ":3");
 
+    assert_eq!(other.call("EVAL return(('x'):rep(1000):rep(140)) 0").await.len(), 140_000);
+
     // So the thread was stuck all along, and has not been replaced.
     let reply = other.call("EVAL return(#('x'):rep(2e6)) 0").await;
     assert!(reply.starts_with("-RETRY too many long scripts"), "{reply}");
@@ -37,12 +39,23 @@ async fn a_script_that_is_stuck_in_one_instruction_holds_up_nothing() {
 #[tokio::test]
 async fn pipelined_scripts_with_large_results_stay_within_the_memory_limit() {
     const SCRIPT: &str = "local s, t = ('x'):rep(1000):rep(1000), {} for i = 1, 14 do t[i] = s end return t";
+    assert_within_memory("resp-scripts-large", SCRIPT, &["x".repeat(1_000_000).as_str(); 14], &[64, 2, 2, 2, 2, 2]).await;
+}
 
-    let (cluster, addresses) = resp_cluster("resp-scripts-memory", 1, &[ARGUMENTS, &["--memory", "256MiB"]].concat()).await;
-    let expected = encoded(&["x".repeat(1_000_000).as_str(); 14]);
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn many_pipelines_with_medium_results_stay_within_the_memory_limit() {
+    assert_within_memory("resp-scripts-medium", "return {('x'):rep(1000):rep(120)}", &[&"x".repeat(120_000)], &[128; 24]).await;
+}
+
+/// Runs a pipeline of each length on a connection of its own.
+#[cfg(target_os = "linux")]
+async fn assert_within_memory(name: &str, script: &'static str, result: &[&str], pipelines: &[usize]) {
+    let (cluster, addresses) = resp_cluster(name, 1, &[ARGUMENTS, &["--memory", "256MiB"]].concat()).await;
+    let expected = encoded(result);
 
     let mut clients = JoinSet::new();
-    for count in [64, 2, 2, 2, 2, 2] {
+    for &count in pipelines {
         let mut stream = TcpStream::connect(&addresses[0]).await.unwrap();
         let expected = expected.clone();
         clients.spawn(async move {
@@ -50,7 +63,7 @@ async fn pipelined_scripts_with_large_results_stay_within_the_memory_limit() {
             stream.write_all(&encoded(&["EVAL", "return 1", "0"]).repeat(64)).await.unwrap();
             stream.read_exact(&mut [0; 64 * 4]).await.unwrap();
 
-            stream.write_all(&encoded(&["EVAL", SCRIPT, "0"]).repeat(count)).await.unwrap();
+            stream.write_all(&encoded(&["EVAL", script, "0"]).repeat(count)).await.unwrap();
             stream.shutdown().await.unwrap();
             let mut reply = vec![0; expected.len()];
             for _ in 0..count {

@@ -4,6 +4,7 @@
 use super::Replies;
 use super::stage::{Effects, Origin, Stage};
 use crate::broken::mutant;
+use crate::limits::RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN;
 use crate::message::Manifest;
 use crate::ops::redis::backend::Authorizer;
 use crate::ops::redis::command::{Args, Command, Handler};
@@ -23,6 +24,8 @@ pub(crate) struct Job {
     pub(super) objects: Objects,
     /// The limit on the results of each block's scripts together, in bytes.
     pub(super) result_bytes_max: usize,
+    /// The memory that is left for the results of all blocks, in bytes. Small ones need none.
+    pub(crate) room_bytes: usize,
 }
 
 /// The commands of one block.
@@ -43,6 +46,8 @@ pub(super) struct Progress {
     pub failure: Option<Abort>,
     /// The scripts that have exhausted a limit, by the index of their command.
     exhausted: BTreeMap<usize, Abort>,
+    /// See [`Outcome::hold_until_committed`].
+    _reservation: Option<Arc<dyn Send + Sync>>,
 }
 
 /// The result of a [`Job`].
@@ -53,6 +58,20 @@ pub(crate) struct Outcome {
     pub(super) effects: Effects,
     /// If set, the rest is void, and the job must run again with this object.
     pub(super) missing_object: Option<Manifest>,
+}
+
+impl Outcome {
+    /// The size of its replies.
+    pub(crate) fn bytes(&self) -> usize {
+        self.replies.iter().map(|(reply, _)| reply.bytes()).sum()
+    }
+
+    /// Keeps a reservation of memory until the replies go to their connections, or are discarded.
+    pub(crate) fn hold_until_committed(&mut self, reservation: Arc<dyn Send + Sync>) {
+        for (_, progress) in &mut self.replies {
+            progress._reservation = Some(reservation.clone());
+        }
+    }
 }
 
 impl Job {
@@ -76,7 +95,10 @@ impl Job {
                 stage.roll_back(savepoint);
                 program.progress.failure = Some(abort.clone());
             }
-            outcome.replies.push((result.unwrap_or_else(Response::from), program.progress));
+
+            let reply = result.unwrap_or_else(Response::from);
+            self.room_bytes = self.room_bytes.saturating_sub(reply.bytes());
+            outcome.replies.push((reply, program.progress));
         }
 
         outcome.effects = stage.take_effects();
@@ -90,13 +112,14 @@ impl Job {
         stage: &Rc<Stage>,
         clock: &Rc<dyn Clock>,
     ) -> Result<Response, Abort> {
-        let Progress { failure, exhausted } = &mut program.progress;
+        let Progress { failure, exhausted, .. } = &mut program.progress;
         if let Some(abort) = failure {
             return Err(abort.clone());
         }
 
         let mut replies = Replies::default();
         let mut result_bytes = 0;
+        let result_bytes_max = self.room_bytes.clamp(RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN, self.result_bytes_max);
         let mut meter = Meter::start(self.lane, clock.clone());
         for (index, args) in program.commands.iter().enumerate().take_while(|_| stage.refusal().is_none()) {
             // The time limit of the light lane is for a whole block.
@@ -118,12 +141,12 @@ impl Job {
                 None => script::run_staged(db, stage, &meter, program.script.clone(), args),
             };
             let abort = match result {
-                Ok(reply) if result_bytes + reply.bytes() <= self.result_bytes_max => {
+                Ok(reply) if result_bytes + reply.bytes() <= result_bytes_max => {
                     result_bytes += reply.bytes();
                     replies.push(reply);
                     continue;
                 }
-                Ok(_) => Abort::LargeResults(self.result_bytes_max),
+                Ok(_) => Abort::LargeResults(result_bytes_max),
                 Err(abort) => abort,
             };
 

@@ -69,7 +69,7 @@ fn job_of(db: &Database<impl RedisBackend>, stage: &Stage, blocks: &[Block], obj
         seed: db.runtime().random_fraction(),
         progress: block.progress.borrow().clone(),
     });
-    Job { lane, origin: stage.hand_over(), programs: programs.collect(), objects, result_bytes_max }
+    Job { lane, origin: stage.hand_over(), programs: programs.collect(), objects, result_bytes_max, room_bytes: usize::MAX }
 }
 
 async fn fetch(db: &Database<impl RedisBackend>, object: Manifest, objects: &mut Objects) -> Result<(), Response> {
