@@ -7,6 +7,7 @@
 
 mod abort;
 mod bit;
+pub mod brackets;
 mod cache;
 mod detached;
 mod host;

@@ -3,7 +3,7 @@
 use super::cache::{Script, compile_error};
 use super::run::Invocation;
 use super::values::{Converter, FORMAT, line_of};
-use super::{Abort, Lane, Meter, library};
+use super::{Abort, Lane, Meter, brackets, library};
 use crate::limits::{RESP_LIGHT_SCRIPT_BYTES_MAX, RESP_LIGHT_SCRIPT_MEMORY_MAX, RESP_LIGHT_SCRIPT_RUN_MS_MAX};
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
@@ -72,8 +72,16 @@ impl Vm {
             return Err(Abort::TooSlow);
         }
 
-        let chunk = self.lua.load(script.code()).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
-        let function = match chunk.set_environment(self.environment.clone()).into_function() {
+        let load = |code: &[u8]| {
+            let chunk = self.lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
+            chunk.set_environment(self.environment.clone()).into_function()
+        };
+        let mut loaded = load(script.code());
+        if matches!(&loaded, Err(mlua::Error::SyntaxError { message, .. }) if message.contains(brackets::NESTING_ERROR)) {
+            loaded = load(&brackets::raise_levels(script.code()));
+        }
+
+        let function = match loaded {
             Err(mlua::Error::SyntaxError { message, .. }) => return Ok(Err(compile_error(line_of(message.as_bytes())))),
             result => result?,
         };
