@@ -1,8 +1,8 @@
 //! Requests that would take more than their share of a peer's memory or time.
 
 use super::frontends::run;
+use crate::harness::TIMEOUT;
 use crate::harness::s3::{Credentials, Request, S3, pattern, send};
-use crate::harness::{TIMEOUT, until};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -36,6 +36,7 @@ async fn oversized_parts_of_a_request_are_refused_and_not_repeated() {
         (after_key(format!("<Key>a</Key><VersionId>{long}</VersionId>")), "400 MalformedXML"),
         (after_key(format!("<Key>a</Key><ETag>{long}</ETag>")), "400 MalformedXML"),
         (Request::new(&format!("GET /bucket/key?{}", ["a="; 2_000].join("&"))), "400 InvalidURI"),
+        (Request::new("DELETE /bucket?x-id=DeleteObject"), "400 InvalidRequest"),
         (preflight.header("access-control-request-headers", ["a"; 101].join(",")), "400 BadRequest"),
     ] {
         let response = s3.send(request);
@@ -64,7 +65,7 @@ async fn only_a_writer_may_send_a_large_document() {
 }
 
 #[tokio::test]
-async fn unread_responses_are_limited_and_give_their_memory_back() {
+async fn responses_wait_for_memory_and_evict_paused_readers() {
     let (cluster, clients) = S3::cluster("s3-responses", 1, &["--memory", "256MiB"]).await;
     let s3 = &clients[0];
     s3.call("PUT /bucket").ok();
@@ -72,21 +73,23 @@ async fn unread_responses_are_limited_and_give_their_memory_back() {
     send(&cluster.peers[0].arguments[3], Request::new("PUT /kv/bucket/foreign").body(&data[..])).ok();
     s3.send(Request::new("PUT /bucket/streamed").body(&data[..])).ok();
 
-    let mut readers = Vec::new();
-    let refusal = loop {
-        match read_status(s3, Request::new("GET /bucket/foreign")) {
-            (status, socket) if status == "200" && readers.len() < 64 => readers.push(socket),
-            (status, _) => break status,
+    std::thread::scope(|scope| {
+        for _ in 0..64 {
+            scope.spawn(|| assert!(s3.call("GET /bucket/foreign").body == data));
         }
-    };
-    assert_eq!(refusal, "503");
-    assert!(readers.len() >= 16);
+    });
 
-    assert_eq!(s3.call("GET /bucket").fields("Key"), ["foreign", "streamed"]);
-    assert!(s3.call("GET /bucket/streamed").body == data);
+    // The memory for responses holds 17 of these.
+    let mut paused = Vec::new();
+    for _ in 0..20 {
+        let (status, socket) = read_status(s3, Request::new("GET /bucket/foreign"));
+        assert_eq!(status, "200");
+        paused.push(socket);
 
-    drop(readers);
-    until("free memory", async || (s3.call("GET /bucket/foreign").body == data).then_some(())).await;
+        assert_eq!(s3.call("GET /bucket").fields("Key"), ["foreign", "streamed"]);
+        assert!(s3.call("GET /bucket/streamed").body == data);
+    }
+    assert!(paused[0].read_exact(&mut vec![0; data.len()]).is_err());
 }
 
 #[tokio::test]

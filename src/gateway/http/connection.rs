@@ -16,20 +16,27 @@ use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 /// Marks a response that streams an object.
 #[derive(Clone)]
 pub(crate) struct Streamed(pub(crate) DownloadWatch);
 
+/// Marks a response whose memory is reserved. It is notified while other requests wait for that memory.
+#[derive(Clone, Default)]
+pub(crate) struct Reserved(pub(crate) Arc<Notify>);
+
 /// What the latest response occupies until the client has read it.
 #[derive(Clone, Default)]
 struct Unsent {
     bytes: usize,
     download: Option<DownloadWatch>,
+    reserved: Option<Reserved>,
 }
 
 /// Connection timeouts.
@@ -55,7 +62,7 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
     handler: impl Fn(Request<Incoming>) -> F,
 ) {
     let timeouts = Timeouts::default();
-    let evicted = async |Unsent { bytes, download }| {
+    let evicted = async |Unsent { bytes, download, reserved }| {
         // New connections are refused instead of queued, so room must be made before the limit.
         let crowded = async {
             while client.connections() <= connections_max - connections_max / 4 {
@@ -63,8 +70,10 @@ pub(crate) async fn serve_client<F: Future<Output = Response>>(
             }
         };
         let objects = client.objects();
+        let Reserved(wanted) = reserved.unwrap_or_default();
         tokio::select! {
             () = objects.hold_response(bytes, download) => {}
+            () = wanted.notified() => {}
             () = crowded => {}
             () = client.stopping() => {}
         }
@@ -110,7 +119,8 @@ async fn serve_connection<S, F>(
             if let Some(download) = download.clone() {
                 *download_failed.borrow_mut() = Some(Box::pin(download.failed()));
             }
-            unsent.replace(Unsent { bytes: response.body().size_hint().lower() as usize, download });
+            let reserved = response.extensions_mut().remove();
+            unsent.replace(Unsent { bytes: response.body().size_hint().lower() as usize, download, reserved });
             Ok::<_, Infallible>(response)
         })
     });
@@ -220,7 +230,7 @@ mod tests {
         let body = "x".repeat(1 << 16);
         let handler = async |_: Request<Incoming>| Response::new(Body::from(body.clone()));
 
-        let overdue = tokio::sync::Notify::new();
+        let overdue = Notify::new();
         let never_evicted = async |unsent: Unsent| {
             assert_eq!(unsent.bytes, body.len());
             overdue.notify_one();

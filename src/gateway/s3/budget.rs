@@ -2,23 +2,32 @@
 
 use super::response::Answer;
 use crate::auth::Action;
-use crate::gateway::http::connection::Streamed;
+use crate::gateway::http::connection::{Reserved, Streamed};
 use crate::limits::s3::{KEYS_IN_FLIGHT_MAX, XML_BYTES_MAX};
-use crate::limits::{HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP, VALUE_BYTES_MAX};
-use crate::ops::s3::{Code, Error};
+use crate::limits::{DRAIN_DEADLINE_MS, HTTP_BODIES_BYTES_MAX, HTTP_BODY_BYTES_STEP, VALUE_BYTES_MAX};
+use crate::ops::s3::{Bucket, Code, Content, Error, Object};
 use crate::server::LocalClient;
 use axum::http::Method;
 use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Body;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+/// How long a response waits for memory. Readers that have paused are evicted within half of that.
+const WAIT_SECONDS_MAX: u64 = 2 * DRAIN_DEADLINE_MS / 1_000;
+const NO_ROOM: &str = "too many large responses are waiting for their clients at this peer; repeat the request";
 
 pub(super) struct Budget {
     documents: Pool,
     /// Apart from the documents, so that slow readers cannot keep an upload from completing.
     responses: Pool,
+    /// The mark of the responses in that pool.
+    pub reserved: Reserved,
     listings: Semaphore,
     /// How many of the largest ordinary values fit the frontend's memory.
     values_max: usize,
@@ -44,18 +53,19 @@ impl Budget {
             // A parsed document takes several times the memory of its text.
             documents: Pool::new(HTTP_BODIES_BYTES_MAX.min(bytes_max) / 4),
             responses: Pool::new(bytes_max),
+            reserved: Reserved::default(),
             // The names of a full page take about as much as one such value.
             listings: Semaphore::new(values_max),
             values_max,
         }
     }
 
-    /// The client that the listings of one thread share. They read whole values, which other frontends can make large.
-    pub fn listing_client(&self, client: &LocalClient) -> LocalClient {
+    /// A client for the listings or the GETs of one thread. They read whole values, which other frontends can make large.
+    pub fn limited_client(&self, client: &LocalClient) -> LocalClient {
         client.clone().limited_to((self.values_max / client.workers().len()).max(KEYS_IN_FLIGHT_MAX))
     }
 
-    /// Waits until another listing may run. None of them waits for its client.
+    /// Waits until another listing may run.
     pub async fn admit_listing(&self) -> SemaphorePermit<'_> {
         self.listings.acquire().await.expect("the semaphore is never closed")
     }
@@ -70,21 +80,57 @@ impl Budget {
         self.documents.reserve(bytes).ok_or_else(|| Code::SlowDown.because("too many large documents are in flight at this peer"))
     }
 
-    /// Reserves the body of a response, unless it is streamed.
+    /// Reads an object. A value stays reserved in full while any range of it is in use.
+    pub async fn read(&self, bucket: &Bucket<LocalClient>, name: &[u8]) -> Result<Object, Error> {
+        let mut awaited = None;
+        loop {
+            let mut object = bucket.get_undated(name).await?;
+            if let Content::Inline(bytes) = &mut object.content
+                && bytes.len() > HTTP_BODY_BYTES_STEP
+            {
+                let length = bytes.len();
+                let Some(permit) = awaited.take().or_else(|| self.responses.reserve(length)) else {
+                    // Any number of requests may wait, so they must not hold their values.
+                    drop(object);
+                    awaited = Some(self.wait_for_room(length).await?);
+                    continue;
+                };
+                *bytes = Bytes::from_owner(ReservedBody { bytes: bytes.clone(), _permit: permit });
+            }
+            return bucket.dated(&bucket.key(name), object).await;
+        }
+    }
+
+    /// Reserves the body of a response, unless it is streamed or reserved already.
     pub async fn reserve_response(&self, method: &Method, response: Response) -> Answer {
         let length = response.body().size_hint().exact().unwrap_or(0) as usize;
-        if length <= HTTP_BODY_BYTES_STEP || response.extensions().get::<Streamed>().is_some() {
+        let marks = response.extensions();
+        if length <= HTTP_BODY_BYTES_STEP || marks.get::<Streamed>().is_some() || marks.get::<Reserved>().is_some() {
             return Ok(response);
         }
 
-        // A batch delete has had its effect by now, which only this code allows for.
-        let code = if method == Method::GET { Code::SlowDown } else { Code::InternalError };
-        let refusal = || code.because("too many large responses are waiting for their clients at this peer; repeat the request");
-        let permit = self.responses.reserve(length).ok_or_else(refusal)?;
+        // Those that wait are bounded: a listing holds its admission, and a batch delete the reservation of its document.
+        let permit = match self.wait_for_room(length).await {
+            // A batch delete has had its effect by now, which only this code allows for.
+            Err(_) if method != Method::GET => return Err(Code::InternalError.because(NO_ROOM)),
+            result => result?,
+        };
 
-        let (head, body) = response.into_parts();
+        let (mut head, body) = response.into_parts();
+        head.extensions.insert(self.reserved.clone());
         let bytes = body.collect().await.map_err(|error| Code::InternalError.because(error.to_string()))?.to_bytes();
         Ok(Response::from_parts(head, Bytes::from_owner(ReservedBody { bytes, _permit: permit }).into()))
+    }
+
+    async fn wait_for_room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
+        let mut permit = pin!(self.responses.free.clone().acquire_many_owned(self.responses.charge_for(bytes)));
+        for _ in 0..WAIT_SECONDS_MAX {
+            match timeout(Duration::from_secs(1), &mut permit).await {
+                Ok(permit) => return Ok(permit.expect("the semaphore is never closed")),
+                Err(_) => self.reserved.0.notify_waiters(),
+            }
+        }
+        Err(Code::SlowDown.because(NO_ROOM))
     }
 }
 
@@ -94,10 +140,13 @@ impl Pool {
         Pool { free: Arc::new(Semaphore::new(bytes)), bytes }
     }
 
-    /// A body that is larger than the pool takes all of it.
     fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let charged = bytes.saturating_sub(HTTP_BODY_BYTES_STEP).min(self.bytes);
-        self.free.clone().try_acquire_many_owned(charged as u32).ok()
+        self.free.clone().try_acquire_many_owned(self.charge_for(bytes)).ok()
+    }
+
+    /// A body that is larger than the pool takes all of it.
+    fn charge_for(&self, bytes: usize) -> u32 {
+        bytes.saturating_sub(HTTP_BODY_BYTES_STEP).min(self.bytes) as u32
     }
 }
 

@@ -1,5 +1,6 @@
 //! Gets and puts objects.
 
+use super::budget::Budget;
 use super::headers::{set_checksum, take_checksum_kind, take_expected, take_preconditions, take_stored};
 use super::request::invalid;
 use super::response::{Answer, document, empty, http_time, invalid_range, set_header};
@@ -44,18 +45,28 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     let name = &call.request.name;
     let is_public = bucket.configuration().is_publicly_readable(name);
     let bucket = call.with_public_rights(bucket, name, is_public);
-    match get.respond(&bucket, bucket.get(name).await?).await {
+    let bucket = with_limited_reads(call, bucket);
+
+    let budget = &call.app.budget;
+    match get.respond(&bucket, budget.read(&bucket, name).await?, budget).await {
         // The object may have been replaced and collected while this request waited for memory.
-        Err(error) if error.code == Code::ServiceUnavailable => Box::pin(get.respond(&bucket, bucket.get(name).await?)).await,
+        Err(error) if error.code == Code::ServiceUnavailable => {
+            Box::pin(get.respond(&bucket, budget.read(&bucket, name).await?, budget)).await
+        }
         answer => answer,
     }
+}
+
+fn with_limited_reads(call: &Call<'_>, bucket: Bucket<LocalClient>) -> Bucket<LocalClient> {
+    let client = call.app.reading_client.acting_as(bucket.backend().principal().clone());
+    bucket.with_backend(client)
 }
 
 /// No object has tags. The AWS CLI asks for them before it copies one.
 pub(super) async fn get_tags(call: &mut Call<'_>) -> Answer {
     call.request.take_version()?;
     call.request.finish()?;
-    call.bucket().await?.get(&call.request.name).await?;
+    with_limited_reads(call, call.bucket().await?).get_undated(&call.request.name).await?;
     let mut xml = Xml::new("Tagging");
     xml.field("TagSet", "");
     Ok(document(xml))
@@ -89,7 +100,7 @@ impl Get {
         request.finish().map(|()| get)
     }
 
-    async fn respond(&self, bucket: &Bucket<LocalClient>, object: Object) -> Answer {
+    async fn respond(&self, bucket: &Bucket<LocalClient>, object: Object, budget: &Budget) -> Answer {
         let (mut response, length) = (empty(), object.length());
         self.describe(&mut response, &object.attributes);
         match self.preconditions.check(&object.attributes) {
@@ -116,7 +127,10 @@ impl Get {
         set_header(&mut response, "content-length", (range.end - range.start).to_string());
         match object.content {
             _ if self.is_head => {}
-            Content::Inline(bytes) => *response.body_mut() = bytes.slice(range.start as usize..range.end as usize).into(),
+            Content::Inline(bytes) => {
+                response.extensions_mut().insert(budget.reserved.clone());
+                *response.body_mut() = bytes.slice(range.start as usize..range.end as usize).into();
+            }
             Content::Chunked(manifest) => {
                 let download = bucket.backend().objects().download(manifest, range);
                 response.extensions_mut().insert(Streamed(download.watch()));

@@ -33,6 +33,8 @@ pub(super) struct App {
     pub client: LocalClient,
     /// The same, with a limit on its reads.
     pub listing_client: LocalClient,
+    /// Another such, so that the reads of objects do not wait for those of listings.
+    pub reading_client: LocalClient,
     pub buckets: Rc<Buckets>,
     pub domains: Vec<Domain>,
     pub budget: Arc<Budget>,
@@ -149,7 +151,8 @@ impl Call<'_> {
         let request = &self.request;
         let may_list = request.method == Method::GET && (request.name.is_empty() || request.parameter("uploadId").is_some());
 
-        let _admission = if may_list {
+        // Some clients ask for the location before their first request to a bucket.
+        let _admission = if may_list && request.parameter("location").is_none() {
             self.client = listing_client.acting_as(self.client.principal().clone());
             Some(budget.admit_listing().await)
         } else {
@@ -175,6 +178,10 @@ impl Call<'_> {
                 return Err(Code::NotImplemented.because(format!("this request names no bucket; {advice}")));
             }
             return Box::pin(bucket::list(self)).await;
+        }
+        if !self.request.is_virtual && self.request.needs_virtual_bucket() {
+            let advice = "start the peers with --s3-domain if the bucket is in the host name";
+            return Err(Code::InvalidRequest.because(format!("this request names no object; {advice}")));
         }
         if self.request.name.is_empty() {
             return Box::pin(self.route_bucket(operation)).await.unwrap_or_else(|| Err(unknown()));

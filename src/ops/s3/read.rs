@@ -90,17 +90,27 @@ impl Preconditions {
 impl<B: S3Backend> Bucket<B> {
     /// The current version of an object, or the last writer's among siblings.
     pub async fn get(&self, name: &[u8]) -> Result<Object, Error> {
-        let mut consistency = Consistency::Linearizable;
-        mutant!(ObjectReadPlain, consistency = Consistency::Strict);
-        self.read(&self.existing_key(name)?, consistency).await?.ok_or_else(no_such_key)
+        self.dated(&self.key(name), self.get_undated(name).await?).await
     }
 
-    pub(super) async fn read(&self, key: &Bytes, consistency: Consistency) -> Result<Option<Object>, Error> {
-        let Some(mut object) = self.read_undated(key, consistency).await? else { return Ok(None) };
+    /// Like [`Bucket::get`], but the time of a foreign object is 0.
+    pub(crate) async fn get_undated(&self, name: &[u8]) -> Result<Object, Error> {
+        let mut consistency = Consistency::Linearizable;
+        mutant!(ObjectReadPlain, consistency = Consistency::Strict);
+        self.read_undated(&self.existing_key(name)?, consistency).await?.ok_or_else(no_such_key)
+    }
+
+    /// Gives a foreign object its time, which takes another read of its key.
+    pub(crate) async fn dated(&self, key: &Bytes, mut object: Object) -> Result<Object, Error> {
         if object.is_foreign {
             object.attributes.modified_ms = Box::pin(self.written_ms(key)).await?;
         }
-        Ok(Some(object))
+        Ok(object)
+    }
+
+    pub(super) async fn read(&self, key: &Bytes, consistency: Consistency) -> Result<Option<Object>, Error> {
+        let Some(object) = self.read_undated(key, consistency).await? else { return Ok(None) };
+        self.dated(key, object).await.map(Some)
     }
 
     /// Like [`Bucket::read`], but the time of a foreign object is 0.
