@@ -53,7 +53,7 @@ async fn assert_wrong_clock_does_no_harm(offset: &str) {
 
     let mut wrong = Redis::connect(&listeners[0].resp).await;
     let mut right = Redis::connect(&listeners[1].resp).await;
-    until("scans are refused", async || wrong.call("KEYS *").await.contains("Correct its clock").then_some(())).await;
+    until("the peer acts on its clock", async || wrong.call("TTL 0").await.contains("Correct its clock").then_some(())).await;
 
     // Some of these keys have the first peer as an owner, and some do not.
     for key in 0..30 {
@@ -64,7 +64,7 @@ async fn assert_wrong_clock_does_no_harm(offset: &str) {
             assert_eq!(redis.call(&format!("EXISTS {key}")).await, ":1");
         }
     }
-    for command in [&["TTL", "0"][..], &["EVAL", "return redis.call('TIME')", "0"]] {
+    for command in [&["KEYS", "*"][..], &["EVAL", "return redis.call('TIME')", "0"]] {
         assert_contains(&wrong.call_args(command).await, &["-UNAVAILABLE", "Correct its clock"]);
     }
     assert_eq!(right.call("DBSIZE").await, ":30");

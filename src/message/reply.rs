@@ -195,12 +195,17 @@ pub struct GossipStatus {
 }
 
 impl GossipStatus {
-    /// True if the peer's clock is over a minute from a majority of the known clocks, among which is its own. Of two peers that
-    /// disagree both have `clock_trouble`, but neither is known to be wrong.
+    /// True if a majority of the known clocks agree with each other, and are over a minute from this peer's. Without such a majority,
+    /// every peer may have `clock_trouble`, but none is known to be wrong.
     pub(crate) fn has_wrong_clock(&self) -> bool {
-        let offsets = self.others.iter().filter_map(|view| view.wall_offset_ms);
-        let distant = offsets.clone().filter(|offset_ms| offset_ms.unsigned_abs() > CLOCK_AHEAD_MS_MAX).count();
-        self.clock_trouble.is_some() && 2 * distant > offsets.count() + 1
+        let mut offsets = Vec::from_iter(self.others.iter().filter_map(|view| view.wall_offset_ms));
+        let clocks = offsets.len() + 1;
+        let majority = clocks / 2 + 1;
+
+        offsets.retain(|offset_ms| offset_ms.unsigned_abs() > CLOCK_AHEAD_MS_MAX);
+        offsets.sort_unstable();
+        let agree = |others: &[i64]| others[0].abs_diff(others[majority - 1]) <= CLOCK_AHEAD_MS_MAX;
+        self.clock_trouble.is_some() && offsets.windows(majority).any(agree)
     }
 }
 

@@ -48,7 +48,7 @@ impl Requests {
             Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) => {
                 self.admit_write(cx, replica, to, request, lookup, true)
             }
-            Request::List(list) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_scan(cx, to, list)),
+            Request::List(list) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_scan(cx, replica, to, list)),
             Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, why)),
             Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
                 unreachable!("admin requests are handled by the peer")
@@ -202,13 +202,14 @@ impl Requests {
         Ok(())
     }
 
-    fn start_scan(&mut self, cx: &mut Cx<'_>, to: ReplyTo, list: &List) -> Result<(), Rejection> {
+    fn start_scan(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, list: &List) -> Result<(), Rejection> {
         cx.stats.counts_mut().lists += 1;
         let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
         if !cx.cluster.is_confirmed() {
             return Err(unconfirmed(cx.cluster));
         }
-        if cx.cluster.has_wrong_clock() {
+        // A cluster that uses no TTLs needs no clock to list its keys.
+        if cx.cluster.has_wrong_clock() && replica.store().next_expiry_check().is_some() {
             check_clock(cx, "tell which keys have expired")?;
         }
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {

@@ -1,4 +1,4 @@
-//! Lets `[[` appear inside a long string or comment. Redis accepts that, but the stock Lua 5.1 refuses it as a former kind of nesting.
+//! Lets `[[` appear inside a long string or comment. Redis accepts that, but the stock Lua 5.1 refuses it as nesting.
 
 use memchr::memmem::find;
 
