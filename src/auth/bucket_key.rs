@@ -14,7 +14,7 @@ pub(crate) struct BucketKey<'a> {
     pub role: Role<'a>,
 }
 
-/// What a key is to its bucket.
+/// The role of a key in its bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role<'a> {
     /// `.buckets/BUCKET`

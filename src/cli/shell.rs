@@ -73,7 +73,7 @@ enum Outcome {
     Exit,
 }
 
-/// What the commands of a script have done so far.
+/// The effects of a script's commands so far.
 #[derive(Default)]
 struct Summary {
     succeeded: u64,

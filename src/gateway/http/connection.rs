@@ -31,7 +31,7 @@ pub(crate) struct Streamed(pub(crate) DownloadWatch);
 #[derive(Clone, Default)]
 pub(crate) struct Reserved(pub(crate) Arc<Notify>);
 
-/// What the latest response occupies until the client has read it.
+/// The memory that the latest response holds until the client has read it.
 #[derive(Clone, Default)]
 struct Unsent {
     bytes: usize,

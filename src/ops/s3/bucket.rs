@@ -269,7 +269,8 @@ async fn read(backend: &impl S3Backend, name: &str, consistency: Consistency) ->
     if !is_bucket_name(name) {
         return Ok(None);
     }
-    let (backend, key) = (backend.unrestricted(), format!("{BUCKETS_ROOT}{name}"));
+    let backend = backend.unrestricted();
+    let key = format!("{BUCKETS_ROOT}{name}");
     let read = Read { consistency, last_writer_wins: true, ..Read::of(key.into()) };
     let Some(Found { value, dots, .. }) = retry_read(&backend, || read.send(&backend)).await?.into_found() else { return Ok(None) };
     let json = match value {
@@ -289,6 +290,7 @@ async fn swap(backend: &impl S3Backend, name: &str, condition: Condition, new: O
         Change::Put(Body::Typed(Typed::new("application/json", &json).expect("the type is valid").with_attributes(b"bucket")))
     });
     let options = WriteOptions { guard: Guard::of([condition]), ..WriteOptions::default() };
-    let (backend, write) = (backend.unrestricted(), Write { key: format!("{BUCKETS_ROOT}{name}").into(), change, options });
+    let backend = backend.unrestricted();
+    let write = Write { key: format!("{BUCKETS_ROOT}{name}").into(), change, options };
     retry_write(&backend, || async { write.clone().send(&backend).await?.into_verdict() }).await
 }

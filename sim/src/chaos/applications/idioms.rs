@@ -21,7 +21,7 @@ const RIVALS: usize = 1;
 pub struct Report {
     /// The number of requests that were answered.
     pub replies: u64,
-    /// What the applications' checks found.
+    /// The failures of the applications' checks.
     pub violations: Vec<String>,
 }
 

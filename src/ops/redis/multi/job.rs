@@ -39,7 +39,7 @@ pub(super) struct Program {
     pub progress: Progress,
 }
 
-/// What a block has found out at a cost that must not be paid again if its commit starts over.
+/// The limits that a block has exceeded, kept so that it does not run into them again if its commit starts over.
 #[derive(Clone, Default)]
 pub(super) struct Progress {
     /// Why the whole block has no effect in this lane.

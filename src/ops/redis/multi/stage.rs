@@ -46,7 +46,7 @@ pub(super) struct Origin {
     script_time_ms: Option<u64>,
 }
 
-/// What the commands on that other stage have done.
+/// The effects of the commands on a stage that was made from an [`Origin`].
 #[derive(Default)]
 pub(super) struct Effects {
     writes: Vec<(Bytes, Mutation)>,

@@ -1,4 +1,4 @@
-//! What scripts need from the frontend: threads to run on, and memory.
+//! The threads and the memory that a frontend provides for scripts.
 
 use super::{Job, Outcome};
 use std::cell::Cell;
