@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -37,6 +37,8 @@ pub(super) struct ScriptHost {
     reservation: Cell<Option<OwnedSemaphorePermit>>,
     is_polling_oldest: Rc<Cell<bool>>,
     runs_heavy: Cell<bool>,
+    /// The connection's task, if a command waits for the heavy one to end.
+    waiter: Cell<Option<Waker>>,
     output: Cell<Output>,
 }
 
@@ -84,6 +86,7 @@ impl ScriptHost {
             reservation: Cell::new(None),
             is_polling_oldest,
             runs_heavy: Cell::new(false),
+            waiter: Cell::new(None),
             output: Cell::new(Output::Drained),
         }
     }
@@ -100,12 +103,16 @@ impl ScriptHost {
         }
     }
 
-    /// Needs no waker, since the connection polls all its commands after each change of these conditions.
-    fn poll_turn(&self) -> Poll<Result<(), HostError>> {
+    fn poll_turn(&self, context: &Context<'_>) -> Poll<Result<(), HostError>> {
         match self.output.get() {
             Output::Closed => Poll::Ready(Err(HostError::Busy)),
-            // A batch of MULTI is one command, but may have several scripts.
-            Output::Drained | Output::Sending if self.is_polling_oldest.get() && !self.runs_heavy.get() => Poll::Ready(Ok(())),
+            // A batch of MULTI is one command, but may have several scripts. The end of one gives the connection no reply.
+            _ if self.runs_heavy.get() => {
+                self.waiter.set(Some(context.waker().clone()));
+                Poll::Pending
+            }
+            Output::Drained | Output::Sending if self.is_polling_oldest.get() => Poll::Ready(Ok(())),
+            // The connection polls all its commands after it takes a reply or its output changes.
             _ => Poll::Pending,
         }
     }
@@ -129,7 +136,7 @@ impl Host for ScriptHost {
 
     fn begin_heavy(&self) -> HostFuture<'_, ()> {
         Box::pin(async {
-            poll_fn(|_| self.poll_turn()).await?;
+            poll_fn(|context| self.poll_turn(context)).await?;
             self.runs_heavy.set(true);
 
             let Some(reservation) = self.reserve().await else {
@@ -143,6 +150,9 @@ impl Host for ScriptHost {
 
     fn end_heavy(&self) {
         self.runs_heavy.set(false);
+        if let Some(waiter) = self.waiter.take() {
+            waiter.wake();
+        }
     }
 
     fn result_bytes_max(&self) -> usize {

@@ -110,6 +110,22 @@ async fn a_block_that_starts_over_in_the_heavy_lane_applies_once_and_in_order() 
 }
 
 #[tokio::test]
+async fn a_batch_ends_if_its_last_script_is_the_first_to_become_heavy() {
+    const LONG: &str = "for i = 1, 3e6 do end return 1";
+    const LARGE: &str = "local s = ('x'):rep(1000):rep(2000) for i = 1, 3e6 do end return 2";
+
+    let (cluster, addresses) = resp_cluster("resp-scripts-overtaken", 1, &["--resp-allow", "scripts,batch-multi"]).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    for _ in 0..5 {
+        redis.call("MULTI").await;
+        redis.call_args(&["EVAL", LONG, "1", "a"]).await;
+        redis.call_args(&["EVAL", LARGE, "1", "b"]).await;
+        assert_eq!(redis.call("EXEC").await, "[:1 :2]");
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
 async fn a_block_with_a_script_compares_a_large_value() {
     let (cluster, addresses) = resp_cluster("resp-scripts-objects", 1, ARGUMENTS).await;
     let mut redis = Redis::connect(&addresses[0]).await;
