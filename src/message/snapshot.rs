@@ -207,28 +207,26 @@ impl KeySnapshot {
 
     /// The versions, with timestamps that are raised until no two values have the same one.
     fn with_distinct_times(&self) -> Vec<Version> {
-        let mut by_time = Vec::from_iter(self.versions());
-        by_time.sort_by_key(|version| (version.time, version.dot));
+        let mut versions = self.versions().to_vec();
+        versions.sort_by_key(|version| (version.time, version.dot));
 
-        let mut raised = BTreeMap::new();
+        // TTLs must still apply to the same amounts. So equal timestamps of a counter stay equal, and in their millisecond.
+        let mut counter_times = BTreeMap::new();
         let mut next = Timestamp(0);
-        for version in by_time {
-            let time = version.time.max(next);
-            raised.insert(version.dot, time);
-            next = time.successor();
+        for version in &mut versions {
+            let raised = version.time.max(next);
+            next = raised.successor();
+
+            if !version.kind.is_counter() {
+                version.time = raised;
+            } else if version.kind == Kind::Amount && raised.wall_ms() == version.time.wall_ms() {
+                counter_times.insert((version.path.clone(), version.time), raised);
+            }
         }
 
-        let mut versions = Vec::new();
-        for at_path in self.versions().chunk_by(|a, b| a.path == b.path) {
-            for version in at_path {
-                let mut time = raised[&version.dot];
-
-                // A counter's TTL must still apply to the same amounts.
-                if version.kind == Kind::Term {
-                    let amounts = at_path.iter().filter(|other| other.kind == Kind::Amount && other.time < version.ttl_bound());
-                    time = amounts.map(|amount| raised[&amount.dot]).fold(time, Timestamp::max);
-                }
-                versions.push(Version { time, ..version.clone() });
+        for version in versions.iter_mut().filter(|version| version.kind.is_counter()) {
+            if let Some(raised) = counter_times.get(&(version.path.clone(), version.time)) {
+                version.time = *raised;
             }
         }
         versions

@@ -24,13 +24,14 @@ impl Version {
         self.value[..].try_into().map_or(0, i64::from_le_bytes)
     }
 
-    /// For a counter TTL: it applies to the amounts with a timestamp below this one.
+    /// For a counter TTL: true if it applies to an amount with this timestamp.
     ///
-    /// Timestamps follow the fastest clock of the cluster, and an expiry only one peer's. So the amounts that a TTL was written for
-    /// can have timestamps beyond its expiry, though not beyond its own.
-    pub(crate) fn ttl_bound(&self) -> Timestamp {
-        let expiry = Timestamp::from_wall_ms(self.expiry_ms);
-        mutant!(TtlMissesAmounts, return expiry);
-        if self.expiry_ms == 0 { expiry } else { expiry.max(self.time.successor()) }
+    /// Timestamps follow the fastest clock of the cluster, and an expiry only one peer's. So an existing amount can be dated after
+    /// the expiry, and the TTL then names it by having the same timestamp. It must not apply to all times in between, at which other
+    /// peers may yet write.
+    pub(crate) fn expires_amount_at(&self, time: Timestamp) -> bool {
+        let is_before_expiry = time.wall_ms() < self.expiry_ms;
+        mutant!(TtlMissesAmounts, return is_before_expiry);
+        is_before_expiry || (time == self.time && self.expiry_ms != 0)
     }
 }

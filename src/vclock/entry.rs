@@ -40,7 +40,7 @@ pub enum Kind {
     Amount = 4,
     /// A set element, encoded in the last path segment.
     Element = 5,
-    /// A counter TTL, with no bytes: increments at this path written before `Version::expiry_ms`, or no later than the TTL itself,
+    /// A counter TTL, with no bytes: increments at this path written before `Version::expiry_ms`, or with the TTL's timestamp,
     /// expire at that time. It is a separate version because reissuing other actors' increments under new dots would double-count
     /// them after a concurrent counter compaction. The markers of inherited expiries have this kind too.
     Term = 6,
@@ -279,7 +279,7 @@ pub fn effective_expiry(versions: &[Version], version: &Version) -> u64 {
 pub fn increment_expiry(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
     let from = versions.partition_point(|other| other.path < *path);
     let at_path = without_markers(&versions[from..]).take_while(|other| other.path == *path);
-    let ttls = at_path.filter(|other| other.kind == Kind::Term && time < other.ttl_bound());
+    let ttls = at_path.filter(|other| other.kind == Kind::Term && other.expires_amount_at(time));
     ttls.map(|ttl| ttl.expiry_ms).min().unwrap_or(0)
 }
 

@@ -55,8 +55,11 @@ pub(super) fn draft_expiry(never: bool, view: View<'_>, signed: Option<&SignedCo
             Kind::Amount => {
                 let has_ttl = rewrite.leaves.last().is_some_and(|last| last.path == version.path && last.kind == Kind::Term);
                 if !never && !has_ttl {
-                    rewrite.leaves.push(ttl_leaf(&version.path));
-                    rewrite.times.push(Some(view.ttl_time(&version.path)));
+                    let amounts = view.versions_of(&version.path, Kind::Amount).filter(is_live);
+                    for time in view.ttl_times(amounts.map(|amount| amount.time)) {
+                        rewrite.leaves.push(ttl_leaf(&version.path));
+                        rewrite.times.push(Some(time));
+                    }
                 }
             }
             Kind::Term => rewrite.superseded.push(version.dot),

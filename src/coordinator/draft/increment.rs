@@ -2,11 +2,15 @@
 //!
 //! A counter's TTLs divide its amounts into *periods*, by their timestamps. The amounts of a period expire together.
 
+#[cfg(test)]
+mod tests;
+
 use super::{Draft, View, ttl_leaf};
 use crate::broken::mutant;
 use crate::vclock::{Dot, DotSet, Dots, Kind, Leaf, Path, SignedContext, Timestamp, Version, increment_expiry, without_markers};
 use bytes::Bytes;
 use smallvec::smallvec;
+use std::collections::BTreeSet;
 
 /// Prepares a new amount that absorbs the live amounts issued by this copy of the partition. Only those are safe to compact,
 /// because no other peer or earlier generation can have reissued them under new dots (mutants `folds_others`, `folds_older`). No
@@ -26,6 +30,7 @@ pub(super) fn draft_increment(path: &Path, amount: i64, has_ttl: bool, view: Vie
     let expiry_ms = increment_expiry(&ttls, path, time);
 
     let mut sum = amount;
+    let mut kept = Vec::new();
     for version in view.versions_of(path, Kind::Amount) {
         // An amount of another period stays separate, and so does one that would overflow the sum.
         if view.may_fold(version.dot)
@@ -34,6 +39,8 @@ pub(super) fn draft_increment(path: &Path, amount: i64, has_ttl: bool, view: Vie
         {
             sum = total;
             superseded.push(version.dot);
+        } else {
+            kept.push(version.time);
         }
     }
 
@@ -50,8 +57,11 @@ pub(super) fn draft_increment(path: &Path, amount: i64, has_ttl: bool, view: Vie
     };
 
     if has_ttl {
-        draft.leaves.push(ttl_leaf(path));
-        draft.times.push(Some(view.ttl_time(path).max(time)));
+        let live = kept.into_iter().filter(|time| increment_expiry(&ttls, path, *time) == 0);
+        for time in view.ttl_times(live.chain([time])) {
+            draft.leaves.push(ttl_leaf(path));
+            draft.times.push(Some(time));
+        }
     }
 
     // An increment does not depend on the client's context, which is only passed through to the receipt.
@@ -67,14 +77,18 @@ pub(super) fn draft_increment(path: &Path, amount: i64, has_ttl: bool, view: Vie
 /// The timestamp nearest to the write's own that puts an amount into the current period.
 fn time_in_current_period(path: &Path, ttls: &[Version], view: View<'_>) -> Timestamp {
     // A peer with a faster clock may already have started the next period.
-    let newest = view.newest_amount(path);
-    let has_ended = |ttl: &&Version| ttl.expiry_ms <= view.wall_ms || ttl.ttl_bound() <= newest;
+    let expiries = view.versions_of(path, Kind::Amount).map(|amount| increment_expiry(ttls, path, amount.time));
+    let latest_ms = expiries.map(|expiry_ms| if expiry_ms == 0 { u64::MAX } else { expiry_ms }).max().unwrap_or(0);
+    let has_ended = |ttl: &&Version| ttl.expiry_ms <= view.wall_ms || ttl.expiry_ms < latest_ms;
 
-    let start = ttls.iter().filter(has_ended).map(Version::ttl_bound).max().unwrap_or_default();
-    match ttls.iter().map(Version::ttl_bound).filter(|bound| *bound > start).min() {
-        Some(end) => view.time.clamp(start, end.predecessor()),
-        None => view.time.max(start),
-    }
+    let end_of = |ttl: &Version| Timestamp::from_wall_ms(ttl.expiry_ms).0;
+    let start = ttls.iter().filter(has_ended).map(end_of).max().unwrap_or(0);
+    let end = ttls.iter().map(end_of).filter(|end| *end > start).min().unwrap_or(u64::MAX);
+    let nearest = view.time.0.min(end - 1).max(start);
+
+    // The TTL of an earlier period may name a timestamp in this one.
+    let is_free = |time: &Timestamp| !ttls.iter().filter(has_ended).any(|ttl| ttl.time == *time);
+    (nearest..end).chain((start..nearest).rev()).map(Timestamp).find(is_free).unwrap_or(Timestamp(nearest))
 }
 
 impl<'a> View<'a> {
@@ -85,16 +99,16 @@ impl<'a> View<'a> {
         View { wall_ms, time, ..self }
     }
 
-    /// The timestamp with which a new TTL applies to all amounts of the counter at this path.
-    pub(super) fn ttl_time(self, path: &Path) -> Timestamp {
-        self.time.max(self.newest_amount(path))
+    /// The timestamps of the TTL versions that it takes to expire amounts with these timestamps. Any one covers those in the past.
+    pub(super) fn ttl_times(self, amounts: impl Iterator<Item = Timestamp>) -> BTreeSet<Timestamp> {
+        let mut times: BTreeSet<Timestamp> = amounts.filter(|time| time.wall_ms() > self.wall_ms).collect();
+        if times.is_empty() {
+            times.insert(self.time);
+        }
+        times
     }
 
-    fn newest_amount(self, path: &Path) -> Timestamp {
-        self.versions_of(path, Kind::Amount).map(|amount| amount.time).max().unwrap_or_default()
-    }
-
-    fn versions_of(self, path: &Path, kind: Kind) -> impl Iterator<Item = &'a Version> {
+    pub(super) fn versions_of(self, path: &Path, kind: Kind) -> impl Iterator<Item = &'a Version> {
         let versions = self.entry.versions();
         let from = versions.partition_point(|version| version.path < *path);
         let at_path = without_markers(&versions[from..]).take_while(move |version| version.path == *path);
