@@ -173,7 +173,7 @@ async fn inputs_that_crash_or_hang_plain_lua_get_a_reply() {
         ("return #(''):rep(2^31 - 1)", ":0"),
         ("table.insert({}, 2^31, 1)", "bytes of memory"),
         ("local t = {} t[1] = t return {cjson.encode(t)}", "excessive nesting"),
-        ("local t = {} for i = 1, 7997 do t[i] = 'x' end redis.call(unpack(t))", "too many arguments"),
+        ("local t = {} for i = 1, 7997 do t[i] = 'x' end redis.call(unpack(t))", "Unknown Redis command"),
         (&format!("table.remove({{{powers}}}, 1)"), "bytes of memory"),
         (&format!("local function f({parameters}, ...) return 1 + f() end f()"), "the script wrote nothing"),
         (&format!("return {}", "(".repeat(100_000)), "too many syntax levels"),
@@ -182,6 +182,21 @@ async fn inputs_that_crash_or_hang_plain_lua_get_a_reply() {
     ] {
         let reply = redis.call_args(&["EVAL", script, "0"]).await;
         assert!(reply.contains(expected), "{script:.100}: {reply}");
+    }
+    cluster.check_events();
+}
+
+#[tokio::test]
+async fn a_command_takes_all_the_values_that_unpack_can_return() {
+    let (cluster, addresses) = resp_cluster("resp-scripts-arguments", 1, ARGUMENTS).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+
+    for count in 7_975..=8_000 {
+        for call in ["call", "pcall"] {
+            let script =
+                format!("local t = {{}} for i = 1, {count} do t[i] = 'f' end return #redis.{call}('hmget', 'k', unpack(t))");
+            assert_eq!(redis.call_args(&["EVAL", &script, "1", "k"]).await, format!(":{count}"));
+        }
     }
     cluster.check_events();
 }

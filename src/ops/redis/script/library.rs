@@ -22,8 +22,9 @@ type Search = (LuaString, LuaString, usize);
 /// The prelude's argument.
 pub(super) fn natives(lua: &Lua) -> Result<Table> {
     let natives = lua.create_table_from([
-        ("call", native(lua, |lua, run, args| command(lua, run, args, false))?),
-        ("pcall", native(lua, |lua, run, args| command(lua, run, args, true))?),
+        ("call", native(lua, |lua, run, args: MultiValue| command(lua, run, args.into_iter().map(Ok), false))?),
+        ("pcall", native(lua, |lua, run, args: MultiValue| command(lua, run, args.into_iter().map(Ok), true))?),
+        ("call_list", native(lua, command_from_list)?),
         ("sha1", native(lua, |lua, _, text: LuaString| lua.create_string(sha1_hex(&text.as_bytes())))?),
         ("find", native(lua, |lua, run, args: Search| search(lua, run, &args, pattern::is_literal(&args.1.as_bytes())))?),
         ("find_plain", native(lua, |lua, run, args| search(lua, run, &args, true))?),
@@ -54,7 +55,7 @@ pub(super) fn native<A: FromLuaMulti, R: IntoLuaMulti>(
 }
 
 /// `redis.call` and `redis.pcall`. Written in Lua, `return redis.call(…)` would be a tail call, which loses the line of an error.
-fn command(lua: &Lua, run: &Invocation, args: MultiValue, is_protected: bool) -> Result<Value> {
+fn command(lua: &Lua, run: &Invocation, args: impl Iterator<Item = Result<Value>>, is_protected: bool) -> Result<Value> {
     let result = match Converter::new(lua, &run.meter).arguments(args)? {
         Some(args) => run.call(args, is_protected)?,
         None => Err(Response::error("ERR Lua redis lib command arguments must be strings or integers")),
@@ -63,6 +64,12 @@ fn command(lua: &Lua, run: &Invocation, args: MultiValue, is_protected: bool) ->
         Err(Response::Error(text)) if !is_protected => Err(Error::external(CommandError(text.into()))),
         Ok(response) | Err(response) => Ok(Converter::new(lua, &run.meter).response_to_lua(&response)?),
     }
+}
+
+/// Like [`command`], for any number of arguments. A native function has room for a few less than `unpack` can return.
+fn command_from_list(lua: &Lua, run: &Invocation, list: Table) -> Result<Value> {
+    let count: usize = list.raw_get("count")?;
+    command(lua, run, (1..=count).map(|index| list.raw_get(index)), list.raw_get("is_protected")?)
 }
 
 /// Returns the first and last position of a match and a list of its captures, or nothing. Positions count from 1.

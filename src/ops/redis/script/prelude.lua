@@ -129,6 +129,8 @@ function globals.unpack(list, first, last)
   last = int(last, #expect("table", list))
   if first > last then return end
   if last - first >= VALUES_MAX then fail("too many results to unpack") end
+  -- Its three arguments count towards Lua's own limit.
+  if last - first >= VALUES_MAX - 3 then return rawget(list, first), globals.unpack(list, first + 1, last) end
   if math.abs(first) < ELEMENTS_MAX then return unpack(list, first, last) end
 
   local copy = {}
@@ -352,7 +354,12 @@ end
 local redis = { LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3 }
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_REPLICA, redis.REPL_SLAVE, redis.REPL_ALL = 0, 1, 2, 2, 3
 redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.0", 0x70000
-redis.call, redis.pcall = native.call, native.pcall
+
+-- A script that passes too many arguments to a native function starts over in the heavy lane, which has these instead.
+local listed = {}
+for name, is_protected in next, { call = false, pcall = true } do
+  listed[name] = function(...) return native.call_list({ count = select("#", ...), is_protected = is_protected, ... }) end
+end
 
 function redis.error_reply(message)
   if type(message) ~= "string" then return { err = "ERR wrong number or type of arguments" } end
@@ -399,7 +406,11 @@ local environment = read_only(setmetatable(globals, {
 globals._G = environment
 
 -- Runs a compiled script. Returns its result, or nil and its error.
-local function run(script, keys, args)
+local function run(script, keys, args, is_heavy)
+  local commands = is_heavy and listed or native
+  redis.call = commands.call
+  redis.pcall = commands.pcall
+
   globals.KEYS, globals.ARGV = keys, args
   local is_ok, result = xpcall(script, native.record_line)
   globals.KEYS, globals.ARGV = nil, nil

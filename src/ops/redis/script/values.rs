@@ -5,7 +5,7 @@ use crate::limits::{RESP_SCRIPT_DEPTH_MAX, RESP_SCRIPT_LINE_BYTES_MAX, RESP_SCRI
 use crate::ops::redis::command::Args;
 use crate::ops::redis::response::Response;
 use bytes::Bytes;
-use mlua::{Function, Lua, MultiValue, Table, Value};
+use mlua::{Function, Lua, Table, Value};
 
 /// Approximate memory of one element, besides its data.
 const ELEMENT_BYTES: usize = 96;
@@ -73,9 +73,10 @@ impl<'a> Converter<'a> {
     }
 
     /// The arguments of `redis.call`. `None` unless all are strings or numbers.
-    pub fn arguments(&mut self, values: MultiValue) -> Result<Option<Args>, Abort> {
+    pub fn arguments(&mut self, values: impl Iterator<Item = mlua::Result<Value>>) -> Result<Option<Args>, Abort> {
         let mut args = Args::new();
         for value in values {
+            let value = value?;
             args.push(match value {
                 Value::String(text) => self.bytes(&text.as_bytes())?,
                 Value::Integer(number) if number.unsigned_abs() < 10_u64.pow(17) => number.to_string().into(),

@@ -104,7 +104,7 @@ impl Vm {
 
         self.lua.set_app_data(invocation.clone());
         self.lua.set_memory_limit(meter.memory_max)?;
-        let ended = self.run.call::<(Value, Option<LuaString>)>((function, keys, args));
+        let ended = self.run.call::<(Value, Option<LuaString>)>((function, keys, args, meter.lane == Lane::Heavy));
         self.lua.set_memory_limit(0)?;
         self.lua.remove_app_data::<Rc<Invocation>>();
 
