@@ -1,7 +1,7 @@
 //! What the other frontends can do to the keys of buckets, uploads and objects.
 
 use super::contents;
-use super::frontends::run;
+use super::frontends::{BACKUP, run};
 use super::space::wait_for_usage;
 use crate::harness::s3::{Request, S3, completion, pattern, send};
 use crate::harness::{Cluster, assert_contains, free_ports, henge, process, tools};
@@ -72,6 +72,17 @@ async fn flushdb_deletes_exactly_the_keys_outside_buckets() {
 
     s3.send(completion(&upload, &[part])).ok();
     assert_eq!(s3.call("GET /many/upload").body, "data");
+}
+
+#[tokio::test]
+async fn flushdb_spares_objects_that_are_restored_before_their_bucket() {
+    let Setup { cluster, s3, mut redis, .. } = setup("s3-flush-restore").await;
+    assert_eq!(redis.call("FLUSHALL").await, "+OK");
+
+    run(&cluster, &["restore", BACKUP, "--prefix", "kept/"]).await;
+    assert_eq!(redis.call("FLUSHDB").await, "+OK");
+    run(&cluster, &["restore", BACKUP, "--prefix", ".buckets/"]).await;
+    contents::assert(&s3);
 }
 
 #[tokio::test]

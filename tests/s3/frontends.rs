@@ -9,7 +9,7 @@ use henge::wire;
 use serde_json::Value as Json;
 use tokio::io::AsyncReadExt;
 
-const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-2/backup.henge");
+pub(super) const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-2/backup.henge");
 
 pub(super) async fn run(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = henge(&[&["--peer", &cluster.peers[0].address], arguments].concat()).await;
@@ -52,7 +52,7 @@ async fn values_of_other_frontends_are_objects() {
     let (cluster, clients) = S3::cluster("s3-foreign", 1, &[]).await;
     let (s3, http) = (&clients[0], &cluster.peers[0].arguments[3]);
     s3.call("PUT /mixed").ok();
-    let started = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
+    let started = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string().replace('Z', ".000Z");
     let large = pattern(2 << 20, 4);
     send(http, Request::new("PUT /kv/mixed/large").header("content-type", "image/png").body(&large[..])).ok();
     run(&cluster, &["put", "mixed/siblings", r#"{"v":0}"#]).await;

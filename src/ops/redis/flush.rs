@@ -11,7 +11,7 @@ use crate::auth::{BucketKey, Role};
 use crate::concurrent::for_each_concurrent;
 use crate::limits::RESP_CONCURRENT_KEYS;
 use crate::message::Failure;
-use crate::ops::s3::{CACHE_WAIT, UploadId, bucket_exists};
+use crate::ops::s3::{CACHE_WAIT, UploadId, bucket_exists, is_written_by_s3};
 use crate::ops::{Backend, Page, Runtime, Scan};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ async fn flush(db: &Database<impl RedisBackend>, args: &[Bytes], scope: Scope) -
             page => page?,
         };
 
-        let deletes = page.keys.iter().map(|key| delete(db, key));
+        let deletes = page.keys.iter().map(|key| delete(db, key, scope));
         for_each_concurrent(RESP_CONCURRENT_KEYS, deletes, |_, done| failures.record(done)).await;
 
         // A peer that still has a deleted bucket in its cache would accept objects for it.
@@ -71,7 +71,7 @@ async fn page_to_delete(db: &Database<impl RedisBackend>, scan: &Scan, scope: Sc
         return Ok(page);
     }
 
-    // A bucket is older than its objects. Reading it after each page therefore also finds one that was created during the flush.
+    // Reading the buckets after each page also finds one that was created during the flush.
     let Page { keys, mut next } = page;
     let buckets = existing_buckets(&*db.backend, &keys).await?;
     let spared = |key| BucketKey::of(key).filter(|key| buckets.contains(key.bucket));
@@ -109,9 +109,16 @@ async fn existing_buckets<'a>(backend: &impl Backend, keys: &'a [Bytes]) -> Resu
     failed.map_or(Ok(buckets), Err)
 }
 
-async fn delete(db: &Database<impl RedisBackend>, key: &Bytes) -> Result<(), Response> {
+async fn delete(db: &Database<impl RedisBackend>, key: &Bytes, scope: Scope) -> Result<(), Response> {
+    let role = BucketKey::of(key).map(|key| key.role);
+
+    // A restore can write an object before its bucket.
+    if scope == Scope::OutsideBuckets && role == Some(Role::Object) && Box::pin(is_written_by_s3(&*db.backend, key)).await? {
+        return Ok(());
+    }
+
     // Without this key nobody could find the upload, whose parts would take space for days.
-    if let Some(BucketKey { role: Role::Upload(entry), .. }) = BucketKey::of(key)
+    if let Some(Role::Upload(entry)) = role
         && let Some((object, id)) = UploadId::split(&key.slice_ref(entry))
     {
         Box::pin(db.backend.abort_upload(object, id)).await?;

@@ -27,5 +27,6 @@ pub use copy::{CopyOptions, CopySource};
 pub use error::{Code, Error};
 pub use list::{ListQuery, Listing, Summary};
 pub use multipart::{Part, UploadId};
+pub(super) use read::is_written_by_s3;
 pub use read::{Content, Object, Preconditions, Unmet};
 pub use write::Expected;

@@ -4,9 +4,9 @@ use super::attributes::OPAQUE;
 use super::backend::retry_read;
 use super::{Attributes, Bucket, Code, EntityTag, Error, Headers, S3Backend};
 use crate::broken::mutant;
-use crate::message::{ETag, Manifest, Members, Quorum, Value};
+use crate::message::{ETag, Failure, Manifest, Members, Quorum, Value};
 use crate::ops::snapshot::{self, SnapshotRead};
-use crate::ops::{Consistency, Read};
+use crate::ops::{Backend, Consistency, Part, Read};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -118,7 +118,7 @@ impl<B: S3Backend> Bucket<B> {
         let read = Read { consistency, last_writer_wins: true, ..Read::of(key.clone()) };
         let Some(found) = retry_read(&self.backend, || read.send(&self.backend)).await?.into_found() else { return Ok(None) };
         let (version, Some(value)) = (ETag::of(&found.dots, true), found.value) else { return Ok(None) };
-        let stored = if let Value::Typed(typed) = &value { Attributes::decode(&typed.attributes()) } else { None };
+        let stored = attributes_of(&value);
         let (content, content_type) = content_of(value);
         if let Some(attributes) = stored {
             return Ok(Some(Object { content, attributes, version, is_foreign: false }));
@@ -140,6 +140,20 @@ impl<B: S3Backend> Bucket<B> {
 
 pub(super) fn no_such_key() -> Error {
     Code::NoSuchKey.because("the key does not exist")
+}
+
+/// True if the key holds an object with S3's metadata, whether or not its bucket exists.
+pub(in crate::ops) async fn is_written_by_s3(backend: &impl Backend, key: &Bytes) -> Result<bool, Failure> {
+    // A quorum can miss an object that a scan has already found.
+    let read =
+        Read { consistency: Consistency::Linearizable, part: Part::SUMMARY, last_writer_wins: true, ..Read::of(key.clone()) };
+    let value = read.send(backend).await?.into_found().and_then(|found| found.value);
+    Ok(value.as_ref().and_then(attributes_of).is_some())
+}
+
+fn attributes_of(value: &Value) -> Option<Attributes> {
+    let Value::Typed(typed) = value else { return None };
+    Attributes::decode(&typed.attributes())
 }
 
 /// A value's bytes and their type.
