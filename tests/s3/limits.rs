@@ -106,3 +106,20 @@ async fn more_listings_than_may_run_at_once_all_finish() {
         }
     });
 }
+
+#[tokio::test]
+async fn more_copies_than_may_hold_their_source_all_finish() {
+    let (cluster, clients) = S3::cluster("s3-copy-sources", 1, &["--memory", "256MiB"]).await;
+    let s3 = &clients[0];
+    s3.call("PUT /bucket").ok();
+    let data = pattern(100 << 10, 0);
+    send(&cluster.peers[0].arguments[3], Request::new("PUT /kv/bucket/foreign").body(&data[..])).ok();
+
+    std::thread::scope(|scope| {
+        for number in 0..80 {
+            let copy = Request::new(&format!("PUT /bucket/copy-{number}")).header("x-amz-copy-source", "bucket/foreign");
+            scope.spawn(move || s3.send(copy).ok());
+        }
+    });
+    assert_eq!(s3.call("GET /bucket").fields("Size"), ["102400"; 81]);
+}

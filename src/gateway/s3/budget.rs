@@ -12,6 +12,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Body;
+use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,7 @@ pub(super) struct Budget {
     /// The mark of the responses in that pool.
     pub reserved: Reserved,
     listings: Semaphore,
+    copies: Arc<Semaphore>,
     /// How many of the largest ordinary values fit the frontend's memory.
     values_max: usize,
 }
@@ -45,6 +47,9 @@ struct ReservedBody {
     _permit: OwnedSemaphorePermit,
 }
 
+/// Room for the largest ordinary value.
+pub(super) struct SourceReservation(Cell<Option<OwnedSemaphorePermit>>);
+
 impl Budget {
     /// `bytes_max` is the memory of one frontend.
     pub fn new(bytes_max: usize) -> Budget {
@@ -56,6 +61,7 @@ impl Budget {
             reserved: Reserved::default(),
             // The names of a full page take about as much as one such value.
             listings: Semaphore::new(values_max),
+            copies: Arc::new(Semaphore::new(values_max)),
             values_max,
         }
     }
@@ -68,6 +74,12 @@ impl Budget {
     /// Waits until another listing may run.
     pub async fn admit_listing(&self) -> SemaphorePermit<'_> {
         self.listings.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits for the memory in which a copy reads its source.
+    pub fn reserve_source(&self) -> impl Future<Output = SourceReservation> + use<> {
+        let permit = self.copies.clone().acquire_owned();
+        async { SourceReservation(Cell::new(permit.await.ok())) }
     }
 
     /// Reserves the body of a request. Every large one is a write, so only a caller who may write in the bucket gets memory.
@@ -131,6 +143,15 @@ impl Budget {
             }
         }
         Err(Code::SlowDown.because(NO_ROOM))
+    }
+}
+
+impl SourceReservation {
+    /// Frees the room unless the object needs it. A copy of chunks can take minutes, and uses the budget of streams.
+    pub fn fit_to(&self, object: &Object) {
+        if !matches!(&object.content, Content::Inline(bytes) if bytes.len() > HTTP_BODY_BYTES_STEP) {
+            self.0.set(None);
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use super::data::Data;
 use super::headers::{checksum_field, take_algorithm, take_expected, take_preconditions, take_stored};
 use super::multipart::take_part_number;
+use super::object::with_limited_reads;
 use super::request::{check_version, invalid, parse_path};
 use super::response::{Answer, iso_time, slow_document};
 use super::routes::Call;
@@ -29,8 +30,14 @@ pub(super) async fn object(call: &mut Call<'_>) -> Answer {
         Some(other) => return Err(invalid("x-amz-metadata-directive", other)),
     };
     call.request.finish()?;
+
+    let reservation = call.app.budget.reserve_source();
     slow_document(async move {
-        let whole = |object: Object, algorithm| data(bucket.backend(), 0..object.length(), object, algorithm);
+        let reservation = reservation.await;
+        let whole = |object: Object, algorithm| {
+            reservation.fit_to(&object);
+            data(bucket.backend(), 0..object.length(), object, algorithm)
+        };
         let attributes = bucket.copy(&name, &source, &CopyOptions { headers, algorithm, expected }, whole).await?;
         Ok(result("CopyObjectResult", attributes.etag, attributes.modified_ms, attributes.checksum))
     })
@@ -41,9 +48,14 @@ pub(super) async fn part(call: &mut Call<'_>, upload_id: &str) -> Answer {
     let (bucket, source, name) = (call.bucket().await?, take_source(call).await?, call.request.name.clone());
     let (number, range) = (take_part_number(&mut call.request)?, call.request.take_header("x-amz-copy-source-range"));
     call.request.finish()?;
-    let (object, id) = (source.read().await?, UploadId::parse(upload_id)?);
+
+    let reservation = call.app.budget.reserve_source().await;
+    let object = source.read().await?;
+    let id = UploadId::parse(upload_id)?;
     let range = range.map_or(Ok(0..object.length()), |text| parse_source_range(&text, object.length()))?;
+
     slow_document(async move {
+        reservation.fit_to(&object);
         let part = bucket.upload_part(&name, id, number, data(bucket.backend(), range, object, None)).await?;
         Ok(result("CopyPartResult", EntityTag::of_md5(part.digests.md5), part.modified_ms, part.digests.checksum))
     })
@@ -67,10 +79,10 @@ async fn take_source(call: &mut Call<'_>) -> Result<CopySource<LocalClient>, Err
 
     // Some clients write a space as `+`, and others leave a real `+` unescaped. The literal name has priority.
     let literal = source_named(name);
-    if path.contains('+') && !is_visible(&literal).await? {
+    if path.contains('+') && !is_visible(call, &literal).await? {
         let (_, name) = parse_path(&path.replace('+', " "));
         let spaced = source_named(name);
-        if is_visible(&spaced).await? {
+        if is_visible(call, &spaced).await? {
             return Ok(spaced);
         }
     }
@@ -78,8 +90,8 @@ async fn take_source(call: &mut Call<'_>) -> Result<CopySource<LocalClient>, Err
 }
 
 /// True if the object exists and the caller may read it.
-async fn is_visible(source: &CopySource<LocalClient>) -> Result<bool, Error> {
-    match source.bucket.get(&source.name).await {
+async fn is_visible(call: &Call<'_>, source: &CopySource<LocalClient>) -> Result<bool, Error> {
+    match with_limited_reads(call, source.bucket.clone()).get_undated(&source.name).await {
         Ok(_) => Ok(true),
         Err(error) if matches!(error.code, Code::NoSuchKey | Code::AccessDenied) => Ok(false),
         Err(error) => Err(error),

@@ -57,7 +57,7 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     }
 }
 
-fn with_limited_reads(call: &Call<'_>, bucket: Bucket<LocalClient>) -> Bucket<LocalClient> {
+pub(super) fn with_limited_reads(call: &Call<'_>, bucket: Bucket<LocalClient>) -> Bucket<LocalClient> {
     let client = call.app.reading_client.acting_as(bucket.backend().principal().clone());
     bucket.with_backend(client)
 }
