@@ -30,6 +30,9 @@ pub mod limits;
 #[cfg_attr(doc, doc(hidden))]
 pub mod broken;
 
+#[cfg(test)]
+mod manual;
+
 #[cfg(feature = "server")]
 mod concurrent;
 #[cfg(feature = "server")]

@@ -98,10 +98,9 @@ fn every_module_imports_only_what_its_layer_allows() {
         for file in files_of(module) {
             let text = fs::read_to_string(&file).expect("a readable source file");
             let named = crate_paths(&text);
-            for name in named
-                .iter()
-                .filter(|name| *name != module && *name != "limits" && *name != "broken" && !allowed.contains(&name.as_str()))
-            {
+            for name in named.iter().filter(|name| {
+                *name != module && !["limits", "broken", "manual"].contains(&name.as_str()) && !allowed.contains(&name.as_str())
+            }) {
                 violations.push(format!("{} imports crate::{name}, but {module} may import only {allowed:?}", file.display()));
             }
         }
@@ -114,7 +113,7 @@ fn the_table_holds_every_module_in_order() {
     let lib = fs::read_to_string("src/lib.rs").expect("a readable source file");
     let declared = lib.lines().filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';'));
     let modules: Vec<&str> =
-        declared.filter(|name| !["concurrent", "key_map", "prefetch", "system", "unstable"].contains(name)).collect();
+        declared.filter(|name| !["concurrent", "key_map", "manual", "prefetch", "system", "unstable"].contains(name)).collect();
     assert_eq!(modules, LAYERS.iter().map(|layer| layer.0).collect::<Vec<_>>());
 }
 

@@ -322,7 +322,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn documented_examples_match_the_encoders() {
-    let page = examples_of(include_str!("../../docs/storage-format.md"));
+    let page = examples_of(crate::manual::page("storage-format"));
     let code = examples();
     let mut wrong = String::new();
     for (name, bytes) in &code {
@@ -337,7 +337,7 @@ fn documented_examples_match_the_encoders() {
 
 #[test]
 fn an_example_with_one_wrong_digit_is_noticed() {
-    let page = include_str!("../../docs/storage-format.md");
+    let page = crate::manual::page("storage-format");
     let original = examples_of(page);
     let at = page.find("```hex seen\n").expect("the example") + "```hex seen\n".len();
     let mut corrupted = page.to_string();

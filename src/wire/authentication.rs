@@ -212,7 +212,7 @@ mod tests {
         let secrets = [Secret::new(b"sixteen bytes or more").unwrap()];
         for end in [Side::Dialer, Side::Acceptor] {
             let hex = format!("{:x}", side(&secrets, 4, b"").prove(&secrets[0], end));
-            assert!(include_str!("../../docs/protocol.md").contains(&hex), "the proof of the {end:?} is {hex}");
+            assert!(crate::manual::page("protocol").contains(&hex), "the proof of the {end:?} is {hex}");
         }
     }
 }

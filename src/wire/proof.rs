@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_proofs_in_the_protocol_page_are_right() {
-        let page = include_str!("../../docs/protocol.md");
+        let page = crate::manual::page("protocol");
         let secret = Secret::new(b"sixteen bytes or more").unwrap();
         for side in [Side::Dialer, Side::Acceptor] {
             let proof = prove(&secret, side, Hellos { dialer: b"one", acceptor: b"two" });

@@ -81,7 +81,7 @@ fn every_kind_matches_the_golden_file() {
 
 #[test]
 fn the_protocol_page_lists_every_kind_and_its_number() {
-    let page = include_str!("../../docs/protocol.md");
+    let page = crate::manual::page("protocol");
     for kind in Kind::ALL {
         let row = format!("| {} | {} |", *kind as u8, kind.name());
         assert!(page.contains(&row), "docs/protocol.md lacks `{row}`");
@@ -106,7 +106,7 @@ fn the_hashes_of_the_golden_file_are_xxh3() {
         .collect();
     let golden: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(golden, actual, "{}", actual.join("\n"));
-    let page = include_str!("../../docs/protocol.md");
+    let page = crate::manual::page("protocol");
     let hash = twox_hash::XxHash3_64::oneshot(b"user7");
     assert!(page.contains(&format!("`user7` hashes to 0x{hash:016x} and lies in partition {};", hash >> 56)), "{hash:016x}");
 }

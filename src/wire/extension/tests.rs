@@ -186,7 +186,7 @@ fn a_heartbeat_matches_the_golden_file() {
 fn extension_kinds_are_documented_and_absent_from_version_1() {
     for &kind in ExtensionKind::ALL {
         assert!(Kind::from_number(kind as u8).is_none() && !kind.is_in(1), "{kind:?}");
-        assert!(include_str!("../../../docs/protocol.md").contains(&format!("| {} | {kind:?} |", kind as u8)), "{kind:?}");
+        assert!(crate::manual::page("protocol").contains(&format!("| {} | {kind:?} |", kind as u8)), "{kind:?}");
     }
 }
 
