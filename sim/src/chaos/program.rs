@@ -31,7 +31,7 @@ impl Program {
     /// The mutant is unknown, or cargo cannot be started or fails.
     pub fn with_mutant(name: &str, prebuilt: Option<&Path>) -> Result<Program, String> {
         if !Rule::ALL.iter().any(|(known, ..)| *known == name) {
-            return Err(format!("unknown mutant {name:?}; see src/broken.rs for the list"));
+            return Err(format!("unknown mutant {name:?}; see src/broken/rules.rs for the list"));
         }
         let environment = vec![("HENGE_BROKEN".to_string(), name.to_string())];
         if let Some(path) = prebuilt {

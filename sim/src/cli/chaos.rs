@@ -58,7 +58,7 @@ pub struct ChaosArguments {
     /// storm, ring: print the actions of each round
     #[arg(long)]
     verbose: bool,
-    /// storm, ring: inject a bug that the run must detect: lying-sync (storm: syncs are skipped), or a mutant from src/broken.rs
+    /// storm, ring: inject a bug that the run must detect: lying-sync (storm: syncs are skipped), or a mutant from src/broken/rules.rs
     #[arg(long)]
     control: Option<String>,
     /// ring: kinds of changes [default: all]

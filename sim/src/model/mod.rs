@@ -26,7 +26,7 @@ const TRANSITIONS_MAX: usize = 30_000_000;
 const PEERS_MAX: usize = 5;
 
 /// Each membership, consensus or token mutant, and a quick case that fails with [`Failure::Counterexample`] when it is enabled.
-pub const MUTANTS: [(Rule, &str); 18] = [
+pub const MUTANTS: &[(Rule, &str)] = &[
     (Rule::SingleWrite, "move"),
     (Rule::SwitchSkipped, "move"),
     (Rule::FinalPullSkipped, "move-hints"),

@@ -1,0 +1,554 @@
+//! The table of mutants.
+
+/// The most frequent suite that searches for a mutant.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Suite {
+    /// `cargo sim gate`: a directed run, a small model or one of the first seeds detects it.
+    Gate,
+    /// `cargo sim night`: it takes a large model or hundreds of seeds.
+    Night,
+}
+
+/// Each row is `Variant(name, module, suite)`.
+macro_rules! rules {
+    ($($(#[$doc:meta])+ $variant:ident($name:literal, $module:literal, $suite:ident),)+) => {
+        /// A mutant. Each variant's comment describes the bug that it injects.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        pub enum Rule {
+            $($(#[$doc])+ $variant,)+
+        }
+
+        impl Rule {
+            /// Every mutant, with its name and the module that it affects.
+            pub const ALL: &[(&str, &str, Rule)] = &[$(($name, $module, Rule::$variant),)+];
+
+            /// The most frequent suite that searches for it.
+            pub fn suite(self) -> Suite {
+                match self {
+                    $(Rule::$variant => Suite::$suite,)+
+                }
+            }
+        }
+    };
+}
+
+rules! {
+    /// A new dot supersedes its actor's earlier dots, as if the context were a plain version vector.
+    VvOnly("vv_only", "coordinator", Gate),
+    /// A patch is applied by a coordinator that has not seen the live dots that its client saw.
+    BlindPatch("blind_patch", "coordinator", Night),
+    /// A patch is replicated with a context filled from its coordinator's clock.
+    FilledPatch("filled_patch", "coordinator", Gate),
+    /// A write without a context supersedes only the coordinator's versions, ignoring those that replicas report.
+    BlindDelete("blind_delete", "coordinator", Gate),
+    /// An owner that has lost data counts for reads and for deletes without a context.
+    IncompleteCounts("incomplete_counts", "coordinator", Night),
+    /// An owner that acknowledges twice counts twice.
+    AckTwice("ack_twice", "coordinator", Night),
+    /// A fallback node's ack counts even when its hint targets have acknowledged too.
+    StandInBeside("stand_in_beside", "coordinator", Night),
+    /// A read waits for one response too few.
+    ReadOneLess("read_one_less", "coordinator", Gate),
+    /// A fallback node counts like an owner towards "not found".
+    StandInAbsence("stand_in_absence", "coordinator", Gate),
+    /// Fallback nodes count for a delete without a context, although they lack the versions to delete.
+    StandInRemoval("stand_in_removal", "coordinator", Gate),
+    /// A read is not checked against its session's context.
+    SessionUnchecked("session_unchecked", "coordinator", Gate),
+    /// After one full response, values that only other replicas hold are not fetched.
+    ValuesMissing("values_missing", "coordinator", Gate),
+    /// Read repair sends versions without their values.
+    RepairBare("repair_bare", "coordinator", Gate),
+    /// Read repair picks the newest sibling and supersedes the others.
+    RepairPicks("repair_picks", "coordinator", Gate),
+    /// First-round acks of a write without a context also count for its second round.
+    CoverHalf("cover_half", "coordinator", Gate),
+    /// The second round of a write without a context omits the write's versions.
+    CoverAlone("cover_alone", "coordinator", Night),
+    /// A retry is treated as a new write.
+    RetryForgotten("retry_forgotten", "coordinator", Gate),
+    /// A write supersedes everything its coordinator has seen, beyond its client's context.
+    CoversUnseen("covers_unseen", "coordinator", Gate),
+    /// An owner that forwarded a write does not recognize its retry.
+    HandedOnForgotten("handed_on_forgotten", "coordinator", Night),
+    /// Counter compaction absorbs other actors' amounts.
+    FoldsOthers("folds_others", "coordinator", Night),
+    /// Counter compaction absorbs amounts from its own actor's earlier generations.
+    FoldsOlder("folds_older", "coordinator", Night),
+    /// Amounts are compacted again before the local replica has applied the previous compaction.
+    FoldsUnseen("folds_unseen", "coordinator", Night),
+    /// Absorbing an unacknowledged counter compaction does not supersede the dots that it superseded.
+    FoldsAlone("folds_alone", "coordinator", Night),
+    /// A round does not write back a key on which the replicas differed.
+    ReadNotWrittenBack("read_not_written_back", "coordinator", Gate),
+    /// A round does not delete the versions that it treated as expired.
+    ExpiredKept("expired_kept", "coordinator", Gate),
+    /// A delete without a context takes effect before it has collected the versions to delete.
+    DeleteBeforeProbe("delete_before_probe", "coordinator", Gate),
+    /// A transaction on a sample reads no witness of the other members.
+    SampleUnwitnessed("sample_unwitnessed", "coordinator", Gate),
+    /// The expiry of a key is that of its first member to expire.
+    KeyExpiresEarly("key_expires_early", "coordinator", Gate),
+    /// Each change of the expiry resets the extension's timestamp.
+    ExtensionRestarts("extension_restarts", "coordinator", Gate),
+    /// A change of expiry rewrites each of the copies that concurrent ones have left.
+    ExpiryMultipliesCopies("expiry_multiplies_copies", "coordinator", Gate),
+
+    /// Applying an entry adds the dots of its context to the clock, in addition to those of its live versions.
+    AddContext("add_context", "storage", Gate),
+    /// A fallback node fills contexts from a clock, although it drops hints after delivery.
+    StandInClock("standin_clock", "storage", Gate),
+    /// After a power loss, dot counters resume from their on-disk values in the same generation.
+    NoStart("no_start", "storage", Gate),
+    /// After a power loss, dot counters that the previous generation may have used are marked as seen.
+    SkipSeen("skip_seen", "storage", Gate),
+    /// A store that lost records keeps its clock, so the lost versions appear deleted.
+    HoleClock("hole_clock", "storage", Night),
+    /// Entries that survive a data loss get contexts filled from the old clock.
+    HoleFill("hole_fill", "storage", Night),
+    /// Dropping a partition resets its dot counter.
+    DropCounter("drop_counter", "storage", Night),
+    /// A write is acknowledged before the WAL is synced.
+    AckEarly("ack_early", "storage", Gate),
+    /// A fetch response is sent before the data in it is durable.
+    ReadEarly("read_early", "storage", Night),
+    /// A key is reported as absent before its delete is durable.
+    AbsentEarly("absent_early", "storage", Night),
+    /// The directory is not synced after a WAL segment is created.
+    DirUnsynced("dir_unsynced", "storage", Gate),
+    /// A new generation is used before it is synced.
+    IdentityUnsynced("identity_unsynced", "storage", Gate),
+    /// Replay ignores the superseded dots listed in records.
+    GoneUnreplayed("gone_unreplayed", "storage", Gate),
+    /// Replay ignores deletes, resurrecting the old values.
+    RemovalUnreplayed("removal_unreplayed", "storage", Gate),
+    /// Replay ignores clocks merged by anti-entropy.
+    ClockUnreplayed("clock_unreplayed", "storage", Gate),
+    /// Replay treats partitions that have lost data as complete.
+    StandingUnreplayed("standing_unreplayed", "storage", Gate),
+    /// The fast path for plain values overwrites a version that the incoming one has not seen.
+    PlainOverwrites("plain_overwrites", "storage", Gate),
+    /// The fast path for plain values applies a dot that has already been seen.
+    PlainAgain("plain_again", "storage", Night),
+    /// A store that has lost data becomes complete after pulling from only one other owner.
+    WholeAfterOne("whole_after_one", "storage", Night),
+    /// A hint overwrites the existing hint instead of merging with it.
+    HintOverwritten("hint_overwritten", "storage", Night),
+    /// The index of actors with dots in hints is not updated when a hint is dropped.
+    AuthorsStay("authors_stay", "storage", Night),
+    /// Replay ignores hints.
+    HintUnreplayed("hint_unreplayed", "storage", Night),
+    /// Startup does not rewrite and sync the WAL tail after the last sync mark.
+    TailUnsynced("tail_unsynced", "storage", Night),
+    /// The WAL ignores a failed write or sync.
+    FailureIgnored("failure_ignored", "storage", Night),
+    /// A store whose WAL is waiting for disk space busy-loops, requesting an immediate wake-up to sync.
+    FullSpins("full_spins", "storage", Night),
+    /// The manifest lists checkpoint files that are not synced.
+    ImageUnsynced("image_unsynced", "storage", Night),
+    /// The manifest records an LSN that is not yet durable in the WAL.
+    ManifestAhead("manifest_ahead", "storage", Night),
+    /// The manifest overstates each checkpoint file's LSN by one record.
+    ReflectsMore("reflects_more", "storage", Night),
+    /// Writes to a partition between its checkpoint file and the manifest are treated as part of the checkpoint.
+    LagForgotten("lag_forgotten", "storage", Night),
+    /// Checkpoint files are deleted before the manifest that drops them is durable.
+    ImagesRemovedEarly("images_removed_early", "storage", Night),
+    /// Compaction logs the new location of records before syncing the copies.
+    CopyUnsynced("copy_unsynced", "storage", Night),
+    /// Compaction does not log that records have moved.
+    MovedUntold("moved_untold", "storage", Night),
+    /// Replay ignores `Moved` records.
+    MovedUnreplayed("moved_unreplayed", "storage", Night),
+    /// A segment is dropped once nothing in memory refers to it, even if recovery still needs it.
+    FreedEarly("freed_early", "storage", Night),
+    /// A partition that runs out of dots starts over at the first one.
+    DotsWrap("dots_wrap", "storage", Gate),
+    /// Replay ignores delta records.
+    DeltaUnreplayed("delta_unreplayed", "storage", Gate),
+    /// A delta record omits the versions that it removes.
+    DeltaKeepsRemoved("delta_keeps_removed", "storage", Gate),
+    /// A delta leaves its key's hash unchanged.
+    DeltaUnhashed("delta_unhashed", "storage", Gate),
+    /// A fetch response is sent before the deltas in it are durable.
+    DeltaReadEarly("delta_read_early", "storage", Gate),
+    /// A partition is checkpointed without writing back its dirty collections.
+    CheckpointDropsDeltas("checkpoint_drops_deltas", "storage", Gate),
+    /// A checkpoint file counts as up to date although its partition changed while it was encoded.
+    CheckpointStepsClean("checkpoint_steps_clean", "storage", Gate),
+    /// A large entry replaces a collection although it has not seen all of its versions.
+    ReplacementDropsUnseen("replacement_drops_unseen", "storage", Gate),
+    /// A hint is read and delivered without the changes that were logged as deltas.
+    HintDeltasIgnored("hint_deltas_ignored", "storage", Gate),
+    /// A replica reclaims a value with an inherited expiry although it may have missed an extension.
+    InheritedExpiryReclaimed("inherited_expiry_reclaimed", "storage", Gate),
+    /// Pulls from former owners count towards the completeness of a rebuilt replica.
+    FormerOwnerCounts("former_owner_counts", "storage", Gate),
+
+    /// A pull merges the remote clock before every key has been compared.
+    EarlyTakeover("early_takeover", "anti_entropy", Gate),
+    /// A pull merges the remote clock without rechecking keys written during the pull.
+    LateTakeover("late_takeover", "anti_entropy", Night),
+    /// Explicit contexts are not exchanged when the live dots are equal.
+    SkipContexts("skip_contexts", "anti_entropy", Night),
+    /// An actor's clock gaps are sealed while a fallback node still holds its dots.
+    CloseEarly("close_early", "anti_entropy", Night),
+    /// Two partitions with the same key count are treated as equal.
+    CountsAlone("counts_alone", "anti_entropy", Gate),
+    /// The Merkle walk ignores keys that the remote owner lacks.
+    WalkOneWay("walk_one_way", "anti_entropy", Night),
+    /// The last key of a list is not compared.
+    WalkSkips("walk_skips", "anti_entropy", Gate),
+    /// Pulled entries are applied without filling their contexts from the remote clock.
+    EntriesUnfilled("entries_unfilled", "anti_entropy", Night),
+    /// A clock gap is sealed although one member has not acknowledged the fence.
+    PromiseMissing("promise_missing", "anti_entropy", Night),
+
+    /// A pull stays valid after the remote store was dropped or restarted.
+    StaleTakeover("stale_takeover", "peer", Night),
+    /// Messages from a fenced generation are still applied while its clock gaps are being sealed.
+    NoFence("no_fence", "peer", Night),
+    /// A hint is dropped when sent, before its target has stored it durably.
+    HintDropped("hint_dropped", "peer", Night),
+    /// A retry goes to any owner instead of the coordinator of the first attempt.
+    RetryElsewhere("retry_elsewhere", "peer", Gate),
+    /// A coordinator edits an array without reading the other owners first.
+    StaleArrayEdit("stale_array_edit", "peer", Night),
+    /// A retried increment is counted again.
+    IncrementAgain("increment_again", "peer", Night),
+    /// A retry is acknowledged although the record written by the first attempt was lost.
+    LossesForgotten("losses_forgotten", "peer", Night),
+    /// A write with an absolute expiry time expires a millisecond late.
+    AbsoluteExpiryLate("absolute_expiry_late", "peer", Gate),
+    /// An owner confirms a digest read without checking the partition's Merkle hash.
+    SumsUnread("sums_unread", "peer", Night),
+    /// A forwarded write is sent to a second owner although the first may have applied it.
+    ForwardTwice("forward_twice", "peer", Gate),
+    /// A stopping peer closes its links without waiting for forwarded requests.
+    DrainSkipped("drain_skipped", "peer", Night),
+    /// A peer finishes a phase with requests of earlier epochs in flight.
+    OldRequestsIgnored("old_requests_ignored", "peer", Night),
+    /// A peer finishes a phase without its pulls.
+    CopySkipped("copy_skipped", "peer", Gate),
+    /// A hint for a former owner is dropped instead of being readdressed.
+    HintAbandoned("hint_abandoned", "peer", Night),
+    /// A former owner acknowledges a hint, stores it in its replica, and then drops that.
+    HolderTakesHints("holder_takes_hints", "peer", Night),
+    /// A leaver or future owner finishes a phase with undelivered hints.
+    LeaverKeepsHints("leaver_keeps_hints", "peer", Night),
+    /// Clock gaps are sealed during a ring change.
+    SealsDuringChange("seals_during_change", "peer", Night),
+    /// A non-owner does not record where it forwarded a write, and coordinates the retry once it is an owner.
+    ForwardUnrecorded("forward_unrecorded", "peer", Night),
+    /// Messages of an evicted member are accepted.
+    EvictedHeard("evicted_heard", "peer", Night),
+    /// A newly gained, empty replica counts as complete.
+    GainedComplete("gained_complete", "peer", Night),
+    /// A replica serves a round's read despite a higher promise.
+    ReadIgnoresBallot("read_ignores_ballot", "peer", Gate),
+    /// A round evaluates conditions on the proposer's replica alone.
+    RoundReadsLocally("round_reads_locally", "peer", Gate),
+    /// A batch counts as committed after one replica has applied it.
+    CommitOnOne("commit_on_one", "peer", Gate),
+    /// A vote is sent before it is durable.
+    VoteUnsynced("vote_unsynced", "peer", Gate),
+    /// A new or recovering owner does not adopt the other holders' votes.
+    RegisterUncopied("register_uncopied", "peer", Gate),
+    /// Clock gaps are sealed without first deciding the partition's accepted batch.
+    SealsOverBatch("seals_over_batch", "peer", Gate),
+    /// A preempted proposer evaluates its transactions again although their batch was chosen.
+    PreemptedRerun("preempted_rerun", "peer", Gate),
+    /// A ring change ends while a former owner is still proposing.
+    FormerProposerIgnored("former_proposer_ignored", "peer", Gate),
+    /// The expiry of a manifest is changed by a plain write.
+    ExpireRevives("expire_revives", "peer", Gate),
+    /// A chunk is acknowledged as the sync mode allows.
+    ChunkUnsynced("chunk_unsynced", "peer", Gate),
+    /// The result of a partial read, with its filled context, is sent to stale replicas.
+    PartRepairs("part_repairs", "peer", Gate),
+    /// A round writes back the selected part of a key on which the replicas differ.
+    PartWrittenBack("part_written_back", "peer", Gate),
+    /// The read before an expiry change counts fallback nodes towards its majority.
+    ExpireSloppy("expire_sloppy", "peer", Gate),
+    /// A write keeps waiting for the joiners that a cancel has evicted.
+    CancelKeepsJoint("cancel_keeps_joint", "peer", Gate),
+    /// A write stops waiting for the joiners before the cancel is durable.
+    CancelUnsynced("cancel_unsynced", "peer", Gate),
+    /// A former owner backs off exponentially, so that a busy successor starves its last batch.
+    FormerProposerStarved("former_proposer_starved", "peer", Gate),
+    /// A peer passes on a read that fallback nodes completed, although it reaches R owners itself.
+    SloppyReadKept("sloppy_read_kept", "peer", Gate),
+    /// A peer keeps forwarding writes to an owner that is cut off from the others.
+    CutOffOwnerWrites("cut_off_owner_writes", "peer", Gate),
+    /// A peer that has just started uses fallback nodes in place of the owners that it has yet to link with.
+    SloppyAtStartup("sloppy_at_startup", "peer", Gate),
+    /// A transaction may share a lock with an exclusive holder.
+    LockSharedWithPlain("lock_shared_with_plain", "peer", Gate),
+    /// A request for several locks takes only one.
+    LockFirstKeyOnly("lock_first_key_only", "peer", Gate),
+    /// During a ring change, only the first owner of the layout that serves reads is asked for a lock.
+    LockOneLayout("lock_one_layout", "peer", Gate),
+    /// A ring change does not wait for the locks of earlier phases.
+    LockOutlivesEpoch("lock_outlives_epoch", "peer", Gate),
+    /// Each owner serves the locks of its own commands.
+    LockAtNearestOwner("lock_at_nearest_owner", "peer", Gate),
+    /// A command keeps waiting for a lock server or holder that does not answer.
+    LockWaitsForSilent("lock_waits_for_silent", "peer", Gate),
+    /// Lock messages do not advance the hybrid clock.
+    LockWithoutClock("lock_without_clock", "peer", Gate),
+    /// A read under a lock trusts the local replica without comparing the digest in the grant.
+    LockDigestUnread("lock_digest_unread", "peer", Gate),
+    /// A holder that delegates to a nearer owner does not send its clock.
+    DelegationWithoutClock("delegation_without_clock", "peer", Gate),
+    /// That owner does not send its clock back before a receipt.
+    DelegateKeepsClock("delegate_keeps_clock", "peer", Gate),
+    /// A transaction that follows the request for its lock runs although the lock is taken.
+    EarlyTransactionUnlocked("early_transaction_unlocked", "peer", Gate),
+    /// A lock server accepts an offered SET although its lock is taken.
+    OfferUnlocked("offer_unlocked", "peer", Gate),
+    /// A lock server accepts an offered SET that was prepared against another state.
+    OfferDigestUnread("offer_digest_unread", "peer", Gate),
+    /// An owner commits its offer although it has received another write of the key since.
+    OfferOutdated("offer_outdated", "peer", Gate),
+    /// The write that replaces an offer does not supersede it.
+    OfferForgotten("offer_forgotten", "peer", Gate),
+    /// A SET that was handed over times out while it waits for its lock.
+    HandoverTimesOut("handover_times_out", "peer", Gate),
+    /// A SET that was handed over runs after its sender has given it up.
+    LateHandoverRuns("late_handover_runs", "peer", Gate),
+    /// A SET whose lock server is silent writes a second version, although others may have seen its offer.
+    OfferWrittenTwice("offer_written_twice", "peer", Gate),
+    /// A lock server that takes over is not sent the clock of the last one.
+    LockServerClockStale("lock_server_clock_stale", "peer", Gate),
+    /// Requests and transactions are forwarded to an owner that is silent, stalled or cut off.
+    ImpairedOwnerChosen("impaired_owner_chosen", "peer", Gate),
+    /// A scan queries an owner that is silent or stalled.
+    ScanAsksStuckOwner("scan_asks_stuck_owner", "peer", Gate),
+    /// A chunk with a majority waits for an owner that is silent or stalled.
+    ChunkWaitsForStuckOwner("chunk_waits_for_stuck_owner", "peer", Gate),
+    /// A forwarded write fails if the first owner has no space.
+    FullOwnerFailsWrite("full_owner_fails_write", "peer", Gate),
+    /// A member counts as responsive while its messages keep arriving, however late.
+    LateMemberTrusted("late_member_trusted", "peer", Gate),
+    /// A disk counts as healthy as soon as a slow write has ended.
+    SlowDiskForgotten("slow_disk_forgotten", "peer", Gate),
+    /// The members of a collection are counted at the coordinator, although another replica differs.
+    CountUnconfirmed("count_unconfirmed", "peer", Gate),
+    /// A fallback node skips a costly hint although the write needs it for W.
+    NeededHintSkipped("needed_hint_skipped", "peer", Gate),
+    /// A batch of reads accepts an owner's entry although another owner has a different hash.
+    ValueHashesUnread("value_hashes_unread", "peer", Gate),
+    /// A batch of reads is served from the local replica although the other owners have a different hash.
+    OwnValueHashUnread("own_value_hash_unread", "peer", Gate),
+    /// Attributes are written while a member may run an older release.
+    AttributesUngated("attributes_ungated", "peer", Gate),
+    /// Every member counts as equally near.
+    DistanceIgnored("distance_ignored", "peer", Gate),
+    /// A scan asks far owners although near ones would do.
+    ScanIgnoresDistance("scan_ignores_distance", "peer", Gate),
+    /// A request for a minority goes to a far owner if the near one has lost the majority.
+    MinorityAvoidsCutOffOwner("minority_avoids_cut_off_owner", "peer", Gate),
+    /// A replica reclaims an expired counter although it may have missed a change of the TTL.
+    StaleCounterReclaimed("stale_counter_reclaimed", "peer", Gate),
+    /// An INCR that starts a counter again leaves its expired amounts, which slower clocks still count.
+    ExpiredCountKept("expired_count_kept", "peer", Gate),
+    /// A peer whose clock is wrong still coordinates reads.
+    WrongClockCoordinates("wrong_clock_coordinates", "peer", Gate),
+    /// The hybrid clock stays ahead after the wall clock has been corrected.
+    HybridClockStaysAhead("hybrid_clock_stays_ahead", "peer", Gate),
+    /// A member that gossip reports dead is not used, although its heartbeats arrive.
+    DeathOutweighsHeartbeats("death_outweighs_heartbeats", "peer", Gate),
+    /// The timeout of a forwarded write starts when it arrives, however late that is.
+    LateForwardRuns("late_forward_runs", "peer", Gate),
+    /// A forwarded write ends when gossip declares its coordinator dead, although their link is open.
+    ForwardAbandonedEarly("forward_abandoned_early", "peer", Gate),
+
+    /// All versions of a key are dropped when the first one expires.
+    ExpireAll("expire_all", "expiry", Gate),
+    /// A plain value is left out of the expiry index.
+    ExpiryUnindexed("expiry_unindexed", "expiry", Night),
+    /// Expired versions are dropped immediately, with no allowance for clock skew.
+    ExpiredEarly("expired_early", "expiry", Gate),
+
+    /// A failed hint delivery is never retried.
+    PaysOnce("pays_once", "hinted_handoff", Gate),
+
+    /// Two intervals separated by one dot are coalesced.
+    SeenTouches("seen_touches", "vclock", Gate),
+    /// The subset test for dot sets compares only the last dot of each actor.
+    SubsetByLast("subset_by_last", "vclock", Night),
+    /// Merging keeps incoming versions that were already superseded locally.
+    MergeKeeps("merge_keeps", "vclock", Gate),
+    /// Merging discards the other side's context.
+    ContextUnmerged("context_unmerged", "vclock", Gate),
+    /// A patch also supersedes the leaf after the last one that it replaces.
+    PatchBeside("patch_beside", "vclock", Gate),
+    /// A plain version with a context is packed without its expiry.
+    ExpiryUnpacked("expiry_unpacked", "vclock", Gate),
+    /// A key that is created again extends the members that expired with the old one.
+    NewKeyExtendsOld("new_key_extends_old", "vclock", Gate),
+    /// A part of a collection is read without the extensions of its expiry.
+    PartLacksExtension("part_lacks_extension", "vclock", Gate),
+    /// A counter's TTL does not apply to the amounts whose timestamps are beyond its expiry.
+    TtlMissesAmounts("ttl_misses_amounts", "vclock", Gate),
+    /// A hybrid clock that is ahead waits for the wall clock.
+    HybridClockStandsStill("hybrid_clock_stands_still", "vclock", Gate),
+
+    /// A member that is declared dead rebroadcasts its record without raising its incarnation.
+    Unrefuted("unrefuted", "gossip", Gate),
+    /// No event is emitted when a dead member comes back.
+    ReturnUnnoticed("return_unnoticed", "gossip", Night),
+    /// A member record replaces a newer one.
+    OlderRecord("older_record", "gossip", Night),
+
+    /// The last owner of a partition is also its first fallback node.
+    StandInOwner("stand_in_owner", "ring", Gate),
+    /// Load balancing ignores zones.
+    ZonesIgnored("zones_ignored", "ring", Gate),
+
+    /// A fetch response always reports its store as complete.
+    CompleteSent("complete_sent", "wire", Night),
+    /// A member record's incarnation is lost on the wire.
+    IncarnationUnsent("incarnation_unsent", "wire", Gate),
+
+    /// During a ring change, writes need a quorum in one layout only.
+    SingleWrite("single_write", "membership", Night),
+    /// Reads and writes move to the target owners in the same phase.
+    SwitchSkipped("switch_skipped", "membership", Night),
+    /// Former owners drop their replicas without a final pull.
+    FinalPullSkipped("final_pull_skipped", "membership", Night),
+    /// An owner in both layouts does not pull from the other old owners.
+    RetainedOwnerIdle("retained_owner_idle", "membership", Night),
+    /// A phase ends as soon as one voter has finished it.
+    BarrierSkipped("barrier_skipped", "membership", Night),
+    /// A peer reports a phase finished before all participants have its configuration.
+    ReportsEarly("reports_early", "membership", Night),
+    /// A Paxos acceptor accepts a ballot below its promise.
+    PromiseIgnored("promise_ignored", "membership", Night),
+    /// A Paxos proposer ignores values that were already accepted.
+    AcceptedIgnored("accepted_ignored", "membership", Night),
+    /// A peer that lost its disk votes at once.
+    AmnesiacVotes("amnesiac_votes", "membership", Night),
+    /// A placement is reused for a layout with the same members and another N.
+    PlacementReused("placement_reused", "membership", Gate),
+    /// A rollback restores the old members, but not the old N.
+    ReplicasUnswapped("replicas_unswapped", "membership", Gate),
+    /// A change of N counts as the mere removal of evicted members.
+    ReplicasChangeIsRemoval("replicas_change_is_removal", "membership", Gate),
+    /// A change of members returns to the N of the formation.
+    ReplicasReset("replicas_reset", "membership", Gate),
+
+    /// A register accepts a batch despite a higher promise.
+    StaleBatchAccepted("stale_batch_accepted", "consensus", Gate),
+    /// A batch that a recovering replica copied counts as its vote.
+    CopiedVoteCounts("copied_vote_counts", "consensus", Gate),
+    /// A replica that has lost data or votes counts towards a round's quorums.
+    RecoveringVotes("recovering_votes", "consensus", Gate),
+    /// During a ring change, a round needs a majority only in the layout that serves reads.
+    RoundInOneLayout("round_in_one_layout", "consensus", Gate),
+    /// A new proposer does not commit the batch that it finds accepted.
+    BatchUnrecovered("batch_unrecovered", "consensus", Gate),
+    /// A quorum need not include its proposer's synced vote.
+    OwnVoteOptional("own_vote_optional", "consensus", Gate),
+
+    /// A manifest is published before all of its chunks are acknowledged.
+    PublishedEarly("published_early", "object", Gate),
+    /// A manifest is published although its record is no longer open.
+    PublishedAfterLease("published_after_lease", "object", Gate),
+    /// An upload whose publication had an unknown outcome deletes its record in any state.
+    AbortsPublished("aborts_published", "object", Gate),
+    /// A download does not renew its lease.
+    DownloadUnleased("download_unleased", "object", Gate),
+    /// An object is retired because one replica lacks its manifest.
+    RetiredUnconfirmed("retired_unconfirmed", "object", Gate),
+    /// A replaced object is never retired.
+    NeverRetired("never_retired", "object", Gate),
+    /// Chunks are deleted because one replica lacks their record.
+    AbsenceUnconfirmed("absence_unconfirmed", "object", Gate),
+    /// Garbage collection considers only one sibling of a key.
+    SiblingObjectIgnored("sibling_object_ignored", "object", Gate),
+    /// A lease that was granted by a clock far ahead is never shortened.
+    LeaseUncapped("lease_uncapped", "object", Gate),
+    /// Only the first live owner of a partition collects its garbage.
+    OnlyFirstCollects("only_first_collects", "object", Gate),
+    /// The collector cuts the lifetime of a multipart upload to one lease.
+    AssemblyCapped("assembly_capped", "object", Gate),
+    /// A multipart upload is completed although it was aborted or has expired.
+    CompletedAfterAbort("completed_after_abort", "object", Gate),
+    /// The chunks of replaced and unlisted parts are never deleted.
+    UnusedPartsKept("unused_parts_kept", "object", Gate),
+    /// Every attempt at a part is written to the same chunks.
+    PartsShareChunks("parts_share_chunks", "object", Gate),
+
+    /// Merging token tables adopts a token that this peer has seen and revoked.
+    RevokedTokenReturns("revoked_token_returns", "auth", Gate),
+    /// A peer that receives an older token table does not send its own back.
+    TokenSyncOneWay("token_sync_one_way", "auth", Gate),
+
+    /// A read between WATCH and EXEC is a plain read.
+    WatchedReadSloppy("watched_read_sloppy", "ops", Gate),
+    /// A watch misses a key or member that was created, read by its connection, and deleted again.
+    WatchMissesCreation("watch_misses_creation", "ops", Gate),
+    /// EXEC runs although a watched key has changed.
+    WatchIgnored("watch_ignored", "ops", Gate),
+    /// EXEC commits its writes without the condition that its keys are unchanged.
+    ExecUnguarded("exec_unguarded", "ops", Gate),
+    /// HSET, SADD and KEEPTTL take the earliest expiry of any member as that of the key.
+    KeptExpiryEarliest("kept_expiry_earliest", "ops", Gate),
+    /// HSET, SADD and KEEPTTL take their expiry from a read that fallback nodes completed.
+    KeptExpiryStale("kept_expiry_stale", "ops", Gate),
+    /// PERSIST leaves a permanent key alone although some of its members expire.
+    PersistSkipsMembers("persist_skips_members", "ops", Gate),
+    /// SREM, HDEL and PERSIST skip their write after a read that fallback nodes completed.
+    StaleSampleTrusted("stale_sample_trusted", "ops", Gate),
+    /// Pipelined commands on one key run concurrently.
+    PipelineUnordered("pipeline_unordered", "ops", Gate),
+    /// A pipelined read of another key with the same hash tag may overtake a WATCH.
+    WatchOvertaken("watch_overtaken", "ops", Gate),
+    /// A blind SET takes no lock.
+    SetUnlocked("set_unlocked", "ops", Gate),
+    /// The transaction of a Redis command takes no lock.
+    TransactionUnlocked("transaction_unlocked", "ops", Gate),
+    /// A MULTI block does not hold its keys from its read to its commit.
+    BlockUnlocked("block_unlocked", "ops", Gate),
+    /// A command that reads first takes no lock.
+    UpdateUnlocked("update_unlocked", "ops", Gate),
+    /// Merged commands all get the reply of the first.
+    CombinedRepliesEqual("combined_replies_equal", "ops", Gate),
+    /// A key under a linearizable prefix is read with a plain read.
+    LinearizableReadPlain("linearizable_read_plain", "ops", Gate),
+    /// A command that reads first writes such a key with a plain write.
+    LinearizableWritePlain("linearizable_write_plain", "ops", Gate),
+    /// A block that writes nothing replies from the one replica that it has read.
+    UnconfirmedSnapshot("unconfirmed_snapshot", "ops", Gate),
+    /// A script that is stopped keeps its earlier writes.
+    AbortedScriptWrites("aborted_script_writes", "ops", Gate),
+    /// The commit of a script requires only the types of its keys.
+    ScriptGuardsTypes("script_guards_types", "ops", Gate),
+    /// `If-Match` is tested by a read, and the write has no condition.
+    MatchUnguarded("match_unguarded", "ops", Gate),
+    /// An object is read from a quorum, outside the order of transactions.
+    ObjectReadPlain("object_read_plain", "ops", Gate),
+    /// A bucket is deleted without waiting for writers that have it cached.
+    BucketDeletedEarly("bucket_deleted_early", "ops", Gate),
+    /// A write is acknowledged without checking that its bucket still exists.
+    BucketUnconfirmed("bucket_unconfirmed", "ops", Gate),
+    /// A Redis write to a minority waits for its lock.
+    MinorityWriteLocked("minority_write_locked", "ops", Gate),
+    /// EXPIRE and PERSIST use the small quorums of their listener.
+    MinorityChangesExpiry("minority_changes_expiry", "ops", Gate),
+    /// The read inside an ordered write has the R of its connection.
+    LockedReadOfOne("locked_read_of_one", "ops", Gate),
+    /// The transaction of an increment runs although only the local site has the string.
+    IncrementMissesLocalString("increment_misses_local_string", "ops", Gate),
+    /// DEL removes only the versions of its read, although too few owners have answered that.
+    DeleteTrustsSloppyRead("delete_trusts_sloppy_read", "ops", Gate),
+    /// A write with a small W keeps its site's expiry, even if the majority has extended that.
+    InheritedExpiryUnmarked("inherited_expiry_unmarked", "ops", Gate),
+    /// An INCR whose TTL ends after its read starts the next count, but reports the last.
+    IncrementIgnoresRead("increment_ignores_read", "ops", Gate),
+    /// EXPIRE in a block or script counts from the frontend's clock instead of the proposer's.
+    BlockTtlByLocalClock("block_ttl_by_local_clock", "ops", Gate),
+    /// A script's TIME is the wall clock of its peer.
+    ScriptTimeLocal("script_time_local", "ops", Gate),
+}
