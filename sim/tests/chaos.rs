@@ -56,7 +56,7 @@ async fn no_op_syncs_are_detected() {
         report_skipped(kind, reason);
         return;
     }
-    let is_lost = |line: &&String| line.contains("oracle a: LOST") || line.contains("oracle e:");
+    let is_lost = |line: &&String| line.contains("lost-write oracle: LOST") || line.contains("quorum-read oracle:");
     assert!(summary.violations.iter().any(|line| is_lost(&line)), "{:#?}", summary.violations);
     let dir = summary.violations.last().and_then(|line| line.rsplit(' ').next()).expect("the report names the directory");
     assert!(std::fs::metadata(dir).is_ok_and(|dir| dir.is_dir()), "the directory is kept for inspection: {dir}");

@@ -33,7 +33,7 @@ fn injected_expiry_bugs_are_found() {
         let seeds = run_seeds(0..20, 2, env_bug, false, false);
         seeds.failures.values().flatten().any(|violation| violation.contains(description))
     };
-    assert!(found(EnvBug::NoExpiry, "oracle x") && found(EnvBug::ExpiryUncovers, "replaced"));
+    assert!(found(EnvBug::NoExpiry, "expiry oracle") && found(EnvBug::ExpiryUncovers, "replaced"));
 }
 
 #[test]

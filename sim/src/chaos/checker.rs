@@ -41,8 +41,8 @@ pub struct Allowances {
 
 /// Checks a history with network faults only. `replicas` is N.
 ///
-/// Oracles a and b reject lost acknowledged writes, resurrected values and phantoms; c requires all observers to agree; d and e
-/// check the read guarantees.
+/// The lost-write and sibling oracles reject lost acknowledged writes, resurrected values and phantoms; the convergence oracle
+/// requires all observers to agree; the session and quorum-read oracles check the read guarantees.
 pub fn check_history(history: &History, final_state: &FinalState, replicas: usize) -> Vec<Violation> {
     check_history_with(Allowances::default(), history, 0, final_state, replicas)
 }
@@ -57,7 +57,7 @@ pub fn check_history_with(
 ) -> Vec<Violation> {
     let min_acks = if allowances.disks_lost { replicas / 2 + 1 } else { 1 };
     let mut violations = reads::check_from(history, first_read, replicas, min_acks);
-    violations.retain(|violation| !allowances.stale_disk_restored || violation.oracle != "e");
+    violations.retain(|violation| !allowances.stale_disk_restored || violation.oracle != "quorum-read");
     for (key, states) in &final_state.states {
         let distinct: BTreeSet<&Values> = states.iter().map(|(_, live)| live).collect();
         for live in &distinct {
@@ -67,7 +67,7 @@ pub fn check_history_with(
             violations.extend(siblings::check(history, &healed));
         }
         if distinct.len() > 1 {
-            violations.push(Violation::new("c", format!("peers disagree about key {}: {states:?}", key.0)));
+            violations.push(Violation::new("convergence", format!("peers disagree about key {}: {states:?}", key.0)));
         }
     }
     violations.extend(final_state.listings.iter().flat_map(|(observer, names)| check_listing(observer, names, final_state)));
@@ -81,8 +81,8 @@ pub fn check_listing(observer: &str, names: &[Bytes], final_state: &FinalState) 
     for name in names {
         match parse_key(name).filter(|key| final_state.states.contains_key(key)) {
             Some(key) if listed.insert(key) => {}
-            Some(key) => violations.push(Violation::new("c", format!("{observer} lists a key twice: {}", key.0))),
-            None => violations.push(Violation::new("b: phantom", format!("{observer} lists {name:?}, which was never written"))),
+            Some(key) => violations.push(Violation::new("convergence", format!("{observer} lists a key twice: {}", key.0))),
+            None => violations.push(Violation::new("phantom", format!("{observer} lists {name:?}, which was never written"))),
         }
     }
     for (key, states) in &final_state.states {
@@ -92,7 +92,7 @@ pub fn check_listing(observer: &str, names: &[Bytes], final_state: &FinalState) 
             (false, true) => "lists a deleted key",
             _ => continue,
         };
-        violations.push(Violation::new("c", format!("{observer} {problem}: {}", key.0)));
+        violations.push(Violation::new("convergence", format!("{observer} {problem}: {}", key.0)));
     }
     violations
 }
@@ -155,34 +155,34 @@ mod tests {
 
     #[test]
     fn a_lost_write_is_refused() {
-        assert_eq!(oracles(scenario(&[LEFT], &[], &["key:0"])), BTreeSet::from(["a"]));
-        assert_eq!(oracles(scenario(&[], &[], &[])), BTreeSet::from(["a"]));
+        assert_eq!(oracles(scenario(&[LEFT], &[], &["key:0"])), BTreeSet::from(["lost-write"]));
+        assert_eq!(oracles(scenario(&[], &[], &[])), BTreeSet::from(["lost-write"]));
     }
 
     #[test]
     fn resurrected_values_are_refused() {
-        assert_eq!(oracles(scenario(&[LOADED, LEFT, RIGHT], &[], &["key:0"])), BTreeSet::from(["b: false sibling"]));
-        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[11], &["key:0", "key:1"])), BTreeSet::from(["b: resurrected"]));
+        assert_eq!(oracles(scenario(&[LOADED, LEFT, RIGHT], &[], &["key:0"])), BTreeSet::from(["false-sibling"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[11], &["key:0", "key:1"])), BTreeSet::from(["resurrection"]));
     }
 
     #[test]
     fn phantom_values_are_refused() {
-        assert_eq!(oracles(scenario(&[LEFT, RIGHT, 99], &[], &["key:0"])), BTreeSet::from(["b: phantom"]));
-        assert_eq!(oracles(scenario(&[LEFT, RIGHT, 11], &[], &["key:0"])), BTreeSet::from(["b: phantom"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT, 99], &[], &["key:0"])), BTreeSet::from(["phantom"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT, 11], &[], &["key:0"])), BTreeSet::from(["phantom"]));
     }
 
     #[test]
     fn a_listing_that_lacks_a_key_or_has_one_too_many_is_refused() {
-        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &[])), BTreeSet::from(["c"]));
-        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &["key:0", "key:1"])), BTreeSet::from(["c"]));
-        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &["key:0", "nonsense"])), BTreeSet::from(["b: phantom"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &[])), BTreeSet::from(["convergence"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &["key:0", "key:1"])), BTreeSet::from(["convergence"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &["key:0", "nonsense"])), BTreeSet::from(["phantom"]));
     }
 
     #[test]
     fn peers_that_disagree_are_refused() {
         let (history, mut final_state) = scenario(&[LEFT, RIGHT], &[], &["key:0"]);
         final_state.record("peer-3".to_string(), KeyId(0), ids(&[RIGHT]));
-        assert_eq!(oracles((history, final_state)), BTreeSet::from(["a", "c"]));
+        assert_eq!(oracles((history, final_state)), BTreeSet::from(["lost-write", "convergence"]));
     }
 
     #[test]
@@ -191,6 +191,6 @@ mod tests {
         let (client, path, session) = (0, String::new(), Values::new());
         let (invoked, ended) = (60_000, 70_000);
         history.record_read(Read { client, key: KeyId(0), path, r: 3, invoked, ended, wall_ms: 0, shown: ids(&[LOADED]), session });
-        assert_eq!(oracles((history, final_state)), BTreeSet::from(["e"]));
+        assert_eq!(oracles((history, final_state)), BTreeSet::from(["quorum-read"]));
     }
 }

@@ -195,9 +195,9 @@ impl Run {
             return report.failures.push("inconclusive: no keys for the negative control".to_string());
         };
         for (key, value, oracle) in [
-            (lost, None, "a"),
-            (invented, Some(ValueId(u64::MAX)), "b: phantom"),
-            (resurrected, value_of(resurrected), "b: resurrected"),
+            (lost, None, "lost-write"),
+            (invented, Some(ValueId(u64::MAX)), "phantom"),
+            (resurrected, value_of(resurrected), "resurrection"),
         ] {
             let (writer, reader) = (&self.recorders[Side::Left.peer(key)], &self.recorders[Side::Right.peer(key)]);
             let mut final_state = FinalState::default();

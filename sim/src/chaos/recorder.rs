@@ -101,7 +101,7 @@ impl Recorded {
             FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Overloaded => {}
             FailureKind::Storage if self.may_fail_storage => {}
             FailureKind::NotFormed if self.is_ring_changing => {}
-            kind => self.violations.push(Violation::new("i", format!("refused as {kind:?}: {}", failure.message))),
+            kind => self.violations.push(Violation::new("liveness", format!("refused as {kind:?}: {}", failure.message))),
         }
     }
 }
@@ -280,7 +280,7 @@ impl SharedHistory {
                 return None;
             }
             other => {
-                self.lock().violations.push(Violation::new("i", format!("unexpected response to a read: {other:?}")));
+                self.lock().violations.push(Violation::new("liveness", format!("unexpected response to a read: {other:?}")));
                 return None;
             }
         };
@@ -296,7 +296,7 @@ impl SharedHistory {
         let named = recorded.dots.values(partition, &dots);
         if dots.iter().all(|dot| recorded.dots.is_known(partition, *dot)) && named != live {
             let message = format!("a read of key {} returned {live:?}, but its dots identify {named:?}", key.0);
-            recorded.violations.push(Violation::new("b: phantom", message));
+            recorded.violations.push(Violation::new("phantom", message));
         }
         recorded.history.record_read(read);
         Some(ReadResult { context: Context { signed, supersedes: live.clone() }, live, owners: usize::from(owners), is_agreed })
@@ -353,7 +353,7 @@ impl Recorder {
                 self.shared_history
                     .lock()
                     .violations
-                    .push(Violation::new("i", format!("unexpected response to a write: {other:?}")));
+                    .push(Violation::new("liveness", format!("unexpected response to a write: {other:?}")));
                 None
             }
         }
@@ -453,7 +453,7 @@ fn record_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, 
     values.sort_by_key(|(path, _)| Path::parse(path).ok());
     if values.len() != issued.len() {
         let message = format!("a write of {} leaves of key {} issued {} dots", values.len(), write.key.0, issued.len());
-        return vec![Violation::new("a″", message)];
+        return vec![Violation::new("dot", message)];
     }
     let note = |((path, value), dot): ((String, ValueId), &Dot)| {
         dots.record(partition, *dot, DotValue { key: write.key, path, value }).err()

@@ -1,4 +1,4 @@
-//! Oracle k: a collection with one client, which uses strict majorities, behaves like a map in memory.
+//! Collection oracle: a collection with one client, which uses strict majorities, behaves like a map in memory.
 
 use crate::workload::collections::{Extent, Member, Shown, key_expiry_ms};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Oracle n: no acknowledged increment is lost or counted twice, and a set member is present from its addition to its removal.
+//! CRDT oracle: no acknowledged increment is lost or counted twice, and a set member is present from its addition to its removal.
 
 use super::Violation;
 use crate::history::crdt::{CLIENTS, CrdtHistory, CrdtOp, CrdtRead, CrdtValue, CrdtWrite, SET};
@@ -134,7 +134,7 @@ fn check(history: &History, crdts: &CrdtHistory, guarantees: Guarantees, observe
         }
     }
     let kind = if observed.key == SET { "set" } else { "counter" };
-    let violation = |what| Violation::new("n", format!("the {kind} of key {} has {what} ({when})", observed.key.0));
+    let violation = |what| Violation::new("crdt", format!("the {kind} of key {} has {what} ({when})", observed.key.0));
     errors.into_iter().map(violation).collect()
 }
 

@@ -1,4 +1,4 @@
-//! Oracle a″: dots and values correspond one to one, permanently.
+//! Dot oracle: dots and values correspond one to one, permanently.
 //!
 //! One global map records every version in any message or receipt, so a reused dot is detected immediately instead of when two
 //! replicas happen to diverge.
@@ -49,11 +49,11 @@ impl Dots {
         };
         let (Some(value), true) = (values.pop_first(), values.is_empty()) else {
             let text = String::from_utf8_lossy(&version.value).into_owned();
-            return Err(Violation::new("b: phantom", format!("the version {} of key {} holds {text:?}", version.dot, key.0)));
+            return Err(Violation::new("phantom", format!("the version {} of key {} holds {text:?}", version.dot, key.0)));
         };
         match history.write_of(value) {
             Some((write, at)) if write.key == key && at == path => {}
-            _ => return Err(Violation::new("b: phantom", format!("{value} was never written to key {} path `{path}`", key.0))),
+            _ => return Err(Violation::new("phantom", format!("{value} was never written to key {} path `{path}`", key.0))),
         }
         self.record(partition, version.dot, DotValue { key, path, value })?;
         Ok(Some(value))
@@ -63,11 +63,11 @@ impl Dots {
     pub fn record(&mut self, partition: u16, dot: Dot, named: DotValue) -> Result<(), Violation> {
         if let Some(known) = self.named.get(&(partition, dot)) {
             let what = format!("dot {dot} of partition {partition} maps to both {known:?} and {named:?}");
-            return if *known == named { Ok(()) } else { Err(Violation::new("a″", what)) };
+            return if *known == named { Ok(()) } else { Err(Violation::new("dot", what)) };
         }
         if let Some(other) = self.dot_of.insert(named.value, (partition, dot)) {
             let what = format!("{} was applied twice: as dot {} and as dot {dot} of key {}", named.value, other.1, named.key.0);
-            return Err(Violation::new("a″", what));
+            return Err(Violation::new("dot", what));
         }
         self.named.insert((partition, dot), named);
         Ok(())
@@ -83,7 +83,7 @@ impl Dots {
         }
         if values.len() > dots.len() {
             let what = format!("a write of {} leaves of key {} made {} dots", values.len(), write.key.0, dots.len());
-            return vec![Violation::new("a″", what)];
+            return vec![Violation::new("dot", what)];
         }
         let named = values.into_iter().map(|(path, value)| DotValue { key: write.key, path, value });
         named.zip(dots).filter_map(|(named, dot)| self.record(partition, *dot, named).err()).collect()
@@ -110,7 +110,7 @@ impl Dots {
 pub fn check_response(key: KeyId, shown: &Values, named: &Values, hides: bool) -> Option<Violation> {
     let is_valid = if hides { shown.is_subset(named) } else { shown == named };
     let what = || format!("a response for key {} contains {shown:?}, but its dots map to {named:?}", key.0);
-    (!is_valid).then(|| Violation::new("b: phantom", what()))
+    (!is_valid).then(|| Violation::new("phantom", what()))
 }
 
 #[cfg(test)]
@@ -125,8 +125,8 @@ mod tests {
         let named = |value| DotValue { key: KeyId(0), path: String::new(), value: ValueId(value) };
         assert!(dots.record(0, dot(1), named(1)).is_ok() && dots.record(0, dot(1), named(1)).is_ok());
         assert!(dots.record(1, dot(1), named(2)).is_ok(), "each partition has its own dots");
-        assert_eq!(dots.record(0, dot(1), named(3)).map_err(|violation| violation.oracle), Err("a″"));
-        assert_eq!(dots.record(0, dot(2), named(1)).map_err(|violation| violation.oracle), Err("a″"));
+        assert_eq!(dots.record(0, dot(1), named(3)).map_err(|violation| violation.oracle), Err("dot"));
+        assert_eq!(dots.record(0, dot(2), named(1)).map_err(|violation| violation.oracle), Err("dot"));
         assert_eq!(dots.values(0, &[dot(1), dot(9)]), Values::from([ValueId(1)]));
     }
 }

@@ -1,4 +1,4 @@
-//! Oracle a′: a peer recovers everything that it has acknowledged.
+//! Durability oracle: a peer recovers everything that it has acknowledged.
 //!
 //! A shadow records each peer's acknowledgements and read responses as they are sent, and checks them at every restart.
 //! Cluster-level checks would rarely detect a premature acknowledgement, because the other replicas mask it.
@@ -107,7 +107,7 @@ impl Shadow {
             let missing = hint.at_crash.iter().find(|dot| !targets.contains(member) || !held.has_seen(**dot));
             violations.extend(missing.map(|dot| {
                 let key = String::from_utf8_lossy(key);
-                Violation::new("a′", format!("dot {dot} of {key}, acknowledged as a hint for {member}: not recovered"))
+                Violation::new("durability", format!("dot {dot} of {key}, acknowledged as a hint for {member}: not recovered"))
             }));
         }
         violations
@@ -120,8 +120,9 @@ impl Shadow {
         for (key, acked) in &self.keys {
             let Some(entry) = fetch(key) else { continue };
             let key = String::from_utf8_lossy(key);
-            let mut report =
-                |dot: Dot, what: &str| violations.push(Violation::new("a′", format!("dot {dot} of {key}, acknowledged: {what}")));
+            let mut report = |dot: Dot, what: &str| {
+                violations.push(Violation::new("durability", format!("dot {dot} of {key}, acknowledged: {what}")))
+            };
             acked.seen.iter().filter(|dot| !entry.has_seen(**dot)).for_each(|dot| report(*dot, "not recovered"));
             let lost = acked.live_at_crash.iter().filter(|dot| entry.has_seen(**dot) && !entry.is_live(**dot));
             lost.for_each(|dot| report(*dot, "live before the crash, missing after it"));

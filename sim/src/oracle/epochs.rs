@@ -1,4 +1,4 @@
-//! Oracle r, for configurations: there is one per epoch, and a phase ends only when every participant has entered it.
+//! Ring oracle, for configurations: there is one per epoch, and a phase ends only when every participant has entered it.
 
 use super::Violation;
 use henge::membership::{RingConfig, Topology};
@@ -21,11 +21,14 @@ impl Epochs {
         *reached = config.epoch.max(*reached);
         let known = self.topologies.entry(config.epoch).or_insert_with(|| topology.clone()).config();
         if known != config {
-            return Some(Violation::new("r", format!("epoch {} has two configurations: {known:?} and {config:?}", config.epoch)));
+            return Some(Violation::new(
+                "ring",
+                format!("epoch {} has two configurations: {known:?} and {config:?}", config.epoch),
+            ));
         }
         let ended = self.ended_by(config)?;
         let behind = ended.participants().find(|member| self.reached.get(member) < Some(&ended.epoch))?;
-        Some(Violation::new("r", format!("the phase of epoch {} ended before {behind} had entered it", ended.epoch)))
+        Some(Violation::new("ring", format!("the phase of epoch {} ended before {behind} had entered it", ended.epoch)))
     }
 
     /// The previous configuration, if `config` follows from the end of its phase and not from a command.

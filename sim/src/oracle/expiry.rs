@@ -1,4 +1,4 @@
-//! Oracle x: no peer returns a value that has expired on its clock, and all peers purge it after a delay.
+//! Expiry oracle: no peer returns a value that has expired on its clock, and all peers purge it after a delay.
 //!
 //! [`History::record_expiry`] checks that all copies have the same expiry time.
 
@@ -12,7 +12,7 @@ pub fn check_response(history: &History, (peer, wall_ms): (&str, u64), key: KeyI
         let (write, path) = history.write_of(value)?;
         let (is_expired, at_ms) = (write.expiry.is_known && write.may_have_expired(wall_ms), write.expiry.at_ms);
         let what = || format!("{peer} returned {value} of key {} path `{path}` at {wall_ms} ms, expired at {at_ms} ms", key.0);
-        is_expired.then(|| Violation::new("x", what()))
+        is_expired.then(|| Violation::new("expiry", what()))
     };
     values.iter().filter_map(|value| check(*value)).collect()
 }
@@ -24,5 +24,5 @@ pub fn check_purged(peer: &str, key: KeyId, entry: &Entry, due_ms: u64) -> Vec<V
         let since = (due_ms - version.expiry_ms) / 1_000;
         format!("{peer} keeps {} of key {}, due for purging {since} s ago", version.dot, key.0)
     };
-    kept.map(|version| Violation::new("x", what(version))).collect()
+    kept.map(|version| Violation::new("expiry", what(version))).collect()
 }

@@ -2,25 +2,25 @@
 //!
 //! | oracle | property | checked |
 //! |---|---|---|
-//! | a | no acknowledged write is lost | after healing (`siblings`); the quorum in every receipt (`receipts`) |
-//! | a′ | a peer recovers all data acknowledged after a sync, including undelivered hints and votes, and halts after a disk failure | at every restart (`durability`, `promises`) and every failed disk call |
-//! | a″ | dots and values correspond one to one | in every message and receipt (`dots`) |
-//! | b | siblings are exact: no false conflicts, resurrections or phantoms; a write supersedes only values in its causal context | after healing (`siblings`); phantoms also in every response; scope in every receipt (`receipts`) |
-//! | c | entries and Merkle hashes converge in bounded time after healing, before the final reads; after an idle minute (a quarter of the seeds) no explicit contexts remain and clocks have one interval per actor | after healing (`world::convergence`) |
-//! | d, e | a read of a key or path reflects its session (d) and every write acknowledged before it began (e), including the absence of superseded values; unacknowledged values held only by a lost disk are exempt | after the run (`reads`) |
-//! | f | deleted values stay deleted and take no space in any trie | after healing (`siblings`, `world::convergence`) |
-//! | g | every partition has N distinct owners, balanced across zones; fallback nodes are not owners | at bootstrap (`placement`) |
-//! | h | held outputs, WAL backlog, keys, contexts, operations, pulls, the dedup table, hints and hint bytes stay within `limits` and what the workload justifies; no operation, pull or hint remains at the end; no timer busy loops | every 64th event and at the end (`world::convergence`) |
-//! | i | liveness: in bounded time after healing all links are up, requests answered and hints delivered; no livelock | at the end of each run and batch (`world::phases`, `runner::batch`) |
-//! | k | a set or document with one client has exactly the members, values and expiry times that were acknowledged, in reads of the whole, a path or a sample | for every response while no disk is lost (`collections`) |
-//! | m | membership views never go backwards, and converge on each member's own record | every 64th event and after healing (`views`) |
-//! | n | no acknowledged increment is lost or counted twice; a set member is present from its addition to its removal | for every response and after healing (`crdts`) |
-//! | o | a download returns the bytes of one upload or an error; a failed upload is never visible; visible objects are whole; garbage is collected; scans and key counts omit internal keys; each S3 key is a linearizable register with conditions, and listings are regular reads | for every operation (`objects`) and after healing (`world::objects`, `world::s3`) |
-//! | r | one ring configuration per epoch; peers are at most one phase apart; new owners hold the data before reads switch and before replicas are dropped; changes end, removed peers stop and former owners hold nothing; without faults no request fails | at every epoch (`epochs`) and after healing (`world::ring`) |
-//! | s | atomic Redis commands, blocks and reads under WATCH are linearizable; pipelines keep their order on a key; no acknowledged INCRBY, SADD, HSET, compare-and-swap or patch of an array element is lost; scans list their keys; a key with one client has exactly the members and expiries that were acknowledged | for every reply and after healing (`redis`) |
-//! | t | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
-//! | x | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); a and b check the effect on other values |
-//! | z | with distant zones, a site with an owner answers plain Redis commands at R = W = 1 without a round trip to another, also when cut off; none of their additions is lost; majority commands succeed a second after one of three zones is lost | for every reply and after healing (`world::sites`) |
+//! | lost-write | no acknowledged write is lost | after healing (`siblings`); the quorum in every receipt (`receipts`) |
+//! | durability | a peer recovers all data acknowledged after a sync, including undelivered hints and votes, and halts after a disk failure | at every restart (`durability`, `promises`) and every failed disk call |
+//! | dot | dots and values correspond one to one | in every message and receipt (`dots`) |
+//! | sibling (reported as false-sibling, resurrection, phantom, scope, blind-write or swallowed-write) | siblings are exact: no false conflicts, resurrections or phantoms; a write supersedes only values in its causal context | after healing (`siblings`); phantoms also in every response; scope in every receipt (`receipts`) |
+//! | convergence | entries and Merkle hashes converge in bounded time after healing, before the final reads; after an idle minute (a quarter of the seeds) no explicit contexts remain and clocks have one interval per actor | after healing (`world::convergence`) |
+//! | session, quorum-read | a read of a key or path reflects its session and every write acknowledged before it began, including the absence of superseded values; unacknowledged values held only by a lost disk are exempt | after the run (`reads`) |
+//! | deletion | deleted values stay deleted and take no space in any trie | after healing (`siblings`, `world::convergence`) |
+//! | placement | every partition has N distinct owners, balanced across zones; fallback nodes are not owners | at bootstrap (`placement`) |
+//! | resource | held outputs, WAL backlog, keys, contexts, operations, pulls, the dedup table, hints and hint bytes stay within `limits` and what the workload justifies; no operation, pull or hint remains at the end; no timer busy loops | every 64th event and at the end (`world::convergence`) |
+//! | liveness | liveness: in bounded time after healing all links are up, requests answered and hints delivered; no livelock | at the end of each run and batch (`world::phases`, `runner::batch`) |
+//! | collection | a set or document with one client has exactly the members, values and expiry times that were acknowledged, in reads of the whole, a path or a sample | for every response while no disk is lost (`collections`) |
+//! | membership | membership views never go backwards, and converge on each member's own record | every 64th event and after healing (`views`) |
+//! | crdt | no acknowledged increment is lost or counted twice; a set member is present from its addition to its removal | for every response and after healing (`crdts`) |
+//! | object | a download returns the bytes of one upload or an error; a failed upload is never visible; visible objects are whole; garbage is collected; scans and key counts omit internal keys; each S3 key is a linearizable register with conditions, and listings are regular reads | for every operation (`objects`) and after healing (`world::objects`, `world::s3`) |
+//! | ring | one ring configuration per epoch; peers are at most one phase apart; new owners hold the data before reads switch and before replicas are dropped; changes end, removed peers stop and former owners hold nothing; without faults no request fails | at every epoch (`epochs`) and after healing (`world::ring`) |
+//! | redis | atomic Redis commands, blocks and reads under WATCH are linearizable; pipelines keep their order on a key; no acknowledged INCRBY, SADD, HSET, compare-and-swap or patch of an array element is lost; scans list their keys; a key with one client has exactly the members and expiries that were acknowledged | for every reply and after healing (`redis`) |
+//! | transaction | transactions are linearizable and their fencing tokens rise; none fails in a healthy cluster, and they resume after healing; every register recovers and settles | after healing (`transactions`, `world::transactions`, `world::consensus`) |
+//! | expiry | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); the lost-write and sibling oracles check the effect on other values |
+//! | site | with distant zones, a site with an owner answers plain Redis commands at R = W = 1 without a round trip to another, also when cut off; none of their additions is lost; majority commands succeed a second after one of three zones is lost | for every reply and after healing (`world::sites`) |
 
 pub mod collections;
 pub mod crdts;
@@ -46,7 +46,7 @@ use std::fmt;
 /// A violated invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The oracle's letter.
+    /// The oracle's name.
     pub oracle: &'static str,
     /// A description of the failure.
     pub what: String,
@@ -73,7 +73,7 @@ impl Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "oracle {}: {}", self.oracle, self.what)
+        write!(f, "{} oracle: {}", self.oracle, self.what)
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn key_is_parsed_from_the_violation_text() {
-        let key = |what: &str| Violation::new("a", what).key();
+        let key = |what: &str| Violation::new("lost-write", what).key();
         assert_eq!(key("LOST v3, acknowledged, of key 12 path ``; left {}"), Some(KeyId(12)));
         assert_eq!(key("E: dot 50:1.5 of key5, acknowledged: not recovered"), Some(KeyId(5)));
         assert_eq!(key("a keyboard keeps 3 keys of partition 7"), None);

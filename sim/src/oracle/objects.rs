@@ -1,4 +1,4 @@
-//! Oracle o: readers see only finished uploads that have not failed, and get exactly their bytes.
+//! Object oracle: readers see only finished uploads that have not failed, and get exactly their bytes.
 
 use super::Violation;
 use bytes::Bytes;
@@ -33,13 +33,13 @@ impl Uploads {
     pub fn fail(&mut self, name: &str) -> Option<Violation> {
         let upload = self.0.get_mut(name).expect("the upload began");
         upload.may_be_visible = false;
-        upload.was_seen.then(|| Violation::new("o", format!("{name} was read, and then reported as failed")))
+        upload.was_seen.then(|| Violation::new("object", format!("{name} was read, and then reported as failed")))
     }
 
     /// Checks a manifest that a read returned.
     pub fn see(&mut self, name: &str) -> Option<Violation> {
         let Some(upload) = self.0.get_mut(name).filter(|upload| upload.may_be_visible) else {
-            return Some(Violation::new("o", format!("{name} is visible, but is unfinished or has failed")));
+            return Some(Violation::new("object", format!("{name} is visible, but is unfinished or has failed")));
         };
         upload.was_seen = true;
         None
@@ -50,7 +50,8 @@ impl Uploads {
         let data = &self.0.get(name)?.data;
         let expected = data.get(range.start as usize..range.end.min(data.len() as u64) as usize).unwrap_or_default();
         let is_right = if is_complete { expected == received } else { expected.starts_with(received) };
-        (!is_right).then(|| Violation::new("o", format!("bytes {range:?} of {name} are {expected:?}, but read as {received:?}")))
+        (!is_right)
+            .then(|| Violation::new("object", format!("bytes {range:?} of {name} are {expected:?}, but read as {received:?}")))
     }
 }
 

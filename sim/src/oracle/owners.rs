@@ -1,4 +1,4 @@
-//! Oracle c for one key in a quiescent cluster: all owners hold the same versions, and these match an R=all read.
+//! The convergence oracle for one key in a quiescent cluster: all owners hold the same versions, and these match an R=all read.
 
 use super::Violation;
 use crate::history::{History, KeyId, ValueId, Values};
@@ -21,7 +21,7 @@ pub struct OwnerState {
 /// milliseconds).
 pub fn check(history: &History, (key, live): (KeyId, &Values), owners: &[OwnerState], wall_ms: u64) -> Vec<Violation> {
     let mut violations = Vec::new();
-    let mut report = |what| violations.push(Violation::new("c", what));
+    let mut report = |what| violations.push(Violation::new("convergence", what));
     // An expired value is hidden before it is purged, and owners purge it at different times.
     let is_expired = |value: &ValueId| history.write_of(*value).is_some_and(|(write, _)| write.may_have_expired(wall_ms));
     let mut first: Option<(&str, &Entry)> = None;

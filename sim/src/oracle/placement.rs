@@ -1,4 +1,5 @@
-//! Oracle g: every partition has the required number of distinct owners, balanced across zones, and no fallback node is an owner.
+//! Placement oracle: every partition has the required number of distinct owners, balanced across zones, and no fallback node is an
+//! owner.
 
 use super::Violation;
 use henge::ring::{MemberIndex, PartitionId, Placement};
@@ -13,7 +14,7 @@ fn check_partition(placement: &Placement, partition: PartitionId) -> Vec<Violati
     let (owners, fallbacks) = (placement.owners(partition), placement.fallbacks(partition));
     let names = |members: &[MemberIndex]| members.iter().map(|member| placement.member(*member).name.clone()).collect::<Vec<_>>();
     let summary = format!("partition {}: owners {:?}, fallback nodes {:?}", partition.0, names(owners), names(fallbacks));
-    let violation = |what: &str| Violation::new("g", format!("{summary}: {what}"));
+    let violation = |what: &str| Violation::new("placement", format!("{summary}: {what}"));
     let mut violations = Vec::new();
     let wanted = usize::from(placement.configured_replicas()).min(placement.members().len());
     let distinct: BTreeSet<usize> = owners.iter().map(|owner| owner.as_usize()).collect();

@@ -1,4 +1,4 @@
-//! Oracle a′, for consensus: a peer recovers every vote that it has sent, in every sync mode.
+//! Durability oracle, for consensus: a peer recovers every vote that it has sent, in every sync mode.
 
 use henge::consensus::ConsensusMessage;
 use henge::membership::paxos::Ballot;

@@ -1,5 +1,5 @@
-//! Oracles d and e, and the phantom check of b, for every read. A read must reflect both the values that a write set and those it
-//! superseded or deleted.
+//! The session and quorum-read oracles, and the phantom check, for every read. A read must reflect both the values that a write set
+//! and those it superseded or deleted.
 //!
 //! Regular reads are guaranteed in sync mode `always` (the caller's responsibility) with overlapping quorums; under disk loss, only
 //! for writes acknowledged by a majority of owners. A session may have seen an unacknowledged version held by a single disk. Once
@@ -40,13 +40,13 @@ fn check_read(history: &History, read: &Read, (replicas, min_acks): (usize, usiz
                 at / 1_000,
                 read.shown
             );
-            violations.push(Violation::new("e", what));
+            violations.push(Violation::new("quorum-read", what));
         }
         for value in superseded_by(history, write).intersection(&read.shown) {
             let key = read.key.0;
             let what =
                 format!("{value} of key {key}, replaced by a write acknowledged at {} ms, was returned ({when})", at / 1_000);
-            violations.push(Violation::new("e", what));
+            violations.push(Violation::new("quorum-read", what));
         }
     }
     for value in &read.session {
@@ -55,7 +55,7 @@ fn check_read(history: &History, read: &Read, (replicas, min_acks): (usize, usiz
         if contains(&read.path, path) && !explained.contains(value) && !is_lost() {
             let what =
                 format!("the session had seen {value} of key {}, but the response lacks it ({when}): {:?}", read.key.0, read.shown);
-            violations.push(Violation::new("d", what));
+            violations.push(Violation::new("session", what));
         }
     }
     violations
@@ -72,7 +72,7 @@ fn superseded_by(history: &History, write: &Write) -> Values {
 
 fn check_not_from_future(history: &History, read: &Read, when: &str) -> Option<Violation> {
     let early = read.shown.iter().find(|value| history.write_of(**value).is_some_and(|(write, _)| write.invoked > read.ended))?;
-    Some(Violation::new("b: phantom", format!("{early} was returned before it was written ({when})")))
+    Some(Violation::new("phantom", format!("{early} was returned before it was written ({when})")))
 }
 
 /// A path read may return only values at, below or above that path.
@@ -81,7 +81,7 @@ fn check_within_path(history: &History, read: &Read, when: &str) -> Vec<Violatio
         let (_, path) = history.write_of(*value)?;
         let is_outside = !contains(&read.path, path) && !contains(path, &read.path);
         let what = || format!("{value} of key {} path `{path}` was returned at `{}` ({when})", read.key.0, read.path);
-        is_outside.then(|| Violation::new("b: phantom", what()))
+        is_outside.then(|| Violation::new("phantom", what()))
     };
     read.shown.iter().filter_map(check).collect()
 }

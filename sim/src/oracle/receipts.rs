@@ -27,8 +27,8 @@ impl Participants<'_> {
     }
 }
 
-/// Oracle a at acknowledgement time: W owners or fallback nodes acknowledged, and no member is both. For a blind delete only owners
-/// count.
+/// The lost-write oracle at acknowledgement time: W owners or fallback nodes acknowledged, and no member is both. For a blind
+/// delete only owners count.
 pub fn check_acks(write: &Write, w: usize, participants: &Participants<'_>) -> Option<Violation> {
     let Participants { owners, acked, stood_in } = participants;
     let is_participant = |member| owners.contains(member) || stood_in.iter().any(|stood_in| stood_in.member == *member);
@@ -41,7 +41,7 @@ pub fn check_acks(write: &Write, w: usize, participants: &Participants<'_>) -> O
     let op = if write.is_removal() { "removal" } else { "write" };
     let what =
         || format!("a {op} of key {} with W={w} is acknowledged by {acked:?}, of the owners {owners:?}; {stood_in:?}", write.key.0);
-    (!is_valid).then(|| Violation::new("a", what()))
+    (!is_valid).then(|| Violation::new("lost-write", what()))
 }
 
 /// Checks that a write superseded nothing outside its key and paths.
@@ -51,5 +51,5 @@ pub fn check_scope(history: &History, write: &Write) -> Vec<Violation> {
     let what = |(value, (other, path)): (_, (&Write, &str))| {
         format!("{value} at `{path}` of key {} was superseded by a write of {:?}", other.key.0, write.scope)
     };
-    outside.map(|found: (&crate::history::ValueId, _)| Violation::new("b: scope", what(found))).collect()
+    outside.map(|found: (&crate::history::ValueId, _)| Violation::new("scope", what(found))).collect()
 }

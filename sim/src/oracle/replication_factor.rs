@@ -1,4 +1,4 @@
-//! Oracle r, for N: it changes only on request, and reads see the new value only from a switch on.
+//! Ring oracle, for N: it changes only on request, and reads see the new value only from a switch on.
 
 use super::Violation;
 use henge::membership::{Command, Phase, Topology};
@@ -17,7 +17,7 @@ pub fn check_plan(current: &Topology, command: &Command, planned: &Topology) -> 
         _ => [now, now],
     };
     let found = factors(planned);
-    (found != expected).then(|| Violation::new("r", format!("a command plans N = {found:?} instead of {expected:?}")))
+    (found != expected).then(|| Violation::new("ring", format!("a command plans N = {found:?} instead of {expected:?}")))
 }
 
 /// Checks the topologies of two consecutive epochs.
@@ -27,5 +27,5 @@ pub fn check_step(previous: &Topology, next: &Topology) -> Option<Violation> {
     let is_planned = previous.config().phase().is_none() || old == target || [[old, target], [target, old]].contains(&before);
     let is_valid = is_planned && (keeps_reads || next.config().phase() == Some(Phase::Switch));
     let (epoch, phase) = (next.config().epoch, next.config().phase());
-    (!is_valid).then(|| Violation::new("r", format!("epoch {epoch} ({phase:?}) has N = {:?} after {before:?}", [old, target])))
+    (!is_valid).then(|| Violation::new("ring", format!("epoch {epoch} ({phase:?}) has N = {:?} after {before:?}", [old, target])))
 }

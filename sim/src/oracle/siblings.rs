@@ -1,4 +1,4 @@
-//! Oracles a and b after healing: no lost writes, resurrected values or phantoms.
+//! The lost-write and sibling oracles after healing: no lost writes, resurrected values or phantoms.
 
 use super::{Violation, explained, surely_replaces};
 use crate::history::{History, KeyId, Outcome, Scope, Values, Write};
@@ -30,7 +30,7 @@ pub fn check(history: &History, state: &HealedKey) -> Vec<Violation> {
     if state.disks_lost {
         // A lost disk may have held the only record that one value superseded another. That can add siblings but never lose a
         // value.
-        violations.retain(|violation| violation.oracle != "b: false sibling");
+        violations.retain(|violation| violation.oracle != "false-sibling");
     } else {
         violations.extend(blind_write_survivors(history, state));
     }
@@ -49,20 +49,20 @@ pub fn phantoms(history: &History, key: KeyId, live: &Values, when: &str) -> Vec
         }
         Some(_) => None,
     };
-    live.iter().filter_map(|value| check(*value)).map(|what| Violation::new("b: phantom", what)).collect()
+    live.iter().filter_map(|value| check(*value)).map(|what| Violation::new("phantom", what)).collect()
 }
 
-/// Oracle a: every acknowledged value is live or may have been superseded.
+/// Lost-write oracle: every acknowledged value is live or may have been superseded.
 fn lost(history: &History, state: &HealedKey) -> Vec<Violation> {
     let explained = explained(history, (state.key, ""), &state.live, u64::MAX, state.wall_ms);
     let acked = history.of_key(state.key).filter(|write| write.is_acked());
     let missing = acked.flat_map(|write| &write.values).filter(|(_, value)| !explained.contains(value));
     let what =
         |path: &str, value| format!("LOST {value}, acknowledged, of key {} path `{path}`; left {:?}", state.key.0, state.live);
-    missing.map(|(path, value)| Violation::new("a", what(path, value))).collect()
+    missing.map(|(path, value)| Violation::new("lost-write", what(path, value))).collect()
 }
 
-/// Oracle b: no live value was superseded by a write that took effect.
+/// Sibling oracle: no live value was superseded by a write that took effect.
 ///
 /// A write took effect if it was acknowledged, or if one of its values is live or was read. Each write is checked against the
 /// values that it superseded directly, which covers a chain of writes link by link.
@@ -82,7 +82,7 @@ fn resurrected(history: &History, state: &HealedKey) -> Vec<Violation> {
                 "{survivors:?} of key {} is live, though {by} had seen and replaced it; live {:?}",
                 state.key.0, state.live
             );
-            violations.push(Violation::new(if write.is_removal() { "b: resurrected" } else { "b: false sibling" }, what));
+            violations.push(Violation::new(if write.is_removal() { "resurrection" } else { "false-sibling" }, what));
         }
     }
     violations
@@ -101,7 +101,7 @@ fn superseded_unseen(history: &History, state: &HealedKey) -> Vec<Violation> {
         let unseen: Vec<_> = write.covered.difference(&seen).collect();
         if !unseen.is_empty() {
             let what = format!("{} superseded {unseen:?} of key {}, which its context had not seen", describe(write), state.key.0);
-            violations.push(Violation::new("b: swallowed", what));
+            violations.push(Violation::new("swallowed-write", what));
         }
     }
     violations
@@ -132,7 +132,7 @@ fn blind_write_survivors(history: &History, state: &HealedKey) -> Vec<Violation>
                     "{value} of key {} was acknowledged before {by}, a blind write that failed to supersede it",
                     state.key.0
                 );
-                Violation::new("b: blind write", what)
+                Violation::new("blind-write", what)
             }));
         }
     }
@@ -221,9 +221,9 @@ mod tests {
     fn detects_a_lost_write() {
         let mut fixture = Fixture::new();
         fixture.put(1, None, Some(true), &[]);
-        assert_eq!(fixture.check(&[]), ["a"]);
+        assert_eq!(fixture.check(&[]), ["lost-write"]);
         fixture.put(2, Some(&[]), Some(true), &[]);
-        assert_eq!(fixture.check(&[2]), ["a"], "a concurrent write does not supersede it");
+        assert_eq!(fixture.check(&[2]), ["lost-write"], "a concurrent write does not supersede it");
         assert!(fixture.check(&[1, 2]).is_empty());
     }
 
@@ -232,7 +232,7 @@ mod tests {
         let mut fixture = Fixture::new();
         fixture.put(1, None, None, &[]);
         fixture.put(2, None, Some(true), &[]);
-        assert_eq!(fixture.check(&[1]), ["a"]);
+        assert_eq!(fixture.check(&[1]), ["lost-write"]);
     }
 
     #[test]
@@ -240,8 +240,8 @@ mod tests {
         let mut fixture = Fixture::new();
         fixture.put(1, None, Some(true), &[]);
         fixture.put(2, Some(&[1]), Some(true), &[1]);
-        assert_eq!(fixture.check(&[1, 2]), ["b: false sibling"]);
-        assert_eq!(fixture.check(&[1]), ["a", "b: false sibling"]);
+        assert_eq!(fixture.check(&[1, 2]), ["false-sibling"]);
+        assert_eq!(fixture.check(&[1]), ["lost-write", "false-sibling"]);
     }
 
     #[test]
@@ -250,7 +250,7 @@ mod tests {
         fixture.put(1, None, Some(true), &[]);
         fixture.write(Scope::Whole, &[], Some(&[1]), Some(true), &[1]);
         assert!(fixture.check(&[]).is_empty());
-        assert_eq!(fixture.check(&[1]), ["b: resurrected"]);
+        assert_eq!(fixture.check(&[1]), ["resurrection"]);
     }
 
     #[test]
@@ -262,20 +262,24 @@ mod tests {
         fixture.history.write_mut(WriteId(1)).expiry = Expiry { ttl_ms: 10, at_ms: 1_000, is_known: true };
         assert!(
             fixture.check_at(&[2, 3], 999).is_empty() && fixture.check_at(&[2, 3], 5_000).is_empty(),
-            "oracle x checks visibility"
+            "the expiry oracle checks visibility"
         );
-        assert_eq!(fixture.check_at(&[3], 999), ["a", "a"], "before the expiry, it and the value that it superseded count as lost");
+        assert_eq!(
+            fixture.check_at(&[3], 999),
+            ["lost-write", "lost-write"],
+            "before the expiry, it and the value that it superseded count as lost"
+        );
         assert!(fixture.check_at(&[3], 1_000).is_empty(), "the superseded value stays superseded");
-        assert_eq!(fixture.check_at(&[], 1_000), ["a"], "the sibling is lost");
-        assert_eq!(fixture.check_at(&[1, 3], 1_000), ["b: false sibling"], "the superseded value is resurrected");
+        assert_eq!(fixture.check_at(&[], 1_000), ["lost-write"], "the sibling is lost");
+        assert_eq!(fixture.check_at(&[1, 3], 1_000), ["false-sibling"], "the superseded value is resurrected");
     }
 
     #[test]
     fn detects_a_phantom() {
         let mut fixture = Fixture::new();
         fixture.put(1, None, Some(false), &[]);
-        assert_eq!(fixture.check(&[1]), ["b: phantom"]);
-        assert_eq!(fixture.check(&[77]), ["b: phantom"]);
+        assert_eq!(fixture.check(&[1]), ["phantom"]);
+        assert_eq!(fixture.check(&[77]), ["phantom"]);
     }
 
     #[test]
@@ -283,9 +287,9 @@ mod tests {
         let mut fixture = Fixture::new();
         fixture.put(1, None, Some(true), &[]);
         fixture.put(2, None, Some(true), &[]);
-        assert_eq!(fixture.check(&[1, 2]), ["b: blind write"]);
+        assert_eq!(fixture.check(&[1, 2]), ["blind-write"]);
         fixture.write(Scope::Whole, &[], None, Some(true), &[]);
-        assert_eq!(fixture.check(&[2]), ["a", "b: blind write"]);
+        assert_eq!(fixture.check(&[2]), ["lost-write", "blind-write"]);
     }
 
     #[test]
@@ -294,8 +298,8 @@ mod tests {
         fixture.write(Scope::Whole, &[("a", 1), ("b", 2)], None, Some(true), &[]);
         fixture.write(paths("a", false), &[("a", 3)], Some(&[1, 2]), Some(true), &[1]);
         assert!(fixture.check(&[2, 3]).is_empty());
-        assert_eq!(fixture.check(&[3]), ["a"], "the other path is lost");
-        assert_eq!(fixture.check(&[1, 2, 3]), ["b: false sibling"]);
+        assert_eq!(fixture.check(&[3]), ["lost-write"], "the other path is lost");
+        assert_eq!(fixture.check(&[1, 2, 3]), ["false-sibling"]);
     }
 
     #[test]
@@ -304,7 +308,7 @@ mod tests {
         fixture.write(Scope::Whole, &[("a", 1), ("c.x", 2)], None, Some(true), &[]);
         fixture.write(paths("c", true), &[], Some(&[1, 2]), Some(true), &[2]);
         assert!(fixture.check(&[1]).is_empty());
-        assert_eq!(fixture.check(&[1, 2]), ["b: resurrected"]);
+        assert_eq!(fixture.check(&[1, 2]), ["resurrection"]);
     }
 
     #[test]
@@ -330,7 +334,7 @@ mod tests {
         read.r = 1;
         read.session = ids(&[1]);
         fixture.history.record_read(read);
-        assert_eq!(reads::check(&fixture.history, 3, 1).last().map(|violation| violation.oracle), Some("d"));
+        assert_eq!(reads::check(&fixture.history, 3, 1).last().map(|violation| violation.oracle), Some("session"));
     }
 
     #[test]
@@ -360,7 +364,11 @@ mod tests {
                 session: ids(&[1]),
             });
             let violations = reads::check(&fixture.history, 3, majority);
-            assert_eq!(violations.iter().map(|violation| violation.oracle).collect::<Vec<_>>(), vec!["d"; found], "{outcome:?}");
+            assert_eq!(
+                violations.iter().map(|violation| violation.oracle).collect::<Vec<_>>(),
+                vec!["session"; found],
+                "{outcome:?}"
+            );
         }
     }
 

@@ -1,4 +1,5 @@
-//! Oracle t, for histories: transactions are linearizable, their fencing tokens rise, and leases end on time and for good.
+//! Transaction oracle, for histories: transactions are linearizable, their fencing tokens rise, and leases end on time and for
+//! good.
 //!
 //! The sequential specification has no clock. A lease is recorded as a permanent value, and its expiry as a delete of that value
 //! which is invoked at the earliest legal time and never returns. A key's lease values must be unique.
@@ -78,7 +79,7 @@ impl TransactionHistory {
     pub fn check(&self) -> Vec<Violation> {
         let report = self.recorder.check();
         let undecided = (report.undecided > 0).then(|| format!("the linearizability check ran out of steps: {report}"));
-        report.violations.iter().chain(&self.overdue).chain(&undecided).map(|what| Violation::new("t", what)).collect()
+        report.violations.iter().chain(&self.overdue).chain(&undecided).map(|what| Violation::new("transaction", what)).collect()
     }
 }
 

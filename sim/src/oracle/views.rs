@@ -1,4 +1,4 @@
-//! Oracle m: membership views never go backwards, and converge after healing.
+//! Membership oracle: membership views never go backwards, and converge after healing.
 
 use super::Violation;
 use henge::message::{MemberRecord, Rank};
@@ -29,7 +29,7 @@ impl ViewTracker {
         let is_older = record < last_record || rank < last_rank;
         is_older.then(|| {
             let what = format!("its view of {member} regressed from {last_record:?} and {last_rank:?} to {record:?} and {rank:?}");
-            Violation::new("m", what)
+            Violation::new("membership", what)
         })
     }
 }
@@ -37,6 +37,7 @@ impl ViewTracker {
 /// Checks, after healing, that a view matches the member's own record and does not mark it dead.
 pub fn differs(own: &MemberRecord, member_view: &MemberView) -> Option<Violation> {
     let is_valid = member_view.record.as_ref() == Some(own) && !member_view.is_dead;
-    (!is_valid)
-        .then(|| Violation::new("m", format!("{} has the record {own:?}, but a peer's view of it is {member_view:?}", own.name)))
+    (!is_valid).then(|| {
+        Violation::new("membership", format!("{} has the record {own:?}, but a peer's view of it is {member_view:?}", own.name))
+    })
 }

@@ -51,7 +51,7 @@ fn send(world: &mut World, peer: usize, command: &str) -> Option<Response> {
 
 fn expect_reply(world: &mut World, peer: usize, command: &str, expected: Response) {
     let reply = send(world, peer, command);
-    expect(world, "s", reply.as_ref() == Some(&expected), &format!("{command} got {reply:?} instead of {expected:?}"));
+    expect(world, "redis", reply.as_ref() == Some(&expected), &format!("{command} got {reply:?} instead of {expected:?}"));
 }
 
 fn first_owner(world: &World) -> usize {
@@ -118,7 +118,7 @@ pub(super) fn all_clocks_follow_a_step(seed: u64, print_trace: bool) -> Vec<Viol
     for peer in PEERS {
         let reply = send(&mut world, peer, "EVAL return\ttonumber(redis.call('TIME')[1]) 1 #");
         let seconds = if let Some(Integer(seconds)) = reply { seconds } else { 0 };
-        expect(&mut world, "s", seconds > previous, &format!("TIME is {reply:?}, two seconds after it was {previous}"));
+        expect(&mut world, "redis", seconds > previous, &format!("TIME is {reply:?}, two seconds after it was {previous}"));
 
         previous = seconds;
         wait(&mut world, 2 * SECOND);

@@ -860,7 +860,7 @@ fn stop_during_forward(seed: u64, print_trace: bool) -> Vec<Violation> {
     world.deliver_held(acknowledgements);
     world.wait_until("the write is answered", World::clients_are_done);
     if !world.has_all_acknowledged(client) || world.stats.retries > 0 {
-        world.violations.push(Violation::new("i", "a graceful stop failed a forwarded write"));
+        world.violations.push(Violation::new("liveness", "a graceful stop failed a forwarded write"));
     }
     wait(&mut world, 3 * SECOND);
     world.heal_and_check();

@@ -1,4 +1,4 @@
-//! Directed runs for the writes that travel with the request for their lock. Oracle s judges their histories.
+//! Directed runs for the writes that travel with the request for their lock. The Redis oracle judges their histories.
 
 use super::directed::{SECOND, start, wait};
 use super::ordering::{PLAIN, begin, begin_stalling_increment, owners, race, start_with_delegate};
@@ -19,7 +19,7 @@ fn measure(world: &mut World, peer: usize, command: &str) -> u64 {
     wait(world, SECOND);
     let began = world.time;
     let has_run = race(world, PLAIN, &[(peer, command)]);
-    expect(world, "s", has_run, &format!("{command} has failed"));
+    expect(world, "redis", has_run, &format!("{command} has failed"));
     world.time - began
 }
 
@@ -39,7 +39,7 @@ pub(super) fn transaction_during_increment(seed: u64, print_trace: bool) -> Vec<
     let limit = measure(&mut world, first, "APPEND % x") + 2 * world.plan.distance(first, third) + LOCAL_WORK;
     for peer in [third, neighbour(third)] {
         let time = measure(&mut world, peer, "APPEND % y");
-        expect(&mut world, "z", time < limit, &format!("a transaction took {time} µs; the limit is {limit}"));
+        expect(&mut world, "site", time < limit, &format!("a transaction took {time} µs; the limit is {limit}"));
     }
     finish(world)
 }
@@ -47,7 +47,7 @@ pub(super) fn transaction_during_increment(seed: u64, print_trace: bool) -> Vec<
 fn expect_reply(world: &mut World, peer: usize, command: &str, expected: Response) {
     let started = begin(world, PLAIN, peer, command);
     let reply = world.join(started);
-    expect(world, "s", reply.as_ref() == Some(&expected), &format!("{command} got {reply:?} instead of {expected:?}"));
+    expect(world, "redis", reply.as_ref() == Some(&expected), &format!("{command} got {reply:?} instead of {expected:?}"));
 }
 
 /// A SET waits for a lock that is taken. With a free one, it takes one round trip.
@@ -57,7 +57,7 @@ pub(super) fn set_during_increment(seed: u64, print_trace: bool) -> Vec<Violatio
     for peer in [second, third, neighbour(second), neighbour(third)] {
         let limit = 2 * world.plan.distance(first, peer) + LOCAL_WORK;
         let time = measure(&mut world, peer, &format!("SET % {peer}"));
-        expect(&mut world, "z", time < limit, &format!("a SET took {time} µs; the limit is {limit}"));
+        expect(&mut world, "site", time < limit, &format!("a SET took {time} µs; the limit is {limit}"));
     }
     finish(world)
 }
@@ -101,7 +101,7 @@ pub(super) fn offers_arrive_late(seed: u64, print_trace: bool) -> Vec<Violation>
     let (mut world, [first, second, third]) = start_unhealthy(seed, print_trace);
     world.nodes[first].paused_until = world.time + 3 * SECOND;
     let have_run = race(&mut world, PLAIN, &[(second, "SET $ 1"), (neighbour(third), "SET % 1")]);
-    expect(&mut world, "s", have_run, "a SET has failed with a frozen lock server");
+    expect(&mut world, "redis", have_run, "a SET has failed with a frozen lock server");
     race(&mut world, PLAIN, &[(second, "DEL $"), (third, "DEL %")]);
     wait(&mut world, 5 * SECOND);
     for command in ["GET $", "GET %"] {

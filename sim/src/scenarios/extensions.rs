@@ -92,6 +92,6 @@ pub(super) fn all_sites_extend_one_expiry(seed: u64, print_trace: bool) -> Vec<V
         wait(&mut world, SECOND);
     }
     let copies = world.fetch_entry(owners[0], &format!("{TAG}t").into(), FetchMode::Full).map_or(0, |entry| entry.versions().len());
-    expect(&mut world, "z", (1..=owners.len()).contains(&copies), &format!("the value has {copies} copies"));
+    expect(&mut world, "site", (1..=owners.len()).contains(&copies), &format!("the value has {copies} copies"));
     finish(world)
 }

@@ -57,12 +57,12 @@ fn calls(key: &Bytes) -> [Call; 5] {
     ]
 }
 
-/// Oracle i: `request` returns true, in time.
+/// Liveness oracle: `request` returns true, in time.
 fn expect_prompt(world: &mut World, what: &str, request: impl FnOnce(&mut World) -> bool) {
     let began = world.time;
     let has_succeeded = request(world);
     let time = world.time - began;
-    expect(world, "i", has_succeeded && time <= NO_WAIT, &format!("{what} took {time} µs; it succeeded: {has_succeeded}"));
+    expect(world, "liveness", has_succeeded && time <= NO_WAIT, &format!("{what} took {time} µs; it succeeded: {has_succeeded}"));
 }
 
 fn expect_service(world: &mut World, peer: usize) {

@@ -1,6 +1,6 @@
 //! Directed runs for large objects under one key. Its owners are a, b and c, in the order of preference.
 //!
-//! Anti-entropy is blocked until the end, when oracle o reads every visible object and looks for garbage.
+//! Anti-entropy is blocked until the end, when the object oracle reads every visible object and looks for garbage.
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
@@ -62,7 +62,7 @@ fn begin_upload(world: &mut World, peer: usize, spec: UploadSpec) -> Promise<Res
 fn expect_result<T: PartialEq + Debug>(world: &mut World, task: Promise<Result<T, Failure>>, expected: T) {
     let result = world.join(task);
     let what = format!("a scripted operation ended with {result:?} instead of {expected:?}");
-    expect(world, "o", result == Some(Ok(expected)), &what);
+    expect(world, "object", result == Some(Ok(expected)), &what);
 }
 
 fn store(world: &mut World, peer: usize, spec: UploadSpec) {
@@ -173,7 +173,7 @@ pub(super) fn power_fails_before_publication(seed: u64, print_trace: bool) -> Ve
     owners.into_iter().for_each(|n| world.go_down(n, Down::PowerCut));
     wait(&mut world, MOMENT);
     let has_all = world.internal_keys() == 3 * (CHUNKS + 1);
-    expect(&mut world, "o", has_all, "a power cut lost acknowledged chunks");
+    expect(&mut world, "object", has_all, "a power cut lost acknowledged chunks");
     finish(world)
 }
 
@@ -189,7 +189,9 @@ pub(super) fn disks_fill_up(seed: u64, print_trace: bool) -> Vec<Violation> {
     expect_objects(&mut world, 1, 1);
     delete(&mut world, 1);
     world.start_collectors();
-    world.poll_until(4 * LEASE, "o", "the full disks have space again", |world| world.internal_keys() == 0 && world.has_space());
+    world.poll_until(4 * LEASE, "object", "the full disks have space again", |world| {
+        world.internal_keys() == 0 && world.has_space()
+    });
     store(&mut world, 2, object());
     finish(world)
 }
@@ -202,7 +204,9 @@ pub(super) fn first_owner_is_full(seed: u64, print_trace: bool) -> Vec<Violation
     let is_full = !world.has_space();
     expect(&mut world, "scenario", is_full, "the uploads did not fill the disk");
     delete(&mut world, b);
-    world.poll_until(5 * LEASE, "o", "b and c have no garbage", |world| world.internal_keys_at(b) + world.internal_keys_at(c) == 0);
+    world.poll_until(5 * LEASE, "object", "b and c have no garbage", |world| {
+        world.internal_keys_at(b) + world.internal_keys_at(c) == 0
+    });
     finish(world)
 }
 

@@ -1,4 +1,4 @@
-//! Directed runs for the order of Redis commands. Oracle s judges their histories.
+//! Directed runs for the order of Redis commands. The Redis oracle judges their histories.
 //!
 //! In a command, `$` and `%` stand for the two keys of a group.
 
@@ -113,7 +113,7 @@ pub(super) fn hot_key(seed: u64, print_trace: bool) -> Vec<Violation> {
     }));
     let counts = Vec::from_iter(clients.into_iter().filter_map(|client| world.join(client)).flatten());
     let are_distinct = (1..=counts.len() as i64).all(|count| counts.contains(&Response::Integer(count)));
-    expect(&mut world, "s", are_distinct, &format!("the increments got the counts {counts:?}"));
+    expect(&mut world, "redis", are_distinct, &format!("the increments got the counts {counts:?}"));
     finish(world)
 }
 
@@ -258,7 +258,7 @@ fn unordered_commands(world: &World) -> u64 {
     world.nodes.iter().filter_map(|node| node.peer.as_ref()).map(|peer| peer.unordered_commands()).sum()
 }
 
-/// Oracle s: the commands succeed in time, and this many are counted as unordered.
+/// Redis oracle: the commands succeed in time, and this many are counted as unordered.
 fn expect_available(world: &mut World, commands: &[(usize, &str)], time_max: u64, unordered: u64) {
     let (began, before) = (world.time, unordered_commands(world));
     let have_run = race(world, PLAIN, commands);
@@ -266,7 +266,7 @@ fn expect_available(world: &mut World, commands: &[(usize, &str)], time_max: u64
     wait(world, NO_WAIT);
     let counted = unordered_commands(world) - before;
     let what = format!("{commands:?}: {time} µs, {counted} counted as unordered; all have run: {have_run}");
-    expect(world, "s", have_run && time <= time_max && counted == unordered, &what);
+    expect(world, "redis", have_run && time <= time_max && counted == unordered, &what);
 }
 
 /// The first owner stops answering for two seconds, while its links stay open.
@@ -392,7 +392,7 @@ pub(super) fn fast_first_owner_leaves(seed: u64, print_trace: bool) -> Vec<Viola
     finish(world)
 }
 
-/// Writes of a string above the size of an ordinary value race with small ones. Oracle o then looks for garbage.
+/// Writes of a string above the size of an ordinary value race with small ones. The object oracle then looks for garbage.
 pub fn large_string_races(seed: u64) -> Vec<Violation> {
     let mut settings = Settings::default();
     (settings.chunk_bytes, settings.lease_ms) = (256 << 10, 6_000);

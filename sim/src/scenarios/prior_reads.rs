@@ -47,7 +47,9 @@ fn read(world: &mut World, peer: usize, path: String) -> Reply {
 fn expect_value(world: &mut World, peer: usize, json: &str) {
     match read(world, peer, String::new()) {
         Reply::Found(found) if found.value == Some(Value::Json(json.to_string().into())) => {}
-        other => world.violations.push(Violation::new("e", format!("{json} was acknowledged, but peer {peer} read {other:?}"))),
+        other => {
+            world.violations.push(Violation::new("quorum-read", format!("{json} was acknowledged, but peer {peer} read {other:?}")))
+        }
     }
 }
 
@@ -94,7 +96,7 @@ pub(crate) fn read_at_a_starting_owner(seed: u64, print_trace: bool) -> Vec<Viol
     if let Reply::Found(found) = read(&mut world, owners[0], String::new())
         && found.value != Some(Value::Json(r#"{"n":2}"#.into()))
     {
-        world.violations.push(Violation::new("e", format!("an owner that had just started read {found:?}")));
+        world.violations.push(Violation::new("quorum-read", format!("an owner that had just started read {found:?}")));
     }
     world.violations
 }
@@ -106,7 +108,9 @@ pub(crate) fn field_beside_a_short_lived_one(seed: u64, print_trace: bool) -> Ve
     merge(&mut world, 0, r#"{"otp":"1"}"#, 3_000);
     match read(&mut world, 1, Selection::sample_path([])) {
         Reply::Found(found) if found.expiry_ms == 0 => {}
-        other => world.violations.push(Violation::new("k", format!("the sample of a key that never expires is {other:?}"))),
+        other => {
+            world.violations.push(Violation::new("collection", format!("the sample of a key that never expires is {other:?}")))
+        }
     }
     let set = KeyOperation::new(KEY).then(Mutation::Set("name".into(), r#""b""#.into(), Expiry::Keep));
     call(&mut world, 1, Call::Transaction(Transaction::new([set])));
@@ -144,7 +148,7 @@ pub(crate) fn count_at_a_stale_owner(seed: u64, print_trace: bool) -> Vec<Violat
     let count = world.run_task(2, async |task| Connection::new(&Frontend::new(task)).send("HLEN document".to_string()).await);
     expect(
         &mut world,
-        "s",
+        "redis",
         count == Some(RedisResponse::Integer(3)),
         &format!("three fields were acknowledged, but HLEN is {count:?}"),
     );
@@ -179,7 +183,12 @@ fn change_large_hint(seed: u64, print_trace: bool) -> World {
     wait(&mut world, 3 * SECOND);
     for json in [MANY_FIELDS, r#"{"z":1}"#] {
         let reply = merge(&mut world, owners[0], json, 0);
-        expect(&mut world, "i", matches!(reply, Reply::Written(_)), &format!("a sloppy quorum was reachable, but: {reply:?}"));
+        expect(
+            &mut world,
+            "liveness",
+            matches!(reply, Reply::Written(_)),
+            &format!("a sloppy quorum was reachable, but: {reply:?}"),
+        );
     }
     world
 }
@@ -193,7 +202,7 @@ pub(crate) fn replacement_meets_a_newer_field(seed: u64, print_trace: bool) -> V
     let (path, r, session) = (String::new(), Quorum::Default, Bytes::new());
     let get = Get { key: KEY, path, r, session, last_writer_wins: false, deadline_ms: DEADLINE_MS, wants_context: true };
     let Reply::Found(Found { context, .. }) = call(&mut world, 0, Call::Request(Request::Get(get))).into_reply() else {
-        return vec![Violation::new("e", "the document was acknowledged, but is not found".to_string())];
+        return vec![Violation::new("quorum-read", "the document was acknowledged, but is not found".to_string())];
     };
     merge(&mut world, 0, r#"{"c":1}"#, 0);
     let (body, w) = (Body::Json(r#"{"x":1,"y":1,"z":1}"#.into()), Quorum::Default);

@@ -1,4 +1,4 @@
-//! Directed runs for Redis commands on keys with one hash tag. Oracle s judges them.
+//! Directed runs for Redis commands on keys with one hash tag. The Redis oracle judges them.
 //!
 //! Of five peers, the keys' third owner takes the commands. Cut off from the other owners, it completes reads with a fallback node.
 
@@ -89,7 +89,7 @@ pub(super) fn delete_at_a_cut_off_owner(seed: u64, print_trace: bool) -> Vec<Vio
     cut_off(&mut world, owners);
     wait(&mut world, SECOND);
     let reply = run(&mut world, stale, "DEL $");
-    expect(&mut world, "s", matches!(reply, Some(Response::Error(_))), &format!("a DEL that missed a SET got {reply:?}"));
+    expect(&mut world, "redis", matches!(reply, Some(Response::Error(_))), &format!("a DEL that missed a SET got {reply:?}"));
     world.violations
 }
 
@@ -198,7 +198,8 @@ pub(super) fn persist_missed_expiry(seed: u64, print_trace: bool) -> Vec<Violati
     finish_after_ttl(world)
 }
 
-/// A string above the size of an ordinary value is set, appended to, and replaced on a condition. Oracle o then looks for garbage.
+/// A string above the size of an ordinary value is set, appended to, and replaced on a condition. The object oracle then looks for
+/// garbage.
 pub fn large_string(seed: u64) -> Vec<Violation> {
     let mut settings = Settings::default();
     (settings.chunk_bytes, settings.lease_ms) = (256 << 10, 6_000);
@@ -213,7 +214,7 @@ pub fn large_string(seed: u64) -> Vec<Violation> {
         ("a true IFEQ", format!("SET large small IFEQ {large}y"), OK),
     ] {
         let response = world.run_task(0, async |task| Connection::new(&Frontend::new(task)).send(command).await);
-        expect(&mut world, "s", response == Some(expected), &format!("{what} on a large string got the reply {response:?}"));
+        expect(&mut world, "redis", response == Some(expected), &format!("{what} on a large string got the reply {response:?}"));
     }
     finish(world)
 }

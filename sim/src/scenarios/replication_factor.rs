@@ -35,7 +35,7 @@ fn settle_on(world: &mut World, replicas: usize) {
     world.stop_intercepting();
     world.wait_until("the change ends", World::is_ring_stable);
     let owners = world.owners(KeyId(0)).len();
-    expect(world, "r", owners == replicas, &format!("a key has {owners} owners instead of {replicas}"));
+    expect(world, "ring", owners == replicas, &format!("a key has {owners} owners instead of {replicas}"));
 }
 
 fn remove(world: &mut World, n: usize) {

@@ -60,7 +60,9 @@ pub(crate) fn expiry_at_stale_owner(seed: u64, print_trace: bool) -> Vec<Violati
     for peer in owners {
         let value = stored_value(&mut world, peer);
         if value != Some(Value::Json(r#"{"kept":1}"#.into())) {
-            world.violations.push(Violation::new("k", format!("after a removal and a new TTL, peer {peer} holds {value:?}")));
+            world
+                .violations
+                .push(Violation::new("collection", format!("after a removal and a new TTL, peer {peer} holds {value:?}")));
         }
     }
     world.violations

@@ -161,7 +161,7 @@ pub(super) fn coordinator_leaves(seed: u64, print_trace: bool) -> Vec<Violation>
     world.deliver_held(acknowledgements);
     world.wait_until("the write is answered", World::clients_are_done);
     let is_acked = world.has_all_acknowledged(client);
-    expect(&mut world, "r", is_acked, "a planned change failed a slow write");
+    expect(&mut world, "ring", is_acked, "a planned change failed a slow write");
     finish(world)
 }
 
@@ -183,7 +183,7 @@ pub(super) fn cancel_during_write(seed: u64, print_trace: bool) -> Vec<Violation
     commit(&mut world, Command::Cancel);
     wait(&mut world, SECOND);
     let is_acked = world.has_all_acknowledged(client);
-    expect(&mut world, "r", is_acked, "a write with its quorum of old owners still waits after the cancel");
+    expect(&mut world, "ring", is_acked, "a write with its quorum of old owners still waits after the cancel");
     finish(world)
 }
 
@@ -193,7 +193,7 @@ pub(super) fn cancel_is_undone(seed: u64, print_trace: bool) -> Vec<Violation> {
     world.propose(0, Command::Cancel);
     cut_power_before_sync(&mut world, 0);
     let is_acked = world.has_all_acknowledged(client);
-    expect(&mut world, "r", !is_acked, "a write that no joiner holds was acknowledged, although the change goes on");
+    expect(&mut world, "ring", !is_acked, "a write that no joiner holds was acknowledged, although the change goes on");
     finish(world)
 }
 
@@ -234,7 +234,7 @@ pub(super) fn write_from_evicted_member(seed: u64, print_trace: bool) -> Vec<Vio
     world.deliver_held(late);
     wait(&mut world, SECOND / 10);
     let is_unchanged = dots(&mut world) == before;
-    expect(&mut world, "r", is_unchanged, "an evicted member has changed a key");
+    expect(&mut world, "ring", is_unchanged, "an evicted member has changed a key");
     finish(world)
 }
 
@@ -247,6 +247,6 @@ pub(super) fn slow_copy(seed: u64, print_trace: bool) -> Vec<Violation> {
     stall_in(&mut world, Phase::Copy);
     let is_empty = world.fetch_entry(3, &key_name(key), FetchMode::Dots).is_some_and(|entry| entry.versions().is_empty());
     let is_complete = world.nodes[3].peer.as_ref().is_some_and(|peer| peer.store().is_complete(world.partition(key)));
-    expect(&mut world, "r", !(is_empty && is_complete), "a replica that was never copied counts as complete");
+    expect(&mut world, "ring", !(is_empty && is_complete), "a replica that was never copied counts as complete");
     finish(world)
 }

@@ -1,4 +1,5 @@
-//! Directed runs for S3 requests on one object. Its owners are a, b and c, in the order of preference. Oracle o judges its history.
+//! Directed runs for S3 requests on one object. Its owners are a, b and c, in the order of preference. The object oracle judges its
+//! history.
 
 use super::directed::{SECOND, start, wait};
 use super::ring_changes::{expect, finish};
@@ -59,7 +60,7 @@ fn begin<T: 'static>(
 fn run<T: 'static>(world: &mut World, peer: usize, requests: impl AsyncFnOnce(Client) -> Result<T, Error> + 'static) -> Option<T> {
     let task = begin(world, peer, requests);
     let result = world.join(task)?;
-    result.map_err(|error| world.violations.push(Violation::new("o", format!("a scripted request failed: {error}")))).ok()
+    result.map_err(|error| world.violations.push(Violation::new("object", format!("a scripted request failed: {error}")))).ok()
 }
 
 /// Waits for requests, and returns the code of their error.
@@ -99,7 +100,7 @@ pub(super) fn abort_races_with_completion(seed: u64, print_trace: bool) -> Vec<V
         let abort = begin(&mut world, b, async move |client| client.abort(&aborted).await);
         let errors = [completion, abort].map(|task| error_of(&mut world, task));
         let has_one_winner = errors.contains(&None) && errors.contains(&Some(Code::NoSuchUpload));
-        expect(&mut world, "o", has_one_winner, &format!("a completion and an abort ended with {errors:?}"));
+        expect(&mut world, "object", has_one_winner, &format!("a completion and an abort ended with {errors:?}"));
     }
     finish(world)
 }
@@ -116,7 +117,7 @@ pub(super) fn parts_are_left_over(seed: u64, print_trace: bool) -> Vec<Violation
         client.complete(&upload, &[1, 3, 4], Condition::Absent).await?;
         client.get(NAME, 0..u64::MAX).await
     });
-    world.poll_until(LEASE, "o", "each owner has only the record and four chunks", |world| world.internal_keys() == 3 * 5);
+    world.poll_until(LEASE, "object", "each owner has only the record and four chunks", |world| world.internal_keys() == 3 * 5);
     finish(world)
 }
 
@@ -162,7 +163,7 @@ fn put_races_with_bucket_deletion(seed: u64, print_trace: bool, stall: u64) -> V
     let deletion = begin(&mut world, a, async |client| client.bucket.delete().await);
     let errors = [put, deletion].map(|task| error_of(&mut world, task));
     let has_one_winner = matches!(errors, [None, Some(Code::BucketNotEmpty)] | [Some(Code::NoSuchBucket), None]);
-    expect(&mut world, "o", has_one_winner, &format!("a PUT and the deletion of its bucket ended with {errors:?}"));
+    expect(&mut world, "object", has_one_winner, &format!("a PUT and the deletion of its bucket ended with {errors:?}"));
     finish(world)
 }
 
@@ -219,7 +220,7 @@ fn proposer_thaws(seed: u64, print_trace: bool, delay: u64) -> Vec<Violation> {
         world.resume(a);
         wait(&mut world, 10 * SECOND);
         let exists = run(&mut world, b, async |client| client.get(NAME, 0..u64::MAX).await);
-        expect(&mut world, "o", exists == Some(true), "a DELETE took effect after its client's next PUT");
+        expect(&mut world, "object", exists == Some(true), "a DELETE took effect after its client's next PUT");
     }
     finish(world)
 }

@@ -1,4 +1,4 @@
-//! Directed runs with six peers in three distant zones, and so one owner of each key per zone. Oracle z judges the replies.
+//! Directed runs with six peers in three distant zones, and so one owner of each key per zone. The site oracle judges the replies.
 
 use super::directed::{SECOND, start, wait};
 use super::redis::block_writes;
@@ -54,7 +54,7 @@ pub(super) fn run(world: &mut World, peer: usize, quorums: Quorums, commands: &s
 
 pub(super) fn expect_reply(world: &mut World, peer: usize, quorums: Quorums, commands: &str, expected: Response) {
     let reply = run(world, peer, quorums, commands);
-    expect(world, "z", reply.as_ref() == Some(&expected), &format!("{commands} got {reply:?} instead of {expected:?}"));
+    expect(world, "site", reply.as_ref() == Some(&expected), &format!("{commands} got {reply:?} instead of {expected:?}"));
 }
 
 pub(super) fn lose_zone_of(world: &mut World, peer: usize, loss: Loss) {
@@ -105,7 +105,9 @@ pub(super) fn long_cut_heals(seed: u64, print_trace: bool) -> Vec<Violation> {
             let frontend = Frontend::new(task);
             send_checked(&frontend, LOCAL, format!("EXISTS {TAG}a")).await;
             let reply = send_checked(&frontend, MAJORITY, format!("EXISTS {TAG}a")).await;
-            frontend.task.effect(move |world| expect(world, "z", reply == Response::Integer(0), &format!("EXISTS got {reply:?}")));
+            frontend
+                .task
+                .effect(move |world| expect(world, "site", reply == Response::Integer(0), &format!("EXISTS got {reply:?}")));
         });
         wait(&mut world, SECOND / 100);
     }
@@ -123,7 +125,7 @@ pub(super) fn increment_of_a_local_string(seed: u64, print_trace: bool) -> Vec<V
     block_applies(&mut world, |_, _, _| false);
     let increment = async |task| Connection::with_quorums(&Frontend::new(task), LOCAL).send(format!("INCR {TAG}n")).await;
     let reply = world.run_task(neighbour(far), increment);
-    expect(&mut world, "z", reply == Some(Response::Integer(101)), &format!("INCR after SET 100 got {reply:?}"));
+    expect(&mut world, "site", reply == Some(Response::Integer(101)), &format!("INCR after SET 100 got {reply:?}"));
     finish(world)
 }
 
@@ -136,7 +138,7 @@ pub(super) fn persist_at_a_cut_off_site(seed: u64, print_trace: bool) -> Vec<Vio
     expect_reply(&mut world, first, MAJORITY, "EXPIRE #a 100000", Response::Integer(1));
     let persist = async |task| Connection::with_quorums(&Frontend::new(task), LOCAL).send(format!("PERSIST {TAG}a")).await;
     let reply = world.run_task(third, persist);
-    expect(&mut world, "z", matches!(reply, Some(Response::Error(_))), &format!("PERSIST without a majority got {reply:?}"));
+    expect(&mut world, "site", matches!(reply, Some(Response::Error(_))), &format!("PERSIST without a majority got {reply:?}"));
     finish(world)
 }
 
@@ -163,7 +165,7 @@ pub(super) fn write_after_readonly(seed: u64, print_trace: bool) -> Vec<Violatio
         connection.send("READONLY".to_string()).await;
         [connection.send(format!("SISMEMBER {TAG}s x")).await, connection.send(format!("SADD {TAG}s x")).await]
     });
-    expect(&mut world, "s", replies == Some([0, 0].map(Response::Integer)), &format!("SISMEMBER and SADD got {replies:?}"));
+    expect(&mut world, "redis", replies == Some([0, 0].map(Response::Integer)), &format!("SISMEMBER and SADD got {replies:?}"));
     finish(world)
 }
 
@@ -179,7 +181,7 @@ pub fn first_zone_is_lost(seed: u64) -> Vec<Violation> {
             run(&mut world, peer, MAJORITY, commands);
         }
         let is_checked = world.stats.surviving_commands == 32 || !world.violations.is_empty();
-        expect(&mut world, "scenario", is_checked, "oracle z has not checked every command");
+        expect(&mut world, "scenario", is_checked, "the site oracle has not checked every command");
         finish(world)
     };
     [Loss::Cut, Loss::Stop].into_iter().flat_map(lose).collect()

@@ -369,6 +369,6 @@ fn compete_with_busy_successor(seed: u64, print_trace: bool) -> Vec<Violation> {
 fn audit_decided(mut world: World) -> Vec<Violation> {
     world.await_transactions();
     let is_decided = world.stats.transactions.unknown == 0;
-    expect(&mut world, "t", is_decided, "a planned change left a transaction unknown");
+    expect(&mut world, "transaction", is_decided, "a planned change left a transaction unknown");
     audit(world)
 }

@@ -54,7 +54,7 @@ impl World {
             Reply::Formed => self.nodes[n as usize].is_bootstrapped = true,
             other => {
                 let what = format!("{} responded to bootstrap with {other:?}", self.nodes[n as usize].name);
-                self.violations.push(Violation::new("i", what));
+                self.violations.push(Violation::new("liveness", what));
             }
         }
         true

@@ -168,7 +168,7 @@ impl World {
 
     pub(super) fn send_transaction_reply(&mut self, n: usize, origin: Origin, reply: &TransactionReply) {
         if !self.calls.unanswered.remove(&origin) {
-            self.violations.push(Violation::new("t", format!("a transaction got a second reply: {reply:?}")));
+            self.violations.push(Violation::new("transaction", format!("a transaction got a second reply: {reply:?}")));
         }
         self.trace.event_in(&Category::Consensus, self.time, format_args!("reply {n} {origin:?}"), || {
             format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, origin.client, origin.request, trace::transactions::reply(reply))

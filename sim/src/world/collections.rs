@@ -1,5 +1,5 @@
 //! Clients that each use one collection, one request at a time. After a write with an unknown outcome a client moves on to a new
-//! key, so oracle k always knows the exact members.
+//! key, so the collection oracle always knows the exact members.
 
 use super::calls::{Call, Response};
 use super::{Event, World};
@@ -74,7 +74,7 @@ impl World {
             if let Err(what) = world.end_collection_step(c, &step, response)
                 && world.disks_lost == 0
             {
-                world.violations.push(Violation::new("k", format!("{:?}: {what}", world.collections[c].collection.key)));
+                world.violations.push(Violation::new("collection", format!("{:?}: {what}", world.collections[c].collection.key)));
             }
             let pause = world.collections[c].rng.log_uniform(PAUSE_MIN, PAUSE_MAX);
             let pause = if world.time < world.idle_until { 200 * PAUSE_MAX } else { pause };

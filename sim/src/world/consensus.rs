@@ -16,11 +16,11 @@ impl World {
         store.has_partition(partition).then(|| store.register(partition))
     }
 
-    /// Oracle a′, for the votes of a peer that has just started.
+    /// Durability oracle, for the votes of a peer that has just started.
     pub(super) fn check_promises(&mut self, n: usize) {
         let node = &self.nodes[n];
         let broken = node.shadow.promises.find_broken(|partition| self.register(n, partition)?.promised());
-        self.violations.extend(broken.map(|what| Violation::new("a′", format!("{}: {what}", node.name))));
+        self.violations.extend(broken.map(|what| Violation::new("durability", format!("{}: {what}", node.name))));
     }
 
     /// True if a peer is up, and has recovered both the data and the votes of a partition.
@@ -41,15 +41,15 @@ impl World {
         })
     }
 
-    /// Oracle t: after healing, every owner votes again.
+    /// Transaction oracle: after healing, every owner votes again.
     pub(super) fn await_voters(&mut self) {
-        self.poll_until(TIMEOUT, "t", "every owner votes again", World::all_owners_vote);
+        self.poll_until(TIMEOUT, "transaction", "every owner votes again", World::all_owners_vote);
     }
 
-    /// Oracle t: without further transactions, every batch is freed, and the peers' gauges show that.
+    /// Transaction oracle: without further transactions, every batch is freed, and the peers' gauges show that.
     pub(super) fn await_settled_registers(&mut self) {
-        self.poll_until(TIMEOUT, "t", "every register is settled", World::registers_are_settled);
-        self.poll_until(TIMEOUT, "t", "no peer reports an unsettled or recovering partition", |world| {
+        self.poll_until(TIMEOUT, "transaction", "every register is settled", World::registers_are_settled);
+        self.poll_until(TIMEOUT, "transaction", "no peer reports an unsettled or recovering partition", |world| {
             let mut stats = world.members().filter_map(|node| node.peer.as_ref()).map(Peer::transaction_stats);
             stats.all(|stats| (stats.unsettled_partitions, stats.recovering_partitions) == (0, 0))
         });

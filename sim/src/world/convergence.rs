@@ -85,8 +85,8 @@ impl World {
         self.members().find(|node| node.actor == actor).map_or(u64::MAX, |node| node.start.base())
     }
 
-    /// Oracle c: all owners have equal Merkle roots, which cross-checks the per-entry comparison. Oracle f: deleted keys take no
-    /// space in any trie.
+    /// Convergence oracle: all owners have equal Merkle roots, which cross-checks the per-entry comparison. Deletion oracle:
+    /// deleted keys take no space in any trie.
     pub(crate) fn check_merkle_roots(&mut self) {
         let mut live: BTreeMap<(usize, u16), u64> = BTreeMap::new();
         for key in self.all_keys() {
@@ -102,7 +102,7 @@ impl World {
             let summaries: Vec<_> = owners.iter().map(|owner| self.summary(*owner, partition)).collect();
             if summaries.windows(2).any(|pair| pair[0] != pair[1]) {
                 let what = format!("the owners {owners:?} of partition {} have the roots {summaries:?}", partition.0);
-                self.violations.push(Violation::new("c", what));
+                self.violations.push(Violation::new("convergence", what));
             }
             for (owner, summary) in owners.into_iter().zip(summaries) {
                 let held = summary.map_or(0, |summary| summary.0);
@@ -110,19 +110,19 @@ impl World {
                 if held != alive {
                     let name = &self.nodes[owner].name;
                     let what = format!("{name} keeps {held} keys of partition {}, and {alive} are live", partition.0);
-                    self.violations.push(Violation::new("f", what));
+                    self.violations.push(Violation::new("deletion", what));
                 }
             }
         }
     }
 
-    /// Oracle c: the owners of each named key hold the same versions.
+    /// Convergence oracle: the owners of each named key hold the same versions.
     pub(super) fn check_named_keys(&mut self) {
         for key in self.named_keys.clone() {
             let owners = self.owners_of(self.partition_of(&key));
             let held: Vec<_> = owners.iter().map(|n| Some(self.fetch_entry(*n, &key, FetchMode::Full)?.into_parts().0)).collect();
             if held.iter().any(|versions| versions.is_none() || *versions != held[0]) {
-                self.violations.push(Violation::new("c", format!("the owners {owners:?} of {key:?} hold {held:?}")));
+                self.violations.push(Violation::new("convergence", format!("the owners {owners:?} of {key:?} hold {held:?}")));
             }
         }
     }
@@ -134,7 +134,7 @@ impl World {
             .all(|node| node.peer.as_ref().is_some_and(|peer| is_idle(peer.load()) && peer.store().next_rehash().is_none()))
     }
 
-    /// Oracle m: a peer's membership view never goes backwards.
+    /// Membership oracle: a peer's membership view never goes backwards.
     pub(super) fn check_view(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let Some(view) = node.peer.as_ref().map(|peer| peer.view()) else { return };
@@ -143,12 +143,12 @@ impl World {
             let rank = view.state(member).map_or_else(Rank::default, |state| state.1);
             if let Some(violation) = node.view_tracker.record(member, (record, rank)) {
                 let what = format!("{}: {}", node.name, violation.what);
-                self.violations.push(Violation::new("m", what));
+                self.violations.push(Violation::new("membership", what));
             }
         }
     }
 
-    /// Oracle m: finds the first view that disagrees with a member's own record.
+    /// Membership oracle: finds the first view that disagrees with a member's own record.
     pub(crate) fn find_stale_view(&self) -> Option<Violation> {
         let peers = || self.nodes.iter().filter_map(|node| node.peer.as_ref());
         let pairs = peers().flat_map(|peer| peers().map(move |other| (peer, other.own_record())));
@@ -166,7 +166,7 @@ impl World {
         (OPERATIONS_MAX * (1 + self.plan.peers / 8)).min(REQUESTS_IN_FLIGHT_MAX) as u64
     }
 
-    /// Oracle h: detects timer busy loops.
+    /// Resource oracle: detects timer busy loops.
     pub(super) fn check_wakes(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let now_ms = node.clock.now(self.time).monotonic_ms;
@@ -174,11 +174,11 @@ impl World {
         node.woken = (now_ms, if last_ms == now_ms { count + 1 } else { 1 });
         if node.woken.1 > WAKES_MAX {
             let what = format!("{} has woken {} times in one millisecond", node.name, node.woken.1);
-            self.violations.push(Violation::new("h", what));
+            self.violations.push(Violation::new("resource", what));
         }
     }
 
-    /// Oracle h: resource use stays within what the workload justifies.
+    /// Resource oracle: resource use stays within what the workload justifies.
     pub(super) fn check_bounds(&mut self, n: usize) {
         self.check_view(n);
         let node = &self.nodes[n];
@@ -201,7 +201,7 @@ impl World {
         let exceeded = measured.iter().find(|(_, value, bound)| value > bound);
         if let Some((what, value, bound)) = exceeded {
             let what = format!("{} has {value} {what}, above the limit of {bound}", node.name);
-            self.violations.push(Violation::new("h", what));
+            self.violations.push(Violation::new("resource", what));
         }
     }
 }

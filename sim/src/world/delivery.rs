@@ -18,7 +18,8 @@ use henge::vclock::{DotSet, Dots, Entry, Generation, pack, unpack};
 impl World {
     pub(super) fn send(&mut self, from: usize, to: MemberId, payload: &PeerMessage) {
         let Some(to) = self.index_of(to) else {
-            self.violations.push(Violation::new("i", format!("{} sends to {to:?}, which is not a member", self.nodes[from].name)));
+            self.violations
+                .push(Violation::new("liveness", format!("{} sends to {to:?}, which is not a member", self.nodes[from].name)));
             return;
         };
         let frame = match frames::of_payload(payload) {

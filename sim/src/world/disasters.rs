@@ -209,7 +209,7 @@ impl World {
         let mut rng = self.rng_for(Stream::Replacements, n);
         if let Err(reason) = self.nodes[n].replace(self.time, (&snapshot, last), None, &mut rng) {
             let what = format!("{} cannot rejoin with an empty disk: {reason}", self.nodes[n].name);
-            self.violations.push(Violation::new("i", what));
+            self.violations.push(Violation::new("liveness", what));
         }
     }
 
@@ -262,7 +262,7 @@ impl World {
     /// Stops a peer that was rejected as a stale copy. It restarts empty under a new actor.
     pub(super) fn on_stale_copy_rejected(&mut self, n: usize, reason: &str) {
         if self.nodes[n].disk_damage != Some(DiskDamage::Old) {
-            return self.violations.push(Violation::new("i", format!("{} is refused: {reason}", self.nodes[n].name)));
+            return self.violations.push(Violation::new("liveness", format!("{} is refused: {reason}", self.nodes[n].name)));
         }
         self.stats.count_fault("refused as an old copy");
         self.record_lost_values(n);
@@ -270,7 +270,8 @@ impl World {
         // Free disk space, as an operator would, so that the rejection can be recorded.
         self.free_disk(n);
         if let Err(error) = self.nodes[n].record_rejection(reason) {
-            self.violations.push(Violation::new("i", format!("{} cannot record its rejection: {error}", self.nodes[n].name)));
+            self.violations
+                .push(Violation::new("liveness", format!("{} cannot record its rejection: {error}", self.nodes[n].name)));
         }
     }
 }

@@ -79,12 +79,12 @@ impl World {
         }
     }
 
-    /// Oracle a′: a peer must halt after a failed write or sync, since its disk state is unknown.
+    /// Durability oracle: a peer must halt after a failed write or sync, since its disk state is unknown.
     pub(super) fn expect_halt(&mut self, n: usize) {
         let node = &self.nodes[n];
         if node.has_failed && !node.is_halted && node.peer.is_some() {
             let what = format!("{} did not halt after an I/O error", node.name);
-            self.violations.push(Violation::new("a′", what));
+            self.violations.push(Violation::new("durability", what));
         }
     }
 

@@ -399,7 +399,7 @@ impl World {
     }
 
     pub(super) fn cannot_start(&mut self, n: usize, reason: String) {
-        self.violations.push(Violation::new("a′", format!("{} cannot start: {reason}", self.nodes[n].name)));
+        self.violations.push(Violation::new("durability", format!("{} cannot start: {reason}", self.nodes[n].name)));
     }
 }
 

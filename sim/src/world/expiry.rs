@@ -32,7 +32,7 @@ impl World {
         self.time.max(dropped_ms.saturating_sub(EPOCH_MS) * 1_000)
     }
 
-    /// Oracle x: no owner holds a value past its purge time. All clocks must have been correct for several seconds.
+    /// Expiry oracle: no owner holds a value past its purge time. All clocks must have been correct for several seconds.
     pub(crate) fn check_expired_purged(&mut self) {
         if self.plan.expiry.is_none() {
             return;
@@ -70,8 +70,8 @@ impl World {
         self.history.of_key(expired.key).any(|later| covers(&later))
     }
 
-    /// Oracle x: until some clock passes its purge time, an acknowledged value is either superseded or held by an owner, even if
-    /// hidden.
+    /// Expiry oracle: until some clock passes its purge time, an acknowledged value is either superseded or held by an owner, even
+    /// if hidden.
     fn check_no_early_purge(&mut self, key: KeyId, held: &Values) {
         let wall_ms = self.latest_wall().saturating_sub(EXPIRY_GRACE_MS);
         // An expired value that was superseded while hidden still explains the absence of the values that it superseded.
@@ -84,7 +84,7 @@ impl World {
         let missing: Vec<_> = acked.flat_map(|write| &write.values).filter(|(_, value)| !explained.contains(value)).collect();
         if let Some((path, value)) = missing.first() {
             let what = format!("{value} of key {} path `{path}` was purged early; left {held:?}", key.0);
-            self.violations.push(Violation::new("x", what));
+            self.violations.push(Violation::new("expiry", what));
         }
     }
 }

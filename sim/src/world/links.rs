@@ -51,7 +51,7 @@ impl World {
                 HandshakeVerdict::Welcome => {}
                 HandshakeVerdict::Copy(reason) => return self.on_stale_copy_rejected(subject, &reason),
                 HandshakeVerdict::Refused(reason) | HandshakeVerdict::Myself(reason) => {
-                    return self.violations.push(Violation::new("i", format!("a link is refused: {reason}")));
+                    return self.violations.push(Violation::new("liveness", format!("a link is refused: {reason}")));
                 }
             }
         }

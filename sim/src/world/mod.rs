@@ -332,7 +332,7 @@ impl World {
         let events_max = EVENTS_MAX * (1 + self.plan.peers as u64 / 8).pow(2);
         if self.trace.events() > events_max {
             let what = format!("livelock: more than {events_max} events; the next is {event:?}");
-            self.violations.push(Violation::new("i", what));
+            self.violations.push(Violation::new("liveness", what));
             return;
         }
         self.handle(event);
@@ -461,7 +461,8 @@ impl World {
         self.members().all(|node| node.peer.as_ref().is_some_and(|peer| peer.store().hints() == 0))
     }
 
-    /// Whether no messages, batches or disk jobs are in flight. Reads for compaction do not count: in small pieces it takes minutes.
+    /// Whether no messages, batches or disk jobs are in flight. Reads for compaction do not count: in small pieces it takes
+    /// minutes.
     pub(crate) fn is_quiet(&self) -> bool {
         !self.queue.values().any(|event| match event {
             Event::Job { node, job, .. } => !matches!(self.nodes[*node].jobs.get(job), Some(DiskJob::Gather(_))),

@@ -87,7 +87,8 @@ impl World {
         }
     }
 
-    /// Oracle x: a response contains no value that has expired on the responder's clock. Must be called as the response is sent.
+    /// Expiry oracle: a response contains no value that has expired on the responder's clock. Must be called as the response is
+    /// sent.
     fn check_unexpired(&mut self, n: usize, key: KeyId, reply: &Reply) {
         let Reply::Found(found) = reply else { return };
         let wall_ms = self.nodes[n].now(self.time).wall_ms;
@@ -95,7 +96,7 @@ impl World {
         self.violations.extend(expiry::check_response(&self.history, (&self.nodes[n].name, wall_ms), key, &values));
     }
 
-    /// Checks each version in a message against oracle a″ and the phantom check of oracle b.
+    /// Checks each version in a message against the dot oracle and the phantom check of the sibling oracle.
     pub(crate) fn record_versions(&mut self, key: KeyId, entry: &Entry) {
         let partition = self.partition(key);
         for version in entry.versions() {
@@ -104,7 +105,7 @@ impl World {
                 Ok(None) => {}
                 Ok(Some(value)) => {
                     if let Err(what) = self.history.record_expiry(value, version.expiry_ms) {
-                        self.violations.push(Violation::new("x", what));
+                        self.violations.push(Violation::new("expiry", what));
                     }
                 }
                 Err(violation) => self.violations.push(violation),

@@ -157,9 +157,9 @@ impl World {
         self.converge();
         self.audit_plain_redis_keys();
         self.audit_site_keys();
-        self.poll_until(CONVERGENCE, "r", "former owners hold nothing", World::only_owners_hold_data);
-        self.poll_until(CONVERGENCE, "m", "membership views converge", |world| world.find_stale_view().is_none());
-        if self.violations.last().is_some_and(|last| last.oracle == "m") {
+        self.poll_until(CONVERGENCE, "ring", "former owners hold nothing", World::only_owners_hold_data);
+        self.poll_until(CONVERGENCE, "membership", "membership views converge", |world| world.find_stale_view().is_none());
+        if self.violations.last().is_some_and(|last| last.oracle == "membership") {
             self.violations.extend(self.find_stale_view());
         }
         self.stop_anti_entropy_if_large();
@@ -177,17 +177,18 @@ impl World {
         }
     }
 
-    /// Oracle c: replicas converge within a time limit without read repair. After an idle minute their causal metadata is minimal.
+    /// Convergence oracle: replicas converge within a time limit without read repair. After an idle minute their causal metadata is
+    /// minimal.
     fn converge(&mut self) {
-        self.poll_until(CONVERGENCE, "c", "replicas converge", World::roots_are_equal);
+        self.poll_until(CONVERGENCE, "convergence", "replicas converge", World::roots_are_equal);
         let minute = if self.plan.idles_after_healing { self.time + QUIET } else { self.time };
         self.run_to(minute.max(self.purge_deadline()));
         self.expect_roots();
         if self.plan.idles_after_healing {
-            self.poll_until(CONVERGENCE, "c", "contexts and clocks are minimal", World::metadata_is_minimal);
+            self.poll_until(CONVERGENCE, "convergence", "contexts and clocks are minimal", World::metadata_is_minimal);
             let excess_metadata: Vec<String> = self.excess_metadata().take(3).collect();
             if let Some(violation) =
-                self.violations.last_mut().filter(|violation| violation.oracle == "c" && !excess_metadata.is_empty())
+                self.violations.last_mut().filter(|violation| violation.oracle == "convergence" && !excess_metadata.is_empty())
             {
                 violation.what = format!("{}: {}", violation.what, excess_metadata.join("; "));
             }
@@ -208,7 +209,7 @@ impl World {
     /// Waits for matching Merkle roots, since owners may purge a recently expired value at different times.
     fn expect_roots(&mut self) {
         if self.plan.has_expiries() {
-            self.poll_until(PURGE_LAG_MAX, "c", "all owners purge the same expired values", World::roots_are_equal);
+            self.poll_until(PURGE_LAG_MAX, "convergence", "all owners purge the same expired values", World::roots_are_equal);
         }
     }
 
@@ -235,7 +236,7 @@ impl World {
     /// Waits until no messages, jobs or operations are in flight and all owners have purged the same expired values.
     fn quiesce(&mut self) {
         self.wait_until("all operations and pulls finish", World::is_idle);
-        if let Some(violation) = self.violations.last_mut().filter(|violation| violation.oracle == "i") {
+        if let Some(violation) = self.violations.last_mut().filter(|violation| violation.oracle == "liveness") {
             let busy = self.nodes.iter().filter_map(|node| Some((&node.name, node.peer.as_ref()?.load())));
             let busy: Vec<String> = busy.map(|(name, load)| format!("{name}: {load:?}")).collect();
             violation.what = format!("{}; {}", violation.what, busy.join("; "));
@@ -261,7 +262,7 @@ impl World {
     pub(crate) fn wait_until(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
         if self.violations.is_empty() && !self.run_until(TIMEOUT, condition) && self.violations.is_empty() {
             let what = format!("timed out after {} s of simulated time waiting until {what}", TIMEOUT / 1_000_000);
-            self.violations.push(Violation::new("i", what));
+            self.violations.push(Violation::new("liveness", what));
         }
     }
 
@@ -312,12 +313,12 @@ impl World {
         let mut siblings = 0;
         if finals.len() != usize::from(self.plan.clients.keys) {
             let what = format!("{} of {} keys could be read with R=all after healing", finals.len(), self.plan.clients.keys);
-            self.violations.push(Violation::new("i", what));
+            self.violations.push(Violation::new("liveness", what));
         }
         if self.stats.answered_healed < self.stats.requests_healed {
             let what =
                 format!("{} of {} requests were answered after healing", self.stats.answered_healed, self.stats.requests_healed);
-            self.violations.push(Violation::new("i", what));
+            self.violations.push(Violation::new("liveness", what));
         }
         for (key, live) in finals {
             let healed =
@@ -335,12 +336,12 @@ impl World {
         let min_acks = if self.disks_lost > 0 { replicas / 2 + 1 } else { 1 };
         let misses = reads::check(&self.history, replicas, min_acks);
         // A peer on a rolled-back disk cannot detect that it is stale until it contacts another peer.
-        let is_guaranteed = |violation: &Violation| !self.disk_rolled_back || violation.oracle != "e";
+        let is_guaranteed = |violation: &Violation| !self.disk_rolled_back || violation.oracle != "quorum-read";
         self.violations.extend(misses.into_iter().filter(is_guaranteed).collect::<Vec<_>>());
         siblings
     }
 
-    /// Oracle n: checks every owner's final counters and sets, and all reads of them.
+    /// CRDT oracle: checks every owner's final counters and sets, and all reads of them.
     fn check_crdts(&mut self) {
         if !self.plan.crdts && self.crdts.writes.is_empty() {
             return;
@@ -355,7 +356,7 @@ impl World {
                 let value = render(&entry, &path, 0, false).and_then(|rendered| rendered.value);
                 match crdt::read(key, value.as_ref()) {
                     Ok(shown) => self.violations.extend(crdts::check_final(&self.history, &self.crdts, guarantees, key, &shown)),
-                    Err(what) => self.violations.push(Violation::new("n", format!("key {}: {what}", key.0))),
+                    Err(what) => self.violations.push(Violation::new("crdt", format!("key {}: {what}", key.0))),
                 }
             }
         }
@@ -363,7 +364,7 @@ impl World {
         self.stats.counted += self.crdts.writes.iter().filter(|done| self.history.write(done.write).is_acked()).count() as u64;
     }
 
-    /// Oracle c: all owners hold the same live dots, and these match the final read.
+    /// Convergence oracle: all owners hold the same live dots, and these match the final read.
     fn check_converged(&mut self, key: KeyId, live: &Values) {
         let partition = self.partition(key);
         let mut owners = Vec::new();

@@ -36,7 +36,7 @@ pub struct Stats {
     pub counted: u64,
     /// Acknowledged changes of a collection's expiry.
     pub expiry_changes: u64,
-    /// Reads that oracle k checked.
+    /// Reads that the collection oracle checked.
     pub collection_reads: u64,
     /// Ring changes that finished or were cancelled.
     pub ring_changes: u64,
@@ -64,7 +64,7 @@ pub struct Stats {
     pub linearizable_histories: u64,
     /// Acknowledged compare-and-swaps and patches of array elements.
     pub swaps_and_patches: u64,
-    /// Scans that oracle s checked.
+    /// Scans that the Redis oracle checked.
     pub scans: u64,
     /// Commands with R = W = 1 that had to be answered within their site.
     pub local_commands: u64,

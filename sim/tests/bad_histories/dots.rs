@@ -1,4 +1,4 @@
-//! Oracle a″ (dot uniqueness) and the other checks on write receipts.
+//! The dot oracle (dot uniqueness) and the other checks on write receipts.
 
 use super::Trial;
 use super::testing::versions::{dot, version};
@@ -43,7 +43,7 @@ impl Fixture {
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a write is applied twice",
-        expected: &[("a″", "v1 was applied twice: as dot ")],
+        expected: &[("dot", "v1 was applied twice: as dot ")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.observe(&version(1, "", "v1"));
@@ -52,7 +52,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a write is applied in two partitions",
-        expected: &[("a″", "v1 was applied twice: as dot ")],
+        expected: &[("dot", "v1 was applied twice: as dot ")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.observe(&version(1, "", "v1"));
@@ -61,7 +61,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a dot maps to two values",
-        expected: &[("a″", "of partition 0 maps to both DotValue { key: KeyId(0), path: \"\", value: v1 } and")],
+        expected: &[("dot", "of partition 0 maps to both DotValue { key: KeyId(0), path: \"\", value: v1 } and")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -71,7 +71,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a receipt reuses the dot of another value",
-        expected: &[("a″", "of partition 0 maps to both DotValue { key: KeyId(0), path: \"\", value: v1 } and")],
+        expected: &[("dot", "of partition 0 maps to both DotValue { key: KeyId(0), path: \"\", value: v1 } and")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.observe(&version(1, "", "v1"));
@@ -81,7 +81,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a retried write is given new dots",
-        expected: &[("a″", "v1 was applied twice: as dot ")],
+        expected: &[("dot", "v1 was applied twice: as dot ")],
         build: |fixture| {
             let write = fixture.write(put(1));
             fixture.check_dots(write, &[1]);
@@ -90,7 +90,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a document of two leaves is given one dot",
-        expected: &[("a″", "a write of 2 leaves of key 0 made 1 dots")],
+        expected: &[("dot", "a write of 2 leaves of key 0 made 1 dots")],
         build: |fixture| {
             let write = fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.check_dots(write, fixture.either(&[1, 2], &[1]));
@@ -99,8 +99,8 @@ pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "the dots of a receipt are not in path order",
         expected: &[
-            ("a″", "maps to both DotValue { key: KeyId(0), path: \"b\", value: v2 } and"),
-            ("a″", "path: \"a\", value: v1 } and"),
+            ("dot", "maps to both DotValue { key: KeyId(0), path: \"b\", value: v2 } and"),
+            ("dot", "path: \"a\", value: v1 } and"),
         ],
         build: |fixture| {
             let write = fixture.write(json(&[("b", 2), ("a", 1)]));
@@ -111,7 +111,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a write is acknowledged by fewer than W",
-        expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
+        expected: &[("lost-write", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
             fixture.check_acks(write, fixture.either(&[1, 2], &[1]), &[]);
@@ -119,7 +119,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a write is acknowledged by a peer that is neither owner nor fallback node",
-        expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
+        expected: &[("lost-write", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
             fixture.check_acks(write, fixture.either(&[1, 2, 9], &[1, 2, 8]), &[(9, &[3])]);
@@ -127,7 +127,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "an owner acts as a fallback node",
-        expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
+        expected: &[("lost-write", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
             fixture.check_acks(write, &[1, 2], &[(fixture.either(9, 2), &[3])]);
@@ -135,7 +135,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a hint target is not an owner",
-        expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
+        expected: &[("lost-write", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
             fixture.check_acks(write, &[1, 9], &[(9, fixture.either(&[3], &[8]))]);
@@ -143,7 +143,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a fallback node and its hint target count as two copies",
-        expected: &[("a", "a write of key 0 with W=2 is acknowledged by")],
+        expected: &[("lost-write", "a write of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             let write = fixture.write(put(1));
             fixture.check_acks(write, &[1, 9], &[(9, fixture.either(&[1, 3], &[1]))]);
@@ -151,7 +151,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a removal without a context counts a fallback node",
-        expected: &[("a", "a removal of key 0 with W=2 is acknowledged by")],
+        expected: &[("lost-write", "a removal of key 0 with W=2 is acknowledged by")],
         build: |fixture| {
             fixture.write(put(1));
             let removal = fixture.write(fixture.either(delete().context(&[1]), delete()));
@@ -160,7 +160,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a patch supersedes a leaf outside its path",
-        expected: &[("b: scope", "v2 at `b` of key 0 was superseded by a write of Paths")],
+        expected: &[("scope", "v2 at `b` of key 0 was superseded by a write of Paths")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             let patch = fixture.write(set("a", 3).superseding(fixture.either(&[1], &[1, 2])));
@@ -169,7 +169,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "the removal of a path supersedes another path",
-        expected: &[("b: scope", "v2 at `ca` of key 0 was superseded by a write of Paths")],
+        expected: &[("scope", "v2 at `ca` of key 0 was superseded by a write of Paths")],
         build: |fixture| {
             fixture.write(json(&[("c.x", 1), ("ca", 2)]));
             let removal = fixture.write(remove("c").superseding(fixture.either(&[1], &[1, 2])));
@@ -178,7 +178,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a write supersedes a value of another key",
-        expected: &[("b: scope", "v1 at `` of key 1 was superseded by a write of Whole")],
+        expected: &[("scope", "v1 at `` of key 1 was superseded by a write of Whole")],
         build: |fixture| {
             fixture.write(put(1).of_key(fixture.either(0, 1)));
             let write = fixture.write(put(2).superseding(&[1]));

@@ -1,4 +1,4 @@
-//! Oracle a′: a peer recovers without data that it had acknowledged or returned.
+//! Durability oracle: a peer recovers without data that it had acknowledged or returned.
 
 use super::Trial;
 use super::testing::Fixture;
@@ -43,7 +43,7 @@ impl Fixture {
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a peer recovers without an acknowledged value",
-        expected: &[("a′", "of key:0, acknowledged: not recovered")],
+        expected: &[("durability", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.crashes_with(entry(&[1], &[]));
@@ -52,7 +52,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer recovers without a value that it returned",
-        expected: &[("a′", "of key:0, acknowledged: not recovered")],
+        expected: &[("durability", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.shadow.on_reported(&KEY, [dot(1)]);
             fixture.crashes_with(entry(&[1], &[]));
@@ -61,7 +61,10 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer recovers as an older state of itself",
-        expected: &[("a′", "1:0.2 of key:0, acknowledged: not recovered"), ("a′", "1:0.1 of key:0, acknowledged: resurrected")],
+        expected: &[
+            ("durability", "1:0.2 of key:0, acknowledged: not recovered"),
+            ("durability", "1:0.1 of key:0, acknowledged: resurrected"),
+        ],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.acknowledges(entry(&[2], &[1]));
@@ -71,7 +74,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "recovery resurrects a value superseded by an acknowledged write",
-        expected: &[("a′", "of key:0, acknowledged: resurrected")],
+        expected: &[("durability", "of key:0, acknowledged: resurrected")],
         build: |fixture| {
             fixture.acknowledges(entry(&[2], &[1]));
             fixture.crashes_with(entry(&[2], &[1]));
@@ -80,7 +83,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "recovery resurrects a value reported as superseded",
-        expected: &[("a′", "of key:0, acknowledged: resurrected")],
+        expected: &[("durability", "of key:0, acknowledged: resurrected")],
         build: |fixture| {
             fixture.shadow.on_superseded(&KEY, [dot(1)]);
             fixture.crashes_with(entry(&[], &[1]));
@@ -89,7 +92,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "recovery loses a dot reported as superseded",
-        expected: &[("a′", "of key:0, acknowledged: not recovered")],
+        expected: &[("durability", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.shadow.on_superseded(&KEY, [dot(1)]);
             fixture.crashes_with(entry(&[], &[1]));
@@ -98,7 +101,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer recovers a dot without its live value",
-        expected: &[("a′", "of key:0, acknowledged: live before the crash, missing after it")],
+        expected: &[("durability", "of key:0, acknowledged: live before the crash, missing after it")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.crashes_with(entry(&[1], &[]));
@@ -107,7 +110,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a value that was live at the crash is superseded after recovery",
-        expected: &[("a′", "of key:0, acknowledged: live before the crash, missing after it")],
+        expected: &[("durability", "of key:0, acknowledged: live before the crash, missing after it")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.crashes_with(fixture.either(entry(&[2], &[1]), entry(&[1, 2], &[])));
@@ -116,7 +119,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer drops a key that it still owns",
-        expected: &[("a′", "of key:0, acknowledged: not recovered")],
+        expected: &[("durability", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             let dropped = fixture.either(KEY, Bytes::from_static(b"key:1"));
@@ -126,7 +129,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer resumes serving without an acknowledged value",
-        expected: &[("a′", "of key:0, acknowledged: not recovered")],
+        expected: &[("durability", "of key:0, acknowledged: not recovered")],
         build: |fixture| {
             fixture.acknowledges(entry(&[1], &[]));
             fixture.recovers(fixture.either(None, Some(entry(&[], &[]))));
@@ -134,7 +137,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "recovery loses an acknowledged hint",
-        expected: &[("a′", "of key:0, acknowledged as a hint for")],
+        expected: &[("durability", "of key:0, acknowledged as a hint for")],
         build: |fixture| {
             fixture.acknowledges_hint(entry(&[1], &[]));
             let found = fixture.either(Some(entry(&[1], &[])), None);
@@ -143,7 +146,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer recovers a stale hint",
-        expected: &[("a′", "1:0.2 of key:0, acknowledged as a hint for")],
+        expected: &[("durability", "1:0.2 of key:0, acknowledged as a hint for")],
         build: |fixture| {
             fixture.acknowledges_hint(entry(&[1], &[]));
             fixture.acknowledges_hint(entry(&[2], &[1]));
@@ -153,7 +156,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer loses an undelivered hint",
-        expected: &[("a′", "of key:0, acknowledged as a hint for")],
+        expected: &[("durability", "of key:0, acknowledged as a hint for")],
         build: |fixture| {
             fixture.acknowledges_hint(entry(&[1], &[]));
             let is_pending = fixture.either(false, true);

@@ -1,4 +1,4 @@
-//! Oracle x (expiry), and oracles a and b applied to expiring values.
+//! The expiry oracle (expiry), and the lost-write and sibling oracles applied to expiring values.
 
 use super::Trial;
 use super::testing::versions::{entry, version};
@@ -23,7 +23,7 @@ impl Fixture {
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a value is gone before it expires",
-        expected: &[("a", "LOST v1, acknowledged")],
+        expected: &[("lost-write", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1).until_ms(1_000));
             fixture.set_wall_ms(fixture.either(1_000, 999));
@@ -32,7 +32,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "expiry removes a sibling",
-        expected: &[("a", "LOST v1, acknowledged")],
+        expected: &[("lost-write", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
             fixture.write(put(2).context(&[]).until_ms(1_000));
@@ -42,7 +42,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a value that never expires is gone when another one expires",
-        expected: &[("a", "LOST v2, acknowledged")],
+        expected: &[("lost-write", "LOST v2, acknowledged")],
         build: |fixture| {
             fixture.write(put(1).context(&[]).until_ms(1_000));
             fixture.write(fixture.either(put(2).context(&[]).until_ms(1_000), put(2).context(&[])));
@@ -52,7 +52,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "expiry resurrects a superseded value",
-        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2")],
+        expected: &[("false-sibling", "[v1] of key 0 is live, though the write of v2")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]).until_ms(1_000));
@@ -62,7 +62,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read misses a value that has not expired yet",
-        expected: &[("e", "v1 of key 0 path ``, acknowledged")],
+        expected: &[("quorum-read", "v1 of key 0 path ``, acknowledged")],
         build: |fixture| {
             fixture.write(put(1).until_ms(1_000));
             fixture.read(read(&[]).at_wall_ms(fixture.either(1_000, 999)));
@@ -70,7 +70,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a peer returns a value that has expired by its own clock",
-        expected: &[("x", "A returned v1 of key 0 path `` at 1000 ms, expired at 1000 ms")],
+        expected: &[("expiry", "A returned v1 of key 0 path `` at 1000 ms, expired at 1000 ms")],
         build: |fixture| {
             fixture.write(put(1).until_ms(1_000));
             fixture.shows(&[1], fixture.either(999, 1_000));
@@ -78,12 +78,12 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "an owner keeps a value that expired long ago",
-        expected: &[("x", "A keeps 0000000000000001:0.1 of key 0, due for purging 4 s ago")],
+        expected: &[("expiry", "A keeps 0000000000000001:0.1 of key 0, due for purging 4 s ago")],
         build: |fixture| fixture.keeps_until(fixture.either(5_001, 1_000), 5_000),
     },
     Trial {
         anomaly: "two copies of a value expire at different moments",
-        expected: &[("x", "a version of v1 expires at 1004 ms")],
+        expected: &[("expiry", "a version of v1 expires at 1004 ms")],
         build: |fixture| {
             fixture.write(put(1).not_before_ms(1_000));
             fixture.expires(1, 1_003);
@@ -92,7 +92,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a value expires earlier than it was written for",
-        expected: &[("x", "a version of v1 expires at 999 ms")],
+        expected: &[("expiry", "a version of v1 expires at 999 ms")],
         build: |fixture| {
             fixture.write(put(1).not_before_ms(1_000));
             fixture.expires(1, fixture.either(1_000, 999));
@@ -100,7 +100,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a copy has lost its expiry",
-        expected: &[("x", "a version of v1 expires at 0 ms")],
+        expected: &[("expiry", "a version of v1 expires at 0 ms")],
         build: |fixture| {
             fixture.write(put(1).not_before_ms(1_000));
             fixture.expires(1, fixture.either(1_000, 0));
@@ -108,7 +108,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a copy of a value without a TTL expires",
-        expected: &[("x", "a version of v1 expires at 1000 ms")],
+        expected: &[("expiry", "a version of v1 expires at 1000 ms")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.expires(1, fixture.either(0, 1_000));

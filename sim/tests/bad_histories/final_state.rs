@@ -1,4 +1,4 @@
-//! Oracle c: after healing, all peers agree and scans return exactly the live keys.
+//! Convergence oracle: after healing, all peers agree and scans return exactly the live keys.
 
 use super::Trial;
 use super::testing::versions::entry;
@@ -29,7 +29,7 @@ fn later() -> Entry {
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "peers disagree about a key",
-        expected: &[("c", "peers disagree about key 0")],
+        expected: &[("convergence", "peers disagree about key 0")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
             fixture.write(put(2).context(&[]).unanswered());
@@ -39,7 +39,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "one of several peers has lost a value",
-        expected: &[("c", "peers disagree about key 0"), ("a", "LOST v1, acknowledged")],
+        expected: &[("convergence", "peers disagree about key 0"), ("lost-write", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.peer_returns("A", 0, &[1]);
@@ -48,7 +48,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a scan misses a live key",
-        expected: &[("c", "B does not list a live key: 0")],
+        expected: &[("convergence", "B does not list a live key: 0")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(&[1]);
@@ -57,7 +57,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a scan returns a key that is gone",
-        expected: &[("c", "B lists a deleted key: 1")],
+        expected: &[("convergence", "B lists a deleted key: 1")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(&[1]);
@@ -67,7 +67,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a scan returns a key that was never written",
-        expected: &[("b: phantom", "B lists b\"nonsense\", which was never written")],
+        expected: &[("phantom", "B lists b\"nonsense\", which was never written")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(&[1]);
@@ -76,7 +76,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a scan returns a key twice",
-        expected: &[("c", "B lists a key twice: 0")],
+        expected: &[("convergence", "B lists a key twice: 0")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(&[1]);
@@ -85,7 +85,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "an owner differs from the R=all read",
-        expected: &[("c", "B holds {} of key 0, and R=all read {v1}"), ("c", "B and A differ in key 0")],
+        expected: &[("convergence", "B holds {} of key 0, and R=all read {v1}"), ("convergence", "B and A differ in key 0")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.owners_hold(&[1], [Some(entry(&[1], &[])), Some(fixture.either(entry(&[1], &[]), entry(&[], &[])))], 0);
@@ -93,7 +93,10 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "all owners hold a value that the R=all read missed",
-        expected: &[("c", "A holds {v1} of key 0, and R=all read {}"), ("c", "B holds {v1} of key 0, and R=all read {}")],
+        expected: &[
+            ("convergence", "A holds {v1} of key 0, and R=all read {}"),
+            ("convergence", "B holds {v1} of key 0, and R=all read {}"),
+        ],
         build: |fixture| {
             fixture.write(put(1));
             fixture.owners_hold(fixture.either(&[1], &[]), [Some(entry(&[1], &[])), Some(entry(&[1], &[]))], 0);
@@ -101,7 +104,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "owners hold the same dot with another timestamp",
-        expected: &[("c", "B and A differ in key 0")],
+        expected: &[("convergence", "B and A differ in key 0")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.owners_hold(&[1], [Some(entry(&[1], &[])), Some(fixture.either(entry(&[1], &[]), later()))], 0);
@@ -109,7 +112,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "an owner does not return its entry",
-        expected: &[("c", "B did not return its entry for key 0")],
+        expected: &[("convergence", "B did not return its entry for key 0")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.owners_hold(&[1], [Some(entry(&[1], &[])), fixture.either(Some(entry(&[1], &[])), None)], 0);
@@ -117,7 +120,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "an owner has dropped a value that has not expired",
-        expected: &[("c", "B holds {} of key 0, and R=all read {v1}"), ("c", "B and A differ in key 0")],
+        expected: &[("convergence", "B holds {} of key 0, and R=all read {v1}"), ("convergence", "B and A differ in key 0")],
         build: |fixture| {
             fixture.write(put(1).until_ms(1_000));
             let (held, wall_ms) = (entry_until(1_000), fixture.either(100_000, 999));

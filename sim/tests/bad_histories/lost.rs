@@ -1,4 +1,4 @@
-//! Oracles a and b: an acknowledged value is missing although no write could have superseded it.
+//! The lost-write and sibling oracles: an acknowledged value is missing although no write could have superseded it.
 
 use super::Trial;
 use super::testing::{delete, json, put, remove, set};
@@ -6,7 +6,7 @@ use super::testing::{delete, json, put, remove, set};
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "an acknowledged value is gone",
-        expected: &[("a", "LOST v1, acknowledged, of key 0 path ``; left {}")],
+        expected: &[("lost-write", "LOST v1, acknowledged, of key 0 path ``; left {}")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(fixture.either(&[1], &[]));
@@ -14,7 +14,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "one of two concurrent writes is lost",
-        expected: &[("a", "LOST v3, acknowledged, of key 0")],
+        expected: &[("lost-write", "LOST v3, acknowledged, of key 0")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -24,7 +24,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a write replaces a value outside its context",
-        expected: &[("a", "LOST v1, acknowledged")],
+        expected: &[("lost-write", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(fixture.either(&[1], &[])));
@@ -33,7 +33,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a removal deletes a value outside its context",
-        expected: &[("a", "LOST v2, acknowledged")],
+        expected: &[("lost-write", "LOST v2, acknowledged")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
             fixture.write(put(2).context(&[]).concurrent());
@@ -44,8 +44,8 @@ pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a removal deletes a value outside its context, and its receipt lists it",
         expected: &[
-            ("b: swallowed", "the removal of client 1 at 21 ms"),
-            ("b: swallowed", "superseded [v2] of key 0, which its context had not seen"),
+            ("swallowed-write", "the removal of client 1 at 21 ms"),
+            ("swallowed-write", "superseded [v2] of key 0, which its context had not seen"),
         ],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
@@ -56,7 +56,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a rejected delete takes effect",
-        expected: &[("a", "LOST v1, acknowledged")],
+        expected: &[("lost-write", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(fixture.either(delete().context(&[1]).unanswered(), delete().context(&[1]).refused()));
@@ -65,7 +65,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a chain of replacements lacks a link",
-        expected: &[("a", "LOST v1, acknowledged")],
+        expected: &[("lost-write", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(fixture.either(&[1], &[])).unanswered());
@@ -75,7 +75,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "an unknown blind write supersedes a later write",
-        expected: &[("a", "LOST v2, acknowledged")],
+        expected: &[("lost-write", "LOST v2, acknowledged")],
         build: |fixture| {
             fixture.write(fixture.either(put(1).pending_forever(), put(1).unanswered()));
             fixture.write(put(2).context(&[]));
@@ -84,7 +84,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a blind write supersedes a value that its receipt does not list",
-        expected: &[("a", "LOST v1, acknowledged")],
+        expected: &[("lost-write", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).superseding(fixture.either(&[1], &[])));
@@ -93,7 +93,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a patch deletes an unrelated leaf",
-        expected: &[("a", "LOST v2, acknowledged, of key 0 path `b`")],
+        expected: &[("lost-write", "LOST v2, acknowledged, of key 0 path `b`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));
@@ -102,7 +102,10 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "one of two concurrent patches is lost",
-        expected: &[("a", "LOST v4, acknowledged, of key 0 path `b`"), ("a", "LOST v2, acknowledged, of key 0 path `b`")],
+        expected: &[
+            ("lost-write", "LOST v4, acknowledged, of key 0 path `b`"),
+            ("lost-write", "LOST v2, acknowledged, of key 0 path `b`"),
+        ],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));
@@ -112,7 +115,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "the removal of a path takes another path",
-        expected: &[("a", "LOST v2, acknowledged, of key 0 path `c.x`")],
+        expected: &[("lost-write", "LOST v2, acknowledged, of key 0 path `c.x`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("c.x", 2)]));
             fixture.write(remove(fixture.either("c", "ca")).context(&[1, 2]));
@@ -121,7 +124,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "half of a document has arrived",
-        expected: &[("a", "LOST v2, acknowledged, of key 0 path `b`")],
+        expected: &[("lost-write", "LOST v2, acknowledged, of key 0 path `b`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.ends_with(fixture.either(&[1, 2], &[1]));
@@ -129,7 +132,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a disk loss destroys a replicated value",
-        expected: &[("a", "LOST v1, acknowledged")],
+        expected: &[("lost-write", "LOST v1, acknowledged")],
         build: |fixture| {
             fixture.set_disk_lost(true);
             fixture.write(put(1));

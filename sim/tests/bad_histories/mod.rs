@@ -91,20 +91,20 @@ fn there_are_at_least_thirty_distinct_trials() {
 fn every_history_oracle_has_a_trial() {
     let covered: BTreeSet<_> = trials().flat_map(|trial| trial.expected).map(|(oracle, _)| *oracle).collect();
     let oracles = [
-        "a",
-        "a′",
-        "a″",
-        "b: blind write",
-        "b: false sibling",
-        "b: phantom",
-        "b: resurrected",
-        "b: scope",
-        "b: swallowed",
-        "c",
-        "d",
-        "e",
-        "m",
-        "x",
+        "lost-write",
+        "durability",
+        "dot",
+        "blind-write",
+        "false-sibling",
+        "phantom",
+        "resurrection",
+        "scope",
+        "swallowed-write",
+        "convergence",
+        "session",
+        "quorum-read",
+        "membership",
+        "expiry",
     ];
     assert_eq!(covered, BTreeSet::from(oracles));
 }

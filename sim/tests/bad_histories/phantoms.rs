@@ -1,4 +1,4 @@
-//! Oracle b: a value is stored or returned where it was never written.
+//! Sibling oracle: a value is stored or returned where it was never written.
 
 use super::Trial;
 use super::testing::versions::version;
@@ -7,7 +7,7 @@ use super::testing::{json, put, read, set};
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a value is live that was never written",
-        expected: &[("b: phantom", "v77 of key 0 was never written (after healing)")],
+        expected: &[("phantom", "v77 of key 0 was never written (after healing)")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.ends_with(fixture.either(&[1], &[1, 77]));
@@ -15,7 +15,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a value is live that was written to another key",
-        expected: &[("b: phantom", "v1 was written to key 0 and is in key 1 (after healing)")],
+        expected: &[("phantom", "v1 was written to key 0 and is in key 1 (after healing)")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).of_key(1));
@@ -25,7 +25,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a rejected write is live",
-        expected: &[("b: phantom", "v1 of key 0 is live, although its write was rejected (after healing)")],
+        expected: &[("phantom", "v1 of key 0 is live, although its write was rejected (after healing)")],
         build: |fixture| {
             fixture.write(fixture.either(put(1).unanswered(), put(1).refused()));
             fixture.ends_with(&[1]);
@@ -33,7 +33,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read returns a value that was never written",
-        expected: &[("b: phantom", "v77 of key 0 was never written (read by client 2 at 20 ms)")],
+        expected: &[("phantom", "v77 of key 0 was never written (read by client 2 at 20 ms)")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.read(read(fixture.either(&[1], &[1, 77])));
@@ -41,7 +41,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read returns a value of another key",
-        expected: &[("b: phantom", "v1 was written to key 0 and is in key 1 (read by client 2")],
+        expected: &[("phantom", "v1 was written to key 0 and is in key 1 (read by client 2")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.read(read(&[1]).of_key(fixture.either(0, 1)));
@@ -49,7 +49,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read returns a value that was refused",
-        expected: &[("b: phantom", "v1 of key 0 is live, although its write was rejected (read by client 2")],
+        expected: &[("phantom", "v1 of key 0 is live, although its write was rejected (read by client 2")],
         build: |fixture| {
             fixture.write(put(1).refused());
             fixture.read(read(fixture.either(&[], &[1])));
@@ -57,7 +57,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read returns a value before it was written",
-        expected: &[("b: phantom", "v1 was returned before it was written (read by client 2 at 10 ms)")],
+        expected: &[("phantom", "v1 was returned before it was written (read by client 2 at 10 ms)")],
         build: |fixture| {
             fixture.read(read(&[1]));
             fixture.write(fixture.either(put(1).concurrent(), put(1).sequential()));
@@ -65,7 +65,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read of a path returns a leaf that lies beside it",
-        expected: &[("b: phantom", "v2 of key 0 path `b` was returned at `a` (read by client 2")],
+        expected: &[("phantom", "v2 of key 0 path `b` was returned at `a` (read by client 2")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.read(read(fixture.either(&[1], &[1, 2])).at("a"));
@@ -73,7 +73,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a message holds a value at another path than it was written to",
-        expected: &[("b: phantom", "v1 was never written to key 0 path `b`")],
+        expected: &[("phantom", "v1 was never written to key 0 path `b`")],
         build: |fixture| {
             fixture.write(set("a", 1));
             fixture.observe(&version(1, fixture.either("a", "b"), "v1"));
@@ -81,7 +81,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a message holds a value of another key",
-        expected: &[("b: phantom", "v1 was never written to key 0 path ``")],
+        expected: &[("phantom", "v1 was never written to key 0 path ``")],
         build: |fixture| {
             fixture.write(put(1).of_key(fixture.either(0, 1)));
             fixture.observe(&version(1, "", "v1"));
@@ -89,7 +89,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a message holds a malformed value",
-        expected: &[("b: phantom", "of key 0 holds \"rubbish\"")],
+        expected: &[("phantom", "of key 0 holds \"rubbish\"")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.observe(&version(1, "", fixture.either("v1", "rubbish")));
@@ -97,7 +97,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a version holds two values at once",
-        expected: &[("b: phantom", "of key 0 holds ")],
+        expected: &[("phantom", "of key 0 holds ")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2));
@@ -106,7 +106,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a response contains a value without its dot",
-        expected: &[("b: phantom", "a response for key 0 contains {v1, v2}, but its dots map to {v1}")],
+        expected: &[("phantom", "a response for key 0 contains {v1, v2}, but its dots map to {v1}")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
             fixture.write(put(2).context(&[]));
@@ -117,7 +117,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a response omits a value without reporting it as hidden",
-        expected: &[("b: phantom", "a response for key 0 contains {v1}, but its dots map to {v1, v2}")],
+        expected: &[("phantom", "a response for key 0 contains {v1}, but its dots map to {v1, v2}")],
         build: |fixture| {
             fixture.write(put(1).context(&[]));
             fixture.write(put(2).context(&[]));

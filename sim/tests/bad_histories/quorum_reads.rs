@@ -1,4 +1,4 @@
-//! Oracle e: a quorum read misses a write acknowledged before the read began.
+//! Quorum-read oracle: a quorum read misses a write acknowledged before the read began.
 
 use super::Trial;
 use super::testing::{delete, json, put, read, set};
@@ -6,7 +6,7 @@ use super::testing::{delete, json, put, read, set};
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a read misses an acknowledged value",
-        expected: &[("e", "v1 of key 0 path ``, acknowledged at 15 ms, was not seen (read by client 2 at 20 ms)")],
+        expected: &[("quorum-read", "v1 of key 0 path ``, acknowledged at 15 ms, was not seen (read by client 2 at 20 ms)")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.read(read(fixture.either(&[1], &[])));
@@ -14,7 +14,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read misses a write acknowledged before it began",
-        expected: &[("e", "v1 of key 0 path ``, acknowledged")],
+        expected: &[("quorum-read", "v1 of key 0 path ``, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.read(fixture.either(read(&[]).concurrent(), read(&[]).sequential()));
@@ -22,7 +22,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read with an overlapping quorum misses a write",
-        expected: &[("e", "v1 of key 0 path ``, acknowledged")],
+        expected: &[("quorum-read", "v1 of key 0 path ``, acknowledged")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.read(read(&[]).from(fixture.either(1, 2)));
@@ -30,7 +30,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a disk was lost, and a read misses a value that a majority had acknowledged",
-        expected: &[("e", "v1 of key 0 path ``, acknowledged")],
+        expected: &[("quorum-read", "v1 of key 0 path ``, acknowledged")],
         build: |fixture| {
             fixture.set_disk_lost(true);
             fixture.write(put(1).acked_by(fixture.either(1, 2)));
@@ -39,7 +39,10 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read is stale",
-        expected: &[("e", "v2 of key 0 path ``, acknowledged at 25 ms, was not seen"), ("e", "v1 of key 0, replaced by a write")],
+        expected: &[
+            ("quorum-read", "v2 of key 0 path ``, acknowledged at 25 ms, was not seen"),
+            ("quorum-read", "v1 of key 0, replaced by a write"),
+        ],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -48,7 +51,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read returns a replaced value alongside its successor",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
+        expected: &[("quorum-read", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -57,7 +60,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read returns a value that was deleted",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
+        expected: &[("quorum-read", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(delete().context(&[1]));
@@ -66,7 +69,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read returns a value that a blind write superseded",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
+        expected: &[("quorum-read", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(put(1).acked_by(1));
             fixture.write(put(2).superseding(fixture.either(&[], &[1])));
@@ -75,7 +78,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read misses one leaf of a document",
-        expected: &[("e", "v2 of key 0 path `b`, acknowledged")],
+        expected: &[("quorum-read", "v2 of key 0 path `b`, acknowledged")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.read(read(fixture.either(&[1, 2], &[1])));
@@ -83,7 +86,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read returns the leaf that a patch replaced",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
+        expected: &[("quorum-read", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));
@@ -92,7 +95,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read of a path misses its leaf",
-        expected: &[("e", "v2 of key 0 path `c.x`, acknowledged")],
+        expected: &[("quorum-read", "v2 of key 0 path `c.x`, acknowledged")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("c.x", 2), ("c.y", 3)]));
             fixture.read(read(fixture.either(&[2, 3], &[3])).at("c"));
@@ -100,7 +103,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read of a path misses its leaf after an unrelated patch",
-        expected: &[("e", "v1 of key 0 path `c.x`, acknowledged")],
+        expected: &[("quorum-read", "v1 of key 0 path `c.x`, acknowledged")],
         build: |fixture| {
             fixture.write(json(&[("c.x", 1)]));
             fixture.write(set(fixture.either("c", "a"), 2).context(&[1]));
@@ -109,7 +112,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a read of a path returns the leaf that a patch replaced",
-        expected: &[("e", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
+        expected: &[("quorum-read", "v1 of key 0, replaced by a write acknowledged at 25 ms, was returned")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));

@@ -1,4 +1,4 @@
-//! Oracle b: a value is live although it was overwritten or deleted, or a write without a context should have superseded it.
+//! Sibling oracle: a value is live although it was overwritten or deleted, or a write without a context should have superseded it.
 
 use super::Trial;
 use super::testing::{delete, json, put, read, remove, set};
@@ -6,7 +6,7 @@ use super::testing::{delete, json, put, read, remove, set};
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a deleted value is resurrected",
-        expected: &[("b: resurrected", "[v1] of key 0 is live, though the removal of client 1 at 20 ms")],
+        expected: &[("resurrection", "[v1] of key 0 is live, though the removal of client 1 at 20 ms")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(delete().context(&[1]));
@@ -15,10 +15,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a value deleted without a context is resurrected",
-        expected: &[
-            ("b: resurrected", "[v1] of key 0 is live"),
-            ("b: blind write", "v1 of key 0 was acknowledged before the removal"),
-        ],
+        expected: &[("resurrection", "[v1] of key 0 is live"), ("blind-write", "v1 of key 0 was acknowledged before the removal")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(delete().superseding(&[1]));
@@ -27,7 +24,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a removed path is resurrected",
-        expected: &[("b: resurrected", "[v2] of key 0 is live")],
+        expected: &[("resurrection", "[v2] of key 0 is live")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("c.x", 2)]));
             fixture.write(remove("c").context(&[1, 2]));
@@ -36,7 +33,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a deleted value is resurrected where a disk was lost",
-        expected: &[("b: resurrected", "[v1] of key 0 is live")],
+        expected: &[("resurrection", "[v1] of key 0 is live")],
         build: |fixture| {
             fixture.set_disk_lost(true);
             fixture.write(put(1));
@@ -46,7 +43,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a superseded value remains as a sibling",
-        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `` of client 1 at 20 ms")],
+        expected: &[("false-sibling", "[v1] of key 0 is live, though the write of v2 at `` of client 1 at 20 ms")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -55,7 +52,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a superseded value survives instead of its successor",
-        expected: &[("b: false sibling", "[v1] of key 0 is live"), ("a", "LOST v2")],
+        expected: &[("false-sibling", "[v1] of key 0 is live"), ("lost-write", "LOST v2")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -64,7 +61,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "one sibling is in the causal context of the other",
-        expected: &[("b: false sibling", "[v1] of key 0 is live")],
+        expected: &[("false-sibling", "[v1] of key 0 is live")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(fixture.either(&[], &[1])));
@@ -73,7 +70,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a value superseded by an unknown write survives after that write was read",
-        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2")],
+        expected: &[("false-sibling", "[v1] of key 0 is live, though the write of v2")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]).unanswered());
@@ -83,7 +80,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a value that a receipt lists as superseded survives",
-        expected: &[("b: false sibling", "[v1] of key 0 is live")],
+        expected: &[("false-sibling", "[v1] of key 0 is live")],
         build: |fixture| {
             fixture.write(put(1).acked_by(1));
             fixture.write(put(2).superseding(fixture.either(&[], &[1])));
@@ -92,7 +89,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "an extra sibling exists without disk loss",
-        expected: &[("b: false sibling", "[v1] of key 0 is live")],
+        expected: &[("false-sibling", "[v1] of key 0 is live")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).context(&[1]));
@@ -102,7 +99,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a patch leaves a value that it replaced at its path",
-        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v3 at `a`")],
+        expected: &[("false-sibling", "[v1] of key 0 is live, though the write of v3 at `a`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.write(set("a", 3).context(&[1, 2]).superseding(&[1]));
@@ -111,7 +108,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a leaf is set above another, and that stays",
-        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `c`")],
+        expected: &[("false-sibling", "[v1] of key 0 is live, though the write of v2 at `c`")],
         build: |fixture| {
             fixture.write(json(&[("c.x", 1)]));
             fixture.write(set("c", 2).context(&[1]));
@@ -120,7 +117,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a leaf is set below another, and that stays",
-        expected: &[("b: false sibling", "[v1] of key 0 is live, though the write of v2 at `c.x`")],
+        expected: &[("false-sibling", "[v1] of key 0 is live, though the write of v2 at `c.x`")],
         build: |fixture| {
             fixture.write(json(&[("c", 1)]));
             fixture.write(set("c.x", 2).context(&[1]));
@@ -129,7 +126,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a blind write leaves a value that was acknowledged before it began",
-        expected: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
+        expected: &[("blind-write", "v1 of key 0 was acknowledged before the write of v2")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(fixture.either(put(2).concurrent(), put(2).sequential()));
@@ -138,7 +135,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a blind removal leaves a value that was acknowledged before it began",
-        expected: &[("b: blind write", "v1 of key 0 was acknowledged before the removal")],
+        expected: &[("blind-write", "v1 of key 0 was acknowledged before the removal")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(fixture.either(delete().concurrent(), delete().sequential()));
@@ -147,7 +144,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a blind patch leaves a value that was acknowledged at its path before it began",
-        expected: &[("b: blind write", "v2 of key 0 was acknowledged before the write of v3 at `b`")],
+        expected: &[("blind-write", "v2 of key 0 was acknowledged before the write of v3 at `b`")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]));
             fixture.write(set(fixture.either("c", "b"), 3));
@@ -156,7 +153,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a blind write leaves a value acknowledged by an overlapping quorum",
-        expected: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
+        expected: &[("blind-write", "v1 of key 0 was acknowledged before the write of v2")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2).acked_by(fixture.either(1, 2)));
@@ -165,7 +162,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a blind write leaves an older value, and no clock ever jumped",
-        expected: &[("b: blind write", "v1 of key 0 was acknowledged before the write of v2")],
+        expected: &[("blind-write", "v1 of key 0 was acknowledged before the write of v2")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.write(put(2));

@@ -1,4 +1,4 @@
-//! Oracle d: reads in a session are monotonic for any R.
+//! Session oracle: reads in a session are monotonic for any R.
 
 use super::Trial;
 use super::testing::{json, put, read, set};
@@ -6,7 +6,7 @@ use super::testing::{json, put, read, set};
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "a session goes backwards",
-        expected: &[("d", "the session had seen v1 of key 0, but the response lacks it")],
+        expected: &[("session", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(put(1));
             fixture.read(read(&[]).from(1).in_session(fixture.either(&[], &[1])));
@@ -14,7 +14,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a session does not find its own write",
-        expected: &[("d", "the session had seen v2 of key 0, but the response lacks it")],
+        expected: &[("session", "the session had seen v2 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(put(1).acked_by(1));
             fixture.write(put(2).context(&[1]).acked_by(1));
@@ -23,7 +23,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a session loses an unacknowledged value that it has read",
-        expected: &[("d", "the session had seen v1 of key 0, but the response lacks it")],
+        expected: &[("session", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(put(1).unanswered());
             fixture.read(read(&[1]).from(1));
@@ -32,7 +32,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a session asks for a path, and its leaf is gone",
-        expected: &[("d", "the session had seen v1 of key 0, but the response lacks it")],
+        expected: &[("session", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]).acked_by(1));
             fixture.read(read(fixture.either(&[1], &[])).at("a").from(1).in_session(&[1, 2]));
@@ -40,7 +40,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a session finds its leaf gone after an unrelated patch",
-        expected: &[("d", "the session had seen v1 of key 0, but the response lacks it")],
+        expected: &[("session", "the session had seen v1 of key 0, but the response lacks it")],
         build: |fixture| {
             fixture.write(json(&[("a", 1), ("b", 2)]).acked_by(1));
             fixture.write(set(fixture.either("a", "b"), 3).context(&[1, 2]).acked_by(1));

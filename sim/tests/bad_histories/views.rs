@@ -1,4 +1,4 @@
-//! Oracle m: a peer's view of a member regresses, or differs from that member's own record.
+//! Membership oracle: a peer's view of a member regresses, or differs from that member's own record.
 
 use super::Trial;
 use henge::message::{MemberRecord, Rank};
@@ -21,7 +21,7 @@ fn record(incarnation: u32) -> MemberRecord {
 pub const TRIALS: &[Trial] = &[
     Trial {
         anomaly: "an older record takes the place of a newer one",
-        expected: &[("m", "of 00000000000000000000000000000001 regressed")],
+        expected: &[("membership", "of 00000000000000000000000000000001 regressed")],
         build: |fixture| {
             let mut view_tracker = ViewTracker::default();
             fixture.violations.extend(view_tracker.record(MEMBER, (rank(5, 1), rank(5, 1))));
@@ -31,7 +31,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a member's state regresses to an earlier generation",
-        expected: &[("m", "of 00000000000000000000000000000001 regressed")],
+        expected: &[("membership", "of 00000000000000000000000000000001 regressed")],
         build: |fixture| {
             let mut view_tracker = ViewTracker::default();
             fixture.violations.extend(view_tracker.record(MEMBER, (rank(5, 1), rank(5, 2))));
@@ -41,7 +41,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a stale member record remains after healing",
-        expected: &[("m", "A has the record")],
+        expected: &[("membership", "A has the record")],
         build: |fixture| {
             let known = fixture.either(record(2), record(1));
             let member_view = MemberView { rank: known.rank(), record: Some(known), is_dead: false };
@@ -50,7 +50,7 @@ pub const TRIALS: &[Trial] = &[
     },
     Trial {
         anomaly: "a live member is marked dead after healing",
-        expected: &[("m", "A has the record")],
+        expected: &[("membership", "A has the record")],
         build: |fixture| {
             let member_view = MemberView { rank: rank(5, 2), record: Some(record(2)), is_dead: fixture.either(false, true) };
             fixture.violations.extend(differs(&record(2), &member_view));

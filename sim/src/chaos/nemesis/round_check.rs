@@ -156,13 +156,13 @@ async fn check_settled_keys(reader: &Recorder, settled: &FinalValues, rng: &mut 
         let (lost, resurrected): (Vec<_>, Vec<_>) = (expected.difference(&live).collect(), live.difference(expected).collect());
         if !lost.is_empty() {
             violations.push(Violation::new(
-                "a",
+                "lost-write",
                 format!("LOST {lost:?} of key {}, not written since an earlier round; remaining: {live:?}", key.0),
             ));
         }
         if !resurrected.is_empty() {
             violations.push(Violation::new(
-                "b: resurrected",
+                "resurrection",
                 format!("{resurrected:?} of key {} reappeared, absent since an earlier round", key.0),
             ));
         }

@@ -1,4 +1,4 @@
-//! Oracle s: Redis commands keep the promises of `docs/redis.md`.
+//! Redis oracle: Redis commands keep the promises of `docs/redis.md`.
 
 pub mod additions;
 pub mod atomic;

@@ -484,7 +484,7 @@ impl World {
             && !pending.is_outrun_by_deadline(self.time, self.plan.longest_delay())
         {
             let what = format!("a request of client {} for key {} failed in a run without faults", origin.client, operation.key.0);
-            self.violations.push(Violation::new("r", what));
+            self.violations.push(Violation::new("ring", what));
         }
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.take() else { return };

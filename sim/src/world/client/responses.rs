@@ -29,7 +29,7 @@ impl World {
                 let keys: Vec<Option<KeyId>> = listed.keys.iter().map(|key| key_of(key)).collect();
                 if keys.iter().any(|key| key.is_none_or(|key| key.0 >= self.plan.clients.keys)) {
                     self.violations.push(Violation::new(
-                        "b: phantom",
+                        "phantom",
                         format!("a scan returned a key that was never written: {:?}", listed.keys),
                     ));
                 }
@@ -65,27 +65,27 @@ impl World {
                     FailureKind::Unknown => {
                         if pending.write.is_none() {
                             let what = format!("a read failed with an unknown outcome: {}", failure.message);
-                            self.violations.push(Violation::new("i", what));
+                            self.violations.push(Violation::new("liveness", what));
                         }
                         self.on_no_response(origin);
                     }
                     FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext => {
                         let what =
                             format!("{:?} was rejected as {:?}: {}", pending.operation.request, failure.kind, failure.message);
-                        self.violations.push(Violation::new("i", what));
+                        self.violations.push(Violation::new("liveness", what));
                     }
                 }
             }
-            other => {
-                self.violations.push(Violation::new("i", format!("client {} got the unexpected response {other:?}", origin.client)))
-            }
+            other => self
+                .violations
+                .push(Violation::new("liveness", format!("client {} got the unexpected response {other:?}", origin.client))),
         }
     }
 
     fn on_written(&mut self, c: usize, receipt: &Receipt) {
         let Some(pending) = self.clients[c].pending.as_ref() else { return };
         let (Some(id), key) = (pending.write, pending.operation.key) else {
-            return self.violations.push(Violation::new("i", "a read got a write response"));
+            return self.violations.push(Violation::new("liveness", "a read got a write response"));
         };
         let own_increments = pending.own_increments;
         let is_retried = pending.uncertain;
@@ -154,7 +154,7 @@ impl World {
             Some(r) => r,
             None => {
                 let what = format!("a read of key {} with R={quorum:?} is answered by {}", key.0, answers.0);
-                self.violations.push(Violation::new("e", what));
+                self.violations.push(Violation::new("quorum-read", what));
                 0
             }
         }
@@ -166,7 +166,7 @@ impl World {
         let Some(pending) = client.pending.as_ref() else { return };
         let key = pending.operation.key;
         let Request::Get(get) = &pending.operation.request else {
-            return self.violations.push(Violation::new("i", "a write got a read response"));
+            return self.violations.push(Violation::new("liveness", "a write got a read response"));
         };
         let is_partial = !get.path.is_empty();
         if self.nodes[pending.target].is_lost {
@@ -196,7 +196,7 @@ impl World {
     fn on_crdt_found(&mut self, c: usize, found: Found) {
         if !found.conflicts.is_empty() {
             let what = format!("a counter or set has siblings: {:?}", found.conflicts);
-            self.violations.push(Violation::new("n", what));
+            self.violations.push(Violation::new("crdt", what));
         }
         self.on_crdt_read(c, (found.value.as_ref(), &found.dots), found.context, (found.answered, found.stood_in));
     }
@@ -208,7 +208,7 @@ impl World {
         let (key, digit) = (pending.operation.key, (client.id - crdt::FIRST_CLIENT) as usize);
         let shown = match crdt::read(key, value) {
             Ok(shown) => shown,
-            Err(what) => return self.violations.push(Violation::new("n", format!("key {}: {what}", key.0))),
+            Err(what) => return self.violations.push(Violation::new("crdt", format!("key {}: {what}", key.0))),
         };
         // A response that may double-count gives no lower bound on the increments that the session has seen.
         let own_increments =

@@ -1,4 +1,4 @@
-//! Oracle o, after healing: every visible object is whole, and nothing else takes space.
+//! Object oracle, after healing: every visible object is whole, and nothing else takes space.
 
 use super::operations::USER;
 use super::{DownloadSpec, object_key};
@@ -57,7 +57,7 @@ impl World {
             }
             if self.time >= end {
                 let what = format!("timed out waiting until {what}: {result:?}, with {} internal keys", self.internal_keys());
-                return self.violations.push(Violation::new("o", what));
+                return self.violations.push(Violation::new("object", what));
             }
             self.run_to(self.time + RETRY_DELAY);
         }

@@ -1,4 +1,4 @@
-//! Client operations on objects. Each operation reports to oracle o.
+//! Client operations on objects. Each operation reports to the object oracle.
 
 use crate::oracle::Violation;
 use crate::world::tasks::Task;
@@ -201,7 +201,7 @@ impl Task {
     }
 
     pub(in crate::world) fn violate(&self, what: String) {
-        self.effect(|world| world.violations.push(Violation::new("o", what)));
+        self.effect(|world| world.violations.push(Violation::new("object", what)));
     }
 
     pub(in crate::world) fn note(&self, what: String) {

@@ -128,7 +128,7 @@ impl World {
         }
     }
 
-    /// Oracle s: the histories so far in the selected partitions are linearizable.
+    /// Redis oracle: the histories so far in the selected partitions are linearizable.
     pub(crate) fn check_atomic_groups(&mut self, is_selected: impl Fn(&World, PartitionId) -> bool) {
         for prefix in Vec::from_iter(self.redis.groups.histories.keys().cloned()) {
             if is_selected(self, self.partition_of(prefix.as_bytes())) {

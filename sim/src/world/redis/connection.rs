@@ -166,7 +166,7 @@ fn report(frontend: &Frontend, request: Request, response: Response, may_retry: 
         let has_run = matches!(response.clone().into(), Outcome::Replied(_));
         let is_retry = matches!(&response, Response::Error(text) if text.starts_with("RETRY "));
         if !has_run && world.plan.is_fault_free() && (world.plan.ring.is_none() || (is_retry && !may_retry)) {
-            world.violations.push(Violation::new("s", format!("a command failed without cause: {}", describe())));
+            world.violations.push(Violation::new("redis", format!("a command failed without cause: {}", describe())));
         }
         world.stats.redis_requests += 1;
         world.stats.redis_replies += u64::from(has_run);

@@ -77,6 +77,6 @@ impl World {
 
         let mut results = Vec::from_iter(clients.into_iter().filter_map(|client| self.join(client)));
         results.extend(applications.iter().map(|application| application.check()));
-        self.violations.extend(results.into_iter().filter_map(Result::err).map(|what| Violation::new("s", what)));
+        self.violations.extend(results.into_iter().filter_map(Result::err).map(|what| Violation::new("redis", what)));
     }
 }

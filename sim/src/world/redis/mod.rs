@@ -69,7 +69,7 @@ enum Role {
 }
 
 fn violation(key: &str, result: Result<(), String>) -> Option<Violation> {
-    result.err().map(|what| Violation::new("s", format!("{key}: {what}")))
+    result.err().map(|what| Violation::new("redis", format!("{key}: {what}")))
 }
 
 impl World {
@@ -166,18 +166,18 @@ impl World {
         self.audit_races();
     }
 
-    /// Oracle s: in a healthy cluster, no peer counts a command as unordered.
+    /// Redis oracle: in a healthy cluster, no peer counts a command as unordered.
     pub(super) fn check_commands_are_ordered(&mut self, n: usize) {
         let node = &self.nodes[n];
         if self.plan.is_fault_free() && node.peer.as_ref().is_some_and(|peer| peer.unordered_commands() > 0) {
-            self.violations.push(Violation::new("s", format!("{} ran a command unordered in a healthy cluster", node.name)));
+            self.violations.push(Violation::new("redis", format!("{} ran a command unordered in a healthy cluster", node.name)));
         }
     }
 
-    /// Oracle s: once all commands have ended, no peer serves, holds or waits for a lock.
+    /// Redis oracle: once all commands have ended, no peer serves, holds or waits for a lock.
     pub(super) fn await_released_locks(&mut self) {
         let limit = if self.plan.is_fault_free() { RELEASE_DELAY_MAX } else { LOST_RELEASE_DELAY_MAX };
-        self.poll_until(limit, "s", "every lock is released", |world| {
+        self.poll_until(limit, "redis", "every lock is released", |world| {
             world.nodes.iter().filter_map(|node| node.peer.as_ref()).all(|peer| peer.locks_in_use() == 0)
         });
     }
@@ -203,7 +203,7 @@ impl World {
             }
             self.run_to(self.time + RETRY_DELAY);
         }
-        self.violations.push(Violation::new("s", format!("{what} failed {TRIES_MAX} times after healing")));
+        self.violations.push(Violation::new("redis", format!("{what} failed {TRIES_MAX} times after healing")));
         None
     }
 }

@@ -1,4 +1,4 @@
-//! The operations that other frontends offer, with their results in the terms of oracle s.
+//! The operations that other frontends offer, with their results in the terms of the Redis oracle.
 
 use super::Frontend;
 use crate::oracle::redis::Outcome;

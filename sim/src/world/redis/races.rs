@@ -94,7 +94,7 @@ impl World {
         })
     }
 
-    /// Oracle s: Redis commands hide no sibling of the key, and none of its members expires before it.
+    /// Redis oracle: Redis commands hide no sibling of the key, and none of its members expires before it.
     fn check_single_value(&mut self, group: Group, key: &str, expiry: Option<Response>) {
         let reply = self.repeat_after_healing(&format!("a read of {key}"), |world, node| {
             let key = key.to_string();
@@ -106,7 +106,7 @@ impl World {
         if found.hidden > 0 || expiry != Some(Response::Integer(earliest)) {
             let history = self.describe_history(&group.prefix());
             let what = format!("{key} has a sibling, or a member whose expiry is not {expiry:?}: {found:?}\n{history}");
-            self.violations.push(Violation::new("s", what));
+            self.violations.push(Violation::new("redis", what));
         }
     }
 }

@@ -96,7 +96,7 @@ impl World {
     pub(in crate::world) fn on_removed(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         if node.is_member {
-            self.violations.push(Violation::new("r", format!("{} stops as removed, but is a member", node.name)));
+            self.violations.push(Violation::new("ring", format!("{} stops as removed, but is a member", node.name)));
         }
         node.is_retired = true;
         // The listener closes at once, but requests that are on their way still get a response.

@@ -1,7 +1,7 @@
-//! Oracle r, for data: reads switch, and former owners drop their replicas, only after the new owners hold the data durably.
+//! Ring oracle, for data: reads switch, and former owners drop their replicas, only after the new owners hold the data durably.
 //!
 //! When Copy or Drain ends, every new owner must have seen each dot that a source had acknowledged when the phase began. Those
-//! dots then count as acknowledged by the new owner, so oracle a′ checks them at its restarts.
+//! dots then count as acknowledged by the new owner, so the durability oracle checks them at its restarts.
 
 use crate::oracle::Violation;
 use crate::world::World;
@@ -61,7 +61,7 @@ impl World {
             {
                 let (phase, name) = (handover.phase.name(), &self.nodes[n].name);
                 self.violations.push(Violation::new(
-                    "r",
+                    "ring",
                     format!("phase {phase} ended, but {name} lacks dot {dot} of {}", key.escape_ascii()),
                 ));
             }

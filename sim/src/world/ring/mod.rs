@@ -140,7 +140,7 @@ impl World {
             && self.members().all(|node| !node.is_lost && node.epoch == Some(config.epoch))
     }
 
-    /// Oracle r, after healing: the change ends, and removed peers stop. Then turns off all machines but the members.
+    /// Ring oracle, after healing: the change ends, and removed peers stop. Then turns off all machines but the members.
     pub(super) fn settle_ring(&mut self) {
         while self.violations.is_empty() {
             self.idle_until = u64::MAX;
@@ -160,7 +160,7 @@ impl World {
             return;
         }
         self.idle_until = self.time;
-        self.poll_until(SETTLE_TIMEOUT, "r", "removed peers stop", |world| {
+        self.poll_until(SETTLE_TIMEOUT, "ring", "removed peers stop", |world| {
             let can_ask = |node: &Node| world.members().any(|member| node.dials(member.member));
             !world.nodes.iter().any(|node| !node.is_member && can_ask(node))
         });
@@ -178,10 +178,10 @@ impl World {
         };
         let states: Vec<String> = self.members().map(state).collect();
         self.violations
-            .push(Violation::new("r", format!("the ring is stuck in {}: {}", describe(self.config()), states.join("; "))));
+            .push(Violation::new("ring", format!("the ring is stuck in {}: {}", describe(self.config()), states.join("; "))));
     }
 
-    /// Oracle r: whether only the owners of a partition hold any of it.
+    /// Ring oracle: whether only the owners of a partition hold any of it.
     pub(super) fn only_owners_hold_data(&self) -> bool {
         self.partitions().into_iter().all(|partition| {
             let owners = self.owners_of(partition);

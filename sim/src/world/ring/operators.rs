@@ -193,17 +193,17 @@ impl World {
         true
     }
 
-    /// Oracle r: a command gets one reply, and is reported as committed only if its plan was chosen.
+    /// Ring oracle: a command gets one reply, and is reported as committed only if its plan was chosen.
     pub(super) fn on_command_reply(&mut self, request: u64, reply: &AdminReply) {
         let Some(PendingCommand { node, label, planned, .. }) = self.ring.commands.remove(&request) else {
-            return self.violations.push(Violation::new("r", format!("a command got a second reply: {reply:?}")));
+            return self.violations.push(Violation::new("ring", format!("a command got a second reply: {reply:?}")));
         };
         self.trace.event(self.time, format_args!("decided {node}"), || format!("{} ⇒ operator: {reply:?}", self.nodes[node].name));
         if let AdminReply::Committed(epoch) = reply {
             self.stats.count_fault(&format!("ring: {label} committed"));
             if self.ring.epochs.get(*epoch).is_some_and(|chosen| *chosen.config() != planned) {
                 self.violations
-                    .push(Violation::new("r", format!("{} was not chosen, but reported as committed", describe(&planned))));
+                    .push(Violation::new("ring", format!("{} was not chosen, but reported as committed", describe(&planned))));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Oracle o for S3, after healing: every history passes, every visible object is whole, and nothing else takes space.
+//! The object oracle for S3, after healing: every history passes, every visible object is whole, and nothing else takes space.
 
 use super::{Client, key_of};
 use crate::linearizability::register::Condition;
@@ -37,7 +37,8 @@ impl World {
             if is_selected(self, self.partition_of(&key_of(name)))
                 && let Err(problem) = history.check()
             {
-                self.violations.push(Violation::new("o", format!("the history of the S3 object {name}: {problem:?}{history}")));
+                self.violations
+                    .push(Violation::new("object", format!("the history of the S3 object {name}: {problem:?}{history}")));
             }
         }
     }

@@ -114,7 +114,7 @@ impl World {
         self.wait_until("every command of a site has ended", |world| world.sites.busy_clients == 0);
     }
 
-    /// Oracle z: every acknowledged addition counts once. The replicas must have converged.
+    /// Site oracle: every acknowledged addition counts once. The replicas must have converged.
     pub(in crate::world) fn audit_site_keys(&mut self) {
         // A write with W = 1 may have had no other copy.
         let may_be_lost = self.disks_lost > 0 || self.plan.ring.as_ref().is_some_and(|ring| ring.loses_members());
@@ -126,7 +126,7 @@ impl World {
                 && !may_be_lost
                 && let Err(what) = key.additions.borrow().check(&response, false)
             {
-                self.violations.push(Violation::new("z", format!("{} of {:?}: {what}", key.name, key.key_type)));
+                self.violations.push(Violation::new("site", format!("{} of {:?}: {what}", key.name, key.key_type)));
             }
         }
     }

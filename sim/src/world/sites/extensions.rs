@@ -80,7 +80,7 @@ impl World {
         self.spawn_then(node, change, on_end);
     }
 
-    /// Oracle z: a key whose expiry was extended in time keeps every acknowledged addition beyond the old one.
+    /// Site oracle: a key whose expiry was extended in time keeps every acknowledged addition beyond the old one.
     pub(super) fn audit_extended_keys(&mut self) {
         let keys = Vec::from_iter(self.sites.expiring_keys.iter().filter(|key| key.stage.get() == Stage::Extended).cloned());
         if !keys.is_empty() {
@@ -90,7 +90,7 @@ impl World {
             if let Some(response) = self.read_converged(&key.name, key.key_type)
                 && let Err(what) = key.additions.borrow().check(&response, false)
             {
-                self.violations.push(Violation::new("z", format!("{} of {:?}: {what}", key.name, key.key_type)));
+                self.violations.push(Violation::new("site", format!("{} of {:?}: {what}", key.name, key.key_type)));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Distant zones: their outages, and Redis clients that rely on one site. Oracle z judges the replies.
+//! Distant zones: their outages, and Redis clients that rely on one site. The site oracle judges the replies.
 
 mod clients;
 mod extensions;

@@ -1,4 +1,4 @@
-//! Oracle z: which commands must succeed in a calm run with a fixed ring, and how soon.
+//! Site oracle: which commands must succeed in a calm run with a fixed ring, and how soon.
 
 use super::outages::{Loss, RECOVERY};
 use crate::oracle::Violation;
@@ -89,6 +89,6 @@ impl World {
     fn report_reply(&mut self, Sent { node, command, start, response }: &Sent, although: &str) {
         let (name, took, outage) = (&self.nodes[*node].name, self.time - start, self.sites.outages.last());
         let what = format!("{command} at {name} from {start} µs got {response:?} after {took} µs, although {although}; {outage:?}");
-        self.violations.push(Violation::new("z", what));
+        self.violations.push(Violation::new("site", what));
     }
 }

@@ -68,7 +68,7 @@ impl World {
         });
     }
 
-    /// Oracle t, after healing: transactions work again, and the history ends with a read of every key.
+    /// Transaction oracle, after healing: transactions work again, and the history ends with a read of every key.
     pub(in crate::world) fn finish_transactions(&mut self) {
         self.await_transactions();
         let rng = &mut SimRng::new(self.plan.seed, AUDITOR);
@@ -100,6 +100,6 @@ impl World {
             self.run_to(self.time + RETRY_DELAY);
         }
         let what = format!("a transaction failed {TRIES_MAX} times at {} after healing", self.nodes[node].name);
-        self.violations.push(Violation::new("t", what));
+        self.violations.push(Violation::new("transaction", what));
     }
 }

@@ -1,4 +1,4 @@
-//! The transactional workload: records its history, and runs the checks of oracle t that concern its keys.
+//! The transactional workload: records its history, and runs the checks of the transaction oracle that concern its keys.
 
 mod clients;
 
@@ -79,7 +79,8 @@ impl World {
             _ => !self.plan.transactions.is_some_and(|plan| plan.is_healthy),
         };
         if !is_allowed {
-            self.violations.push(Violation::new("t", format!("a transaction failed without cause as {kind:?}: {message}")));
+            self.violations
+                .push(Violation::new("transaction", format!("a transaction failed without cause as {kind:?}: {message}")));
         }
     }
 
@@ -108,7 +109,7 @@ impl World {
         self.transactions.excused.contains(&partition)
     }
 
-    /// Oracle t: the histories so far are linearizable.
+    /// Transaction oracle: the histories so far are linearizable.
     pub(crate) fn check_transaction_histories(&mut self) {
         let Transactions { histories, excused, .. } = &self.transactions;
         let judged = histories.iter().filter(|(partition, _)| !excused.contains(partition));

@@ -50,6 +50,6 @@ impl Fixture {
     /// A version of `value` is observed with this expiry time.
     pub fn expires(&mut self, value: u64, at_ms: u64) {
         let found = self.history.record_expiry(ValueId(value), at_ms).err();
-        self.violations.extend(found.map(|what| sim::oracle::Violation::new("x", what)));
+        self.violations.extend(found.map(|what| sim::oracle::Violation::new("expiry", what)));
     }
 }
