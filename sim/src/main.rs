@@ -7,7 +7,7 @@ use cli::seeds::{self, SeedCommand};
 use cli::{chaos, fuzz, model, mutants, suites};
 use sim::crash::{CrashConfig, detects_noop_syncs, run_all};
 use sim::gossip::print_table;
-use sim::runner::ledger::LedgerEntry;
+use sim::runner::tally::Tally;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -47,10 +47,9 @@ enum Command {
     Chaos(chaos::ChaosArguments),
     /// Real peers under a session-store workload; fails on client errors or resources that keep growing.
     Soak(chaos::SoakArguments),
-    /// Runs fresh seeds, mutants, crash states, determinism checks, fuzzing and real processes, and records the result in the
-    /// ledger.
+    /// Runs fresh seeds, mutants, crash states, determinism checks, fuzzing and real processes.
     Night(suites::NightArguments),
-    /// Runs the fixed checks that every commit must pass. Takes a few minutes.
+    /// Runs the fixed checks that every commit must pass.
     Gate,
 }
 
@@ -93,7 +92,7 @@ const CRASH_SLICES: [(u64, (u64, usize)); 5] = [(460, (4, 1)), (115, (1, 1)), (4
 
 fn crash(arguments: &CrashArguments) -> ExitCode {
     let started = Instant::now();
-    let mut line = LedgerEntry::default();
+    let mut line = Tally::default();
     if !detects_noop_syncs() {
         line.add_violations(["the control failed: a disk that ignores syncs was not detected".to_string()]);
     }

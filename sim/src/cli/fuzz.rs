@@ -5,7 +5,7 @@ use clap::Args;
 use sim::fuzz::{
     FuzzConfig, Report, Target, from_hex, fuzz, hex, install_panic_hook, print, repro_command, run_input, shrink, targets,
 };
-use sim::runner::ledger::LedgerEntry;
+use sim::runner::tally::Tally;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -49,7 +49,7 @@ pub fn execute(arguments: FuzzArguments) -> ExitCode {
     }
     let (runs, seed, jobs) = (arguments.runs, arguments.seed, arguments.jobs.unwrap_or_else(cores));
     let (started, shows_progress) = (Instant::now(), std::io::stderr().is_terminal());
-    let mut line = LedgerEntry::default();
+    let mut line = Tally::default();
     for seed in seed.. {
         let reports = fuzz(&chosen, FuzzConfig { runs, seed, jobs, shows_progress });
         print(&reports);

@@ -73,7 +73,7 @@ mod enabled {
     use sim::plan::EnvBug;
     use sim::runner::batch::{install_panic_hook, run_seeds};
     use sim::runner::case::run;
-    use sim::runner::ledger::LedgerEntry;
+    use sim::runner::tally::Tally;
     use sim::scenarios::directed::{DIRECTED, Directed};
     use std::os::unix::process::ExitStatusExt;
     use std::process::{Command, ExitStatus};
@@ -151,7 +151,7 @@ mod enabled {
         let seeds = if options.is_quick { QUICK_SEEDS } else { options.seeds }.to_string();
         let first = options.first.checked_rem(chosen.len()).unwrap_or_default();
         let order = chosen[first..].iter().chain(&chosen[..first]).copied();
-        let mut line = LedgerEntry::default();
+        let mut line = Tally::default();
         println!("| mutant | module | found by | seeds | seconds | violation |\n|---|---|---|---|---|---|");
         for name in std::iter::once("none").chain(order) {
             if options.seconds.is_some_and(|seconds| started.elapsed().as_secs() >= seconds) {

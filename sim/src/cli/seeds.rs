@@ -13,9 +13,9 @@ use sim::plan::sites::ZONE_SEEDS;
 use sim::plan::transactions::TRANSACTION_SEEDS;
 use sim::runner::batch::{Batch, install_panic_hook, replay_line, run_batch, run_seeds};
 use sim::runner::case::{Case, run};
-use sim::runner::ledger::{self, LedgerEntry};
 use sim::runner::regressions;
 use sim::runner::shrink::Limit;
+use sim::runner::tally::Tally;
 use sim::runner::throughput;
 use sim::scenarios::SCENARIOS;
 use sim::tooling::progress::Progress;
@@ -23,6 +23,9 @@ use sim::trace::filter::TraceFilter;
 use std::ops::Range;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
+
+/// More seeds than any run has time for.
+pub const SEEDS_MAX: u64 = 100_000_000;
 
 /// The commands that run seeds.
 #[derive(Subcommand)]
@@ -96,25 +99,25 @@ pub struct RunArguments {
     #[arg(long, value_parser = seeds, default_value = "0..1000")]
     seeds: Range<u64>,
     /// Runs only seeds with ring changes, by adding 1,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    #[arg(long, conflicts_with_all = ["peers", "plant"])]
     ring: bool,
     /// Like `--ring`, with changes of N in every seed, by adding 33,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    #[arg(long, conflicts_with_all = ["peers", "plant"])]
     replicas: bool,
     /// Runs only seeds with transactions, by adding 2,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    #[arg(long, conflicts_with_all = ["peers", "plant"])]
     transactions: bool,
     /// Runs only seeds with large objects, by adding 4,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    #[arg(long, conflicts_with_all = ["peers", "plant"])]
     objects: bool,
     /// Runs only seeds with Redis clients, by adding 8,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant", "objects"])]
+    #[arg(long, conflicts_with_all = ["peers", "plant", "objects"])]
     redis: bool,
     /// Runs only seeds with S3 clients, by adding 16,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant", "objects", "redis"])]
+    #[arg(long, conflicts_with_all = ["peers", "plant", "objects", "redis"])]
     s3: bool,
     /// Runs only seeds with distant zones, by adding 32,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["ledger", "peers", "plant"])]
+    #[arg(long, conflicts_with_all = ["peers", "plant"])]
     zones: bool,
     /// Number of threads; defaults to the number of cores.
     #[arg(long)]
@@ -122,11 +125,11 @@ pub struct RunArguments {
     /// Time limit for starting new seeds.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Appends the run to the ledger, sim/LEDGER.jsonl.
-    #[arg(long)]
-    ledger: bool,
+    /// Starts at a random seed, and runs until the time limit.
+    #[arg(long, conflicts_with = "seeds", requires = "seconds")]
+    fresh: bool,
     /// Measures single-threaded simulator throughput at this cluster size; by default each seed picks its own size.
-    #[arg(long, conflicts_with_all = ["jobs", "seconds", "ledger", "no_shrink", "json", "plant"])]
+    #[arg(long, conflicts_with_all = ["jobs", "seconds", "no_shrink", "json", "plant"])]
     peers: Option<usize>,
     /// Does not shrink the first failing seed.
     #[arg(long)]
@@ -182,7 +185,19 @@ pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
+/// Draws and prints the first seed of a fresh run.
+pub fn fresh_seed() -> u64 {
+    let seed = rand::random_range(SEEDS_MAX..1 << 40);
+    println!("fresh seeds start at {seed}");
+    seed
+}
+
 fn run_many(mut arguments: RunArguments) -> ExitCode {
+    if arguments.fresh {
+        let first = fresh_seed();
+        arguments.seeds = first..first + SEEDS_MAX;
+    }
+
     if arguments.seeds.start < RING_SEEDS {
         let offset = u64::from(arguments.ring || arguments.replicas) * RING_SEEDS
             + u64::from(arguments.replicas) * REPLICAS_SEEDS
@@ -213,23 +228,12 @@ fn run_many(mut arguments: RunArguments) -> ExitCode {
         shrink_and_print(&Case::new(*seed, env_bug), Limit::default(), "");
     }
     let done = arguments.seeds.start..arguments.seeds.start + summary.seeds;
-    let line = LedgerEntry::from_batch(&done, &summary, seconds.as_secs());
-    if arguments.ledger {
-        append_to_ledger(&line.clone().stamped("run"));
-    }
+    let line = Tally::from_batch(&done, &summary, seconds.as_secs());
     finish(&line, &summary.failure_reasons(), arguments.json)
 }
 
-/// Appends a line to the ledger.
-pub fn append_to_ledger(line: &LedgerEntry) {
-    println!("{}", line.json());
-    if let Err(error) = ledger::append(line) {
-        eprintln!("cannot write the ledger {}: {error}", ledger::LEDGER);
-    }
-}
-
 /// Prints a command's failures and, if requested, its JSON summary. Returns the exit code.
-pub fn finish(line: &LedgerEntry, failure_reasons: &[String], is_json: bool) -> ExitCode {
+pub fn finish(line: &Tally, failure_reasons: &[String], is_json: bool) -> ExitCode {
     failure_reasons.iter().for_each(|reason| println!("FAILED: {reason}"));
     if is_json {
         println!("{}", line.json());
@@ -241,7 +245,7 @@ fn regressions(is_json: bool) -> ExitCode {
     install_panic_hook(EnvBug::None);
     let (started, progress) = (Instant::now(), Progress::new(true));
     let all = regressions::all();
-    let mut line = LedgerEntry { regressions: all.len() as u64, ..LedgerEntry::default() };
+    let mut line = Tally { regressions: all.len() as u64, ..Tally::default() };
     for (at, regression) in all.iter().enumerate() {
         progress.show(at as f64 / all.len() as f64, || format!("seed {}", regression.case.seed));
         let report = regression.case.run(TraceFilter::Nothing);
@@ -273,7 +277,7 @@ fn repeat(seeds: Range<u64>, is_json: bool) -> ExitCode {
     let differing: Vec<(&str, &str)> = first.lines().zip(second.lines()).filter(|(a, b)| a != b).collect();
     let expected = (seeds.end - seeds.start) as usize;
     println!("{expected} seeds, run twice in two processes: {} differ", differing.len());
-    let mut line = LedgerEntry { repeated: expected as u64, seconds: started.elapsed().as_secs(), ..LedgerEntry::default() };
+    let mut line = Tally { repeated: expected as u64, seconds: started.elapsed().as_secs(), ..Tally::default() };
     line.add_violations(differing.iter().map(|(a, b)| format!("fingerprints differ between runs: {a} and {b}")));
     if first.lines().count() != expected || second.lines().count() != expected {
         line.add_violations(["a child process did not run all seeds".to_string()]);

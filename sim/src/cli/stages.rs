@@ -2,7 +2,7 @@
 //! failed assertion fails only that stage.
 
 use serde::Deserialize;
-use sim::runner::ledger::LedgerEntry;
+use sim::runner::tally::Tally;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -29,7 +29,7 @@ struct ChaosSummary {
 
 impl Stage {
     /// Runs the stage, relays its output and returns its summary.
-    pub fn run(&self) -> LedgerEntry {
+    pub fn run(&self) -> Tally {
         let started = Instant::now();
         println!("\n== {}: cargo sim {}", self.name, self.arguments.join(" "));
         let mut line = match self.run_child() {
@@ -53,10 +53,10 @@ impl Stage {
     }
 
     /// Parses the summary. A missing summary or an unexplained failure counts as a violation.
-    fn parse_summary(&self, last: &str, succeeded: bool) -> LedgerEntry {
+    fn parse_summary(&self, last: &str, succeeded: bool) -> Tally {
         let line = match self.name {
             "chaos" | "applications" => serde_json::from_str(last).map(from_chaos),
-            _ => serde_json::from_str::<LedgerEntry>(last),
+            _ => serde_json::from_str::<Tally>(last),
         };
         match line {
             Ok(line) if succeeded || line.violations > 0 => line,
@@ -71,22 +71,22 @@ impl Stage {
         }
     }
 
-    fn failure(&self, description: String) -> LedgerEntry {
-        let mut line = LedgerEntry::default();
+    fn failure(&self, description: String) -> Tally {
+        let mut line = Tally::default();
         line.add_violations([format!("{}: {description}", self.name)]);
         line
     }
 }
 
-fn from_chaos(chaos: ChaosSummary) -> LedgerEntry {
+fn from_chaos(chaos: ChaosSummary) -> Tally {
     chaos.skipped.iter().for_each(|(fault, reason)| println!("skipped: {fault}: {reason}"));
     let count = |kind: &str| chaos.faults.get(kind).copied().unwrap_or_default();
-    let mut line = LedgerEntry {
+    let mut line = Tally {
         real_acked: chaos.acked,
         real_reads: chaos.reads,
         kills: count("kill") + count("restarts"),
         power_cuts: count("power"),
-        ..LedgerEntry::default()
+        ..Tally::default()
     };
     line.real_faults = chaos.faults;
     line.add_violations(chaos.violations);
@@ -94,9 +94,9 @@ fn from_chaos(chaos: ChaosSummary) -> LedgerEntry {
 }
 
 /// Runs the stages in order, prints a table and returns the combined summary.
-pub fn run_all(stages: &[Stage]) -> LedgerEntry {
+pub fn run_all(stages: &[Stage]) -> Tally {
     let started = Instant::now();
-    let mut all = LedgerEntry::default();
+    let mut all = Tally::default();
     let mut rows = Vec::new();
     for stage in stages {
         let line = stage.run();
@@ -119,7 +119,7 @@ pub fn run_all(stages: &[Stage]) -> LedgerEntry {
     all
 }
 
-fn row(name: &str, line: &LedgerEntry) -> String {
+fn row(name: &str, line: &Tally) -> String {
     let (mutants, faults) = (format!("{} of ", line.planted_found), line.real_faults.values().sum::<u64>());
     let counts = [
         (line.regressions, "regression seeds"),

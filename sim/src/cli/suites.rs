@@ -1,9 +1,8 @@
-//! Multi-stage commands: `night` fills a time budget, and `gate` runs a fixed few minutes of checks for every commit.
+//! Multi-stage commands: `night` fills a time budget, and `gate` runs fixed checks for every commit.
 
-use super::seeds::{append_to_ledger, finish};
+use super::seeds::{SEEDS_MAX, finish, fresh_seed};
 use super::stages::{Stage, run_all};
 use clap::{Args, ValueEnum};
-use sim::runner::ledger::first_fresh_seed;
 use std::process::ExitCode;
 
 /// The stages of `night`.
@@ -11,7 +10,7 @@ use std::process::ExitCode;
 pub enum StageKind {
     /// Regression seeds.
     Regressions,
-    /// Seeds that were never run.
+    /// Seeds from a random start.
     Seeds,
     /// Mutants of the store.
     Mutants,
@@ -51,33 +50,24 @@ pub struct NightArguments {
     /// Time budget.
     #[arg(long, default_value_t = 60)]
     minutes: u64,
-    /// The first fresh seed [default: after all seeds in sim/LEDGER.jsonl]
+    /// The first fresh seed [default: a random one]
     #[arg(long)]
     from: Option<u64>,
     /// Only these stages.
     #[arg(long, value_delimiter = ',', value_enum)]
     stages: Vec<StageKind>,
-    /// Does not append to the ledger.
-    #[arg(long)]
-    no_ledger: bool,
 }
 
 /// A lower bound on seeds per second on one core, used to size the `repeat` stage.
 const REPEATS_PER_SECOND: u64 = 8;
-/// More seeds than any run has time for.
-const SEEDS_MAX: u64 = 100_000_000;
 
-/// Runs the selected stages and appends the result to the ledger.
+/// Runs the selected stages.
 pub fn night(arguments: &NightArguments) -> ExitCode {
-    let first = arguments.from.unwrap_or_else(first_fresh_seed);
+    let first = arguments.from.unwrap_or_else(fresh_seed);
     let kinds = if arguments.stages.is_empty() { StageKind::value_variants() } else { &arguments.stages };
     let all: u64 = kinds.iter().map(|kind| kind.share()).sum();
     let stage = |kind: &StageKind| night_stage(*kind, first, arguments.minutes * 60 * kind.share() / all.max(1));
-    let line = run_all(&kinds.iter().map(stage).collect::<Vec<_>>()).stamped("night");
-    if !arguments.no_ledger {
-        append_to_ledger(&line);
-    }
-    finish(&line, &[], false)
+    finish(&run_all(&kinds.iter().map(stage).collect::<Vec<_>>()), &[], false)
 }
 
 /// Builds a stage that takes about `seconds`.

@@ -2,7 +2,7 @@
 
 pub mod batch;
 pub mod case;
-pub mod ledger;
 pub mod regressions;
 pub mod shrink;
+pub mod tally;
 pub mod throughput;

@@ -1,29 +1,14 @@
-//! The ledger: one JSON line per long run, recording what was tested and when. Stages of `night` report in the same format.
+//! The counts that a stage of `gate` or `night` reports, as one line of JSON.
 
 use super::batch::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
-use std::io::Write;
 use std::ops::Range;
-use std::process::Command;
-
-/// Path of the ledger, relative to the repository root.
-pub const LEDGER: &str = "sim/LEDGER.jsonl";
 
 /// The coverage and result of a run. Zero coverage counts are omitted from the JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LedgerEntry {
-    /// The commit, marked if the working tree was dirty.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub commit: String,
-    /// The commit date.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub date: String,
-    /// The command that ran.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub command: String,
+pub struct Tally {
     /// Seed range `A..B`, excluding B.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub seeds: String,
@@ -91,11 +76,11 @@ fn is_zero(number: &u64) -> bool {
 /// Maximum number of violation descriptions kept.
 const VIOLATED_MAX: usize = 10;
 
-impl LedgerEntry {
+impl Tally {
     /// Summarizes a batch; `done` is the range of seeds that ran.
-    pub fn from_batch(done: &Range<u64>, summary: &Summary, seconds: u64) -> LedgerEntry {
+    pub fn from_batch(done: &Range<u64>, summary: &Summary, seconds: u64) -> Tally {
         let failures = summary.failures.iter().map(|(seed, violations)| format!("seed {seed}: {}", violations[0]));
-        let mut line = LedgerEntry {
+        let mut line = Tally {
             seeds: format!("{}..{}", done.start, done.end),
             discarded: summary.discarded,
             asked: summary.stats.requests + summary.stats.requests_healed,
@@ -103,7 +88,7 @@ impl LedgerEntry {
             reads: summary.reads,
             faults: summary.stats.faults.clone(),
             seconds,
-            ..LedgerEntry::default()
+            ..Tally::default()
         };
         // Failing seeds are counted individually, so skip the first objection, which only summarizes them.
         line.add_violations(failures.chain(summary.failure_reasons().into_iter().skip(usize::from(!summary.failures.is_empty()))));
@@ -120,8 +105,8 @@ impl LedgerEntry {
         }
     }
 
-    /// Adds the counts of `other`, leaving the commit, date, command and duration unchanged.
-    pub fn add(&mut self, other: LedgerEntry) {
+    /// Adds the counts of `other`, leaving the duration unchanged.
+    pub fn add(&mut self, other: Tally) {
         if self.seeds.is_empty() {
             self.seeds = other.seeds;
         }
@@ -147,50 +132,10 @@ impl LedgerEntry {
         self.violations += omitted;
     }
 
-    /// Fills in the current commit, its date and the command.
-    pub fn stamped(mut self, command: &str) -> LedgerEntry {
-        let (commit, date) = commit().unwrap_or_else(|| ("unknown".to_string(), String::new()));
-        (self.commit, self.date, self.command) = (commit, date, command.to_string());
-        self
-    }
-
     /// As JSON, on one line.
     pub fn json(&self) -> String {
-        serde_json::to_string(self).expect("a ledger entry is serializable")
+        serde_json::to_string(self).expect("a tally is serializable")
     }
-}
-
-/// The current commit, marked if the working tree is dirty, and its date.
-fn commit() -> Option<(String, String)> {
-    let git = |arguments: &[&str]| {
-        let output = Command::new("git").args(arguments).output().ok()?;
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_string())
-    };
-    let (commit, date) = (git(&["log", "-1", "--format=%h"])?, git(&["log", "-1", "--format=%cs"])?);
-    let changed = git(&["status", "--porcelain", "--untracked-files=no"]).is_some_and(|changes| !changes.is_empty());
-    Some((if changed { format!("{commit}, changed") } else { commit }, date))
-}
-
-/// Appends a line to the ledger in a single write, so that concurrent appends do not interleave.
-///
-/// # Errors
-/// The file is missing or not writable, typically because the working directory is not the repository root.
-pub fn append(line: &LedgerEntry) -> std::io::Result<()> {
-    OpenOptions::new().append(true).open(LEDGER)?.write_all(format!("{}\n", line.json()).as_bytes())
-}
-
-/// The first seed above both the ledger's ranges and the range reserved for routine runs.
-pub fn first_fresh_seed() -> u64 {
-    first_seed_after(&std::fs::read_to_string(LEDGER).unwrap_or_default())
-}
-
-/// Seeds below this are reserved for routine runs.
-const FRESH: u64 = 100_000;
-
-fn first_seed_after(ledger: &str) -> u64 {
-    let lines = ledger.lines().filter_map(|line| serde_json::from_str::<LedgerEntry>(line).ok());
-    let ends = lines.filter_map(|line| line.seeds.split_once("..")?.1.parse::<u64>().ok());
-    ends.max().unwrap_or(0).max(FRESH)
 }
 
 #[cfg(test)]
@@ -199,25 +144,18 @@ mod tests {
 
     #[test]
     fn json_omits_zero_counts_and_round_trips() {
-        let line = LedgerEntry { seeds: "1..2".into(), acked: 3, ..LedgerEntry::default() };
+        let line = Tally { seeds: "1..2".into(), acked: 3, ..Tally::default() };
         assert_eq!(line.json(), r#"{"seeds":"1..2","acked":3,"violations":0,"seconds":0}"#);
-        assert_eq!(serde_json::from_str::<LedgerEntry>(&line.json()).expect("the line parses"), line);
+        assert_eq!(serde_json::from_str::<Tally>(&line.json()).expect("the line parses"), line);
     }
 
     #[test]
     fn stages_add_up_and_every_violation_counts() {
-        let mut night = LedgerEntry::default();
-        let mut seeds = LedgerEntry { seeds: "5..9".into(), faults: BTreeMap::from([("Cut".into(), 2)]), ..LedgerEntry::default() };
+        let mut night = Tally::default();
+        let mut seeds = Tally { seeds: "5..9".into(), faults: BTreeMap::from([("Cut".into(), 2)]), ..Tally::default() };
         seeds.add_violations((0..12).map(|seed| format!("seed {seed}")));
         night.add(seeds.clone());
-        night.add(LedgerEntry { seeds: "0..1".into(), ..seeds });
+        night.add(Tally { seeds: "0..1".into(), ..seeds });
         assert_eq!((night.seeds.as_str(), night.violations, night.violated.len(), night.faults["Cut"]), ("5..9", 24, 10, 4));
-    }
-
-    #[test]
-    fn fresh_seeds_start_after_all_recorded_ranges() {
-        assert_eq!(first_seed_after(""), FRESH);
-        let ledger = "{\"seeds\":\"500000..600000\"}\nno line\n{\"seeds\":\"0..10\"}\n{\"fuzz_runs\":4}\n";
-        assert_eq!(first_seed_after(ledger), 600_000);
     }
 }
