@@ -33,6 +33,8 @@ pub struct LocalClient {
     lock_lane: LaneId,
     /// For transactions, which wait for their deadline if their proposer fails silently.
     transaction_lane: LaneId,
+    /// For those of them that write.
+    commit_lane: LaneId,
     lifecycle: LifecycleWatch,
     objects: Objects,
     open: Arc<AtomicUsize>,
@@ -130,7 +132,18 @@ impl LocalClient {
     ) -> LocalClient {
         let (lane, open) = (LaneId::DEFAULT, Arc::default());
         let common = Arc::new(Common { access, workers, last_lock_id: AtomicU64::new(0), bytes_max });
-        LocalClient { name: "", port, lane, lock_lane: lane, transaction_lane: lane, lifecycle, objects, open, common }
+        LocalClient {
+            name: "",
+            port,
+            lane,
+            lock_lane: lane,
+            transaction_lane: lane,
+            commit_lane: lane,
+            lifecycle,
+            objects,
+            open,
+            common,
+        }
     }
 
     /// The threads that serve connections. There is at least one.
@@ -141,7 +154,7 @@ impl LocalClient {
     /// A client without limits, for use on a worker's thread.
     pub(crate) fn on(&self, worker: &Worker) -> LocalClient {
         let lane = LaneId::DEFAULT;
-        LocalClient { port: worker.port.clone(), lane, lock_lane: lane, transaction_lane: lane, ..self.clone() }
+        LocalClient { port: worker.port.clone(), lane, lock_lane: lane, transaction_lane: lane, commit_lane: lane, ..self.clone() }
     }
 
     /// A client for the frontend of this name, with its own count of connections.
@@ -153,7 +166,12 @@ impl LocalClient {
     /// locks. Others wait, and are cancelled if they are dropped. Only such a client may request locks.
     pub(crate) fn limited_to(self, count: usize) -> LocalClient {
         let [lane, lock_lane, transaction_lane] = std::array::from_fn(|_| self.port.add_lane(count));
-        LocalClient { lane, lock_lane, transaction_lane, ..self }
+        LocalClient { lane, lock_lane, transaction_lane, commit_lane: transaction_lane, ..self }
+    }
+
+    /// Exempts the transactions that write from the limit.
+    pub(crate) fn with_unlimited_commits(self) -> LocalClient {
+        LocalClient { commit_lane: LaneId::DEFAULT, ..self }
     }
 
     /// How many times their usual size a frontend's windows need, given the round trips between peers.
@@ -278,7 +296,8 @@ impl LocalClient {
     pub async fn transact(&self, transaction: Transaction) -> TransactionReply {
         self.principal().authorize_transaction(&transaction)?;
         let is_write = !transaction.is_read_only();
-        let mut ticket = self.port.submit(self.transaction_lane, self.name, Work::Call(Box::new(Call::Transaction(transaction))));
+        let lane = if is_write { self.commit_lane } else { self.transaction_lane };
+        let mut ticket = self.port.submit(lane, self.name, Work::Call(Box::new(Call::Transaction(transaction))));
         poll_fn(|context| ticket.poll(context)).await.into_transaction_reply(is_write)
     }
 

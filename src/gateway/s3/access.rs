@@ -1,6 +1,5 @@
 //! Public reads of a bucket, by a canned ACL or by a policy. All other rights come from tokens.
 
-use super::object::with_limited_reads;
 use super::request::{Request, unsupported};
 use super::response::{Answer, document, empty, no_content, owner};
 use super::routes::Call;
@@ -36,7 +35,7 @@ pub(super) async fn get_acl(call: &mut Call<'_>) -> Answer {
     call.request.finish()?;
     let bucket = call.known_bucket().await?;
     if !call.request.name.is_empty() {
-        with_limited_reads(call, bucket.clone()).get_undated(&call.request.name).await?;
+        bucket.get_undated(&call.request.name).await?;
     }
     let mut xml = Xml::new("AccessControlPolicy");
     xml.group("Owner", owner).group("AccessControlList", |xml| {

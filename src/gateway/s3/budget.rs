@@ -66,9 +66,9 @@ impl Budget {
         }
     }
 
-    /// A client for the listings or the GETs of one thread. They read whole values, which other frontends can make large.
+    /// A client for the listings or the other requests of one thread. They read whole values, which other frontends can make large.
     pub fn limited_client(&self, client: &LocalClient) -> LocalClient {
-        client.clone().limited_to((self.values_max / client.workers().len()).max(KEYS_IN_FLIGHT_MAX))
+        client.clone().limited_to((self.values_max / client.workers().len()).max(KEYS_IN_FLIGHT_MAX)).with_unlimited_commits()
     }
 
     /// Waits until another listing may run.

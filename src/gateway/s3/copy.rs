@@ -3,7 +3,6 @@
 use super::data::Data;
 use super::headers::{checksum_field, take_algorithm, take_expected, take_preconditions, take_stored};
 use super::multipart::take_part_number;
-use super::object::with_limited_reads;
 use super::request::{check_version, invalid, parse_path};
 use super::response::{Answer, iso_time, slow_document};
 use super::routes::Call;
@@ -79,10 +78,10 @@ async fn take_source(call: &mut Call<'_>) -> Result<CopySource<LocalClient>, Err
 
     // Some clients write a space as `+`, and others leave a real `+` unescaped. The literal name has priority.
     let literal = source_named(name);
-    if path.contains('+') && !is_visible(call, &literal).await? {
+    if path.contains('+') && !is_visible(&literal).await? {
         let (_, name) = parse_path(&path.replace('+', " "));
         let spaced = source_named(name);
-        if is_visible(call, &spaced).await? {
+        if is_visible(&spaced).await? {
             return Ok(spaced);
         }
     }
@@ -90,8 +89,8 @@ async fn take_source(call: &mut Call<'_>) -> Result<CopySource<LocalClient>, Err
 }
 
 /// True if the object exists and the caller may read it.
-async fn is_visible(call: &Call<'_>, source: &CopySource<LocalClient>) -> Result<bool, Error> {
-    match with_limited_reads(call, source.bucket.clone()).get_undated(&source.name).await {
+async fn is_visible(source: &CopySource<LocalClient>) -> Result<bool, Error> {
+    match source.bucket.get_undated(&source.name).await {
         Ok(_) => Ok(true),
         Err(error) if matches!(error.code, Code::NoSuchKey | Code::AccessDenied) => Ok(false),
         Err(error) => Err(error),

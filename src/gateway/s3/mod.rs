@@ -63,15 +63,9 @@ pub(crate) fn gateway(listen: String, insecure: bool, mut domains: Vec<Domain>) 
         let budget = Arc::new(Budget::new(client.bytes_max()));
         let start_thread = move |client| {
             let listing_client = budget.limited_client(&client);
-            let reading_client = budget.limited_client(&client);
-            let app = Rc::new(App {
-                client,
-                listing_client,
-                reading_client,
-                buckets: Rc::default(),
-                domains: domains.clone(),
-                budget: budget.clone(),
-            });
+            let client = budget.limited_client(&client);
+            let app =
+                Rc::new(App { client, listing_client, buckets: Rc::default(), domains: domains.clone(), budget: budget.clone() });
             move |socket, _| serve_socket(app.clone(), socket, connections_max)
         };
         Box::pin(serve_listener(listener, client, connections_max, REFUSALS, start_thread)) as _

@@ -45,7 +45,6 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     let name = &call.request.name;
     let is_public = bucket.configuration().is_publicly_readable(name);
     let bucket = call.with_public_rights(bucket, name, is_public);
-    let bucket = with_limited_reads(call, bucket);
 
     let budget = &call.app.budget;
     match get.respond(&bucket, budget.read(&bucket, name).await?, budget).await {
@@ -57,16 +56,11 @@ pub(super) async fn get(call: &mut Call<'_>) -> Answer {
     }
 }
 
-pub(super) fn with_limited_reads(call: &Call<'_>, bucket: Bucket<LocalClient>) -> Bucket<LocalClient> {
-    let client = call.app.reading_client.acting_as(bucket.backend().principal().clone());
-    bucket.with_backend(client)
-}
-
 /// No object has tags. The AWS CLI asks for them before it copies one.
 pub(super) async fn get_tags(call: &mut Call<'_>) -> Answer {
     call.request.take_version()?;
     call.request.finish()?;
-    with_limited_reads(call, call.bucket().await?).get_undated(&call.request.name).await?;
+    call.bucket().await?.get_undated(&call.request.name).await?;
     let mut xml = Xml::new("Tagging");
     xml.field("TagSet", "");
     Ok(document(xml))

@@ -29,12 +29,10 @@ use tokio::time::timeout;
 
 /// The state of one thread.
 pub(super) struct App {
-    /// It has all rights.
+    /// It has all rights, and a limit on its reads.
     pub client: LocalClient,
-    /// The same, with a limit on its reads.
-    pub listing_client: LocalClient,
     /// Another such, so that the reads of objects do not wait for those of listings.
-    pub reading_client: LocalClient,
+    pub listing_client: LocalClient,
     pub buckets: Rc<Buckets>,
     pub domains: Vec<Domain>,
     pub budget: Arc<Budget>,
