@@ -350,6 +350,7 @@ impl Connection {
             && self.can_buffer_response()
             && let Some((response, protocol)) = self.next_response()
         {
+            self.scripts.on_reply();
             if matches!(response, Response::Error(_)) {
                 add(&self.shared.stats.errors, 1);
             }

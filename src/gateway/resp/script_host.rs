@@ -37,6 +37,8 @@ pub(super) struct ScriptHost {
     reservation: Cell<Option<OwnedSemaphorePermit>>,
     is_polling_oldest: Rc<Cell<bool>>,
     runs_heavy: Cell<bool>,
+    /// The size of the heavy results of the oldest command. A batch of MULTI collects several under one reservation.
+    result_bytes: Cell<usize>,
     /// The connection's task, if a command waits for the heavy one to end.
     waiter: Cell<Option<Waker>>,
     output: Cell<Output>,
@@ -86,9 +88,15 @@ impl ScriptHost {
             reservation: Cell::new(None),
             is_polling_oldest,
             runs_heavy: Cell::new(false),
+            result_bytes: Cell::new(0),
             waiter: Cell::new(None),
             output: Cell::new(Output::Drained),
         }
+    }
+
+    /// Records that the oldest command's reply has left the queue.
+    pub(super) fn on_reply(&self) {
+        self.result_bytes.set(0);
     }
 
     /// Records the state of the output, after all ready replies have been encoded. The caller must then poll its queue.
@@ -98,7 +106,8 @@ impl ScriptHost {
         }
 
         // A reply that fits the buffers needs no other room, however slowly its client reads.
-        if !self.runs_heavy.get() && (output == Output::Drained || self.shared.has_spare_budget()) {
+        let is_in_use = self.runs_heavy.get() || self.result_bytes.get() > 0;
+        if !is_in_use && (output == Output::Drained || self.shared.has_spare_budget()) {
             self.reservation.set(None);
         }
     }
@@ -118,8 +127,10 @@ impl ScriptHost {
     }
 
     async fn reserve(&self) -> Option<OwnedSemaphorePermit> {
-        // A pipeline queues again for each script, behind the other connections.
-        self.reservation.set(None);
+        // A pipeline queues again for each command, behind the other connections.
+        if let Some(held) = self.reservation.take().filter(|_| self.result_bytes.get() > 0) {
+            return Some(held);
+        }
 
         let reservation = self.shared.scripts.reservations.clone().acquire_owned();
         timeout(Duration::from_millis(limits::REQUEST_DEADLINE_MS), reservation).await.ok()?.ok()
@@ -140,7 +151,7 @@ impl Host for ScriptHost {
             self.runs_heavy.set(true);
 
             let Some(reservation) = self.reserve().await else {
-                self.end_heavy();
+                self.end_heavy(0);
                 return Err(HostError::Busy);
             };
             self.reservation.set(Some(reservation));
@@ -148,7 +159,8 @@ impl Host for ScriptHost {
         })
     }
 
-    fn end_heavy(&self) {
+    fn end_heavy(&self, result_bytes: usize) {
+        self.result_bytes.update(|bytes| bytes + result_bytes);
         self.runs_heavy.set(false);
         if let Some(waiter) = self.waiter.take() {
             waiter.wake();
@@ -156,6 +168,7 @@ impl Host for ScriptHost {
     }
 
     fn result_bytes_max(&self) -> usize {
-        self.shared.scripts.result_bytes_max
+        let left = self.shared.scripts.result_bytes_max.saturating_sub(self.result_bytes.get());
+        left.max(limits::RESP_LIGHT_SCRIPT_RESULT_BYTES_MIN)
     }
 }

@@ -73,7 +73,7 @@ impl Block {
 
         host.begin_heavy().await.map_err(Abort::from)?;
         let result = self.run_in_lane(db, keys, watched).await;
-        host.end_heavy();
+        host.end_heavy(result.as_ref().map_or(0, Response::bytes));
         result
     }
 

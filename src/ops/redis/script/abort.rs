@@ -26,7 +26,7 @@ pub(in crate::ops::redis) enum Abort {
     SlowPattern,
     #[error("ERR the script's result or JSON is nested more than {RESP_SCRIPT_DEPTH_MAX} deep")]
     DeepValue,
-    #[error("ERR the results of the scripts in this block exceed {0} bytes: send smaller blocks")]
+    #[error("ERR the results of the scripts in this block exceed {0} bytes, the room that is left: send smaller blocks")]
     LargeResults(usize),
     #[error("ERR the script accessed the undeclared key '{0}': pass every key in KEYS")]
     UndeclaredKey(String),

@@ -33,10 +33,10 @@ pub(crate) trait Host {
     /// Waits until the calling command may use the heavy lane. It must hold no locks, and call [`Host::end_heavy`] afterwards.
     fn begin_heavy(&self) -> HostFuture<'_, ()>;
 
-    /// Records that the command has its reply.
-    fn end_heavy(&self);
+    /// Records that the command has its reply, of this size.
+    fn end_heavy(&self, result_bytes: usize);
 
-    /// The limit on the results of a heavy block's scripts together, in bytes.
+    /// The room that is left for the results of a heavy block's scripts, in bytes.
     fn result_bytes_max(&self) -> usize;
 }
 
