@@ -42,6 +42,12 @@ impl<'a> BucketKey<'a> {
     }
 }
 
+/// True for the key that makes a bucket exist.
+#[cfg(feature = "cli")]
+pub(crate) fn is_bucket_key(key: &[u8]) -> bool {
+    BucketKey::of(key).is_some_and(|key| key.role == Role::Configuration)
+}
+
 /// No valid name starts with a dot, so no object's key is that of a bucket or an upload.
 pub(crate) fn is_bucket_name(name: &str) -> bool {
     let is_label = |label: &str| {

@@ -12,6 +12,8 @@ mod table;
 mod tests;
 mod token;
 
+#[cfg(feature = "cli")]
+pub(crate) use bucket_key::is_bucket_key;
 pub(crate) use bucket_key::{BUCKETS_ROOT, BucketKey, Role, UPLOADS_ROOT, is_bucket_name};
 pub use grant::{Action, Grant, Rights};
 pub use request::{AccessReply, AccessRequest, SecurityReport, TlsReport, Validity};

@@ -127,6 +127,10 @@ impl Target {
                 }
                 item = input.next(), if end.is_none() && batches.len() < window => match item {
                     Item::Batch(batch) => drop(batches.spawn(self.clone().restore_batch(batch))),
+                    // Until the bucket exists, FLUSHDB would delete the keys under it.
+                    Item::Bucket(batch) => for (key, result) in self.clone().restore_batch(batch).await?.results {
+                        tally.add(&key, result);
+                    },
                     Item::Large(key, snapshot) => match parts::restore(self, &key, &snapshot, input).await {
                         Err(failure) if !is_rejection(&failure) => return Err(failure),
                         result => result.transpose().into_iter().for_each(|result| tally.add(&key, result)),

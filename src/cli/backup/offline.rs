@@ -3,6 +3,7 @@
 use super::Args;
 use super::sink::Sink;
 use super::summary::{self, KEYS_LISTED, Summary, quoted};
+use crate::auth::{BUCKETS_ROOT, is_bucket_key};
 use crate::backup::{Copies, CopiesError, Coverage, Losses, Origin};
 use crate::cli::{Exit, output};
 use crate::message::{KeySnapshot, Manifest, Verifier};
@@ -31,8 +32,15 @@ pub(super) async fn run(args: &Args, prefix: Bytes) -> Result<(Summary, u64), Ex
     let origin = Origin { cluster: copies.cluster(), started_ms, prefix: prefix.clone() };
     let mut sink = Sink::create(&args.dest, origin, copies.allows_attributes(), &progress)?;
     let mut losses = Losses { missing_partitions: missing, damaged_keys: 0 };
+
+    // Buckets must precede their objects in the backup.
+    let mut buckets: Vec<Bytes> =
+        copies.partitions().flat_map(|partition| copies.keys(partition, BUCKETS_ROOT.as_bytes())).collect();
+    buckets.retain(|key| is_bucket_key(key) && key.starts_with(&prefix));
+
     for partition in copies.partitions() {
-        for key in copies.keys(partition, &prefix) {
+        let others = copies.keys(partition, &prefix).into_iter().filter(|key| !is_bucket_key(key));
+        for key in buckets.drain(..).chain(others) {
             let (snapshot, is_corrupt) = copies.read(&key, started_ms)?;
             let damage = match write_key(&mut copies, &key, snapshot, &mut sink).await? {
                 false => "no directory has all the data of its large object",

@@ -4,6 +4,7 @@ use super::Args;
 use super::pace::Pace;
 use super::sink::Sink;
 use super::summary::{self, Summary, quoted};
+use crate::auth::is_bucket_key;
 use crate::backup::{Losses, Origin};
 use crate::cli::patience::Patience;
 use crate::cli::{Exit, GlobalArgs, token};
@@ -60,7 +61,13 @@ pub(super) async fn run(args: &Args, prefix: Bytes, global: &GlobalArgs) -> Resu
             if let Some(pause) = source.pace.next_pause(Instant::now()) {
                 tokio::time::sleep(pause).await;
             }
+            let is_bucket = is_bucket_key(&key);
             reads.spawn(source.clone().fetch(key));
+
+            // A bucket must precede its objects in the backup, as it does in the scan.
+            while is_bucket && !reads.is_empty() {
+                source.write_next(&mut reads, &mut sink).await?;
+            }
         }
     }
     while !reads.is_empty() {

@@ -1,5 +1,6 @@
 //! Reads a backup on another thread, and groups its keys by their partitions in the cluster that is written to.
 
+use crate::auth::is_bucket_key;
 use crate::backup::{ReadError, Reader, Record};
 use crate::cli::backup::summary::Summary;
 use crate::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
@@ -26,6 +27,8 @@ pub(super) type Batch = Vec<(Bytes, Bytes)>;
 
 pub(super) enum Item {
     Batch(Batch),
+    /// The key of an S3 bucket.
+    Bucket(Batch),
     /// A key that has large objects, or is too large for one write.
     Large(Bytes, Box<KeySnapshot>),
     /// See [`Record::Data`].
@@ -141,6 +144,7 @@ impl Batcher {
                 Record::Key { key, snapshot, packed } if packed.len() > WRITE_BYTES_MAX || snapshot.objects().next().is_some() => {
                     self.send(Item::Large(key, Box::new(snapshot)))?
                 }
+                Record::Key { key, packed, .. } if is_bucket_key(&key) => self.send(Item::Bucket(vec![(key, packed)]))?,
                 Record::Key { key, packed, .. } => self.add(key, packed)?,
                 Record::Data(piece) => self.send(Item::Data(piece))?,
                 Record::Cancel => self.send(Item::Cancel)?,
