@@ -1,18 +1,7 @@
-//! Runs the directed scenarios without mutants. `cargo sim mutants` checks that each one catches its mutant.
+//! The directed scenarios that have no mutant. `cargo sim mutants` runs the others, with and without theirs.
 
 use sim::idioms::SKEWS_MS;
-use sim::scenarios::directed::DIRECTED;
 use sim::scenarios::{bucket_reaches_one_owner, everyday_idioms, first_zone_is_lost, full_disk, large_string, large_string_races};
-
-#[test]
-fn directed_runs_pass_without_mutants() {
-    for directed in DIRECTED {
-        for seed in 0..2 {
-            let violations = (directed.run)(seed, false);
-            assert!(violations.is_empty(), "{}, from seed {seed}: {violations:#?}", directed.name);
-        }
-    }
-}
 
 #[test]
 fn redis_commands_store_large_strings_as_objects() {

@@ -7,6 +7,5 @@ mod fuzz;
 mod gossip;
 mod log;
 mod model;
-mod regressions;
 mod seeds;
 mod shrink;

@@ -79,8 +79,6 @@ mod enabled {
     use std::process::{Command, ExitStatus};
     use std::time::Instant;
 
-    /// Seeds that must pass with no mutant enabled.
-    const CLEAN_SEEDS: u64 = 200;
     /// Seeds per directed run.
     const DIRECTED_SEEDS: u64 = 3;
     /// Exit code after a panic on the main thread.
@@ -202,8 +200,8 @@ mod enabled {
     fn run_one(name: &str, seeds: u64) -> ExitCode {
         let Ok(rule) = parse_rule(name) else { return unknown(name) };
         break_rule(rule);
-        install_panic_hook(EnvBug::None);
-        let Some(rule) = rule else { return run_control(seeds.min(CLEAN_SEEDS)) };
+        install_panic_hook();
+        let Some(rule) = rule else { return run_control() };
         let model = model::MUTANTS.iter().find(|(known, _)| *known == rule);
         let mut runs = DIRECTED.iter().filter(|directed| directed.detects.contains(&rule)).peekable();
         let is_found = match (model, runs.peek()) {
@@ -269,20 +267,18 @@ mod enabled {
         }
     }
 
-    /// The control: seeds and directed runs must pass with no mutant enabled.
-    fn run_control(seeds: u64) -> ExitCode {
+    /// The control: directed runs must pass with no mutant enabled. [`first_detection`] has the control for seeds.
+    fn run_control() -> ExitCode {
         let started = Instant::now();
-        let summary = run_seeds(0..seeds, cores(), EnvBug::None, false, true);
         let in_directed = DIRECTED.iter().flat_map(|directed| {
             let violations = (0..DIRECTED_SEEDS).flat_map(|seed| (directed.run)(seed, false));
             violations.map(|violation| format!("{}: {violation}", directed.name))
         });
-        let in_seeds = summary.failures.iter().map(|(seed, violations)| format!("seed {seed}: {}", violations[0]));
-        let failures: Vec<String> = in_seeds.chain(in_directed).collect();
+        let failures: Vec<String> = in_directed.collect();
         let description = failures.first().map(|description| truncate(description)).unwrap_or_default();
         let seconds = started.elapsed().as_secs_f64();
         let is_clean = failures.is_empty();
-        println!("| none | | {} | {seeds} | {seconds:.1} | {description} |", if is_clean { "no violations" } else { "FOUND" });
+        println!("| none | | {} | | {seconds:.1} | {description} |", if is_clean { "no violations" } else { "FOUND" });
         if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 

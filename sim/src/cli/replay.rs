@@ -4,6 +4,7 @@ use super::seeds::env_bug;
 use clap::Args;
 use sim::history::KeyId;
 use sim::plan::EnvBug;
+use sim::plan::features::Features;
 use sim::plan::schedule::{Kind, OccurrenceList, Selection};
 use sim::runner::batch::{install_panic_hook, replay_line};
 use sim::runner::case::Case;
@@ -18,6 +19,9 @@ use std::time::{Duration, Instant};
 pub struct CaseArguments {
     /// The seed.
     pub seed: u64,
+    /// Exactly these features, as in `ring,s3` or `none` [default: those that the seed draws]
+    #[arg(long)]
+    features: Option<Features>,
     /// Injects only these faults, by kind or number, as in `crash:3,cut:1+4-6,loss`, or `none`. Clients can be selected too.
     #[arg(long)]
     only: Option<OccurrenceList>,
@@ -36,7 +40,8 @@ impl CaseArguments {
     fn case(&self) -> Case {
         let only = self.only.clone().map(|listed| listed.0);
         let without = self.without.clone().map(|listed| listed.0).unwrap_or_default();
-        Case { selection: Selection { only, without }, ..Case::new(self.seed, self.env_bug.unwrap_or_default()) }
+        let case = Case::new(self.seed, self.env_bug.unwrap_or_default());
+        Case { features: self.features.unwrap_or(case.features), selection: Selection { only, without }, ..case }
     }
 
     /// The `--mutant` option for a replay command, or an empty string.
@@ -77,7 +82,7 @@ pub struct ShrinkArguments {
 /// Runs a case and prints its trace and any violations.
 pub fn replay(arguments: &ReplayArguments) -> ExitCode {
     let case = arguments.case.case();
-    install_panic_hook(case.env_bug);
+    install_panic_hook();
     let plan = case.plan();
     let filter = match arguments.key {
         Some(key) => TraceFilter::of_key(KeyId(key)),
@@ -114,13 +119,13 @@ pub fn replay(arguments: &ReplayArguments) -> ExitCode {
 }
 
 fn is_minor_fault(kind: Kind) -> bool {
-    matches!(kind, Kind::Loss | Kind::Duplicate | Kind::LateDuplicate | Kind::SlowMessage | Kind::SlowDisk)
+    matches!(kind, Kind::Loss | Kind::HeartbeatLoss | Kind::Duplicate | Kind::LateDuplicate | Kind::SlowMessage | Kind::SlowDisk)
 }
 
 /// Shrinks a failing case and prints the result.
 pub fn shrink_one(arguments: &ShrinkArguments) -> ExitCode {
     let case = arguments.case.case();
-    install_panic_hook(case.env_bug);
+    install_panic_hook();
     let limit = Limit { runs: arguments.runs, time: Duration::from_secs(arguments.seconds) };
     if shrink_and_print(&case, limit, &arguments.case.mutant_option()) {
         return ExitCode::SUCCESS;

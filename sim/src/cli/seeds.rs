@@ -5,14 +5,10 @@ use super::replay::{ReplayArguments, ShrinkArguments, replay, shrink_and_print, 
 use clap::{Args, Subcommand};
 use sim::oracle::Violation;
 use sim::plan::EnvBug;
-use sim::plan::objects::OBJECT_SEEDS;
-use sim::plan::redis::REDIS_SEEDS;
-use sim::plan::ring::{REPLICAS_SEEDS, RING_SEEDS};
-use sim::plan::s3::S3_SEEDS;
-use sim::plan::sites::ZONE_SEEDS;
-use sim::plan::transactions::TRANSACTION_SEEDS;
+use sim::plan::features::{Feature, Features};
 use sim::runner::batch::{Batch, install_panic_hook, replay_line, run_batch, run_seeds};
 use sim::runner::case::{Case, run};
+use sim::runner::coverage;
 use sim::runner::regressions;
 use sim::runner::shrink::Limit;
 use sim::runner::tally::Tally;
@@ -98,27 +94,11 @@ pub struct RunArguments {
     /// Seed range `A..B`, excluding B.
     #[arg(long, value_parser = seeds, default_value = "0..1000")]
     seeds: Range<u64>,
-    /// Runs only seeds with ring changes, by adding 1,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["peers", "plant"])]
-    ring: bool,
-    /// Like `--ring`, with changes of N in every seed, by adding 33,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["peers", "plant"])]
-    replicas: bool,
-    /// Runs only seeds with transactions, by adding 2,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["peers", "plant"])]
-    transactions: bool,
-    /// Runs only seeds with large objects, by adding 4,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["peers", "plant"])]
-    objects: bool,
-    /// Runs only seeds with Redis clients, by adding 8,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["peers", "plant", "objects"])]
-    redis: bool,
-    /// Runs only seeds with S3 clients, by adding 16,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["peers", "plant", "objects", "redis"])]
-    s3: bool,
-    /// Runs only seeds with distant zones, by adding 32,000,000,000 to the range.
-    #[arg(long, conflicts_with_all = ["peers", "plant"])]
-    zones: bool,
+    #[command(flatten)]
+    forced: ForcedFeatures,
+    /// Also fails if a workload never ran, or two features never met.
+    #[arg(long)]
+    coverage: bool,
     /// Number of threads; defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
@@ -140,6 +120,60 @@ pub struct RunArguments {
     /// Injects an environment bug that the oracles should detect.
     #[arg(id = "plant", long = "plant", value_name = "PLANT", value_parser = env_bug)]
     env_bug: Option<EnvBug>,
+}
+
+/// The features that every seed gets.
+#[derive(Args)]
+#[group(conflicts_with_all = ["peers", "plant"])]
+struct ForcedFeatures {
+    /// Changes the ring in every seed.
+    #[arg(long)]
+    ring: bool,
+    /// Changes the ring and N in every seed.
+    #[arg(long)]
+    replicas: bool,
+    /// Sends transactions in every seed.
+    #[arg(long)]
+    transactions: bool,
+    /// Streams large objects in every seed.
+    #[arg(long)]
+    objects: bool,
+    /// Sends Redis commands in every seed.
+    #[arg(long)]
+    redis: bool,
+    /// Sends S3 requests in every seed.
+    #[arg(long)]
+    s3: bool,
+    /// Makes the zones distant sites in every seed.
+    #[arg(long)]
+    zones: bool,
+    /// Skews the wall clocks in every seed.
+    #[arg(long)]
+    skew: bool,
+    /// Loses heartbeats in every seed.
+    #[arg(long)]
+    heartbeat_loss: bool,
+    /// Links some peers at the previous protocol in every seed.
+    #[arg(long)]
+    old_links: bool,
+}
+
+impl ForcedFeatures {
+    fn features(&self) -> Features {
+        let flags = [
+            (self.ring, Feature::Ring),
+            (self.replicas, Feature::Replicas),
+            (self.transactions, Feature::Transactions),
+            (self.objects, Feature::Objects),
+            (self.redis, Feature::Redis),
+            (self.s3, Feature::S3),
+            (self.zones, Feature::Zones),
+            (self.skew, Feature::Skew),
+            (self.heartbeat_loss, Feature::HeartbeatLoss),
+            (self.old_links, Feature::OldLinks),
+        ];
+        flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, feature)| feature).collect()
+    }
 }
 
 pub fn seeds(text: &str) -> Result<Range<u64>, String> {
@@ -198,38 +232,31 @@ fn run_many(mut arguments: RunArguments) -> ExitCode {
         arguments.seeds = first..first + SEEDS_MAX;
     }
 
-    if arguments.seeds.start < RING_SEEDS {
-        let offset = u64::from(arguments.ring || arguments.replicas) * RING_SEEDS
-            + u64::from(arguments.replicas) * REPLICAS_SEEDS
-            + u64::from(arguments.transactions) * TRANSACTION_SEEDS
-            + u64::from(arguments.objects) * OBJECT_SEEDS
-            + u64::from(arguments.redis) * REDIS_SEEDS
-            + u64::from(arguments.s3) * S3_SEEDS
-            + u64::from(arguments.zones) * ZONE_SEEDS;
-        arguments.seeds = arguments.seeds.start + offset..arguments.seeds.end.saturating_add(offset);
-    }
-    let (env_bug, started) = (arguments.env_bug.unwrap_or_default(), Instant::now());
-    install_panic_hook(env_bug);
+    let started = Instant::now();
+    install_panic_hook();
     if let Some(peers) = arguments.peers {
         return if throughput::measure(&arguments.seeds, peers) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     let batch = Batch {
         jobs: arguments.jobs.unwrap_or_else(cores),
-        env_bug,
+        env_bug: arguments.env_bug.unwrap_or_default(),
+        features: arguments.forced.features(),
         shows_progress: true,
         stops_at_first: false,
         time: arguments.seconds.map(Duration::from_secs),
     };
     let summary = run_batch(arguments.seeds.clone(), batch);
     let seconds = started.elapsed();
-    summary.print(seconds, env_bug);
+    summary.print(seconds, batch);
     if let Some(seed) = summary.failures.keys().next().filter(|_| !arguments.no_shrink) {
         println!();
-        shrink_and_print(&Case::new(*seed, env_bug), Limit::default(), "");
+        shrink_and_print(&batch.case(*seed), Limit::default(), "");
     }
     let done = arguments.seeds.start..arguments.seeds.start + summary.seeds;
-    let line = Tally::from_batch(&done, &summary, seconds.as_secs());
-    finish(&line, &summary.failure_reasons(), arguments.json)
+    let mut line = Tally::from_batch(&done, &summary, seconds.as_secs());
+    let gaps = if arguments.coverage { coverage::gaps(&summary) } else { Vec::new() };
+    line.add_violations(gaps.clone());
+    finish(&line, &[summary.failure_reasons(), gaps].concat(), arguments.json)
 }
 
 /// Prints a command's failures and, if requested, its JSON summary. Returns the exit code.
@@ -242,7 +269,7 @@ pub fn finish(line: &Tally, failure_reasons: &[String], is_json: bool) -> ExitCo
 }
 
 fn regressions(is_json: bool) -> ExitCode {
-    install_panic_hook(EnvBug::None);
+    install_panic_hook();
     let (started, progress) = (Instant::now(), Progress::new(true));
     let all = regressions::all();
     let mut line = Tally { regressions: all.len() as u64, ..Tally::default() };
@@ -304,8 +331,8 @@ fn scenarios(seeds: u64) -> ExitCode {
 
 fn plants(seeds: u64) -> ExitCode {
     let mut undetected = 0;
+    install_panic_hook();
     for (name, env_bug) in EnvBug::ALL {
-        install_panic_hook(env_bug);
         let started = Instant::now();
         let summary = run_seeds(0..seeds, 1, env_bug, false, true);
         match summary.failures.first_key_value() {

@@ -17,6 +17,8 @@ pub struct Link {
     pub is_up: bool,
     /// Whether each direction drops messages: from the lower index, then from the higher.
     pub cut: [bool; 2],
+    /// The protocol of the latest connection.
+    pub protocol: u16,
     /// Whether a dial is scheduled.
     pub is_dialing: bool,
     /// The order of the current connection's messages: from the lower index, then from the higher.

@@ -4,7 +4,9 @@
 //! Groce et al., ISSTA 2012). Faults stay within the documented guarantees: in sync mode `interval` a crash may lose a peer's
 //! acknowledged writes, so those seeds have no crashes, unless all their writes are transactions.
 
+pub mod conditions;
 pub mod disk_faults;
+pub mod features;
 pub mod objects;
 pub mod redis;
 pub mod ring;
@@ -16,13 +18,14 @@ pub mod tuning;
 
 use crate::network::CutShape;
 use crate::rng::SimRng;
+use conditions::OldPeer;
 use disk_faults::DiskFaultPlan;
+use features::{Feature, Features};
 use henge::message::SyncMode;
 use objects::ObjectPlan;
 use redis::RedisPlan;
 use ring::RingPlan;
 use s3::S3Plan;
-use schedule::{Kind, Selection};
 use sites::SitePlan;
 use transactions::TransactionPlan;
 use tuning::Tuning;
@@ -125,6 +128,10 @@ pub struct Plan {
     pub s3: Option<S3Plan>,
     /// The distances between the zones, if they are sites.
     pub sites: Option<SitePlan>,
+    /// The most by which a wall clock is off without a clock fault (milliseconds).
+    pub skew_ms_max: u64,
+    /// The peers that still link at the previous protocol.
+    pub old_peers: Vec<OldPeer>,
 }
 
 /// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
@@ -187,6 +194,8 @@ pub struct NetworkPlan {
     pub tail: f64,
     /// Probability that a message is lost.
     pub loss: f64,
+    /// The same for a heartbeat.
+    pub heartbeat_loss: f64,
     /// Probability that a message is duplicated.
     pub duplicates: f64,
     /// Probability that a message is redelivered seconds later, even across restarts.
@@ -346,30 +355,46 @@ impl Plan {
         }
     }
 
-    /// The plan of a seed.
-    pub fn draw(seed: u64, env_bug: EnvBug) -> Plan {
-        Plan::draw_selected(seed, env_bug, &Selection::default())
+    /// The plan of a seed with these features.
+    pub fn draw(seed: u64, env_bug: EnvBug, features: Features) -> Plan {
+        let mut plan = Plan::with_fixed_ring(seed, env_bug);
+        if features.has(Feature::Skew) {
+            plan.add_skew();
+        }
+
+        // Each of these may remove the faults, on which the leases of objects depend.
+        if features.has(Feature::Ring) || features.has(Feature::Replicas) {
+            plan = plan.with_ring_changes(features.has(Feature::Replicas));
+        }
+        if features.has(Feature::Transactions) {
+            plan = plan.with_transactions();
+        } else if features.has(Feature::Objects) || features.has(Feature::S3) {
+            plan = plan.with_faults_of_transactions();
+        }
+        if features.has(Feature::Redis) {
+            plan = plan.with_redis();
+        }
+
+        if features.has(Feature::Objects) {
+            plan = plan.with_objects();
+        }
+        if features.has(Feature::S3) {
+            plan = plan.with_s3();
+        }
+        if features.has(Feature::Zones) {
+            plan = plan.with_sites();
+        }
+
+        if features.has(Feature::HeartbeatLoss) && !plan.is_healthy_or_calm() {
+            plan.add_heartbeat_loss();
+        }
+        if features.has(Feature::OldLinks) && !plan.is_healthy_or_calm() {
+            plan.add_old_peers(features);
+        }
+        plan
     }
 
-    /// The plan of a seed, without the ring changes, workloads and distant zones that `selection` denies.
-    pub fn draw_selected(seed: u64, env_bug: EnvBug, selection: &Selection) -> Plan {
-        let allows = |kind| env_bug == EnvBug::None && !selection.denies(kind);
-        let plan = Plan::with_fixed_ring(seed, env_bug);
-        let plan = if allows(Kind::RingChange) && ring::changes_ring(seed) { plan.with_ring_changes() } else { plan };
-        let plan = if allows(Kind::Transactions) && transactions::has_transactions(seed) { plan.with_transactions() } else { plan };
-        let plan = if allows(Kind::S3) && s3::has_s3(seed) {
-            plan.with_s3()
-        } else if objects::has_objects(seed) {
-            if allows(Kind::Objects) { plan.with_objects() } else { plan }
-        } else if allows(Kind::Redis) && redis::has_redis(seed) {
-            plan.with_redis()
-        } else {
-            plan
-        };
-        if allows(Kind::Zones) && sites::has_sites(seed) { plan.with_sites() } else { plan }
-    }
-
-    /// The plan of a seed, without ring changes, transactions, objects, Redis or S3 clients.
+    /// The plan of a seed without any [`Feature`].
     pub fn with_fixed_ring(seed: u64, env_bug: EnvBug) -> Plan {
         let rng = &mut SimRng::new(seed, 0);
         let peers = rng.between(3, 7) as usize;
@@ -450,18 +475,19 @@ impl Plan {
             redis: None,
             s3: None,
             sites: None,
+            skew_ms_max: 0,
+            old_peers: Vec::new(),
         }
     }
 
     /// Whether every wall clock shows the true time.
     pub fn has_exact_clocks(&self) -> bool {
-        self.process.clock_interval.is_none() && self.redis.is_none_or(|redis| redis.skew_ms_max == 0)
+        self.process.clock_interval.is_none() && self.skew_ms_max == 0
     }
 
-    /// Whether the collection workload runs. Its oracle needs correct clocks, and those of transactions and objects account for all
-    /// keys of their partitions.
+    /// Whether the collection workload runs. Its oracle needs correct clocks, and plain writes that are not lost.
     pub fn has_collections(&self) -> bool {
-        self.collections && self.has_exact_clocks() && self.transactions.is_none() && self.objects.is_none()
+        self.collections && self.has_exact_clocks() && self.clients.count > 0
     }
 
     fn remove_faults(&mut self) {
@@ -485,6 +511,7 @@ impl NetworkPlan {
             delay_max: delay_min * rng.between(2, 20),
             tail: swarm(rng, |rng| rng.unit() * 0.03).unwrap_or(0.0),
             loss: swarm(rng, |rng| rng.unit() * 0.06).unwrap_or(0.0),
+            heartbeat_loss: 0.0,
             duplicates: swarm(rng, |rng| rng.unit() * 0.1).unwrap_or(0.0),
             late_duplicates: swarm(rng, |rng| rng.unit() * 0.1).unwrap_or(0.0),
             cut_interval: swarm(rng, |rng| rng.log_uniform(SECOND / 2, 4 * SECOND)),
@@ -505,6 +532,7 @@ impl NetworkPlan {
         NetworkPlan {
             tail: 0.0,
             loss: 0.0,
+            heartbeat_loss: 0.0,
             duplicates: 0.0,
             late_duplicates: 0.0,
             cut_interval: None,

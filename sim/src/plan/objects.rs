@@ -1,13 +1,10 @@
 //! The large-object workload of a run.
 
 use super::Plan;
-use super::redis::REDIS_SEEDS;
-use super::transactions::{TRANSACTION_SEEDS, TransactionPlan};
+use super::transactions::TransactionPlan;
 use crate::rng::SimRng;
 use henge::object::Settings;
 
-/// Adding this to a seed gives one with large objects. Of the others, one in 31 has them.
-pub const OBJECT_SEEDS: u64 = 2 * TRANSACTION_SEEDS;
 const STREAM: u64 = 43;
 
 /// The clients that stream objects, and the sizes that make a few bytes large.
@@ -23,17 +20,15 @@ pub struct ObjectPlan {
     pub settings: Settings,
 }
 
-pub(super) fn has_objects(seed: u64) -> bool {
-    seed / OBJECT_SEEDS % 2 == 1 || (seed % 31 == 9 && seed < REDIS_SEEDS)
-}
-
 impl Plan {
     /// Objects are built on transactions, so they take the faults of that workload even without its clients.
-    pub(super) fn with_objects(mut self) -> Plan {
-        if self.transactions.is_none() {
-            self = self.with_transactions();
-            self.transactions = self.transactions.map(|plan| TransactionPlan { clients: 0, tags: 0, ..plan });
-        }
+    pub(super) fn with_faults_of_transactions(self) -> Plan {
+        let mut plan = self.with_transactions();
+        plan.transactions = plan.transactions.map(|transactions| TransactionPlan { clients: 0, tags: 0, ..transactions });
+        plan
+    }
+
+    pub(super) fn with_objects(self) -> Plan {
         let rng = &mut SimRng::new(self.seed, STREAM);
         let mut settings = Settings::default();
         settings.chunk_bytes = rng.log_uniform(4, 400) as u32;

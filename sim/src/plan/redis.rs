@@ -1,12 +1,9 @@
 //! The Redis workload of a run. In some runs it removes the faults, since only a healthy cluster orders plain commands.
 
 use super::Plan;
-use super::objects::OBJECT_SEEDS;
 use super::ring::RingAction;
 use crate::rng::SimRng;
 
-/// Adding this to a seed gives one with Redis clients. Of the others, one in five has them, unless it has objects.
-pub const REDIS_SEEDS: u64 = 2 * OBJECT_SEEDS;
 const STREAM: u64 = 44;
 /// Fraction of the runs with Redis clients and faults whose faults are removed.
 const HEALTHY_FRACTION: f64 = 0.3;
@@ -34,14 +31,8 @@ pub struct RedisPlan {
     pub linearizable_share: f64,
     /// True if every peer is responsive throughout, so that plain commands must be ordered.
     pub is_healthy: bool,
-    /// The most by which a wall clock is off in a healthy run (milliseconds).
-    pub skew_ms_max: u64,
     /// Whether a wall clock may be off by years.
     pub has_clock_faults: bool,
-}
-
-pub(super) fn has_redis(seed: u64) -> bool {
-    seed / REDIS_SEEDS % 2 == 1 || seed % 5 == 3
 }
 
 impl Plan {
@@ -55,12 +46,14 @@ impl Plan {
         if is_healthy {
             self.make_healthy(rng);
         }
-        let skew_ms_max = if is_healthy && rng.chance(0.5) { rng.log_uniform(20, 3_000) } else { 0 };
+        if is_healthy && rng.chance(0.5) {
+            self.skew_ms_max = rng.log_uniform(20, 3_000);
+        }
         let has_clock_faults = self.process.clock_interval.is_some();
         let redis = RedisPlan {
             atomic_clients,
             adding_clients,
-            expiry_clients: if has_plain_writes && !has_clock_faults && skew_ms_max == 0 { 2 } else { 0 },
+            expiry_clients: if has_plain_writes && self.has_exact_clocks() { 2 } else { 0 },
             period,
             racing_clients: if is_healthy { rng.between(2, 4) } else { 2 },
             racing_period: if is_healthy { period / 6 } else { period },
@@ -71,7 +64,6 @@ impl Plan {
                 (false, false) => 1.0,
             },
             is_healthy,
-            skew_ms_max,
             has_clock_faults,
         };
         Plan { redis: Some(redis), ..self }

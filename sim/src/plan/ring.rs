@@ -4,10 +4,6 @@ use super::{Disaster, Plan, SECOND};
 use crate::rng::SimRng;
 use henge::message::SyncMode;
 
-/// Seeds come in blocks of this size. In every second block, all of them change the ring; in the others, one in eight does.
-pub const RING_SEEDS: u64 = 1_000_000_000;
-/// In every second block of this size, all seeds that change the ring also change N; in the others, one in eight of them does.
-pub const REPLICAS_SEEDS: u64 = 32_000_000_000;
 const STREAM: u64 = 41;
 const REPLICAS_STREAM: u64 = 46;
 /// Founders and spares. A removed machine is not used again.
@@ -77,21 +73,13 @@ impl RingPlan {
     }
 }
 
-pub(super) fn changes_ring(seed: u64) -> bool {
-    seed / RING_SEEDS % 2 == 1 || seed % 8 == 6
-}
-
-fn changes_replicas(seed: u64) -> bool {
-    seed / REPLICAS_SEEDS % 2 == 1 || seed / 8 % 8 == 1
-}
-
 impl Plan {
     /// How many peers form the cluster.
     pub fn founders(&self) -> usize {
         self.ring.as_ref().map_or(self.peers, |ring| ring.founders)
     }
 
-    pub(super) fn with_ring_changes(mut self) -> Plan {
+    pub(super) fn with_ring_changes(mut self, changes_replicas: bool) -> Plan {
         use RingAction::{Cancel, Join, Leave, LoseJoiner, LoseMajority, LoseMember, ReplaceAll, Set, ShrinkToOne};
         let rng = &mut SimRng::new(self.seed, STREAM);
         let is_fault_free = rng.chance(0.2);
@@ -104,7 +92,7 @@ impl Plan {
         actions.retain(|_| rng.chance(0.6));
         actions.push(Join);
         let mut replication_factors = Vec::new();
-        if changes_replicas(self.seed) {
+        if changes_replicas {
             replication_factors = vec![1, 2, 3, 4, 5];
             SimRng::new(self.seed, REPLICAS_STREAM).shuffle(&mut replication_factors);
             replication_factors.truncate(3);

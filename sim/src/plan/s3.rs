@@ -1,13 +1,10 @@
 //! The S3 workload of a run.
 
 use super::Plan;
-use super::objects::has_objects;
-use super::redis::REDIS_SEEDS;
+use super::objects::ObjectPlan;
 use crate::rng::SimRng;
 use henge::unstable::s3::Sizes;
 
-/// Adding this to a seed gives one with S3 clients. Of the others, one in 37 has them, unless it has objects.
-pub const S3_SEEDS: u64 = 2 * REDIS_SEEDS;
 const STREAM: u64 = 45;
 
 /// The S3 clients. Their chunks and leases are those of the run's `ObjectPlan`.
@@ -25,16 +22,17 @@ pub struct S3Plan {
     pub sizes: Sizes,
 }
 
-pub(super) fn has_s3(seed: u64) -> bool {
-    seed / S3_SEEDS % 2 == 1 || (seed % 37 == 16 && seed < REDIS_SEEDS && !has_objects(seed))
-}
-
 impl Plan {
-    /// Takes the faults and collectors of the large-object workload, without its clients.
+    /// Takes the collectors of the large-object workload, also in a run without its clients.
     pub(super) fn with_s3(self) -> Plan {
-        let (rng, mut plan) = (&mut SimRng::new(self.seed, STREAM), self.with_objects());
+        let mut plan = self;
+        if plan.objects.is_none() {
+            plan = plan.with_objects();
+            plan.objects = plan.objects.map(|objects| ObjectPlan { clients: 0, keys: 0, ..objects });
+        }
+
+        let rng = &mut SimRng::new(plan.seed, STREAM);
         let objects = plan.objects.as_mut().expect("the plan has objects");
-        (objects.clients, objects.keys) = (0, 0);
         objects.settings.upload_lifetime_ms = rng.log_uniform(3_000, 20_000);
         let chunk_bytes = u64::from(objects.settings.chunk_bytes);
         let sizes = Sizes { inline_bytes_max: rng.between(1, 2 * chunk_bytes), part_bytes_min: rng.between(1, chunk_bytes) };

@@ -65,23 +65,15 @@ pub enum Kind {
     Uptime,
     /// An operator changes the ring, or members are lost for good.
     RingChange,
-    /// The transactional workload. It has no occurrences, and is omitted as a whole.
-    Transactions,
-    /// The large-object workload, likewise.
-    Objects,
-    /// The Redis workload, likewise.
-    Redis,
-    /// The S3 workload, likewise.
-    S3,
-    /// The distances between zones and their clients, likewise.
-    Zones,
     /// A whole zone is cut off or stopped.
     ZoneOutage,
+    /// A heartbeat is lost.
+    HeartbeatLoss,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Kind); 33] = [
+    pub const ALL: [(&'static str, Kind); 29] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -109,12 +101,8 @@ impl Kind {
         ("full-disk", Kind::FullDisk),
         ("uptime", Kind::Uptime),
         ("ring-change", Kind::RingChange),
-        ("transactions", Kind::Transactions),
-        ("objects", Kind::Objects),
-        ("redis", Kind::Redis),
-        ("s3", Kind::S3),
-        ("zones", Kind::Zones),
         ("zone-outage", Kind::ZoneOutage),
+        ("heartbeat-loss", Kind::HeartbeatLoss),
     ];
 
     /// The command-line name.
@@ -178,11 +166,6 @@ impl Selection {
     /// Whether everything is enabled.
     pub fn is_everything(&self) -> bool {
         *self == Selection::default()
-    }
-
-    /// Whether the deny list has the whole kind.
-    pub fn denies(&self, kind: Kind) -> bool {
-        self.without.get(&kind) == Some(&Numbers::All)
     }
 
     /// Whether an occurrence is enabled.

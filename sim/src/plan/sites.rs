@@ -1,12 +1,9 @@
 //! Runs whose zones are distant sites, which can be lost as a whole.
 
 use super::redis::RedisPlan;
-use super::s3::S3_SEEDS;
 use super::{DiskPlan, NetworkPlan, Plan, SECOND};
 use crate::rng::SimRng;
 
-/// Adding this to a seed gives one with distant zones. Of the others, one in 43 has them.
-pub const ZONE_SEEDS: u64 = 2 * S3_SEEDS;
 const STREAM: u64 = 46;
 /// Fraction of the runs with faults in which outages of zones replace all of those.
 const CALM_FRACTION: f64 = 0.5;
@@ -24,10 +21,6 @@ pub struct SitePlan {
     pub clients: u64,
 }
 
-pub(super) fn has_sites(seed: u64) -> bool {
-    seed / ZONE_SEEDS % 2 == 1 || seed % 43 == 9
-}
-
 impl Plan {
     pub(super) fn with_sites(mut self) -> Plan {
         let rng = &mut SimRng::new(self.seed, STREAM);
@@ -42,8 +35,8 @@ impl Plan {
             // Gossip needs this long to declare a whole zone dead.
             self.fault_phase = rng.between(10, 20) * SECOND;
         }
-        // The oracles of objects account for all keys, and a run without plain clients loses unsynced writes.
-        let clients = if self.objects.is_none() && self.clients.count > 0 { rng.between(3, 5) } else { 0 };
+        // A run without plain clients loses unsynced writes.
+        let clients = if self.clients.count > 0 { rng.between(3, 5) } else { 0 };
         let redis = self.redis.or((clients > 0).then(RedisPlan::default));
         Plan { sites: Some(SitePlan { delays, has_outages, is_calm, clients }), redis, ..self }
     }
@@ -76,12 +69,11 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::redis::REDIS_SEEDS;
 
     #[test]
-    fn the_offset_selects_distant_zones_and_keeps_the_workloads() {
-        for seed in (0..200).map(|seed| seed + ZONE_SEEDS + REDIS_SEEDS) {
-            let plan = Plan::draw(seed, Default::default());
+    fn distant_zones_keep_the_workloads() {
+        for seed in 0..200 {
+            let plan = Plan::draw(seed, Default::default(), "zones,redis".parse().unwrap());
             assert!(plan.redis.is_some_and(|redis| redis.atomic_clients > 0), "seed {seed}");
             assert!((5_000..=80_000).contains(&plan.distance(0, 1)) && plan.distance(0, plan.zones as usize) == 0, "seed {seed}");
         }

@@ -1,12 +1,10 @@
 //! The transactional workload of a run.
 
-use super::ring::{RING_SEEDS, RingAction};
+use super::ring::RingAction;
 use super::{Plan, SECOND};
 use crate::rng::SimRng;
 use henge::message::SyncMode;
 
-/// Adding this to a seed gives one with transactions. Of the others, one in seven has them.
-pub const TRANSACTION_SEEDS: u64 = 2 * RING_SEEDS;
 const STREAM: u64 = 42;
 
 /// The clients that send transactions.
@@ -28,10 +26,6 @@ impl TransactionPlan {
     /// A plan whose transactions are sent by a script.
     pub const SCRIPTED: TransactionPlan =
         TransactionPlan { clients: 0, tags: 0, think_time: 1_000, has_leases: true, is_healthy: false };
-}
-
-pub(super) fn has_transactions(seed: u64) -> bool {
-    seed / TRANSACTION_SEEDS % 2 == 1 || seed % 7 == 5
 }
 
 impl Plan {

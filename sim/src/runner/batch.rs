@@ -1,8 +1,10 @@
 //! Runs many seeds in parallel, aggregates their results, and prints replay commands for the first failures.
 
-use super::case::{Case, run};
+use super::case::{Case, run_plan};
+use super::coverage::Pairs;
 use super::regressions;
-use crate::plan::EnvBug;
+use crate::plan::features::Features;
+use crate::plan::{EnvBug, Plan};
 use crate::tooling::progress::Progress;
 use crate::world::{Report, Stats, TransactionCounts};
 use std::cell::Cell;
@@ -46,19 +48,21 @@ pub struct Summary {
     pub stats: Stats,
     /// The fingerprints, by seed.
     pub hashes: BTreeMap<u64, u64>,
+    /// The features that met in a seed that was not discarded.
+    pub pairs: Pairs,
 }
 
 thread_local! {
-    static SEED: Cell<Option<u64>> = const { Cell::new(None) };
+    static CASE: Cell<Option<Case>> = const { Cell::new(None) };
 }
 
 /// Installs a panic hook that prints the current seed, so that failed assertions can be replayed.
-pub fn install_panic_hook(env_bug: EnvBug) {
+pub fn install_panic_hook() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         default_hook(info);
-        if let Some(seed) = SEED.get() {
-            eprintln!("seed {seed} panicked; replay it with: {}", replay_line(&Case::new(seed, env_bug)));
+        if let Some(case) = CASE.take() {
+            eprintln!("seed {} panicked; replay it with: {}", case.seed, replay_line(&case));
         }
     }));
 }
@@ -70,6 +74,8 @@ pub struct Batch {
     pub jobs: usize,
     /// The environment bug to inject.
     pub env_bug: EnvBug,
+    /// The features that every seed gets, beside its own.
+    pub features: Features,
     /// Whether to show progress on a terminal.
     pub shows_progress: bool,
     /// Whether to stop starting seeds after the first failure.
@@ -78,14 +84,22 @@ pub struct Batch {
     pub time: Option<Duration>,
 }
 
+impl Batch {
+    /// The case that the batch runs for a seed.
+    pub fn case(&self, seed: u64) -> Case {
+        let case = Case::new(seed, self.env_bug);
+        Case { features: case.features.union(self.features), ..case }
+    }
+}
+
 /// Runs `seeds` on `jobs` threads.
 pub fn run_seeds(seeds: Range<u64>, jobs: usize, env_bug: EnvBug, shows_progress: bool, stops_at_first: bool) -> Summary {
-    run_batch(seeds, Batch { jobs, env_bug, shows_progress, stops_at_first, time: None })
+    run_batch(seeds, Batch { jobs, env_bug, shows_progress, stops_at_first, ..Batch::default() })
 }
 
 /// Runs `seeds`, or the prefix of them that fits the time limit.
 pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
-    let Batch { jobs, env_bug, stops_at_first, .. } = batch;
+    let Batch { jobs, stops_at_first, .. } = batch;
     let next = AtomicU64::new(seeds.start);
     let summary = Mutex::new(Summary::default());
     let progress = Progress::new(batch.shows_progress);
@@ -100,9 +114,13 @@ pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
                     if seed >= seeds.end {
                         return;
                     }
-                    SEED.set(Some(seed));
-                    let report = run(seed, env_bug, false);
-                    SEED.set(None);
+
+                    let case = batch.case(seed);
+                    let plan = case.plan();
+                    CASE.set(Some(case));
+                    let report = run_plan(plan.clone(), false);
+                    CASE.set(None);
+
                     let mut summary = summary.lock().expect("lock poisoned");
                     if let Some(violation) = report.violations.first()
                         && batch.shows_progress
@@ -110,7 +128,7 @@ pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
                     {
                         progress.println(&format!("seed {seed}: {violation}"));
                     }
-                    summary.add(report);
+                    summary.add(&plan, report);
                     if stops_at_first && !summary.failures.is_empty() {
                         next.store(seeds.end, Ordering::Relaxed);
                     }
@@ -132,14 +150,19 @@ pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
 /// The command that replays a case and prints its trace.
 pub fn replay_line(case: &Case) -> String {
     let bug_option = EnvBug::ALL.iter().find(|(_, known)| *known == case.env_bug).map(|(name, _)| format!(" --plant {name}"));
-    format!("cargo sim replay {}{}{}", case.seed, case.selection.options(), bug_option.unwrap_or_default())
+    format!("cargo sim replay {}{}", case.arguments(), bug_option.unwrap_or_default())
 }
 
 impl Summary {
-    fn add(&mut self, report: Report) {
+    fn add(&mut self, plan: &Plan, report: Report) {
         self.seeds += 1;
         let minimum = if report.stats.requests == 0 { EVALUATED_MIN } else { ANSWERED_MIN };
-        self.discarded += u64::from(report.answered_fraction() < minimum);
+        if report.answered_fraction() < minimum {
+            self.discarded += 1;
+        } else {
+            self.pairs.add(plan);
+        }
+
         self.events += report.events;
         self.time += report.time;
         self.tracked_dots += report.tracked_dots;
@@ -170,13 +193,13 @@ impl Summary {
     }
 
     /// Prints the failures and statistics.
-    pub fn print(&self, elapsed: Duration, env_bug: EnvBug) {
+    pub fn print(&self, elapsed: Duration, batch: Batch) {
         for (seed, violations) in self.failures.iter().take(REPORTED_MAX) {
             println!("seed {seed}:");
             violations.iter().take(3).for_each(|violation| println!("  {violation}"));
-            let case = Case::new(*seed, env_bug);
+            let case = batch.case(*seed);
             println!("  replay it with: {}", replay_line(&case));
-            if env_bug == EnvBug::None {
+            if batch.env_bug == EnvBug::None {
                 println!("  add it to sim/regressions.txt: {}", regressions::line(&case, &violations[0]));
             }
         }

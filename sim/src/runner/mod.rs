@@ -2,6 +2,7 @@
 
 pub mod batch;
 pub mod case;
+pub mod coverage;
 pub mod regressions;
 pub mod shrink;
 pub mod tally;

@@ -25,26 +25,32 @@ pub fn all() -> Vec<Regression> {
     lines.map(|line| read(line).unwrap_or_else(|error| panic!("regressions.txt: {error}: {line}"))).collect()
 }
 
-/// `SEED [--only LIST] [--without LIST] # words`, as [`line()`] writes it.
+/// `SEED --features LIST [--only LIST] [--without LIST] # words`, as [`line()`] writes it.
 fn read(line: &str) -> Result<Regression, String> {
     let (case, description) = line.split_once('#').ok_or("missing `# description`")?;
     let mut parts = case.split_whitespace();
     let seed = parts.next().and_then(|seed| seed.parse().ok()).ok_or("expected a seed")?;
+
+    let mut features = None;
     let mut selection = Selection::default();
     while let Some(option) = parts.next() {
-        let list = parts.next().ok_or("missing list after an option")?.parse::<OccurrenceList>()?.0;
+        let list = parts.next().ok_or("missing list after an option")?;
         match option {
-            "--only" => selection.only = Some(list),
-            "--without" => selection.without = list,
+            "--features" => features = Some(list.parse()?),
+            "--only" => selection.only = Some(list.parse::<OccurrenceList>()?.0),
+            "--without" => selection.without = list.parse::<OccurrenceList>()?.0,
             _ => return Err(format!("unknown option {option}")),
         }
     }
-    Ok(Regression { case: Case { selection, ..Case::new(seed, EnvBug::None) }, description: description.trim().to_string() })
+
+    // Otherwise a new feature would change the run.
+    let features = features.ok_or("missing --features")?;
+    Ok(Regression { case: Case { seed, env_bug: EnvBug::None, features, selection }, description: description.trim().to_string() })
 }
 
 /// Formats a case as a line of the file.
 pub fn line(case: &Case, description: &str) -> String {
-    format!("{}{} # {}", case.seed, case.selection.options(), description.replace('\n', " "))
+    format!("{} # {}", case.arguments(), description.replace('\n', " "))
 }
 
 impl Regression {
@@ -60,10 +66,10 @@ mod tests {
 
     #[test]
     fn line_round_trips() {
-        let text = "12 --only crash:3,loss:1-2 --without client:1 # a write was lost";
+        let text = "12 --features ring,s3 --only crash:3,loss:1-2 --without client:1 # a write was lost";
         let regression = read(text).expect("the line parses");
         assert_eq!(line(&regression.case, &regression.description), text);
-        for wrong in ["12", "x # y", "12 --only # y", "12 --loud none # y"] {
+        for wrong in ["12", "12 # y", "x # y", "12 --only # y", "12 --loud none # y"] {
             assert!(read(wrong).is_err(), "{wrong}");
         }
     }

@@ -57,15 +57,20 @@ impl Shrunk {
 
 /// Shrinks a case, or returns `None` if it does not fail.
 pub fn shrink(case: &Case, limit: Limit) -> Option<Shrunk> {
+    shrink_with(case, limit, &|case| case.run(TraceFilter::Nothing))
+}
+
+/// Like [`shrink`], with any function in place of the simulator.
+pub fn shrink_with(case: &Case, limit: Limit, run: &dyn Fn(&Case) -> Report) -> Option<Shrunk> {
     let started = Instant::now();
-    let report = case.run(TraceFilter::Nothing);
+    let report = run(case);
     let oracle = report.violations.first()?.oracle;
     let names = names_of(&report);
     let is_client = |name: &OccurrenceId| name.0 == Kind::Client;
     let clients_before = names.iter().filter(|name| is_client(name)).count();
     let faults_before = names.len() - clients_before;
     let mut search =
-        Search { case, oracle, limit, started, runs: 1, best: (case.selection.clone(), report), budget_exhausted: false };
+        Search { case, run, oracle, limit, started, runs: 1, best: (case.selection.clone(), report), budget_exhausted: false };
     // Start from exactly the recorded occurrences. If they do not reproduce the failure, leave the case unchanged.
     if search.fails(&names).is_some() {
         search.without_whole_kinds();
@@ -90,6 +95,7 @@ fn names_of(report: &Report) -> Vec<OccurrenceId> {
 
 struct Search<'a> {
     case: &'a Case,
+    run: &'a dyn Fn(&Case) -> Report,
     oracle: &'static str,
     limit: Limit,
     started: Instant,
@@ -107,25 +113,15 @@ impl Search<'_> {
             return None;
         }
         self.runs += 1;
-        let selection = self.selection_of(names);
-        let report = Case { selection: selection.clone(), ..self.case.clone() }.run(TraceFilter::Nothing);
+        let selection = selection_of(names);
+        let report = (self.run)(&Case { selection, ..self.case.clone() });
         if !report.violations.iter().any(|violation| violation.oracle == self.oracle) {
             return None;
         }
         let happened = names_of(&report);
         // Occurrences that never fired do not affect the run.
-        self.best = (self.selection_of(&happened), report);
+        self.best = (selection_of(&happened), report);
         Some(happened)
-    }
-
-    /// Keeps `--without ring-change,transactions,objects,redis,s3`, which selects the plan.
-    fn selection_of(&self, names: &[OccurrenceId]) -> Selection {
-        let mut selection = selection_of(names);
-        let denied = [Kind::RingChange, Kind::Transactions, Kind::Objects, Kind::Redis, Kind::S3]
-            .into_iter()
-            .filter(|kind| self.case.selection.denies(*kind));
-        selection.without.extend(denied.map(|kind| (kind, Numbers::All)));
-        selection
     }
 
     fn best_names(&self) -> Vec<OccurrenceId> {

@@ -10,11 +10,13 @@ use crate::plan::schedule::Kind;
 use crate::rng::SimRng;
 use crate::workload::collections::{Collection, Extent, Step};
 use henge::message::{Failure, FailureKind, Found, Reply};
+use henge::ring::PartitionId;
 
 /// The id of the first of these clients.
 const FIRST_CLIENT: u64 = 600;
 /// One uses sets, and the other documents.
 const CLIENTS: usize = 2;
+const KEY_PREFIX: &str = "collection";
 const DEADLINE_MS: u32 = 1_000;
 /// A write without a context supersedes only older timestamps, so requests are at least this far apart (microseconds).
 const PAUSE_MIN: u64 = 3_000;
@@ -46,8 +48,12 @@ impl World {
         self.wait_until("the collection clients finish", |world| world.collections.iter().all(|client| client.is_done));
     }
 
+    pub(super) fn has_collection_in(&self, partition: PartitionId) -> bool {
+        self.named_keys.iter().any(|key| key.starts_with(KEY_PREFIX.as_bytes()) && self.partition_of(key) == partition)
+    }
+
     fn new_collection(&mut self, id: u64) -> Collection {
-        let key = bytes::Bytes::from(format!("collection{}", self.named_keys.len()));
+        let key = bytes::Bytes::from(format!("{KEY_PREFIX}{}", self.named_keys.len()));
         self.named_keys.insert(key.clone());
         Collection::new(key, id == FIRST_CLIENT, DEADLINE_MS)
     }

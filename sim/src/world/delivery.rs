@@ -106,7 +106,7 @@ impl World {
         }
     }
 
-    /// Heartbeats outnumber all other messages, and would draw most of the faults. So only a cut or a closed link loses them.
+    /// Heartbeats outnumber all other messages, and would draw most of the faults. So they have a rate of loss of their own.
     pub(super) fn send_heartbeat(&mut self, from: usize, to: &[MemberId], mut heartbeat: Heartbeat) {
         if self.nodes[from].hides_faults {
             heartbeat.faults = Default::default();
@@ -115,7 +115,14 @@ impl World {
         let frame = frames::of_payload(&payload).expect("a heartbeat is small");
         for member in to {
             let Some(to) = self.index_of(*member).filter(|to| self.is_open(from, *to)) else { continue };
-            let (start, session) = (self.nodes[from].start, Some(self.network.link(from, to).session));
+            if let Some(injection) = self.message_fault(Kind::HeartbeatLoss, self.plan.network.heartbeat_loss) {
+                self.record(injection.name, |world| format!("lost: {} → {}", world.nodes[from].name, world.nodes[to].name));
+                self.stats.count_fault("lost heartbeat");
+                continue;
+            }
+
+            let start = self.nodes[from].start;
+            let session = Some(self.network.link(from, to).session);
             let delay = self.plan.network.base_delay(self.link_rngs.link(from, to)) + self.path_delay(from, to);
             self.after(delay, Event::Deliver { from, start, to, session, frame: frame.clone() });
         }
@@ -154,7 +161,7 @@ impl World {
         if !is_current || self.nodes[to].peer.is_none() || self.nodes[to].stopping {
             return;
         }
-        let mut payload = match frames::payload(frame.clone()) {
+        let mut payload = match frames::payload(frame.clone(), self.network.link(from, to).protocol) {
             Ok(payload) => payload,
             Err(error) => return self.report_codec_error(&error, &format!("the message {frame:?}")),
         };

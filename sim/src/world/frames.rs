@@ -5,7 +5,6 @@ use crate::trace;
 use crate::trace::filter::Category;
 use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_MAX;
-use henge::membership::PROTOCOL;
 use henge::message::{Message, PartialFetch, Reply, Request, Transaction, TransactionReply};
 use henge::unstable::{Event, PeerMessage};
 use henge::wire::{
@@ -81,19 +80,19 @@ pub(super) fn of_transaction_reply(id: u64, reply: &TransactionReply) -> Result<
     encode(|out| encode_transaction_reply(id, reply, out))
 }
 
-/// Decodes a message.
-pub(super) fn payload(frame: Bytes) -> Result<PeerMessage, String> {
+/// Decodes a message. One that the link's protocol lacks is an error.
+pub(super) fn payload(frame: Bytes, protocol: u16) -> Result<PeerMessage, String> {
     let frame = parse_frame(frame)?;
-    if ExtensionKind::PartialFetch.matches(&frame, PROTOCOL) {
+    if ExtensionKind::PartialFetch.matches(&frame, protocol) {
         return decode_partial_fetch(&frame).map(PeerMessage::PartialFetch).map_err(|error| error.to_string());
     }
-    if ExtensionKind::Heartbeat.matches(&frame, PROTOCOL) {
+    if ExtensionKind::Heartbeat.matches(&frame, protocol) {
         return decode_heartbeat(&frame).map(Box::new).map(PeerMessage::Heartbeat).map_err(|error| error.to_string());
     }
-    if ExtensionKind::Lock.matches(&frame, PROTOCOL) {
+    if ExtensionKind::Lock.matches(&frame, protocol) {
         return decode_lock(&frame).map(Box::new).map(PeerMessage::Lock).map_err(|error| error.to_string());
     }
-    if ExtensionKind::Values.matches(&frame, PROTOCOL) {
+    if ExtensionKind::Values.matches(&frame, protocol) {
         return decode_values(&frame).map(PeerMessage::Values).map_err(|error| error.to_string());
     }
     let as_control = |error| {

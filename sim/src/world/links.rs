@@ -3,7 +3,6 @@
 use super::{Event, World};
 use crate::node::Node;
 use crate::oracle::Violation;
-use henge::membership::PROTOCOL;
 use henge::peer::HandshakeVerdict;
 use henge::unstable::Event as PeerEvent;
 
@@ -69,14 +68,16 @@ impl World {
                 self.step(side, PeerEvent::LinkDown { member });
             }
         }
+        let protocol = self.negotiate(a, b);
         let link = self.network.link_mut(a, b);
+        link.protocol = protocol;
         link.session += 1;
         link.is_up = true;
         link.order = Default::default();
         link.considers_up = [true, true];
         for (side, other) in [(a, b), (b, a)] {
             let Node { member, actor, start, .. } = self.nodes[other];
-            self.step(side, PeerEvent::LinkUp { member, actor, generation: start, protocol: PROTOCOL });
+            self.step(side, PeerEvent::LinkUp { member, actor, generation: start, protocol });
         }
     }
 

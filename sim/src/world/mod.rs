@@ -7,6 +7,7 @@ mod bootstrap;
 pub(crate) mod calls;
 mod client;
 mod collections;
+mod conditions;
 mod consensus;
 mod convergence;
 mod delivery;

@@ -31,7 +31,7 @@ const QUIET: u64 = 60_000_000;
 const ROUNDS: u32 = 3;
 
 /// The result of a run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The seed.
     pub seed: u64,
@@ -94,7 +94,7 @@ impl World {
     /// Runs all phases. Returns the number of keys that end with siblings.
     fn run_phases(&mut self) -> u64 {
         self.set_up();
-        if self.plan.is_fault_free() || self.plan.sites.is_some_and(|sites| sites.is_calm) {
+        if self.plan.is_healthy_or_calm() {
             self.wait_until("the founders are linked", World::is_fully_connected);
             self.run_to(self.time + 500_000);
         }
@@ -102,6 +102,7 @@ impl World {
             self.create_bucket();
             self.start_faults();
         }
+        self.start_conditions();
         self.start_clients();
         self.run_to(self.time + self.plan.fault_phase);
         if self.idle_until > self.time {
@@ -147,11 +148,11 @@ impl World {
         self.limit_clients(self.plan.clients.healed_requests);
         self.wait_until("every request is answered after healing", |world| world.clients_are_done());
         self.finish_transactions();
-        self.finish_s3();
-        self.finish_objects();
         self.finish_collections();
         self.finish_site_clients();
         self.finish_redis_clients();
+        self.finish_s3();
+        self.finish_objects();
         self.await_settled_registers();
         self.wait_until("all hints are delivered after healing", |world| world.no_hints_pending());
         self.converge();

@@ -90,7 +90,6 @@ impl World {
             (Role::Expiry, plan.expiry_clients),
             (Role::Racing, plan.racing_clients),
         ];
-        self.skew_clocks(plan.skew_ms_max);
         for role in counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role)) {
             if let Some(injection) = self.schedule.next_injection(Kind::Client) {
                 self.record(injection.name, |_| format!("Redis client: {role:?}"));
@@ -98,24 +97,6 @@ impl World {
                 self.schedule_redis_client(self.redis.clients.len() - 1);
             }
         }
-    }
-
-    /// Offsets each machine's wall clock until healing, by up to this much in either direction.
-    fn skew_clocks(&mut self, skew_ms_max: u64) {
-        for n in (0..self.nodes.len()).filter(|_| skew_ms_max > 0) {
-            if let Some(mut injection) = self.schedule.next_injection(Kind::Clock) {
-                let offset_ms = injection.rng.below(2 * skew_ms_max) as i64 - skew_ms_max as i64;
-                self.record(injection.name, |world| format!("{}'s wall clock is off by {offset_ms} ms", world.nodes[n].name));
-                self.set_clock_offset(n, offset_ms);
-            }
-        }
-    }
-
-    /// Sets a machine's wall clock ahead of the true time, until healing.
-    pub(crate) fn set_clock_offset(&mut self, n: usize, offset_ms: i64) {
-        self.clocks_jumped = true;
-        self.latest_wall();
-        self.nodes[n].clock.set_wall_offset(self.time, offset_ms);
     }
 
     fn schedule_redis_client(&mut self, client: usize) {

@@ -4,6 +4,7 @@ use super::{Client, key_of};
 use crate::linearizability::register::Condition;
 use crate::oracle::Violation;
 use crate::world::World;
+use crate::world::objects::object_key;
 use crate::world::tasks::Task;
 use henge::ring::PartitionId;
 use henge::unstable::s3::Error;
@@ -18,7 +19,8 @@ impl World {
         self.audit("every S3 object can be read", read_all);
         self.audit("only visible S3 objects have chunks and records, and no upload has a table", async |task: Task| {
             let names = task.query(|world| world.s3_names()).await;
-            task.finds_no_garbage(names.iter().map(|name| key_of(name))).await
+            let others = task.query(|world| world.plan.objects.map_or(0, |plan| plan.keys)).await;
+            task.finds_no_garbage(names.iter().map(|name| key_of(name)).chain((0..others).map(object_key))).await
         });
         self.audit("every S3 object can still be read", read_all);
         self.audit("every S3 object can be deleted", async |task| {

@@ -41,8 +41,7 @@ impl World {
 
     /// May send the next command for the current key, beside a client's own.
     pub(super) fn advance_expiring_key(&mut self, node: usize, rng: &mut SimRng) {
-        let has_true_clocks = self.plan.process.clock_interval.is_none() && self.plan.redis.is_none_or(|it| it.skew_ms_max == 0);
-        if !has_true_clocks || rng.chance(0.6) {
+        if !self.plan.has_exact_clocks() || rng.chance(0.6) {
             return;
         }
         let keys = &mut self.sites.expiring_keys;

@@ -1,0 +1,113 @@
+//! The optional workloads and conditions of a run. A seed draws each one independently of the others.
+
+use crate::rng::SimRng;
+use std::fmt;
+use std::str::FromStr;
+
+/// The first of the RNG streams, one for each feature.
+const STREAMS: u64 = 1 << 47;
+
+/// A workload or condition that only some seeds have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Feature {
+    /// Operators change the ring.
+    Ring,
+    /// They also change N. It implies [`Feature::Ring`].
+    Replicas,
+    /// Clients send transactions.
+    Transactions,
+    /// Clients stream large objects.
+    Objects,
+    /// Clients send Redis commands.
+    Redis,
+    /// Clients send S3 requests.
+    S3,
+    /// The zones are distant sites.
+    Zones,
+    /// The wall clocks are up to seconds apart.
+    Skew,
+    /// Single heartbeats are lost, unless the run is healthy or calm.
+    HeartbeatLoss,
+    /// Some peers link at the previous protocol, unless the run is healthy or calm.
+    OldLinks,
+}
+
+/// Each feature with its name and its share of the seeds. Even the rarest two must meet among the seeds of the gate.
+const TABLE: [(Feature, &str, f64); 10] = [
+    (Feature::Ring, "ring", 0.11),
+    (Feature::Replicas, "replicas", 0.06),
+    (Feature::Transactions, "transactions", 0.15),
+    (Feature::Objects, "objects", 0.07),
+    (Feature::Redis, "redis", 0.2),
+    (Feature::S3, "s3", 0.07),
+    (Feature::Zones, "zones", 0.07),
+    (Feature::Skew, "skew", 0.15),
+    (Feature::HeartbeatLoss, "heartbeat-loss", 0.4),
+    (Feature::OldLinks, "old-links", 0.15),
+];
+
+/// A set of features, written as `ring,s3` or `none`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Features(u32);
+
+impl Features {
+    /// The features of a seed.
+    pub fn draw(seed: u64) -> Features {
+        let drawn = TABLE.into_iter().filter(|(feature, _, share)| SimRng::new(seed, STREAMS + *feature as u64).chance(*share));
+        drawn.map(|(feature, ..)| feature).collect()
+    }
+
+    /// True if the feature is in the set.
+    pub fn has(self, feature: Feature) -> bool {
+        self.0 & (1 << feature as u32) != 0
+    }
+
+    /// The features of either set.
+    pub fn union(self, other: Features) -> Features {
+        Features(self.0 | other.0)
+    }
+}
+
+impl FromIterator<Feature> for Features {
+    fn from_iter<I: IntoIterator<Item = Feature>>(features: I) -> Features {
+        Features(features.into_iter().fold(0, |bits, feature| bits | (1 << feature as u32)))
+    }
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<&str> = TABLE.into_iter().filter(|(feature, ..)| self.has(*feature)).map(|(_, name, _)| name).collect();
+        if names.is_empty() { f.write_str("none") } else { f.write_str(&names.join(",")) }
+    }
+}
+
+impl FromStr for Features {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Features, String> {
+        if text == "none" {
+            return Ok(Features::default());
+        }
+
+        let parse = |name: &str| match TABLE.iter().find(|(_, known, _)| *known == name) {
+            Some((feature, ..)) => Ok(*feature),
+            None => Err(format!("expected none, or some of: {}", TABLE.map(|(_, name, _)| name).join(", "))),
+        };
+        text.split(',').map(parse).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sets_round_trip() {
+        for features in (0..100).map(Features::draw) {
+            assert_eq!(features.to_string().parse(), Ok(features));
+        }
+        for text in ["", "ring,", "rings", "none,ring"] {
+            assert!(text.parse::<Features>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Checks that a batch has exercised every workload, and every pair of features together.
+
+use super::batch::Summary;
+use crate::plan::Plan;
+use std::collections::BTreeSet;
+
+/// The collection oracle predicts expiry times to the millisecond, so its clients run only with exact clocks.
+const EXCLUSIVE: [[&str; 2]; 2] = [["collections", "skew"], ["collections", "clock faults"]];
+
+/// The pairs of features that have been in one run.
+#[derive(Default, Debug)]
+pub struct Pairs(BTreeSet<[&'static str; 2]>);
+
+impl Pairs {
+    /// Records a run.
+    pub fn add(&mut self, plan: &Plan) {
+        let present = features_of(plan).into_iter().filter(|(_, is_present)| *is_present);
+        self.0.extend(pairs_of(present.map(|(name, _)| name).collect()));
+    }
+
+    fn missing(&self) -> Vec<[&'static str; 2]> {
+        let mut pairs = pairs_of(features_of(&Plan::fault_free(0, 3)).into_iter().map(|(name, _)| name).collect());
+        pairs.retain(|pair| !self.0.contains(pair) && !EXCLUSIVE.contains(pair));
+        pairs
+    }
+}
+
+/// Describes everything that a batch has left out.
+pub fn gaps(summary: &Summary) -> Vec<String> {
+    let stats = &summary.stats;
+    let counts = [
+        ("read with a conflict", stats.conflicts),
+        ("write acknowledged on a retry", stats.retried),
+        ("dot tracked for durability", summary.tracked_dots),
+        ("finished ring change", stats.ring_changes),
+        ("successful transaction", stats.transactions.succeeded),
+        ("transaction with a false condition", stats.transactions.condition_failed),
+        ("transaction with an unknown outcome", stats.transactions.unknown),
+        ("upload", stats.uploads),
+        ("download", stats.downloads),
+        ("S3 write", stats.s3_writes),
+        ("S3 read", stats.s3_reads),
+        ("Redis reply", stats.redis_replies),
+        ("Redis race on plain keys", stats.ordered_histories),
+        ("Redis race on linearizable keys", stats.linearizable_histories),
+        ("swap or patch", stats.swaps_and_patches),
+        ("scan", stats.scans),
+        ("write with a TTL", stats.expiring),
+        ("purged value", stats.dropped),
+    ];
+
+    let absent = counts.into_iter().filter(|(_, count)| *count == 0).map(|(name, _)| format!("no seed had any {name}"));
+    let apart = summary.pairs.missing().into_iter().map(|[a, b]| format!("no seed had both {a} and {b}"));
+    absent.chain(apart).collect()
+}
+
+/// Reads them from the finished plan, because one feature can remove another that the seed has drawn.
+fn features_of(plan: &Plan) -> Vec<(&'static str, bool)> {
+    vec![
+        ("TTLs", plan.expiry.is_some()),
+        ("counters", plan.crdts),
+        ("collections", plan.has_collections()),
+        ("ring changes", plan.ring.is_some()),
+        ("changes of N", plan.ring.as_ref().is_some_and(|ring| !ring.replication_factors.is_empty())),
+        ("transactions", plan.transactions.is_some_and(|transactions| transactions.clients > 0)),
+        ("objects", plan.objects.is_some_and(|objects| objects.clients > 0)),
+        ("Redis", plan.redis.is_some_and(|redis| redis.racing_clients > 0)),
+        ("S3", plan.s3.is_some()),
+        ("zones", plan.sites.is_some()),
+        ("skew", plan.skew_ms_max > 0),
+        ("lost heartbeats", plan.network.heartbeat_loss > 0.0),
+        ("old links", !plan.old_peers.is_empty()),
+        ("crashes", plan.process.crash_interval.is_some()),
+        ("pauses", plan.process.pause_interval.is_some()),
+        ("clock faults", plan.process.clock_interval.is_some()),
+        ("cuts", plan.network.cut_interval.is_some()),
+        ("lost disks", plan.disasters.interval.is_some()),
+        ("full disks", plan.disk_faults.full_interval.is_some()),
+    ]
+}
+
+fn pairs_of(names: Vec<&'static str>) -> Vec<[&'static str; 2]> {
+    let mut pairs = Vec::new();
+    for (index, first) in names.iter().enumerate() {
+        pairs.extend(names[index + 1..].iter().map(|second| [*first, *second]));
+    }
+    pairs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::EnvBug;
+    use crate::runner::case::Case;
+
+    #[test]
+    fn only_the_pair_that_never_met_is_missing() {
+        let mut pairs = Pairs::default();
+        for seed in 0..2_000 {
+            let plan = Case::new(seed, EnvBug::None).plan();
+            if plan.s3.is_none() || plan.sites.is_none() {
+                pairs.add(&plan);
+            }
+        }
+        assert_eq!(pairs.missing(), [["S3", "zones"]]);
+    }
+}

@@ -1,0 +1,49 @@
+//! Skewed clocks, and the rolling upgrade of peers that link at the previous protocol.
+
+use super::{Event, World};
+use crate::plan::schedule::Kind;
+use henge::membership::PROTOCOL;
+
+impl World {
+    /// Skews the clocks, and schedules the upgrades.
+    pub(super) fn start_conditions(&mut self) {
+        self.skew_clocks(self.plan.skew_ms_max);
+
+        for old in self.plan.old_peers.clone() {
+            if let Some(delay) = old.upgrade_after {
+                self.after(delay, Event::Resume { client: old.node, step: World::upgrade });
+            }
+        }
+    }
+
+    /// The protocol that two peers agree on.
+    pub(super) fn negotiate(&self, a: usize, b: usize) -> u16 {
+        let has_old_end = self.plan.old_peers.iter().any(|old| [a, b].contains(&old.node));
+        if has_old_end { PROTOCOL - 1 } else { PROTOCOL }
+    }
+
+    fn upgrade(&mut self, n: usize) {
+        self.plan.old_peers.retain(|old| old.node != n);
+        self.stats.count_fault("upgrade");
+        self.trace.event(self.time, format_args!("upgrade {n}"), || format!("{} is upgraded", self.nodes[n].name));
+        self.after(0, Event::Drain { node: n, incarnation: self.nodes[n].incarnation });
+    }
+
+    /// Offsets each machine's wall clock by up to this much in either direction.
+    fn skew_clocks(&mut self, skew_ms_max: u64) {
+        for n in (0..self.nodes.len()).filter(|_| skew_ms_max > 0) {
+            if let Some(mut injection) = self.schedule.next_injection(Kind::Clock) {
+                let offset_ms = injection.rng.below(2 * skew_ms_max) as i64 - skew_ms_max as i64;
+                self.record(injection.name, |world| format!("{}'s wall clock is off by {offset_ms} ms", world.nodes[n].name));
+                self.set_clock_offset(n, offset_ms);
+            }
+        }
+    }
+
+    /// Sets a machine's wall clock ahead of the true time.
+    pub(crate) fn set_clock_offset(&mut self, n: usize, offset_ms: i64) {
+        self.clocks_jumped = true;
+        self.latest_wall();
+        self.nodes[n].clock.set_wall_offset(self.time, offset_ms);
+    }
+}
